@@ -136,7 +136,10 @@ run_simulation() {
     build_programs
     limited "$TARGET/chronik-sim" cluster --seeds "$SIMULATION_SEEDS"
     limited "$TARGET/chronik-sim" cluster --transactions --seeds "$SIMULATION_SEEDS"
+    # cargo-test runs the first 8 seeds.
+    limited "$TARGET/chronik-sim" cluster --shares --seeds 8..24
     if [ "$PROFILE" = release ]; then
+        limited "$TARGET/chronik-sim" cluster --shares --seeds 24..1000
         limited "$TARGET/chronik-sim" cluster --new-addresses --cancels --seeds 0..300
         limited "$TARGET/chronik-sim" identity --seeds 0..10000
         limited "$TARGET/chronik-sim" groups --seeds 0..10000

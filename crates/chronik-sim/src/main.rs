@@ -57,6 +57,9 @@ struct Arguments {
     /// Add transactional producers to each cluster.
     #[arg(long)]
     transactions: bool,
+    /// Add a share group and its consumers to each cluster.
+    #[arg(long)]
+    shares: bool,
     /// Kill cluster nodes and restart them at new addresses.
     #[arg(long)]
     new_addresses: bool,
@@ -140,6 +143,7 @@ impl Arguments {
                     faults: self.faults.clone(),
                     compacted: self.compacted,
                     transactions: self.transactions,
+                    shares: self.shares,
                     new_addresses: self.new_addresses,
                     cancels: self.cancels,
                     is_traced,
@@ -317,6 +321,11 @@ mod progress {
                     counts.nodes_removed,
                     counts.logs_cleaned
                 )
+            };
+            let report = if counts.shares.deliveries == 0 {
+                report
+            } else {
+                format!("{report}\nshare group: {}", counts.shares)
             };
             let idle = &state.idle_seeds;
             if idle.is_empty() {

@@ -3,12 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use chronik_sim::cluster::{Counts, Fault, MessageCounts, Options, PlantedBug, Rule, run};
+use chronik_sim::cluster::{Counts, Fault, MessageCounts, Options, PlantedBug, Rule, ShareCounts, run};
 
 /// The number of seeds run here. `scripts/test simulation` continues with the following seeds.
 const SEEDS: u64 = 40;
 /// The number of seeds that also run with transactional producers.
 const TRANSACTIONAL_SEEDS: u64 = 12;
+/// The number of seeds that also run with a share group.
+const SHARE_SEEDS: u64 = 8;
 /// The number of seeds within which a planted bug must be detected.
 const SEARCH_SEEDS: u64 = 400;
 
@@ -84,7 +86,13 @@ fn assert_detected_with(
         );
     }
     // The same history must pass without the bug. Other tests already run the first seeds with default options.
-    let covered_seeds = if options.transactions { TRANSACTIONAL_SEEDS } else { SEEDS };
+    let covered_seeds = if options.shares {
+        SHARE_SEEDS
+    } else if options.transactions {
+        TRANSACTIONAL_SEEDS
+    } else {
+        SEEDS
+    };
     let is_covered =
         seed < covered_seeds && faults.is_empty() && !options.compacted && !options.new_addresses;
     if !is_covered {
@@ -194,6 +202,45 @@ fn detects_transaction_bugs() {
     }
 }
 
+/// Checks SHARE-1 to SHARE-4.
+#[test]
+fn share_groups_finish_every_record() {
+    let mut seen = ShareCounts::default();
+    for seed in 0..SHARE_SEEDS {
+        let outcome = run(seed, Options { shares: true, ..Options::default() });
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --shares --seeds {seed} --trace");
+        seen += outcome.counts.shares;
+    }
+    assert!(seen.confirmed > 1_000 && seen.redeliveries > 100 && seen.dead_letters > 50, "{seen}");
+}
+
+/// Like `planted_bug_tests`, for histories with a share group.
+macro_rules! share_bug_tests {
+    ($($name:ident at $seed:literal: $bug:ident breaks $rule:ident $words:literal;)+) => {
+        $(
+            #[test]
+            fn $name() {
+                let options = Options { shares: true, ..Options::default() };
+                assert_detected_with(&options, $seed, PlantedBug::$bug, &[], Rule::$rule, $words);
+            }
+        )+
+
+        const SHARE_BUGS: &[(PlantedBug, Rule)] = &[$((PlantedBug::$bug, Rule::$rule),)+];
+    };
+}
+
+share_bug_tests! {
+    detects_locks_that_expire_early at 0: ExpireLocksEarly breaks ShareLocks "holds it until";
+    detects_ignored_renewals at 0: ReleaseOnRenewal breaks ShareLocks "holds it until";
+    detects_redelivery_by_the_same_leader at 0: ReleaseOnAccept breaks ShareRedelivery "in the same epoch";
+    detects_redelivery_by_a_later_leader at 0: LoseShareStateWrites breaks ShareRedelivery "in an earlier epoch";
+    detects_records_that_a_share_group_skips at 0: AdvanceShareStarts breaks ShareProgress "was skipped";
+    detects_share_lag_that_remains at 0: NeverExpireLocks breaks ShareProgress "start offset and lag";
+    detects_deliveries_beyond_the_limit at 0: ExceedDeliveryLimit breaks ShareProgress "but the limit is";
+    detects_missing_dead_letters at 0: AcceptOnReject breaks DeadLetters "is not in the dead-letter queue";
+    detects_decreasing_share_member_epochs at 0: StaleMemberEpochs breaks ShareEpochs "decreased";
+}
+
 /// Compacted logs have separate checks for missing records.
 #[test]
 fn detects_missing_records_in_compacted_logs() {
@@ -228,9 +275,10 @@ macro_rules! planted_bug_tests {
         fn every_rule_and_every_planted_bug_has_a_test() {
             // `Nondeterminism` violates no broker invariant. It makes two runs of a seed differ.
             let bugs = [$(PlantedBug::$bug,)+ PlantedBug::Nondeterminism, PlantedBug::KeepOldAddresses];
-            let bugs: Vec<PlantedBug> = bugs.into_iter().chain(TRANSACTIONAL_BUGS).collect();
+            let (share_bugs, share_rules): (Vec<_>, Vec<_>) = SHARE_BUGS.iter().copied().unzip();
+            let bugs = [&bugs[..], &TRANSACTIONAL_BUGS, &share_bugs].concat();
             assert_eq!(PlantedBug::ALL.into_iter().find(|bug| !bugs.contains(bug)), None);
-            let rules = [$(Rule::$rule,)+ Rule::Defect, Rule::Transactions];
+            let rules = [&[$(Rule::$rule,)+ Rule::Defect, Rule::Transactions][..], &share_rules].concat();
             assert_eq!(Rule::ALL.into_iter().find(|rule| !rules.contains(rule)), None);
         }
     };

@@ -30,6 +30,9 @@ const QUORUM_MS_MAX: u64 = 30_000;
 /// The time limit for decommissioning a node. Its replacement as a voter must first be active for ten seconds.
 const REMOVAL_MS_MAX: u64 = 40_000;
 
+/// The time limit for the share group to finish its backlog, which passes through a small window.
+const SHARE_BACKLOG_MS_MAX: u64 = 30_000;
+
 impl World {
     /// Runs the whole history.
     pub(super) fn run(&mut self) {
@@ -46,6 +49,10 @@ impl World {
         if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
             return;
         }
+        // The logs do not come to rest while the share group works. If it is stuck, the cause is usually reported first.
+        if self.run_while(SHARE_BACKLOG_MS_MAX, Self::share_backlog).is_some() && !self.checkers.is_ok() {
+            return;
+        }
         let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
         if !self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked) {
             return;
@@ -56,6 +63,16 @@ impl World {
         let all = |world: &Self| world.not_converged(Producer::is_idle);
         if !self.wait_until(EARLIER_BATCHES_MS_MAX, "after producers waited for earlier batches", all) {
             return;
+        }
+        if self.plan.shares.is_some() {
+            if let Some(text) = self.run_while(CONVERGENCE_MS_MAX, Self::share_backlog) {
+                self.checkers.report(Rule::ShareProgress, text);
+            }
+            if !self.checkers.is_ok()
+                || !self.wait_until(CONVERGENCE_MS_MAX, "after the share group finished", all)
+            {
+                return;
+            }
         }
         if let Some(bug) = self.bug {
             broken_disk::corrupt_logs(&self.nodes[0].disk, bug);
@@ -93,18 +110,41 @@ impl World {
         context: &str,
         missing: impl Fn(&Self) -> Option<String>,
     ) -> bool {
+        let Some(text) = self.run_while(within_ms, missing) else { return true };
+        self.checkers.report(Rule::Convergence, format!("{context}: {text} after {within_ms} ms"));
+        // If only another rule is being checked, the history continues.
+        self.checkers.is_ok()
+    }
+
+    /// Runs until `missing` returns `None`, the time is up or a rule is violated. Returns the last result of `missing`.
+    fn run_while(&mut self, within_ms: u64, missing: impl Fn(&Self) -> Option<String>) -> Option<String> {
         let end_ms = self.now_ms + within_ms;
         loop {
-            let Some(text) = missing(self) else { return true };
-            if end_ms <= self.now_ms {
-                self.checkers.report(Rule::Convergence, format!("{context}: {text} after {within_ms} ms"));
-                // If only another rule is being checked, the history continues.
-                return self.checkers.is_ok();
-            }
-            if !self.run_until(self.now_ms + 50) {
-                return false;
+            let text = missing(self)?;
+            if end_ms <= self.now_ms || !self.run_until(self.now_ms + 50) {
+                return Some(text);
             }
         }
+    }
+
+    /// Describes a partition for which `DescribeShareGroupOffsets` does not report the log's end and a lag of 0.
+    fn share_backlog(&self) -> Option<String> {
+        let monitor = self.clients.iter().find_map(|client| match client {
+            Client::ShareMonitor(monitor) => Some(monitor),
+            _ => None,
+        })?;
+        let logs = self.nodes.iter().filter_map(Node::serving).flat_map(|process| process.logs.logs());
+        let is_consumed = |log: &Arc<Log>| {
+            log.topic_partition().topic.starts_with('t') && !self.checkers.is_deleted(log.topic_id())
+        };
+        logs.filter(is_consumed).find_map(|log| {
+            let key =
+                PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
+            let (offsets, end) = (monitor.offsets(key), log.log_end_offset().get());
+            (offsets != Some((end, 0))).then(|| {
+                format!("{key} ends at {end}, but the share group's start offset and lag are {offsets:?}")
+            })
+        })
     }
 
     /// Writes the state of every node and log to the trace.
@@ -185,7 +225,11 @@ impl World {
                 Client::Committer(committer) => committer.is_idle(),
                 Client::Member(member) => member.has_converged(self.checkers.newest_generation(GROUP)),
                 Client::Transactor(transactor) => transactor.is_idle(),
-                Client::Admin(_) | Client::Consumer(_) | Client::ReadCommittedConsumer(_) => true,
+                Client::Admin(_)
+                | Client::Consumer(_)
+                | Client::ReadCommittedConsumer(_)
+                | Client::ShareConsumer(_)
+                | Client::ShareMonitor(_) => true,
             };
             if !is_idle {
                 return Some(format!("client {number} is waiting for responses"));

@@ -32,6 +32,8 @@ pub struct Counts {
     pub logs_cleaned: u64,
     /// Process exits, for any reason.
     pub exits: u64,
+    /// The activity of the share group.
+    pub shares: ShareCounts,
 }
 
 impl AddAssign for Counts {
@@ -48,6 +50,39 @@ impl AddAssign for Counts {
         self.nodes_removed += other.nodes_removed;
         self.logs_cleaned += other.logs_cleaned;
         self.exits += other.exits;
+        self.shares += other.shares;
+    }
+}
+
+/// The activity of a share group, in records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShareCounts {
+    /// All deliveries.
+    pub deliveries: u64,
+    /// Deliveries with a delivery count above 1.
+    pub redeliveries: u64,
+    /// Acknowledgements that a broker confirmed.
+    pub confirmed: u64,
+    /// Distinct records in the dead-letter queue at the end.
+    pub dead_letters: u64,
+}
+
+impl AddAssign for ShareCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.deliveries += other.deliveries;
+        self.redeliveries += other.redeliveries;
+        self.confirmed += other.confirmed;
+        self.dead_letters += other.dead_letters;
+    }
+}
+
+impl fmt::Display for ShareCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} deliveries, {} redeliveries, {} acknowledgements confirmed, {} dead letters",
+            self.deliveries, self.redeliveries, self.confirmed, self.dead_letters
+        )
     }
 }
 

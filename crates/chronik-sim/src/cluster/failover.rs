@@ -93,6 +93,7 @@ fn quiet() -> Plan {
         group_count: 0,
         member_count: 0,
         transactor_count: 0,
+        shares: None,
     }
 }
 

@@ -11,6 +11,7 @@ use super::event::Event;
 use super::network::{Endpoint, Pending, Port, Requester, Response};
 use super::planted_bugs::PlantedBug;
 use super::removal::Membership;
+use super::shares::planted_bugs::alter_request;
 use super::world::World;
 
 /// The connect timeout, as in the server.
@@ -180,11 +181,15 @@ impl World {
         self.counts.messages.late_requests += u64::from(!self.network.pending.contains_key(&request));
         self.network.served.insert(request, id);
         let now = chronik_broker::Clock::now(&node.clock);
-        let body = BytesMut::from(frame.get(LENGTH_BYTES..).unwrap_or_default());
-        process.broker.handle(now, &connection, body, self.effects.responder(request));
+        let broker = Arc::clone(&process.broker);
+        self.observe_share_request(id, request, frame);
+        let altered = self.bug.and_then(|bug| alter_request(bug, frame));
+        let body = BytesMut::from(altered.as_ref().unwrap_or(frame).get(LENGTH_BYTES..).unwrap_or_default());
+        broker.handle(now, &connection, body, self.effects.responder(request));
     }
 
     pub(super) fn on_reply(&mut self, request: u64, reply: Reply) {
+        self.observe_share_reply(request, &reply);
         let Some(id) = self.network.served.remove(&request) else { return };
         let Some(stream) = self.network.streams.get_mut(&id) else { return };
         let Some(process) = stream.incarnation.and_then(|incarnation| {
@@ -219,6 +224,17 @@ impl World {
                 Some(response) => self.at(at_ms, Event::Response { stream: id, request, response }),
                 None => self.at(at_ms, Event::Broken { stream: id }),
             }
+        }
+    }
+
+    /// Closes the server side of a connection.
+    pub(super) fn on_closed(&mut self, id: u64) {
+        let Some(stream) = self.network.streams.remove(&id) else { return };
+        if let (Endpoint::Client(client), Some(incarnation)) = (stream.from, stream.incarnation) {
+            self.checkers.share_sessions_ended(client, incarnation);
+        }
+        if let Some(process) = self.process(stream.incarnation) {
+            process.broker.connection_closed(&stream.server);
         }
     }
 

@@ -39,19 +39,21 @@ mod plan;
 mod planted_bugs;
 mod quorum;
 mod removal;
+mod shares;
 mod watched_disk;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use checkers::{Finding, Rule};
-pub use counts::{Counts, FaultCounts, MessageCounts};
+pub use counts::{Counts, FaultCounts, MessageCounts, ShareCounts};
 pub use plan::Fault;
 pub use planted_bugs::PlantedBug;
 
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
 use plan::Plan;
+use shares::SharePlan;
 use world::World;
 
 /// Overrides and settings for a history.
@@ -65,6 +67,8 @@ pub struct Options {
     pub compacted: bool,
     /// Whether to add transactional producers.
     pub transactions: bool,
+    /// Whether to add a share group.
+    pub shares: bool,
     /// Whether nodes restart at new addresses.
     pub new_addresses: bool,
     /// Whether to reassign partitions in every history, and cancel many reassignments in progress.
@@ -98,6 +102,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         // This draws no random number, so histories without transactions are unaffected.
         plan.transactor_count = 1 + usize::try_from(seed % 3).unwrap_or(0);
     }
+    plan.shares = options.shares.then(|| SharePlan::draw(seed, &plan));
     if options.new_addresses {
         plan.changes_addresses = true;
         plan.faults.push(Fault::Crash);
@@ -107,6 +112,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     let mut world = World::new(seed, plan, rng, options.bug, options.is_traced);
     world.trace.record(format_args!("{:?}", world.plan));
     world.checkers.only = options.only;
+    world.checkers.shares.plan = world.plan.shares;
     world.checkers.strict_producer_count = u32::try_from(world.plan.producer_count).unwrap_or(0);
     world.checkers.is_compacted = world.plan.is_compacted;
     if !world.plan.admin.alters_min_insync {
@@ -131,6 +137,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     let flip_count = world.flip_count();
     world.counts.faults.set(Fault::SyncError, failed_sync_count);
     world.counts.faults.set(Fault::FlipRead, flip_count);
+    world.counts.shares.dead_letters = world.checkers.shares.dead_letter_count();
     Outcome {
         finding: world.checkers.finding().cloned(),
         hash: world.hash,

@@ -240,6 +240,9 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let now = node.clock.now();
     let (plan, effects) = (start.plan, start.effects);
     let mut config = broker_config(node.id, plan);
+    if let Some(shares) = &plan.shares {
+        shares.configure(&mut config, plan, start.bug);
+    }
     if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {
         config.default_address.0.clone_from(&node.host);
         config.replication_address = Some(config.default_address.clone());

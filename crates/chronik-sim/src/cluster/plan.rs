@@ -3,6 +3,7 @@
 //! Each history has a few kinds of fault, at its own rates, so that different seeds stress different code.
 
 use super::removal::Removal;
+use super::shares::SharePlan;
 use crate::rng::Rng;
 
 /// A kind of fault. The network also loses, duplicates and delays single messages.
@@ -163,6 +164,8 @@ pub(super) struct Plan {
     pub(super) member_count: usize,
     /// The number of transactional producers. The first two share a transactional id.
     pub(super) transactor_count: usize,
+    /// The share group, if the history has one.
+    pub(super) shares: Option<SharePlan>,
 }
 
 /// Short enough for the scrubber to find corruption before a history ends.
@@ -223,7 +226,7 @@ impl Plan {
         };
         // Corruption in a compacted log may be unrepairable if its replicas were cleaned at different times. A misread
         // offset also goes unnoticed if gaps are allowed.
-        let changes_bits = faults.iter().any(|fault| matches!(fault, Fault::CorruptOnDisk | Fault::FlipRead));
+        let changes_bits = faults.iter().any(|fault| fault.changes_bits());
         let is_compacted = (compacted || rng.chance(20)) && !changes_bits;
         // These draws use a copy of the generator, so that they do not shift the other draws.
         let mut aside = rng.clone();
@@ -267,6 +270,7 @@ impl Plan {
             group_count: rng.index(2),
             member_count: if rng.chance(40) { 1 + rng.index(3) } else { 0 },
             transactor_count: 0,
+            shares: None,
         }
     }
 }
@@ -275,6 +279,11 @@ impl Fault {
     /// Whether the fault can destroy a replica's copy of a record.
     pub(super) fn loses_records(self) -> bool {
         matches!(self, Self::PowerLoss | Self::PowerLossAll | Self::SyncError) || self.destroys_synced_data()
+    }
+
+    /// Whether the fault can alter the bytes that a broker reads.
+    pub(super) fn changes_bits(self) -> bool {
+        matches!(self, Self::CorruptOnDisk | Self::FlipRead)
     }
 
     /// Whether the fault can destroy or corrupt synced data.

@@ -24,6 +24,7 @@ use chronik_types::{ErrorCode, NodeId, PartitionEpoch};
 use super::broken_disk::{Breakage, BrokenDisk};
 use super::clients::TIMEOUT_MS;
 use super::effects::Incarnation;
+use super::shares::planted_bugs::advance_start_offsets;
 use crate::rng::Rng;
 
 /// The `Fetch` version that followers use.
@@ -131,6 +132,24 @@ pub enum PlantedBug {
     ForgetGroupCommits,
     /// Members fetch stale offsets, but only at the end.
     ForgetLastGroupCommits,
+    /// Brokers end the locks of a share group after half their duration.
+    ExpireLocksEarly,
+    /// Brokers release the records whose locks a member renews.
+    ReleaseOnRenewal,
+    /// Brokers release the records that a member accepts.
+    ReleaseOnAccept,
+    /// Share coordinators store the start offset, but not the states of later records.
+    LoseShareStateWrites,
+    /// Share coordinators report a start offset that is one record too high.
+    AdvanceShareStarts,
+    /// The locks of a share group never expire.
+    NeverExpireLocks,
+    /// Brokers deliver a record once more than the limit allows.
+    ExceedDeliveryLimit,
+    /// Brokers treat rejected records as accepted, and write no dead letters for them.
+    AcceptOnReject,
+    /// Members of a share group see an earlier member epoch.
+    StaleMemberEpochs,
     /// Followers report a fetch offset beyond their log end.
     AcknowledgeAhead,
     /// Followers report a fetch offset beyond their log end, but only after a restart.
@@ -198,7 +217,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 73] = [
+    pub const ALL: [Self; 82] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -242,6 +261,15 @@ impl PlantedBug {
         Self::StaleGenerations,
         Self::ForgetGroupCommits,
         Self::ForgetLastGroupCommits,
+        Self::ExpireLocksEarly,
+        Self::ReleaseOnRenewal,
+        Self::ReleaseOnAccept,
+        Self::LoseShareStateWrites,
+        Self::AdvanceShareStarts,
+        Self::NeverExpireLocks,
+        Self::ExceedDeliveryLimit,
+        Self::AcceptOnReject,
+        Self::StaleMemberEpochs,
         Self::AcknowledgeAhead,
         Self::AcknowledgeAheadAfterRestart,
         Self::StoreOtherBytes,
@@ -326,6 +354,9 @@ impl PlantedBug {
         assert!(self != Self::Panic || !rng.chance(2), "planted bug");
         match (self, channel) {
             (Self::LoseMarkers, PeerChannel::Markers) => return clear_marker_errors(&frame).unwrap_or(frame),
+            (Self::AdvanceShareStarts, PeerChannel::ShareState(_)) => {
+                return advance_start_offsets(&frame).unwrap_or(frame);
+            }
             (Self::IgnoreVerification, PeerChannel::Verification(_)) => {
                 return clear_verification_errors(&frame).unwrap_or(frame);
             }

@@ -22,6 +22,7 @@ use super::network::{Endpoint, Network, Port, Requester};
 use super::node::{self, Node, Start};
 use super::plan::{Fault, Plan};
 use super::planted_bugs::{PlantedBug, strip_marker_numbers};
+use super::shares::ObservedRequest;
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
 use crate::trace::Trace;
@@ -63,6 +64,8 @@ pub(super) struct World {
     pub(super) bug: Option<PlantedBug>,
     /// The last markers sent to each node. Only the planted bug `RepeatMarkers` uses them.
     earlier_markers: BTreeMap<usize, Bytes>,
+    /// The share requests that brokers are handling, by request id.
+    pub(super) share_requests: BTreeMap<u64, ObservedRequest>,
     /// The brokers' log output, if tracing is on.
     pub(super) logged: Option<LogLines>,
 }
@@ -120,6 +123,7 @@ impl World {
             is_healed: false,
             bug,
             earlier_markers: BTreeMap::new(),
+            share_requests: BTreeMap::new(),
             logged: None,
         };
         world.at(CHECK_INTERVAL_MS, Event::Check);
@@ -214,13 +218,7 @@ impl World {
                     self.on_response(pending.requester, Some(response));
                 }
             }
-            Event::Closed { stream } => {
-                if let Some(stream) = self.network.streams.remove(&stream)
-                    && let Some(process) = self.process(stream.incarnation)
-                {
-                    process.broker.connection_closed(&stream.server);
-                }
-            }
+            Event::Closed { stream } => self.on_closed(stream),
             Event::Broken { stream } => self.close(stream),
             Event::Refused { request } => {
                 if let Some(pending) = self.network.pending.remove(&request) {
@@ -579,6 +577,11 @@ impl World {
                         self.network.client_streams.insert(key, stream);
                     }
                     self.send_request(stream, Requester::Client { client: number, token }, frame, timeout_ms);
+                }
+                Action::Disconnect { node } => {
+                    if let Some(stream) = self.network.client_streams.get(&(number, node)).copied() {
+                        self.close(stream);
+                    }
                 }
                 Action::Wake { at_ms } => self.at(at_ms, Event::Wake { client: number }),
             }

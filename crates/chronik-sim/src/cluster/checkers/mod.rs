@@ -8,6 +8,7 @@ mod images;
 mod periodic;
 mod reassignments;
 mod replicas;
+mod shares;
 mod transactions;
 mod values;
 mod watermarks;
@@ -22,6 +23,7 @@ use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use super::effects::{Incarnation, node_id};
 pub(super) use reassignments::Target;
 pub(super) use replicas::stored;
+pub(super) use shares::{Acknowledgement, Holder, ShareLeader};
 
 /// An invariant. The ids are those in `docs/contributing/simulation.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +58,16 @@ pub enum Rule {
     Commits,
     /// C10, GROUP-1, GROUP-2: a partition has one owner per generation, which resumes from the previous owner's offset.
     Groups,
+    /// SHARE-1: within a leader epoch, a record has at most one live lock.
+    ShareLocks,
+    /// SHARE-2: a record is not delivered again after a confirmed accept or reject.
+    ShareRedelivery,
+    /// SHARE-3: a share group finishes every record, within the delivery limit.
+    ShareProgress,
+    /// SHARE-4: a confirmed reject reaches the dead-letter queue.
+    DeadLetters,
+    /// The epoch of a share group's member never decreases.
+    ShareEpochs,
     /// C11: the cluster recovers soon after the faults end.
     Convergence,
     /// C12: nothing panics, and no process exits unless a fault has hit it.
@@ -68,7 +80,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 24] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -84,6 +96,11 @@ impl Rule {
         Self::Transactions,
         Self::Commits,
         Self::Groups,
+        Self::ShareLocks,
+        Self::ShareRedelivery,
+        Self::ShareProgress,
+        Self::DeadLetters,
+        Self::ShareEpochs,
         Self::Convergence,
         Self::Panic,
         Self::Errors,
@@ -107,6 +124,11 @@ impl Rule {
             Self::Transactions => "C4 C5",
             Self::Commits => "C10 GROUP",
             Self::Groups => "C10 GROUP members",
+            Self::ShareLocks => "SHARE-1",
+            Self::ShareRedelivery => "SHARE-2",
+            Self::ShareProgress => "SHARE-3",
+            Self::DeadLetters => "SHARE-4",
+            Self::ShareEpochs => "SHARE epochs",
             Self::Convergence => "C11",
             Self::Panic => "C12",
             Self::Errors => "ERRORS",
@@ -214,6 +236,8 @@ pub(super) struct Checkers {
     /// The observations of transactions.
     transactions: transactions::TransactionHistory,
     reassignments: reassignments::ReassignmentHistory,
+    /// The observations of the share group.
+    pub(super) shares: shares::ShareHistory,
     /// The nodes that have applied each topic's deletion.
     deleted: BTreeMap<TopicId, BTreeSet<NodeId>>,
     /// The number of bit flips in disk reads. Each can corrupt one consumer's read.

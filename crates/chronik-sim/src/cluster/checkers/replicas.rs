@@ -11,6 +11,7 @@ use chronik_types::{NodeId, PartitionIndex, TopicPartition};
 use super::super::clients::OUTPUT_TOPIC;
 use super::super::effects::position;
 use super::super::node::Node;
+use super::super::shares::{DEAD_LETTER_TOPIC, STATE_TOPIC};
 use super::{Checkers, PartitionKey, Rule, Value, aborts, compaction};
 
 /// The maximum decompressed size of a batch.
@@ -29,7 +30,10 @@ impl Checkers {
         let Some(image) = nodes.iter().find_map(|node| Some(node.process.as_ref()?.handle.image())) else {
             return;
         };
-        for topic in image.topics() {
+        // The checks of the other topics need the dead letters.
+        let mut topics: Vec<_> = image.topics().collect();
+        topics.sort_by_key(|topic| &*topic.name != DEAD_LETTER_TOPIC);
+        for topic in topics {
             for (index, state) in topic.partitions() {
                 self.partition(nodes, topic, index, &state.replicas);
                 if !self.is_ok() {
@@ -68,7 +72,8 @@ impl Checkers {
             let begin = log.map_or(0, |log| log.log_start_offset().get());
             // Only the `t` topics receive `DeleteRecords` requests, and no record is old enough to expire.
             let is_due = if topic.name.starts_with('t') { self.may_start_at(key, begin) } else { begin == 0 };
-            if !is_due {
+            // The share coordinators prune their topic.
+            if !is_due && &*topic.name != STATE_TOPIC {
                 let text = format!("{name} on node {id} starts at {begin}, beyond any requested deletion");
                 self.report(Rule::SameBytes, text);
             }
@@ -107,6 +112,9 @@ impl Checkers {
             }
         }
         let Some((_, begin, batches)) = first else { return };
+        if &*topic.name == DEAD_LETTER_TOPIC {
+            self.final_dead_letters(&batches);
+        }
         if !topic.name.starts_with('t') {
             return;
         }

@@ -146,6 +146,7 @@ impl Checkers {
         }
         self.final_gaps(key, log_start_offset, &newest);
         self.final_rejections(key, found);
+        self.final_shares(key, found, &newest);
         let mut last: BTreeMap<u32, (u64, i64)> = BTreeMap::new();
         let mut offsets: BTreeMap<Value, i64> = BTreeMap::new();
         for (offset, value) in found {

@@ -8,7 +8,7 @@ use chronik_metadata::NODES_LEAVING_CONFIG;
 use chronik_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use chronik_protocol::messages::create_topics_request::CreatableTopic;
+use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use chronik_protocol::messages::delete_topics_request::DeleteTopicState;
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -28,6 +28,7 @@ use crate::cluster::effects::node_id;
 use crate::cluster::network::Response;
 use crate::cluster::plan::{AdminPlan, Plan};
 use crate::cluster::planted_bugs::PlantedBug;
+use crate::cluster::shares::{DEAD_LETTER_TOPIC, DeadLetterQueue, SHARE_GROUP, STATE_TOPIC};
 
 const CREATE_VERSION: i16 = 7;
 const DELETE_VERSION: i16 = 6;
@@ -37,9 +38,10 @@ const REASSIGN_VERSION: i16 = 1;
 const ROUTING: u64 = 0;
 /// The request timeout, which covers the longest that the broker may take.
 const REQUEST_TIMEOUT_MS: u64 = 3_000;
-/// Kafka's codes for the topic and broker resource types, and for the config operation `SET`.
+/// Kafka's codes for the topic, broker and group resource types, and for the config operation `SET`.
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
+const GROUP_RESOURCE: i8 = 32;
 const SET: i8 = 0;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -48,6 +50,7 @@ enum RequestKind {
     Delete(String),
     Records(PartitionKey),
     Alter,
+    ConfigureGroup,
     Reassign { name: String, index: u64, target: Target },
     Leave(NodeId),
 }
@@ -60,6 +63,9 @@ pub(in crate::cluster) struct Admin {
     min_insync: i16,
     names: Vec<String>,
     routing: Routing,
+    has_share_group: bool,
+    /// The share group's configs, until they are set. That happens first, so a broker that knows a topic knows them too.
+    group_configs: Vec<(&'static str, String)>,
     /// The topics that still have to be created.
     missing: Vec<String>,
     in_flight: BTreeMap<u64, RequestKind>,
@@ -82,8 +88,13 @@ impl Admin {
         if 0 < plan.transactor_count {
             missing.push(OUTPUT_TOPIC.to_owned());
         }
+        if plan.shares.is_some_and(|shares| shares.queue == DeadLetterQueue::CreatedByAdmin) {
+            missing.insert(0, DEAD_LETTER_TOPIC.to_owned());
+        }
         Self {
             plan: plan.admin,
+            has_share_group: plan.shares.is_some(),
+            group_configs: plan.shares.map(|shares| shares.group_configs()).unwrap_or_default(),
             node_count: plan.node_count,
             partition_count: plan.partition_count,
             replication_factor: plan.replication_factor,
@@ -115,7 +126,9 @@ impl Admin {
 
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
         if self.in_flight.is_empty() {
-            if let Some(name) = self.missing.first().cloned() {
+            if !self.group_configs.is_empty() {
+                self.configure_group(context);
+            } else if let Some(name) = self.missing.first().cloned() {
                 self.create(context, name);
             } else if let Some(node) = self.leaving
                 && (self.is_finishing || context.rng.chance(30))
@@ -138,17 +151,41 @@ impl Admin {
         self.next_token
     }
 
+    fn configure_group(&mut self, context: &mut Context<'_>) {
+        let configs = self.group_configs.iter().map(|(name, value)| AlterableConfig {
+            name: (*name).to_owned(),
+            config_operation: SET,
+            value: Some(value.clone()),
+        });
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type: GROUP_RESOURCE,
+                resource_name: SHARE_GROUP.to_owned(),
+                configs: configs.collect(),
+            }],
+            ..IncrementalAlterConfigsRequest::default()
+        };
+        let (token, node) = (self.token(RequestKind::ConfigureGroup), context.any_node());
+        context.call_with_timeout(node, ALTER_VERSION, &request, token, REQUEST_TIMEOUT_MS);
+    }
+
     fn create(&mut self, context: &mut Context<'_>, name: String) {
         let partition_count = match name.as_str() {
             "kept" => i32::from(OWNED_PARTITIONS),
             OUTPUT_TOPIC => OUTPUT_PARTITIONS,
             _ => self.partition_count,
         };
+        // A compacted topic would refuse dead letters without a key.
+        let queue_configs = [("errors.deadletterqueue.group.enable", "true"), ("cleanup.policy", "delete")];
+        let configs = queue_configs.into_iter().filter(|_| name == DEAD_LETTER_TOPIC).map(|(name, value)| {
+            CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_owned()) }
+        });
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
                 name: name.clone(),
                 num_partitions: partition_count,
                 replication_factor: self.replication_factor,
+                configs: configs.collect(),
                 ..CreatableTopic::default()
             }],
             timeout_ms: 2_000,
@@ -209,15 +246,16 @@ impl Admin {
         }
     }
 
-    /// Reassigns a partition, possibly of `__consumer_offsets`, or cancels its reassignment. The target has at least
+    /// Reassigns a partition, possibly of an internal topic, or cancels its reassignment. The target has at least
     /// `min.insync.replicas` replicas.
     fn reassign(&mut self, context: &mut Context<'_>, name: String) {
         let name = match context.rng.below(8) {
             0 => "__consumer_offsets".to_owned(),
             1 => "kept".to_owned(),
+            2 if self.has_share_group => STATE_TOPIC.to_owned(),
             _ => name,
         };
-        let partition_count = if name == "__consumer_offsets" { 1 } else { self.partition_count };
+        let partition_count = if name.starts_with("__") { 1 } else { self.partition_count };
         let index = context.rng.below(partition_count.unsigned_abs().into());
         let mut nodes: Vec<i32> = (0..self.node_count).map(|node| node_id(node).get()).collect();
         let (least, most) = (self.min_insync.unsigned_abs(), self.replication_factor.unsigned_abs());
@@ -352,6 +390,12 @@ impl Admin {
                 self.routing.invalidate();
             }
             RequestKind::Alter => {}
+            RequestKind::ConfigureGroup => {
+                let response = context.read::<IncrementalAlterConfigsResponse>(received, ALTER_VERSION);
+                if response.is_some_and(|it| it.responses.first().is_some_and(|it| it.error_code == 0)) {
+                    self.group_configs.clear();
+                }
+            }
             RequestKind::Leave(node) => {
                 let response = context.read::<IncrementalAlterConfigsResponse>(received, ALTER_VERSION);
                 let (Some(result), Some(received)) =

@@ -7,6 +7,7 @@ mod member;
 mod producer;
 mod read_committed;
 mod routing;
+mod share;
 mod transactor;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ pub(super) use consumer::Consumer;
 pub(super) use member::{GROUP, Member, OWNED_PARTITIONS, SESSION_TIMEOUT_MS};
 pub(super) use producer::Producer;
 pub(super) use read_committed::ReadCommittedConsumer;
+pub(super) use share::{ShareConsumer, ShareMonitor};
 pub(super) use transactor::{Attempt, OUTPUT_PARTITIONS, OUTPUT_TOPIC, TIMEOUT_MS, Transactor};
 
 /// The default request timeout, after which a client closes the connection.
@@ -39,6 +41,8 @@ const FIND_VERSION: i16 = 4;
 pub(super) enum Action {
     /// Sends a request over the client's single connection to a node.
     Call { node: usize, frame: Bytes, token: u64, timeout_ms: u64 },
+    /// Closes the connection to a node, if there is one.
+    Disconnect { node: usize },
     /// Wakes the client at this time.
     Wake { at_ms: u64 },
 }
@@ -127,6 +131,8 @@ pub(super) enum Client {
     Member(Member),
     Transactor(Transactor),
     ReadCommittedConsumer(ReadCommittedConsumer),
+    ShareConsumer(ShareConsumer),
+    ShareMonitor(ShareMonitor),
 }
 
 impl Client {
@@ -154,6 +160,12 @@ impl Client {
         if 0 < plan.transactor_count {
             clients.push(Self::ReadCommittedConsumer(ReadCommittedConsumer::new(plan)));
         }
+        if let Some(shares) = &plan.shares {
+            for number in 0..shares.consumer_count {
+                clients.push(Self::ShareConsumer(ShareConsumer::new(number, plan, shares)));
+            }
+            clients.push(Self::ShareMonitor(ShareMonitor::default()));
+        }
         clients
     }
 
@@ -166,6 +178,8 @@ impl Client {
             Self::Member(member) => member.wake(context),
             Self::Transactor(transactor) => transactor.wake(context),
             Self::ReadCommittedConsumer(reader) => reader.wake(context),
+            Self::ShareConsumer(consumer) => consumer.wake(context),
+            Self::ShareMonitor(monitor) => monitor.wake(context),
         }
     }
 
@@ -180,6 +194,8 @@ impl Client {
             Self::Member(member) => member.on_response(context, token, received),
             Self::Transactor(transactor) => transactor.on_response(context, token, received),
             Self::ReadCommittedConsumer(reader) => reader.on_response(context, token, received),
+            Self::ShareConsumer(consumer) => consumer.on_response(context, token, received),
+            Self::ShareMonitor(monitor) => monitor.on_response(context, received),
         }
     }
 
@@ -206,7 +222,8 @@ impl Client {
             Self::Committer(committer) => committer.finish(),
             Self::Member(member) => member.finish(),
             Self::Transactor(transactor) => transactor.finish(),
-            Self::ReadCommittedConsumer(_) => {}
+            Self::ShareConsumer(consumer) => consumer.finish(),
+            Self::ReadCommittedConsumer(_) | Self::ShareMonitor(_) => {}
         }
     }
 }
