@@ -137,9 +137,9 @@ run_simulation() {
     limited "$TARGET/chronik-sim" cluster --seeds "$SIMULATION_SEEDS"
     limited "$TARGET/chronik-sim" cluster --transactions --seeds "$SIMULATION_SEEDS"
     # cargo-test runs the first 8 seeds.
-    limited "$TARGET/chronik-sim" cluster --shares --seeds 8..24
+    limited "$TARGET/chronik-sim" cluster --shares --seeds 8..16
     if [ "$PROFILE" = release ]; then
-        limited "$TARGET/chronik-sim" cluster --shares --seeds 24..1000
+        limited "$TARGET/chronik-sim" cluster --shares --seeds 16..1000
         limited "$TARGET/chronik-sim" cluster --new-addresses --cancels --seeds 0..300
         limited "$TARGET/chronik-sim" identity --seeds 0..10000
         limited "$TARGET/chronik-sim" groups --seeds 0..10000

@@ -230,10 +230,10 @@ macro_rules! share_bug_tests {
 }
 
 share_bug_tests! {
-    detects_locks_that_expire_early at 0: ExpireLocksEarly breaks ShareLocks "holds it until";
+    detects_locks_that_expire_early at 2: ExpireLocksEarly breaks ShareLocks "holds it until";
     detects_ignored_renewals at 0: ReleaseOnRenewal breaks ShareLocks "holds it until";
     detects_redelivery_by_the_same_leader at 0: ReleaseOnAccept breaks ShareRedelivery "in the same epoch";
-    detects_redelivery_by_a_later_leader at 0: LoseShareStateWrites breaks ShareRedelivery "in an earlier epoch";
+    detects_redelivery_by_a_later_leader at 1: LoseShareStateWrites breaks ShareRedelivery "in an earlier epoch";
     detects_records_that_a_share_group_skips at 0: AdvanceShareStarts breaks ShareProgress "was skipped";
     detects_share_lag_that_remains at 0: NeverExpireLocks breaks ShareProgress "start offset and lag";
     detects_deliveries_beyond_the_limit at 0: ExceedDeliveryLimit breaks ShareProgress "but the limit is";

@@ -32,6 +32,8 @@ const REMOVAL_MS_MAX: u64 = 40_000;
 
 /// The time limit for the share group to finish its backlog, which passes through a small window.
 const SHARE_BACKLOG_MS_MAX: u64 = 30_000;
+/// How often the share group must advance meanwhile.
+const SHARE_PROGRESS_MS: u64 = 2_000;
 
 impl World {
     /// Runs the whole history.
@@ -49,8 +51,7 @@ impl World {
         if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
             return;
         }
-        // The logs do not come to rest while the share group works. If it is stuck, the cause is usually reported first.
-        if self.run_while(SHARE_BACKLOG_MS_MAX, Self::share_backlog).is_some() && !self.checkers.is_ok() {
+        if !self.run_while_share_group_advances() {
             return;
         }
         let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
@@ -125,6 +126,20 @@ impl World {
                 return Some(text);
             }
         }
+    }
+
+    /// Gives the share group time for its backlog, because the logs keep growing until it is done. If it is stuck, later
+    /// checks report that or its cause. Returns whether the history should continue.
+    fn run_while_share_group_advances(&mut self) -> bool {
+        let end_ms = self.now_ms + SHARE_BACKLOG_MS_MAX;
+        while let Some(before) = self.share_backlog().filter(|_| self.now_ms < end_ms) {
+            if self.run_while(SHARE_PROGRESS_MS, Self::share_backlog) == Some(before)
+                || !self.checkers.is_ok()
+            {
+                break;
+            }
+        }
+        self.checkers.is_ok()
     }
 
     /// Describes a partition for which `DescribeShareGroupOffsets` does not report the log's end and a lag of 0.
