@@ -112,7 +112,9 @@ def read_group_log(bootstrap: str, libs: Path, group: str) -> GroupLog:
             owned = owned | {member: decode_tasks(ids)}
             log.assignments.append(owned)
         elif value is None:
-            log.removals_ms[instances.pop(member)].append(time_ms)
+            # Chronik repeats the records of a write that is still in flight in its next write, including tombstones.
+            if member in instances:
+                log.removals_ms[instances.pop(member)].append(time_ms)
         elif member not in instances:
             instances[member] = instance_of(value["ClientId"])
             log.joins_ms[instances[member]].append(time_ms)
