@@ -174,10 +174,16 @@ fn respond(broker: &Broker, context: RequestContext, request: &MetadataRequest, 
     context.reply(&response);
 }
 
+/// The software name of Kafka's Java client. Its share consumer (4.4) stays with a dead leader for as long as that broker
+/// is listed, and it does not need the delay that librdkafka needs.
+const JAVA_CLIENT: &str = "apache-kafka-java";
+
 fn brokers(broker: &Broker, context: &RequestContext, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
     let now = broker.cluster.clock.now().monotonic;
+    let is_java = context.connection.client_info().is_some_and(|info| info.software == JAVA_CLIENT);
     image
         .brokers()
+        .filter(|registered| !(registered.fenced && is_java))
         .filter(|registered| broker.cluster.lost_brokers.is_listed(registered, now))
         .filter_map(|registered| {
             let (host, port) = broker.cluster.endpoint_for(registered, &context.connection)?;

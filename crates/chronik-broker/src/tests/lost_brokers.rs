@@ -76,6 +76,15 @@ fn metadata_waits_for_the_successor_of_a_leader_that_has_just_stopped() {
 
 /// Another thread may build a response after the image changes, but before the fencing is recorded.
 #[test]
+fn a_fenced_broker_is_not_listed_for_the_java_client() {
+    let (fixture, _) = led_elsewhere();
+    fixture.connection.set_client_info("tests", "apache-kafka-java", "4.4.0");
+    apply(&fixture, vec![FenceBroker::new(NodeId(2), None).into()]);
+    elect_leader(&fixture, 3);
+    assert_eq!(leader_and_brokers(&request(&fixture)), (3, vec![1, 3]));
+}
+
+#[test]
 fn a_fenced_broker_stays_listed_before_its_fencing_is_recorded() {
     let (fixture, _) = led_elsewhere();
     let lost_brokers = LostBrokers::default();
