@@ -235,7 +235,7 @@ share_bug_tests! {
     detects_redelivery_by_the_same_leader at 0: ReleaseOnAccept breaks ShareRedelivery "in the same epoch";
     detects_redelivery_by_a_later_leader at 1: LoseShareStateWrites breaks ShareRedelivery "in an earlier epoch";
     detects_records_that_a_share_group_skips at 0: AdvanceShareStarts breaks ShareProgress "was skipped";
-    detects_share_lag_that_remains at 0: NeverExpireLocks breaks ShareProgress "start offset and lag";
+    detects_share_lag_that_remains at 10: NeverExpireLocks breaks ShareProgress "start offset and lag";
     detects_deliveries_beyond_the_limit at 0: ExceedDeliveryLimit breaks ShareProgress "but the limit is";
     detects_missing_dead_letters at 0: AcceptOnReject breaks DeadLetters "is not in the dead-letter queue";
     detects_decreasing_share_member_epochs at 0: StaleMemberEpochs breaks ShareEpochs "decreased";
