@@ -20,6 +20,7 @@ from streams_messages import (
 )
 from streams_requests import SCRIPTED_CONFIGS, TOPIC_RESOURCE, StreamsGroup, new_source, partition_counts
 
+import security
 import wire
 from cluster import eventually, grow_topic, topic_id
 from data import topic_name
@@ -262,6 +263,30 @@ def test_member_waits_if_an_internal_topic_cannot_be_created(group: StreamsGroup
     assert group.state() == ("NotReady", 2, 2)
     new_topic(group.address, changelog, 2)
     assert group.settle() == {"a": tasks(task_names(2))}
+
+
+@pytest.mark.chronik_only
+def test_internal_topics_count_toward_the_members_mutation_quota(group: StreamsGroup) -> None:
+    def set_rate(partitions_per_s: float) -> None:
+        with wire.Connection(group.address) as connection:
+            assert security.set_quota(connection, "client-id", None, "controller_mutation_rate", partitions_per_s) == 0
+
+    def join_with_changelog(joining: StreamsGroup) -> None:
+        changelog = internal_topic(topic_name("changelog"))
+        joining.topology = topology(subtopology(group.source.name, changelogs=[changelog]))
+        joining.join("a")
+
+    throttled = StreamsGroup(group.schemas, group.address, group.source)
+    set_rate(0.001)
+    try:
+        # The first creation may exceed the quota.
+        join_with_changelog(group)
+        assert group.settle() == {"a": tasks(task_names(2))}
+        join_with_changelog(throttled)
+        throttled.await_status("a", Status.MISSING_INTERNAL_TOPICS, "quota")
+    finally:
+        set_rate(1e9)
+    assert throttled.settle() == {"a": tasks(task_names(2))}
 
 
 def test_invalid_topology_creates_no_group_and_no_topic(group: StreamsGroup) -> None:
