@@ -7,18 +7,20 @@
 //! Nothing notifies a leader that an empty group was reset or deleted, and a client that has unsubscribed keeps its
 //! session open. The stored state is therefore verified before a new member gets records, and by every write.
 
+mod results;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use chronik_coordinator::StateResult;
 use chronik_share::{
-    Acknowledgement, Acquired, Batch, DeadLetters, Demand, NO_START_OFFSET, Settings, SharePartition,
-    SharePartitionId, ShareState, StateRequest, Version,
+    Acknowledgement, Acquired, Batch, DeadLetters, Demand, Settings, SharePartition, SharePartitionId,
+    ShareState, StateRequest, Version,
 };
 use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Now};
 use parking_lot::Mutex;
 
-use super::dead_letters::{DEAD_LETTERS_MAX, Outcome};
+use super::dead_letters::DEAD_LETTERS_MAX;
 use super::{Shares, add, read};
 use crate::partition::{Partition, Watcher};
 use crate::timers::{Expire, TimerKey};
@@ -393,122 +395,6 @@ impl ShareLeader {
             Task::Respond(all, result) => all.into_iter().for_each(|done| done(result.clone())),
             Task::Wake(watchers) => watchers.into_iter().for_each(|watcher| watcher.wake(now)),
         }
-    }
-
-    fn loaded(self: &Arc<Self>, now: Now, result: StateResult) {
-        let Some(shares) = self.shares.upgrade() else { return };
-        let settings = shares.settings(&self.id.group);
-        let loaded = result.and_then(|stored| {
-            let is_new = stored.start_offset == NO_START_OFFSET;
-            let records = if is_new {
-                SharePartition::starting_at(read::initial_offset(
-                    now,
-                    &self.partition,
-                    settings.offset_reset,
-                )?)
-            } else {
-                SharePartition::load(&stored, &settings.partition)
-            };
-            Ok((records, stored.state_epoch, is_new))
-        });
-        match loaded {
-            Ok((records, state_epoch, is_new)) => {
-                let mut state = self.state.lock();
-                (state.records, state.epoch) = (Some(records), state_epoch);
-                (state.awaits_start, state.has_news, state.verified_at) = (is_new, true, now.monotonic);
-                state.coordinator.end(now, false);
-                drop(state);
-                self.advance(now);
-            }
-            Err(error) => self.failed(now, error),
-        }
-    }
-
-    fn verified(self: &Arc<Self>, now: Now, result: StateResult) {
-        let stored = match result {
-            Ok(stored) => stored,
-            Err(error) => return self.failed(now, error),
-        };
-        let mut state = self.state.lock();
-        state.coordinator.end(now, false);
-        state.verified_at = now.monotonic;
-        state.has_news |= std::mem::take(&mut state.awaits_verification);
-        if (stored.state_epoch, stored.leader_epoch) != (state.epoch, self.leader_epoch.get())
-            || stored.start_offset == NO_START_OFFSET
-        {
-            drop(state);
-            return self.retire(now, IDLE);
-        }
-        drop(state);
-        self.advance(now);
-    }
-
-    fn written(self: &Arc<Self>, now: Now, result: Result<Version, ErrorCode>) {
-        let version = match result {
-            Ok(version) => version,
-            Err(error) => return self.failed(now, error),
-        };
-        let mut state = self.state.lock();
-        state.coordinator.end(now, false);
-        state.has_news |= std::mem::take(&mut state.awaits_start);
-        state.verified_at = now.monotonic;
-        if let Some(records) = &mut state.records {
-            records.mark_stored(version);
-        }
-        drop(state);
-        self.advance(now);
-    }
-
-    /// Handles a failed call to the coordinator. Changes stay applied and are written again, but the acknowledgements
-    /// that wait for them fail.
-    fn failed(self: &Arc<Self>, now: Now, error: ErrorCode) {
-        let mut state = self.state.lock();
-        let is_first = state.coordinator.end(now, true);
-        let is_loaded = state.records.is_some();
-        let permanent = if matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) {
-            Some(ErrorCode::NotLeaderOrFollower)
-        } else {
-            // The group was deleted, or has not been assigned the partition.
-            (error == ErrorCode::InvalidRequest).then_some(ErrorCode::UnknownTopicOrPartition)
-        };
-        let respond = state.fail_unconfirmed(permanent.unwrap_or(ErrorCode::CoordinatorNotAvailable));
-        drop(state);
-        if let Some(Task::Respond(all, result)) = respond {
-            for done in all {
-                done(result.clone());
-            }
-        }
-        let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
-        if let Some(client_error) = permanent {
-            if is_loaded {
-                tracing::info!(group, topic, partition, %error, "dropped a share partition whose state was reset, deleted or taken over");
-            }
-            return self.retire(now, client_error);
-        } else if is_first {
-            let action = if is_loaded { "update" } else { "read" };
-            tracing::warn!(group, topic, partition, %error, "cannot {action} the state of a share partition; will retry");
-        }
-        self.advance(now);
-    }
-
-    fn dead_letters_written(self: &Arc<Self>, now: Now, outcome: Outcome) {
-        let mut state = self.state.lock();
-        let is_first = state.dead_letters.end(now, outcome.is_err());
-        match (outcome, &mut state.records) {
-            (Ok(finished), Some(records)) => {
-                for letters in finished {
-                    records.finish_dead_letters(letters.first, letters.last);
-                }
-                state.has_news = true;
-            }
-            (Err(error), _) if is_first => {
-                let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
-                tracing::info!(group, topic, partition, %error, "cannot write to the dead-letter queue yet; will retry");
-            }
-            (Ok(_) | Err(_), _) => {}
-        }
-        drop(state);
-        self.advance(now);
     }
 
     fn rearm(self: &Arc<Self>, state: &mut State, now: Now, shares: &Shares) {

@@ -1,0 +1,129 @@
+//! Applies the results of a share partition's calls to its coordinator, and of its writes to the dead-letter queue.
+
+use std::sync::Arc;
+
+use chronik_coordinator::StateResult;
+use chronik_share::{NO_START_OFFSET, SharePartition, Version};
+use chronik_types::{ErrorCode, Now};
+
+use super::{IDLE, ShareLeader, Task};
+use crate::shares::dead_letters::Outcome;
+use crate::shares::read;
+
+impl ShareLeader {
+    pub(super) fn loaded(self: &Arc<Self>, now: Now, result: StateResult) {
+        let Some(shares) = self.shares.upgrade() else { return };
+        let settings = shares.settings(&self.id.group);
+        let loaded = result.and_then(|stored| {
+            let is_new = stored.start_offset == NO_START_OFFSET;
+            let records = if is_new {
+                SharePartition::starting_at(read::initial_offset(
+                    now,
+                    &self.partition,
+                    settings.offset_reset,
+                )?)
+            } else {
+                SharePartition::load(&stored, &settings.partition)
+            };
+            Ok((records, stored.state_epoch, is_new))
+        });
+        match loaded {
+            Ok((records, state_epoch, is_new)) => {
+                let mut state = self.state.lock();
+                (state.records, state.epoch) = (Some(records), state_epoch);
+                (state.awaits_start, state.has_news, state.verified_at) = (is_new, true, now.monotonic);
+                state.coordinator.end(now, false);
+                drop(state);
+                self.advance(now);
+            }
+            Err(error) => self.failed(now, error),
+        }
+    }
+
+    pub(super) fn verified(self: &Arc<Self>, now: Now, result: StateResult) {
+        let stored = match result {
+            Ok(stored) => stored,
+            Err(error) => return self.failed(now, error),
+        };
+        let mut state = self.state.lock();
+        state.coordinator.end(now, false);
+        state.verified_at = now.monotonic;
+        state.has_news |= std::mem::take(&mut state.awaits_verification);
+        if (stored.state_epoch, stored.leader_epoch) != (state.epoch, self.leader_epoch.get())
+            || stored.start_offset == NO_START_OFFSET
+        {
+            drop(state);
+            return self.retire(now, IDLE);
+        }
+        drop(state);
+        self.advance(now);
+    }
+
+    pub(super) fn written(self: &Arc<Self>, now: Now, result: Result<Version, ErrorCode>) {
+        let version = match result {
+            Ok(version) => version,
+            Err(error) => return self.failed(now, error),
+        };
+        let mut state = self.state.lock();
+        state.coordinator.end(now, false);
+        state.has_news |= std::mem::take(&mut state.awaits_start);
+        state.verified_at = now.monotonic;
+        if let Some(records) = &mut state.records {
+            records.mark_stored(version);
+        }
+        drop(state);
+        self.advance(now);
+    }
+
+    /// Handles a failed call to the coordinator. Changes stay applied and are written again, but the acknowledgements
+    /// that wait for them fail.
+    fn failed(self: &Arc<Self>, now: Now, error: ErrorCode) {
+        let mut state = self.state.lock();
+        let is_first = state.coordinator.end(now, true);
+        let is_loaded = state.records.is_some();
+        let permanent = if matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch) {
+            Some(ErrorCode::NotLeaderOrFollower)
+        } else {
+            // The group was deleted, or has not been assigned the partition.
+            (error == ErrorCode::InvalidRequest).then_some(ErrorCode::UnknownTopicOrPartition)
+        };
+        let respond = state.fail_unconfirmed(permanent.unwrap_or(ErrorCode::CoordinatorNotAvailable));
+        drop(state);
+        if let Some(Task::Respond(all, result)) = respond {
+            for done in all {
+                done(result.clone());
+            }
+        }
+        let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
+        if let Some(client_error) = permanent {
+            if is_loaded {
+                tracing::info!(group, topic, partition, %error, "dropped a share partition whose state was reset, deleted or taken over");
+            }
+            return self.retire(now, client_error);
+        } else if is_first {
+            let action = if is_loaded { "update" } else { "read" };
+            tracing::warn!(group, topic, partition, %error, "cannot {action} the state of a share partition; will retry");
+        }
+        self.advance(now);
+    }
+
+    pub(super) fn dead_letters_written(self: &Arc<Self>, now: Now, outcome: Outcome) {
+        let mut state = self.state.lock();
+        let is_first = state.dead_letters.end(now, outcome.is_err());
+        match (outcome, &mut state.records) {
+            (Ok(finished), Some(records)) => {
+                for letters in finished {
+                    records.finish_dead_letters(letters.first, letters.last);
+                }
+                state.has_news = true;
+            }
+            (Err(error), _) if is_first => {
+                let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
+                tracing::info!(group, topic, partition, %error, "cannot write to the dead-letter queue yet; will retry");
+            }
+            (Ok(_) | Err(_), _) => {}
+        }
+        drop(state);
+        self.advance(now);
+    }
+}
