@@ -43,6 +43,8 @@ struct Session {
     partitions: BTreeSet<TopicPartition>,
     /// The position of the partition that the next fetch reads first.
     turn: usize,
+    /// Set by the final request. Its acknowledgements may wake a parked fetch, which must not acquire more records.
+    is_closing: bool,
 }
 
 impl Session {
@@ -106,6 +108,7 @@ impl Shares {
             epoch: OPEN_EPOCH,
             partitions: BTreeSet::new(),
             turn: 0,
+            is_closing: false,
         };
         sessions.by_member.insert(key.clone(), session);
         drop(sessions);
@@ -133,6 +136,7 @@ impl Shares {
         let Sessions { by_member, partition_count } = &mut *sessions;
         let session = by_member.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
         if epoch == CLOSE_EPOCH {
+            session.is_closing = true;
             return Ok((session.id, Vec::new()));
         } else if epoch != session.epoch {
             return Err(ErrorCode::InvalidShareSessionEpoch);
@@ -170,7 +174,11 @@ impl Shares {
 
     /// Whether a session is still open. A fetch that outlives its session must not acquire records.
     pub(crate) fn is_open(&self, key: &MemberKey, session_id: u64) -> bool {
-        self.sessions.lock().by_member.get(key).is_some_and(|session| session.id == session_id)
+        self.sessions
+            .lock()
+            .by_member
+            .get(key)
+            .is_some_and(|session| session.id == session_id && !session.is_closing)
     }
 
     /// Closes a member's session, and releases its records.
