@@ -15,8 +15,8 @@ CRATES = [
     ["types", "disk", "protocol-gen", "commit", "protobuf-build"],
     ["protocol", "assignment", "security", "replication", "share"],
     ["metadata", "tls"],
-    ["log", "raft", "controller", "coordinator", "identity", "client"],
-    ["broker", "admin", "bench"],
+    ["log", "raft", "controller", "coordinator", "identity", "client", "remote"],
+    ["broker", "admin", "bench", "store"],
     ["cli", "console", "net"],
     ["server", "sim"],
 ]
@@ -26,11 +26,12 @@ BROKER = [
     ["cluster", "context", "partition"],
     ["authorization", "fetch_session", "partitions", "peer", "producer_ids", "waiting"],
     ["authentication", "coordination", "replication"],
+    ["remote"],
     ["share_state"],
     ["groups", "quotas"],
     ["transactions"],
     ["controller"],
-    ["shares"],
+    ["remote_control", "shares"],
 ]
 # These modules assemble the broker, and may use each other.
 COMPOSITION = {"assembly", "broker", "quorum_lease"}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 
 use crate::image::MetadataImage;
-use crate::records::{ConfigResource, PartitionImage, TopicImage};
+use crate::records::{ConfigResource, PartitionImage, PartitionKey, TopicImage};
 
 /// The changes from an image to a later one.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,6 +23,8 @@ pub struct Delta {
     pub brokers_changed: Vec<NodeId>,
     /// Added, removed or changed cluster members.
     pub members_changed: Vec<NodeId>,
+    /// The partitions whose remote heads were added, changed or removed, except those of deleted topics.
+    pub heads_changed: Vec<PartitionKey>,
 }
 
 /// A new or changed partition.
@@ -48,6 +50,7 @@ pub(super) struct Touched {
     pub(super) configs: BTreeSet<ConfigResource>,
     pub(super) brokers: BTreeSet<NodeId>,
     pub(super) members: BTreeSet<NodeId>,
+    pub(super) heads: BTreeSet<PartitionKey>,
 }
 
 impl Delta {
@@ -70,6 +73,7 @@ impl Delta {
             touched.configs.extend(one.config_resources().map(|(resource, _)| resource.clone()));
             touched.brokers.extend(one.brokers().map(|broker| broker.id));
             touched.members.extend(one.members().map(|member| member.id));
+            touched.heads.extend(one.remote_heads().map(|(key, _)| key));
         }
         Self::of(old, new, &touched)
     }
@@ -110,6 +114,10 @@ impl Delta {
         delta.brokers_changed.extend(touched.brokers.iter().filter(differs));
         let differs = |node_id: &&NodeId| old.member(**node_id) != new.member(**node_id);
         delta.members_changed.extend(touched.members.iter().filter(differs));
+        let differs = |key: &&PartitionKey| {
+            new.topic_by_id(key.topic_id).is_some() && old.remote_head(**key) != new.remote_head(**key)
+        };
+        delta.heads_changed.extend(touched.heads.iter().filter(differs));
         delta
     }
 }

@@ -2,6 +2,7 @@
 
 mod balance;
 mod log;
+mod remote;
 mod security;
 mod shares;
 
@@ -13,6 +14,7 @@ pub use chronik_coordinator::{
     StreamsGroupConfig, Timing, TransactionConfig,
 };
 pub use log::{log_config, topic_log_config};
+pub use remote::RemoteConfig;
 pub use security::{Authorization, ListenerAuthentication, SecurityConfig};
 pub use shares::{Overridable, ShareConfig};
 
@@ -132,6 +134,8 @@ pub struct BrokerConfig {
     pub streams_protocol_enabled: bool,
     /// The settings of share partitions and of the share coordinator.
     pub shares: ShareConfig,
+    /// The settings of remote storage.
+    pub remote: RemoteConfig,
     /// Partitions of `__consumer_offsets` when it is created.
     pub offsets_topic_num_partitions: i32,
     /// Its replication factor, capped by the number of brokers.
@@ -201,6 +205,7 @@ impl Default for BrokerConfig {
             consumer_protocol_enabled: true,
             streams_protocol_enabled: true,
             shares: ShareConfig::default(),
+            remote: RemoteConfig::default(),
             offsets_topic_num_partitions: 50,
             offsets_topic_replication_factor: 3,
             offsets_topic_segment_bytes: 104_857_600,

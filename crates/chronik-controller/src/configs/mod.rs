@@ -10,6 +10,7 @@ mod ignored;
 mod kafka_names;
 mod loggers;
 mod offset_reset;
+mod remote;
 mod topic;
 mod values;
 
@@ -24,6 +25,7 @@ pub use kafka_names::{
 };
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
 pub use offset_reset::OffsetReset;
+pub use remote::{RemoteSettings, TimeAndSize};
 pub use topic::{
     AllowedValues, ConfigSource, ConfigType, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicCleanup,
     TopicCompression, TopicConfigDef, TopicOverrides, TopicSettings, check_topic_constraints, effective,

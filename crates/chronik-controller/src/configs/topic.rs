@@ -282,6 +282,13 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "Whether segment files are created at full size. Has no effect: Chronik never does this."
     ),
     def!(
+        "remote.backup.enable",
+        Some("log.remote.backup.enable"),
+        "true",
+        AllowedValues::Boolean,
+        "Whether the topic is uploaded to remote storage for a restore, even if it is not tiered."
+    ),
+    def!(
         "remote.copy.lag.bytes",
         Some("log.remote.copy.lag.bytes"),
         "-1",
@@ -572,7 +579,7 @@ where
 }
 
 /// Parses a config's effective value. Falls back to the default if a value stored by another version does not parse.
-fn number<T: std::str::FromStr>(name: &str, overrides: &TopicOverrides, broker: &BrokerValues) -> T {
+pub(super) fn number<T: std::str::FromStr>(name: &str, overrides: &TopicOverrides, broker: &BrokerValues) -> T {
     let def = TopicConfigDef::find(name).expect("the name is in the table");
     let (value, _) = effective(def, overrides, broker);
     value

@@ -16,6 +16,8 @@ mod partition;
 mod producer_ids;
 mod quota;
 mod reassignment;
+mod remote;
+mod remote_head;
 mod roles;
 mod topic;
 
@@ -37,6 +39,11 @@ pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateI
 pub use producer_ids::AllocateProducerIds;
 pub use quota::{QuotaEntityMessage, QuotaMap, QuotaNameMessage, SetClientQuota};
 pub use reassignment::{Reassignment, SetReplicas};
+pub use remote::{NoteCheckpoint, REMOTE_FORMAT, RemoteState, SetRemoteLocation, SetRemoteState};
+pub use remote_head::{
+    CommitRemote, EPOCHS_MAX, EpochStart, MarkCheckpointed, PartitionKey, PartitionMessage, RemoteContents,
+    RemoteHead, RemoteSize, RestoreHead, SetLogStart,
+};
 pub use roles::Roles;
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 
@@ -161,6 +168,15 @@ records! {
     format 5 {}
     // No new command: the features `share.version` and `streams.version`, and the configs of these groups.
     format 6 {}
+    format 7 {
+        24 SetRemoteLocation,
+        25 SetRemoteState,
+        26 NoteCheckpoint,
+        27 CommitRemote,
+        28 SetLogStart,
+        29 MarkCheckpointed,
+        30 RestoreHead,
+    }
 }
 
 macro_rules! sections {
@@ -198,6 +214,7 @@ sections! {
     acls: acl::AclSection,
     credentials: credential::Credentials,
     quotas: quota::Quotas,
+    remote: remote::Remote,
 }
 
 macro_rules! topic_id_field {

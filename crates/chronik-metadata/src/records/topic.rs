@@ -120,6 +120,7 @@ impl Record for DeleteTopic {
         draft.topics.insert(topic_id, None);
         draft.touched.topics.insert(topic_id);
         draft.put_configs(ConfigResource::Topic(name), ConfigMap::new());
+        draft.next.sections.remote.heads.remove_mut(&topic_id);
         Ok(CommandOutput::Done)
     }
 }

@@ -1,0 +1,39 @@
+//! The settings of remote storage.
+
+use chronik_remote::Store;
+
+/// The settings of remote storage.
+#[derive(Clone, Debug)]
+pub struct RemoteConfig {
+    /// The bucket of `remote.storage.url`.
+    pub store: Option<Store>,
+    /// `restore`: the id of the cluster to restore from the bucket, if this cluster is empty.
+    pub restore: Option<String>,
+    /// `remote.log.manager.task.interval.ms`: the interval between checkpoints.
+    pub task_interval_ms: u64,
+    /// `remote.checkpoint.retention.ms`: how much older than the newest checkpoint the others may be.
+    pub checkpoint_retention_ms: u64,
+    /// `remote.upload.interval.ms`: the longest that a record waits for its upload to begin.
+    pub upload_interval_ms: u64,
+    /// `log.retention.check.interval.ms`.
+    pub retention_check_interval_ms: u64,
+    /// `remote.cache.bytes`: the memory for downloaded records and indexes.
+    pub cache_bytes: u64,
+    /// The size from which an object is complete. Uploads use at most four times this memory.
+    pub object_bytes: u64,
+}
+
+impl Default for RemoteConfig {
+    fn default() -> Self {
+        Self {
+            store: None,
+            restore: None,
+            task_interval_ms: 30_000,
+            checkpoint_retention_ms: 3_600_000,
+            upload_interval_ms: 600_000,
+            retention_check_interval_ms: 300_000,
+            cache_bytes: 128 << 20,
+            object_bytes: 32 << 20,
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Remote storage without IO: the layout and formats of a bucket, and the algorithms that read and maintain it.
+//!
+//! Partition leaders upload offset ranges as immutable objects. The metadata log holds one
+//! [`RemoteHead`](chronik_metadata::RemoteHead) per partition, which names a [`Manifest`] of these objects. All access
+//! goes through the [`Bucket`] trait, and all waiting is in futures that an [`Executor`] polls, so the simulator can
+//! run this code deterministically.
+
+mod bucket;
+mod envelope;
+mod error;
+mod executor;
+pub mod keys;
+mod manifest;
+mod memory;
+mod object;
+
+pub use bucket::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, Store};
+pub use error::RemoteError;
+pub use executor::Executor;
+pub use manifest::{Manifest, ObjectEntry, PAGE_ENTRIES, Page, PageEntry, Span};
+pub use memory::MemoryBucket;
+pub use object::{Aborted, BLOCK_BYTES, Block, ObjectBuilder, Trailer};

@@ -1,0 +1,1 @@
+//! Buckets on S3, Google Cloud Storage, Azure Blob Storage and local directories.
