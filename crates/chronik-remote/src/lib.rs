@@ -13,6 +13,7 @@ pub mod keys;
 mod manifest;
 mod memory;
 mod object;
+mod reader;
 
 pub use bucket::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, Store};
 pub use error::RemoteError;
@@ -20,3 +21,4 @@ pub use executor::Executor;
 pub use manifest::{Manifest, ObjectEntry, PAGE_ENTRIES, Page, PageEntry, Span};
 pub use memory::MemoryBucket;
 pub use object::{Aborted, BLOCK_BYTES, Block, ObjectBuilder, Trailer};
+pub use reader::{FoundRecord, Reader, ReaderStats, RemoteRead, RemoteRequest};
