@@ -1,1 +1,55 @@
 //! Buckets on S3, Google Cloud Storage, Azure Blob Storage and local directories.
+//!
+//! [`open`] implements [`Bucket`](chronik_remote::Bucket) with the `object_store` crate, on threads of its own. Every
+//! operation has a deadline, and no error contains a credential.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a bucket is not on the `Disk`; the simulator replaces it whole"
+)]
+
+mod backend;
+mod blocking;
+mod client;
+mod cloud;
+mod deadline;
+mod directory;
+mod failure;
+mod http;
+mod location;
+mod probe;
+mod variables;
+
+use chronik_remote::Store;
+use thiserror::Error;
+
+pub use blocking::block_on;
+pub use location::{Location, UrlError};
+pub use probe::{ProbeError, probe};
+
+use variables::Variables;
+
+/// Why a bucket's client cannot be created. The message is one line with the remedy.
+#[derive(Clone, Debug, Error)]
+pub enum OpenError {
+    /// The URL is invalid.
+    #[error("the remote storage URL {0}")]
+    Url(UrlError),
+    /// The provider's variables are invalid, or the system lacks something.
+    #[error("cannot use {location}: {cause}")]
+    Client {
+        /// The URL.
+        location: String,
+        /// The cause and the remedy.
+        cause: String,
+    },
+}
+
+/// Creates the client for the bucket at `url`, without contacting it. The endpoint, the region and the credentials come
+/// from the provider's environment variables.
+///
+/// Dropping the last clone of the store abandons the operations in flight.
+pub fn open(url: &str) -> Result<Store, OpenError> {
+    let location = url.parse().map_err(OpenError::Url)?;
+    client::connect(&location, &Variables::of_process(), deadline::TIMEOUT)
+}

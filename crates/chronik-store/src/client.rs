@@ -1,0 +1,206 @@
+//! Runs a backend's operations on their own threads, with bounded concurrency, deadlines and quick retries.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_remote::{Bucket, BucketDone, BucketError, Listed, PutMode, Store};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
+
+use crate::OpenError;
+use crate::backend::{Attempt, Backend};
+use crate::cloud::Cloud;
+use crate::deadline::Deadline;
+use crate::directory::Directory;
+use crate::failure::Failure;
+use crate::location::Location;
+use crate::variables::Variables;
+
+/// The threads for HTTP and for callbacks. One can hash an upload while the other serves reads.
+const WORKER_THREADS: usize = 2;
+/// How many writes may be in flight.
+const WRITES_MAX: usize = 8;
+/// How many listings and deletions may be in flight.
+const MAINTENANCE_MAX: usize = 4;
+/// The threads for name lookups and credential files, beyond one for each operation in flight.
+const SPARE_BLOCKING_THREADS: usize = 2;
+/// The pause before each retry. Callers retry with longer pauses.
+const RETRY_PAUSES: &[Duration] = &[Duration::from_millis(50), Duration::from_millis(250)];
+
+/// Creates the client for a location. `timeout` is the time for an operation on a small object.
+pub(crate) fn connect(
+    location: &Location,
+    variables: &Variables,
+    timeout: Duration,
+) -> Result<Store, OpenError> {
+    let store = match &location.bucket {
+        Some((provider, name)) => Cloud::new(*provider, name, &location.path, variables)
+            .and_then(|cloud| Client::start(cloud, location, timeout)),
+        None => Client::start(Directory::new(location.path.as_ref()), location, timeout),
+    };
+    store.map_err(|cause| OpenError::Client { location: location.to_string(), cause })
+}
+
+struct Client<B> {
+    backend: Arc<B>,
+    location: String,
+    timeout: Duration,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+    // Each kind of operation has its own permits, so that hung writes cannot delay reads. Operations wait for a permit
+    // in order, and only until their deadline.
+    reads: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
+    maintenance: Arc<Semaphore>,
+}
+
+impl<B: Backend> Client<B> {
+    fn start(backend: B, location: &Location, timeout: Duration) -> Result<Store, String> {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(WORKER_THREADS)
+            .max_blocking_threads(B::READS_MAX + WRITES_MAX + MAINTENANCE_MAX + SPARE_BLOCKING_THREADS)
+            .thread_name("bucket")
+            .enable_all()
+            .build()
+            .map_err(|error| format!("cannot start its threads: {error}"))?;
+        Ok(Store::new(Arc::new(Self {
+            backend: Arc::new(backend),
+            location: location.to_string(),
+            timeout,
+            runtime: Some(runtime),
+            reads: Arc::new(Semaphore::new(B::READS_MAX)),
+            writes: Arc::new(Semaphore::new(WRITES_MAX)),
+            maintenance: Arc::new(Semaphore::new(MAINTENANCE_MAX)),
+        })))
+    }
+
+    fn deadline(&self) -> Arc<Deadline> {
+        Arc::new(Deadline::new(self.timeout))
+    }
+
+    /// Starts `work` once it has a permit, and reports its result or its timeout. `verb` and `key` are for the error.
+    fn spawn<T: Send + 'static>(
+        &self,
+        (verb, key): (&str, &str),
+        permits: &Arc<Semaphore>,
+        deadline: Arc<Deadline>,
+        work: impl Attempt<T> + 'static,
+        done: BucketDone<T>,
+    ) {
+        let Some(runtime) = &self.runtime else { return };
+        let action = format!("cannot {verb} {}/{key}", self.location);
+        let (permits, backend, work) = (Arc::clone(permits), Arc::clone(&self.backend), Box::pin(work));
+        runtime.spawn(async move {
+            let result = run(permits, &deadline, work, B::IS_CANCELLABLE).await.unwrap_or_else(|| {
+                let seconds = deadline.elapsed().as_secs();
+                Err(Failure::new(format!("timed out after {seconds} s; {}", backend.timeout_remedy())))
+            });
+            done(
+                result
+                    .map_err(|failure| BucketError::new(failure.kind, format!("{action}: {}", failure.text))),
+            );
+        });
+    }
+}
+
+/// Returns `None` if the deadline passes. Work that cannot be cancelled keeps its permit until it ends, which bounds the
+/// threads that a hung file system can take.
+async fn run<T: Send + 'static>(
+    permits: Arc<Semaphore>,
+    deadline: &Deadline,
+    work: impl Attempt<T> + 'static,
+    is_cancellable: bool,
+) -> Option<Result<T, Failure>> {
+    let permit = deadline.limit(permits.acquire_owned()).await?;
+    let mut task = tokio::spawn(async move {
+        let _permit = permit;
+        work.await
+    });
+    let joined = deadline.limit(&mut task).await;
+    if joined.is_none() && is_cancellable {
+        task.abort();
+    }
+    Some(joined?.unwrap_or_else(|_| Err(Failure::new("the bucket's client has stopped"))))
+}
+
+/// Repeats an attempt after each of `pauses` while its failure is transient.
+async fn retry<T, F: Attempt<T>>(pauses: &[Duration], attempt: impl Fn() -> F) -> Result<T, Failure> {
+    for pause in pauses {
+        match attempt().await {
+            Err(failure) if failure.is_transient => {}
+            result => return result,
+        }
+        tokio::time::sleep(*pause).await;
+    }
+    attempt().await
+}
+
+fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
+    items.sort_unstable();
+    items
+}
+
+impl<B: Backend> Bucket for Client<B> {
+    fn location(&self) -> &str {
+        &self.location
+    }
+
+    fn put(&self, key: &str, bytes: Bytes, mode: PutMode, done: BucketDone<()>) {
+        let (backend, name, deadline) = (Arc::clone(&self.backend), key.to_owned(), self.deadline());
+        deadline.allow_bytes(bytes.len() as u64);
+        let (verb, pauses) = match mode {
+            PutMode::Overwrite => ("write", RETRY_PAUSES),
+            // After a lost response, a retry would report this write's own object as another writer's.
+            PutMode::Create => ("create", &[][..]),
+        };
+        let work = async move { retry(pauses, || backend.put(&name, bytes.clone(), mode)).await };
+        self.spawn((verb, key), &self.writes, deadline, work, done);
+    }
+
+    fn get(&self, key: &str, range: Option<Range<u64>>, done: BucketDone<Bytes>) {
+        // HTTP has no empty range.
+        if range.as_ref().is_some_and(Range::is_empty) {
+            return done(Ok(Bytes::new()));
+        }
+        let (backend, name, deadline) = (Arc::clone(&self.backend), key.to_owned(), self.deadline());
+        let limit = Arc::clone(&deadline);
+        let work = async move { retry(RETRY_PAUSES, || backend.get(&name, range.clone(), &limit)).await };
+        self.spawn(("read", key), &self.reads, deadline, work, done);
+    }
+
+    fn list(&self, prefix: &str, done: BucketDone<Vec<Listed>>) {
+        let (backend, name, deadline) = (Arc::clone(&self.backend), prefix.to_owned(), self.deadline());
+        let limit = Arc::clone(&deadline);
+        let work = async move { retry(RETRY_PAUSES, || backend.list(&name, &limit)).await.map(sorted) };
+        self.spawn(("list", prefix), &self.maintenance, deadline, work, done);
+    }
+
+    fn list_prefixes(&self, prefix: &str, done: BucketDone<Vec<String>>) {
+        let (backend, name) = (Arc::clone(&self.backend), prefix.to_owned());
+        let work = async move { retry(RETRY_PAUSES, || backend.list_prefixes(&name)).await.map(sorted) };
+        self.spawn(("list", prefix), &self.maintenance, self.deadline(), work, done);
+    }
+
+    fn delete(&self, keys: Vec<String>, done: BucketDone<()>) {
+        let shown = match keys.as_slice() {
+            [] => return done(Ok(())),
+            [only] => only.clone(),
+            [first, others @ ..] => format!("{first} and {} more", others.len()),
+        };
+        let (backend, deadline) = (Arc::clone(&self.backend), self.deadline());
+        let limit = Arc::clone(&deadline);
+        let work = async move { retry(RETRY_PAUSES, || backend.delete(&keys, &limit)).await };
+        self.spawn(("delete", &shown), &self.maintenance, deadline, work, done);
+    }
+}
+
+impl<B> Drop for Client<B> {
+    /// Does not wait for hung operations, and also works in a callback.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
