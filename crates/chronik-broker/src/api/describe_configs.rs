@@ -169,6 +169,7 @@ fn describe(
             let values = broker.cluster.configs.values();
             let entries = broker.cluster.configs.entries().iter().filter(|entry| wanted(&entry.name));
             let known = entries
+                .filter(|entry| values.lists(&entry.name, &TopicOverrides::new()))
                 .map(|entry| broker_config(broker, entry, &values, detail))
                 .filter(|config| config.value.is_some() || !THROTTLE_RATES.contains(&config.name.as_str()));
             let unknown =
@@ -223,7 +224,7 @@ fn describe_topic(
     let overrides =
         image.configs(&ConfigResource::Topic(Arc::clone(&topic.name))).map_or(&none, |found| found);
     let values = broker.cluster.configs.values();
-    let defs = TOPIC_CONFIGS.iter().filter(|def| wanted(def.name));
+    let defs = TOPIC_CONFIGS.iter().filter(|def| wanted(def.name) && values.lists(def.name, overrides));
     Ok(defs.map(|def| topic_config(broker, def, overrides, &values, detail)).collect())
 }
 

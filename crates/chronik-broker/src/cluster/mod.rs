@@ -67,7 +67,8 @@ impl Cluster {
         random: Random,
     ) -> Self {
         let entries = config.entries.clone();
-        let configs = BrokerConfigs::new(config.node_id, entries, &config.topic_values, &metadata.image());
+        let given = config.topic_values.clone().with_remote_storage(config.remote.store.is_some());
+        let configs = BrokerConfigs::new(config.node_id, entries, &given, &metadata.image());
         Self {
             incarnation: random.next_u128(),
             lost_brokers: LostBrokers::default(),

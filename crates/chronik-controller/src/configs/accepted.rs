@@ -1,5 +1,7 @@
-//! Kafka's dynamic broker configs that Chronik accepts for compatibility. They have no effect, except for the
-//! replication throttle rates, which followers read from the image.
+//! Kafka's dynamic broker configs that a broker accepts even if the server lists no setting for them.
+//!
+//! The replication throttle rates take effect, and with a bucket so do the rates, the timeouts and
+//! `follower.fetch.last.tiered.offset.enable` of remote storage. The others have no effect.
 //!
 //! Scripts and operators set them together with other configs, so they are validated, stored and described as in Kafka.
 //! Security and address configs are not accepted this way, because they must not appear to be in effect.

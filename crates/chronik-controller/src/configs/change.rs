@@ -9,6 +9,7 @@ use chronik_metadata::{
 };
 use chronik_types::{ErrorCode, validate_topic_name};
 
+use super::remote_rules::{check_inherited_policy, check_remote_constraints};
 use super::{
     BrokerConfigs, BrokerRule, GroupConfigDef, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER, TopicConfigDef,
     check_topic_constraints, is_kafka_broker_config, resource_type,
@@ -298,7 +299,9 @@ impl BrokerConfigs {
                 .ok_or_else(|| invalid_config(format!("Unknown topic config name: {key}")))?;
             next.insert(key, def.normalize(&value).map_err(invalid_config)?);
         }
-        check_topic_constraints(&next, &self.values()).map_err(invalid_config)?;
+        let values = self.values();
+        check_topic_constraints(&next, &values).map_err(invalid_config)?;
+        check_remote_constraints(image, name, &next, &values).map_err(invalid_config)?;
         if image.topic(name).is_none() {
             let message = format!("The topic '{name}' does not exist.");
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
@@ -407,6 +410,9 @@ impl BrokerConfigs {
         let mut broken = BrokerRule::violated(|name| self.number(name, &values));
         if let Some(rule) = broken.find(|rule| rule.names.iter().any(|name| requested.contains(name))) {
             return Err(invalid_request(rule.requirement));
+        }
+        if values.get("log.cleanup.policy") != self.values().get("log.cleanup.policy") {
+            check_inherited_policy(image, &values).map_err(invalid_request)?;
         }
         // Every leader must enforce the minimum that the controller assumes for the ELR.
         let wanted_min = next.get(MIN_INSYNC_REPLICAS);

@@ -11,6 +11,7 @@ mod kafka_names;
 mod loggers;
 mod offset_reset;
 mod remote;
+mod remote_rules;
 mod topic;
 mod values;
 
@@ -26,6 +27,7 @@ pub use kafka_names::{
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
 pub use offset_reset::OffsetReset;
 pub use remote::{RemoteSettings, TimeAndSize};
+pub(crate) use remote_rules::check_remote_constraints;
 pub use topic::{
     AllowedValues, ConfigSource, ConfigType, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicCleanup,
     TopicCompression, TopicConfigDef, TopicOverrides, TopicSettings, check_topic_constraints, effective,

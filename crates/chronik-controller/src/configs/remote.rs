@@ -43,7 +43,8 @@ impl RemoteSettings {
             value if value == inherits => inherited,
             value => limit(value),
         };
-        let retention = TimeAndSize { ms: limit(long("retention.ms")), bytes: limit(long("retention.bytes")) };
+        let retention =
+            TimeAndSize { ms: limit(long("retention.ms")), bytes: limit(long("retention.bytes")) };
         let local_retention = TimeAndSize {
             ms: or("local.retention.ms", SAME_AS_TOTAL, retention.ms),
             bytes: or("local.retention.bytes", SAME_AS_TOTAL, retention.bytes),

@@ -34,8 +34,6 @@ pub enum ConfigType {
 pub enum AllowedValues {
     /// `true` or `false`.
     Boolean,
-    /// `false` only, because `true` requires tiered storage.
-    NoTieredStorage,
     /// A 32-bit integer in a closed range.
     Int(i32, i32),
     /// A gzip level: 1 to 9, or −1 for gzip's default.
@@ -198,14 +196,16 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("log.local.retention.bytes"),
         "-2",
         AllowedValues::Long(-2, i64::MAX),
-        "Bytes kept locally with tiered storage. Chronik has no tiered storage, so retention.bytes applies."
+        "The size of a tiered partition on disk before its oldest uploaded segments are evicted, in bytes; -2 means \
+         retention.bytes, and -1 no limit."
     ),
     def!(
         "local.retention.ms",
         Some("log.local.retention.ms"),
         "-2",
         AllowedValues::Long(-2, i64::MAX),
-        "Time kept locally with tiered storage. Chronik has no tiered storage, so retention.ms applies."
+        "The age at which a tiered topic's uploaded segments are evicted from disk, in milliseconds; -2 means \
+         retention.ms, and -1 no limit."
     ),
     def!(
         "max.compaction.lag.ms",
@@ -293,38 +293,39 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         Some("log.remote.copy.lag.bytes"),
         "-1",
         AllowedValues::Long(-1, i64::MAX),
-        "The bytes that must follow a segment before it is copied to tiered storage. Has no effect: Chronik has no \
-         tiered storage."
+        "Postpones a tiered topic's uploads until this many bytes follow a segment, or remote.copy.lag.ms has passed; \
+         0 means no delay, and -1 local.retention.bytes."
     ),
     def!(
         "remote.copy.lag.ms",
         Some("log.remote.copy.lag.ms"),
         "0",
         AllowedValues::Long(-1, i64::MAX),
-        "The age at which a segment is copied to tiered storage, in milliseconds. Has no effect: Chronik has no \
-         tiered storage."
+        "Postpones a tiered topic's uploads until a segment has this age in milliseconds, or remote.copy.lag.bytes \
+         follow it; 0 means no delay, and -1 local.retention.ms."
     ),
     def!(
         "remote.log.copy.disable",
         None,
         "false",
         AllowedValues::Boolean,
-        "Whether copying to tiered storage is disabled. Has no effect: Chronik has no tiered storage."
+        "Whether a tiered topic's uploads and eviction are suspended. Its remote records stay readable, and its local \
+         retention must equal its total retention."
     ),
     def!(
         "remote.log.delete.on.disable",
         None,
         "false",
         AllowedValues::Boolean,
-        "Whether remote data is deleted when tiered storage is disabled. Has no effect: Chronik has no \
-         tiered storage."
+        "Must be true to turn remote.storage.enable off, which deletes the records that are only in remote storage."
     ),
     def!(
         "remote.storage.enable",
         None,
         "false",
-        AllowedValues::NoTieredStorage,
-        "Whether the topic uses tiered storage, which Chronik does not have."
+        AllowedValues::Boolean,
+        "Whether the topic is tiered: its records are uploaded to remote storage, evicted from disk by \
+         local.retention.ms and local.retention.bytes, and then read from the bucket. Requires remote.storage.url."
     ),
     def!(
         "retention.bytes",
@@ -403,7 +404,7 @@ impl AllowedValues {
     /// The config type of these values, for DescribeConfigs.
     pub const fn config_type(self) -> ConfigType {
         match self {
-            Self::Boolean | Self::NoTieredStorage => ConfigType::Boolean,
+            Self::Boolean => ConfigType::Boolean,
             Self::Int(..) | Self::GzipLevel | Self::OnlyInt(..) => ConfigType::Int,
             Self::Long(..) | Self::BrokerRetentionMs => ConfigType::Long,
             Self::Double(..) => ConfigType::Double,
@@ -418,12 +419,7 @@ impl AllowedValues {
         let refuse =
             |why: &str| -> String { format!("Invalid value {value} for configuration {name}: {why}") };
         match self {
-            Self::Boolean | Self::NoTieredStorage => match text.to_ascii_lowercase().as_str() {
-                "true" if self == Self::NoTieredStorage => {
-                    Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote \
-                         log storage."
-                        .to_owned())
-                }
+            Self::Boolean => match text.to_ascii_lowercase().as_str() {
                 word @ ("true" | "false") => Ok(word.to_owned()),
                 _ => Err(refuse("Expected value to be either true or false")),
             },
@@ -579,7 +575,11 @@ where
 }
 
 /// Parses a config's effective value. Falls back to the default if a value stored by another version does not parse.
-pub(super) fn number<T: std::str::FromStr>(name: &str, overrides: &TopicOverrides, broker: &BrokerValues) -> T {
+pub(super) fn number<T: std::str::FromStr>(
+    name: &str,
+    overrides: &TopicOverrides,
+    broker: &BrokerValues,
+) -> T {
     let def = TopicConfigDef::find(name).expect("the name is in the table");
     let (value, _) = effective(def, overrides, broker);
     value
@@ -760,8 +760,6 @@ mod tests {
             let error = TopicConfigDef::find(name).unwrap().normalize(value).unwrap_err();
             assert!(error.contains(name) && error.contains(value) && error.contains(why), "{error}");
         }
-        let error = TopicConfigDef::find("remote.storage.enable").unwrap().normalize("true").unwrap_err();
-        assert!(error.contains("Tiered Storage functionality is disabled"), "{error}");
         for value in ["compact,", ","] {
             let error = TopicConfigDef::find("cleanup.policy").unwrap().normalize(value).unwrap_err();
             assert!(error.contains("cleanup.policy"), "{error}");

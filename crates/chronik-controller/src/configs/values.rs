@@ -6,7 +6,8 @@ use std::sync::Arc;
 use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
 
-use super::{ConfigSource, ignored};
+use super::remote_rules::{BACKUP_ENABLE, BROKER_BACKUP_ENABLE};
+use super::{ConfigSource, TopicOverrides, ignored};
 
 /// Broker config values in three layers, in order of precedence: dynamic per-broker, dynamic cluster-wide, and static.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +15,7 @@ pub struct BrokerValues {
     dynamic: Arc<ConfigMap>,
     dynamic_default: Arc<ConfigMap>,
     given: Arc<ConfigMap>,
+    has_remote_storage: bool,
 }
 
 impl BrokerValues {
@@ -27,6 +29,26 @@ impl BrokerValues {
         Arc::make_mut(&mut self.given).insert(name, value);
     }
 
+    /// Sets whether this broker has a bucket.
+    #[must_use]
+    pub fn with_remote_storage(self, has_remote_storage: bool) -> Self {
+        Self { has_remote_storage, ..self }
+    }
+
+    /// Whether this broker has a bucket, so that topics can be tiered.
+    pub fn has_remote_storage(&self) -> bool {
+        self.has_remote_storage
+    }
+
+    /// Whether DescribeConfigs lists a topic or broker config. Without a bucket, those that Kafka does not have are
+    /// listed only if they are set, because tools copy the listed configs to other clusters.
+    pub fn lists(&self, name: &str, overrides: &TopicOverrides) -> bool {
+        self.has_remote_storage
+            || ![BACKUP_ENABLE, BROKER_BACKUP_ENABLE].contains(&name)
+            || overrides.contains_key(name)
+            || self.get(BROKER_BACKUP_ENABLE).is_some()
+    }
+
     /// Combines the static values with the image's dynamic ones, ignoring harmful values.
     #[must_use]
     pub fn with_image(&self, image: &MetadataImage, node_id: NodeId) -> Self {
@@ -35,6 +57,7 @@ impl BrokerValues {
             dynamic: set_on(ConfigResource::Broker(node_id)),
             dynamic_default: set_on(ConfigResource::BrokerDefault),
             given: Arc::clone(&self.given),
+            has_remote_storage: self.has_remote_storage,
         }
     }
 

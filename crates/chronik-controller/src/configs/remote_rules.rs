@@ -1,0 +1,150 @@
+//! Constraints on the remote storage configs of a topic. The order of the checks and the messages are those of Kafka
+//! 4.4's `LogConfig`.
+
+use chronik_metadata::{ConfigResource, MetadataImage, REMOTE_FORMAT};
+
+use super::topic::number;
+use super::{BrokerValues, TopicOverrides};
+use crate::topics::is_internal_topic;
+
+const ENABLE: &str = "remote.storage.enable";
+/// The topic config that Kafka does not have.
+pub(super) const BACKUP_ENABLE: &str = "remote.backup.enable";
+/// Its broker synonym.
+pub(super) const BROKER_BACKUP_ENABLE: &str = "log.remote.backup.enable";
+/// The value of `local.retention.*` that means the total retention.
+const SAME_AS_TOTAL: i64 = -2;
+const UNLIMITED: i64 = -1;
+const DELETE_POLICY_ONLY: &str = "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.";
+
+/// A topic's limits in one unit.
+struct Limits {
+    /// `bytes` or `ms`.
+    unit: &'static str,
+    total: i64,
+    local: i64,
+    copy_lag: i64,
+}
+
+impl Limits {
+    fn check_local_retention(&self) -> Result<(), String> {
+        let Self { unit, total, local, .. } = *self;
+        let invalid =
+            |why| Err(format!("Invalid value {local} for configuration local.retention.{unit}: {why}"));
+        if 0 <= total && local == UNLIMITED {
+            invalid(format!("Value must not be -1 as retention.{unit} value is set as {total}."))
+        } else if 0 <= total && total < local {
+            invalid(format!("Value must not be more than retention.{unit} property value: {total}"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_copy_lag(&self) -> Result<(), String> {
+        let Self { unit, copy_lag, .. } = *self;
+        let local = if self.local == SAME_AS_TOTAL { self.total } else { self.local };
+        if 0 <= local && local < copy_lag {
+            return Err(format!(
+                "Invalid value {copy_lag} for configuration remote.copy.lag.{unit}: Value must not exceed \
+                 local.retention.{unit} (effective value: {local})"
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_copy_disabled(&self) -> Result<(), String> {
+        let Self { unit, total, local, .. } = *self;
+        if local != SAME_AS_TOTAL && local != total {
+            return Err(format!(
+                "When `remote.log.copy.disable` is set to true, the `local.retention.{unit}` and `retention.{unit}` must \
+                 be set to the identical value because there will be no more logs copied to the remote storage."
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Checks the configs `next` that a new or existing topic is to have.
+pub(crate) fn check_remote_constraints(
+    image: &MetadataImage,
+    topic: &str,
+    next: &TopicOverrides,
+    broker: &BrokerValues,
+) -> Result<(), String> {
+    let flag = |name| number::<bool>(name, next, broker);
+    if next.contains_key(BACKUP_ENABLE) {
+        // An older node would reject every later change of the topic's configs.
+        check_format(image, BACKUP_ENABLE)?;
+    }
+    if !flag(ENABLE) {
+        let current = image.configs(&ConfigResource::Topic(topic.into()));
+        if current.is_some_and(|current| number(ENABLE, current, broker))
+            && !flag("remote.log.delete.on.disable")
+        {
+            return Err("It is invalid to disable remote storage without deleting remote data. If you want to keep the \
+                        remote data and turn to read only, please set \
+                        `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to disable remote storage \
+                        and delete all remote data, please set \
+                        `remote.storage.enable=false,remote.log.delete.on.disable=true`."
+                .to_owned());
+        }
+        return Ok(());
+    }
+    if !broker.has_remote_storage() {
+        return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
+                    storage."
+            .to_owned());
+    }
+    check_format(image, ENABLE)?;
+    if is_compacted(next, broker) {
+        return Err(DELETE_POLICY_ONLY.to_owned());
+    }
+    if is_internal_topic(topic) {
+        return Err(format!("Remote log storage does not support the internal topic {topic}."));
+    }
+    let limits = ["bytes", "ms"].map(|unit| {
+        let long = |name: &str| number(&format!("{name}.{unit}"), next, broker);
+        Limits {
+            unit,
+            total: long("retention"),
+            local: long("local.retention"),
+            copy_lag: long("remote.copy.lag"),
+        }
+    });
+    limits.iter().try_for_each(Limits::check_local_retention)?;
+    limits.iter().try_for_each(Limits::check_copy_lag)?;
+    if flag("remote.log.copy.disable") {
+        limits.iter().try_for_each(Limits::check_copy_disabled)?;
+    }
+    Ok(())
+}
+
+/// Checks that no tiered topic inherits compaction from these broker values.
+pub(super) fn check_inherited_policy(image: &MetadataImage, broker: &BrokerValues) -> Result<(), String> {
+    for topic in image.topics() {
+        if let Some(configs) = image.configs(&ConfigResource::Topic(topic.name.clone()))
+            && number(ENABLE, configs, broker)
+            && is_compacted(configs, broker)
+        {
+            return Err(format!(
+                "{DELETE_POLICY_ONLY} Set cleanup.policy=delete on topic {} first.",
+                topic.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn is_compacted(overrides: &TopicOverrides, broker: &BrokerValues) -> bool {
+    number::<String>("cleanup.policy", overrides, broker).split(',').any(|policy| policy.trim() == "compact")
+}
+
+fn check_format(image: &MetadataImage, name: &str) -> Result<(), String> {
+    match image.format_version() {
+        format if format < REMOTE_FORMAT => Err(format!(
+            "The topic config {name} requires metadata format {REMOTE_FORMAT}, but the cluster uses format {format}. \
+             Upgrade all nodes and try again."
+        )),
+        _ => Ok(()),
+    }
+}
