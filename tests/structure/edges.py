@@ -41,7 +41,7 @@ SERVER = [
     ["os", "http_client", "node_sources"],
     ["memory"],
     ["config"],
-    ["client_limits", "health", "logging", "quorum"],
+    ["client_limits", "health", "logging", "quorum", "remote_storage"],
     ["metrics", "threads"],
     ["http", "peers", "replica_client"],
     ["process"],

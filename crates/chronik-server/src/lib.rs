@@ -17,5 +17,6 @@ pub mod os;
 pub mod peers;
 pub mod process;
 mod quorum;
+mod remote_storage;
 mod replica_client;
 pub mod threads;

@@ -23,6 +23,7 @@ use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, Roles, reported_cluster_id};
 use chronik_net::{Clock, LiveLimits, Service};
 use chronik_raft::{NoPeers, RaftConfig, RaftHandle, RaftTimeouts, Transport};
+use chronik_remote::Store;
 use chronik_types::{DiskId, LogIndex, MonotonicMs, Now, Term};
 use tokio::time::sleep;
 
@@ -36,6 +37,7 @@ use crate::os::open_files::FileShares;
 use crate::os::{allocator, idle_cores, system};
 use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerLinks, PeerNetwork, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady};
+use crate::remote_storage;
 use crate::replica_client::{NodeCredentials, ReplicaClient, Timeouts};
 use crate::threads::{
     DiskWatch, MetadataThread, OnFailure, OnPanic, Waker, Worker, monitor_disk, start_cleaner,
@@ -131,10 +133,12 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let disk = disk_health.disk();
     let env = Environment { clock, open_files_max, on_panic, on_failure, telemetry };
 
+    let store = remote_storage::open(&config)?;
     let Metadata { raft, replayed_to, links, worker: metadata_worker } =
-        env.open_metadata(&mut config, &disk, cluster.as_ref())?;
+        env.open_metadata(&mut config, &disk, cluster.as_ref(), store.as_ref())?;
     let mut broker_config = config.broker(kafka_port);
     broker_config.disk_id = raft.disk_id();
+    broker_config.remote.store = store;
     config.apply_dynamic_configs(&broker_config.topic_values.with_image(&raft.image(), config.node_id));
 
     let recovered = env.recover_logs(&config, &broker_config, &disk, &raft)?;
@@ -248,6 +252,7 @@ impl Environment {
         config: &mut Config,
         disk: &Arc<dyn Disk>,
         cluster: Option<&ClusterContext>,
+        store: Option<&Store>,
     ) -> Result<Metadata, Box<dyn Error>> {
         let (clock, data_dir) = (self.clock, &config.data_dir.clone());
         let directory = Directory::inspect(data_dir);
@@ -273,6 +278,9 @@ impl Environment {
             return Err(text.into());
         }
         check_directory(config, directory, &raft)?;
+        if directory.has_log {
+            remote_storage::check_directory(config, store, &raft.image())?;
+        }
         if let Some(cluster) = cluster {
             cluster.security.follow(&raft);
         }

@@ -21,7 +21,9 @@ use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 
-use crate::config::{self, Command, Config, ConsoleAccess, ExternalListeners, LogFormat, Peer, SecurityMode};
+use crate::config::{
+    self, Command, Config, ConsoleAccess, Directory, ExternalListeners, LogFormat, Peer, SecurityMode,
+};
 use crate::health::Phase;
 use crate::http::{self, HttpPort, Site};
 use crate::http_client::{HealthCheck, Url};
@@ -31,6 +33,7 @@ use crate::metrics::{Host, Telemetry};
 use crate::os::signals::{self, Stop};
 use crate::os::{allocator, foreign_data, metadata_dir, permissions, system};
 use crate::peers::NodeSecurity;
+use crate::remote_storage::{self, RemoteStartError};
 use crate::threads::{OnFailure, OnPanic, Worker};
 use crate::{logging, peers, quorum};
 
@@ -168,9 +171,10 @@ pub fn run(
     let open = |context| open(context).map_err(|error| permissions::explain(error, &data_dir));
     let code = match start_and_wait(config, open) {
         Ok(code) => code,
+        Err(error) if matches!(error.downcast_ref(), Some(RemoteStartError::Stopped)) => ExitCode::SUCCESS,
         Err(error) => {
             print_error(error.as_ref());
-            ExitCode::from(EXIT_FAILURE)
+            ExitCode::from(if error.is::<RemoteStartError>() { EXIT_USAGE } else { EXIT_FAILURE })
         }
     };
     logging::flush();
@@ -252,6 +256,10 @@ fn start_and_wait(
     let (stop_sender, mut stops) = mpsc::unbounded_channel();
     signals::start(stop_sender.clone())?;
     let open_files_max = system::raise_open_files_limit();
+    // A wrong URL must leave no data directory behind. An existing one tells whether the bucket is new to this node.
+    if !Directory::inspect(&config.data_dir).has_log {
+        remote_storage::probe(&config)?;
+    }
 
     let blocking_threads = memory_limits.blocking_threads(memory.total);
     let (runtime, threads) = start_network_runtime(&config, blocking_threads)?;

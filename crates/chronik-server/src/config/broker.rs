@@ -14,6 +14,7 @@ use super::external::ExternalListeners;
 use super::load::Origin;
 use super::options::{Config, OPTIONS, OptionSpec};
 use super::peers::{Peer, is_loopback};
+use super::remote::DYNAMIC_REMOTE;
 use super::value::ValueType;
 use crate::os::open_files::{FileShares, node_connections_per_peer};
 
@@ -46,7 +47,7 @@ impl Config {
             disk_id: DiskId::UNKNOWN,
             recovers_quorum: self.quorum_recover.is_some(),
             cluster_nodes: self.cluster_nodes(),
-            cluster_id: self.cluster_id.clone(),
+            cluster_id: self.cluster_id.clone().or_else(|| self.restore.clone()),
             kraft: self.kraft.as_ref().map(|kraft| KraftConfig {
                 roles: kraft.roles,
                 main_listener: kraft.main.name.clone(),
@@ -113,9 +114,15 @@ impl Config {
             transaction_state_log_min_isr: self.transaction_state_log_min_isr,
             transaction_state_log_segment_bytes: self.transaction_state_log_segment_bytes,
             security: self.security_config(),
+            remote: self.remote(),
             topic_values: self.topic_values(),
             entries: self.in_kafkas_form(
-                OPTIONS.iter().map(|spec| self.entry(spec)).chain(self.address_entries(kafka_port)).collect(),
+                OPTIONS
+                    .iter()
+                    .filter(|spec| self.is_described(spec))
+                    .map(|spec| self.entry(spec))
+                    .chain(self.address_entries(kafka_port))
+                    .collect(),
             ),
         }
     }
@@ -244,16 +251,23 @@ impl Config {
         self.log_roll_jitter_ms.unwrap_or_else(|| to_ms(self.log_roll_jitter_hours, HOUR_MS))
     }
 
-    /// The topic config defaults that are set explicitly on this node.
+    /// The topic config defaults and the dynamic settings of remote storage that are set explicitly on this node.
     fn topic_values(&self) -> BrokerValues {
         let mut topic_values: BrokerValues = TOPIC_CONFIGS
             .iter()
             .filter_map(|def| {
                 let synonym = def.broker_synonym.filter(|synonym| self.values.is_set(synonym))?;
-                let text = self.values.text(super::option(synonym)?)?;
+                let text = self.values.text(super::option(synonym).filter(|spec| !self.is_unused(spec))?)?;
                 Some((synonym.to_owned(), def.normalize(text).unwrap_or_else(|_| text.to_owned())))
             })
             .collect();
+        for spec in DYNAMIC_REMOTE.into_iter().filter_map(super::option) {
+            let text =
+                self.values.text(spec).filter(|_| self.values.is_set(spec.name) && !self.is_unused(spec));
+            if let Some(text) = text {
+                topic_values.insert(spec.name.to_owned(), canonical(spec, text));
+            }
+        }
         if !self.log_cleanup_policy.delete && !self.log_cleanup_policy.compact {
             topic_values.insert("log.cleanup.policy".to_owned(), String::new());
         }
@@ -383,6 +397,13 @@ impl Config {
     }
 }
 
+/// A dynamic setting's value in the form in which a dynamic change stores it.
+fn canonical(spec: &OptionSpec, text: &str) -> String {
+    allowed(spec)
+        .and_then(|allowed| allowed.normalize(spec.name, text).ok())
+        .unwrap_or_else(|| text.to_owned())
+}
+
 /// The valid values of a dynamic config.
 fn allowed(spec: &OptionSpec) -> Option<AllowedValues> {
     let (min, max) = spec.range;
@@ -475,7 +496,7 @@ mod tests {
 
     #[test]
     fn dynamic_configs_are_described_with_their_ranges() {
-        let broker = config(&[]).broker(9092);
+        let broker = config(&["--remote-storage-url=file:///bucket"]).broker(9092);
         for spec in OPTIONS.iter().filter(|spec| spec.run_time_change().is_some()) {
             let entry = broker.entries.iter().find(|entry| entry.name == spec.name);
             let allowed = entry.and_then(|entry| entry.dynamic);

@@ -35,7 +35,8 @@ impl Config {
     pub(super) fn check_cluster(&self) -> Result<(), ConfigError> {
         let values = &self.values;
         let written = |name: &str| values.written(name);
-        self.check_cluster_id()?;
+        self.check_cluster_id("cluster.id", self.cluster_id.as_ref())?;
+        self.check_cluster_id("restore", self.restore.as_ref())?;
         // Spells a setting's name in the form of the source (flag, variable or file) that set its counterpart.
         let partner =
             |of: &str, name: &str| SettingSource { origin: written(of).origin, name: name.to_owned() };
@@ -82,11 +83,11 @@ impl Config {
     }
 
     /// Like Kafka, accepts an id that is not a UUID. It must fit into a line of the nodes' files.
-    fn check_cluster_id(&self) -> Result<(), ConfigError> {
+    fn check_cluster_id(&self, name: &str, id: Option<&String>) -> Result<(), ConfigError> {
         let is_valid = |id: &String| id.len() <= CLUSTER_ID_BYTES_MAX && !id.contains(char::is_control);
-        match &self.cluster_id {
+        match id {
             Some(id) if !is_valid(id) => Err(ConfigError::Value {
-                written: self.values.written("cluster.id"),
+                written: self.values.written(name),
                 value: id.escape_debug().to_string(),
                 form: format!(
                     "one line of at most {CLUSTER_ID_BYTES_MAX} bytes, such as the output of kafka-storage random-uuid"

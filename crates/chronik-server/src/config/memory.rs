@@ -29,7 +29,12 @@ impl Config {
     /// The shares of `memory.bytes`. If it is unset, each share is at its maximum until the process has detected its
     /// limit at startup.
     pub fn memory(&self) -> MemoryShares {
-        MemoryShares::of(self.memory_bytes.unwrap_or(u64::MAX))
+        let total = self.memory_bytes.unwrap_or(u64::MAX);
+        if self.remote_storage_url.is_some() {
+            MemoryShares::with_remote_storage(total)
+        } else {
+            MemoryShares::of(total)
+        }
     }
 
     /// The number of threads that serve client connections.
@@ -84,6 +89,9 @@ impl Config {
             total / MEMORY_PER_PRODUCER_STATE,
         );
         lower(values, "queued.max.request.bytes", &mut self.queued_max_request_bytes, shares.client_requests);
+        if self.remote_storage_url.is_some() {
+            lower(values, "remote.cache.bytes", &mut self.remote_cache_bytes, shares.remote_cache);
+        }
         lower(values, "socket.request.max.bytes", &mut self.socket_request_max_bytes, largest_request);
         lower(values, "log.cleaner.dedupe.buffer.size", &mut self.log_cleaner_dedupe_buffer_size, dedupe);
         lower(

@@ -25,6 +25,7 @@ mod options;
 mod peers;
 mod properties;
 mod quorum;
+mod remote;
 mod sasl;
 mod secured;
 mod security;
@@ -61,6 +62,7 @@ pub use node_security::{LoginSettings, node_security_remedy};
 pub use options::{Config, OPTIONS, OptionSpec, RunTimeChange, option};
 pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};
+pub(crate) use remote::REMOTE_URL;
 pub(crate) use sasl::CONSOLE_LISTENER;
 pub use security::ListenerSettings;
 pub use streams_groups::TagKeys;
@@ -134,6 +136,7 @@ fn command(
     if word == docs::CLIENT_PROPERTIES {
         return config.client_properties().map(Command::Print);
     }
+    config.check_remote_storage()?;
     config.check()?;
     config.check_zookeeper()?;
     config.derive_timeouts()?;
@@ -252,7 +255,9 @@ impl Config {
         let number = |name: &str| {
             // Kafka has no limit by default, and Chronik's default admits a larger request.
             let is_checked = name != "queued.max.request.bytes" || values.is_set(name);
-            option(name).filter(|_| is_checked).and_then(|spec| values.text(spec)?.parse::<i64>().ok())
+            option(name)
+                .filter(|spec| is_checked && !self.is_unused(spec))
+                .and_then(|spec| values.text(spec)?.parse::<i64>().ok())
         };
         let is_set = |rule: &&BrokerRule| rule.names.iter().any(|name| values.is_set(name));
         let Some(rule) = BrokerRule::violated(number).find(is_set) else { return Ok(()) };

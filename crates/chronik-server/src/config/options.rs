@@ -19,6 +19,7 @@ use super::external::ExternalListeners;
 use super::group_options::with_group_options;
 use super::load::Values;
 use super::peers::{Peer, Peers};
+use super::remote::DYNAMIC_REMOTE;
 use super::streams_groups::TagKeys;
 use super::value::{
     AddressLimits, CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode,
@@ -579,6 +580,56 @@ with_group_options! {
         /// The number of threads that recover partitions at startup.
         "num.recovery.threads.per.data.dir" num_recovery_threads_per_data_dir: usize = "2" in 1..=1024;
     }
+    "Remote storage" {
+        /// The bucket for tiered storage and backups: `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`,
+        /// or `file:///path` for a directory that all nodes share. Set the same value on all nodes. The endpoint, the
+        /// region and the credentials come from the provider's variables, such as `AWS_ENDPOINT_URL`, `AWS_REGION`,
+        /// `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`. The other settings of this section require it.
+        "remote.storage.url" remote_storage_url: Option<Secret> = "";
+        /// The id of a lost cluster to restore from the bucket; `chronik remote inspect` shows it. The new cluster
+        /// reports that id, unless `cluster.id` is set. A cluster that already has metadata ignores this setting.
+        "restore" restore: Option<String> = "";
+        /// The longest time that a record waits for its upload to begin, in milliseconds. A shorter time reduces what a
+        /// restore can lose, and costs more requests.
+        "remote.upload.interval.ms" remote_upload_interval_ms: u64 = "600000" in 1..=LONG;
+        /// How often the controller writes a checkpoint of the metadata to the bucket, in milliseconds. Records can be
+        /// restored, and evicted from disk, once a checkpoint covers them.
+        "remote.log.manager.task.interval.ms" remote_log_manager_task_interval_ms: u64 = "30000" in 1..=LONG;
+        /// How long checkpoints are kept after a newer one, in milliseconds. Objects are deleted from the bucket only when
+        /// no retained checkpoint needs them.
+        "remote.checkpoint.retention.ms" remote_checkpoint_retention_ms: Option<u64> = "" in 0..=LONG, shown "120 times `remote.log.manager.task.interval.ms`";
+        /// The memory for records and indexes that are read from the bucket, in bytes. The default is lowered to an eighth
+        /// of `memory.bytes`.
+        "remote.cache.bytes" remote_cache_bytes: u64 = "134217728" in 1_048_576..=LONG;
+        /// Whether topics that are not tiered are uploaded for a restore. The topic config `remote.backup.enable`
+        /// overrides it.
+        "log.remote.backup.enable" log_remote_backup_enable: bool = "true";
+        /// How long a tiered topic's uploaded records stay on disk, in milliseconds. -2 means the total retention, and -1
+        /// sets no limit.
+        "log.local.retention.ms" log_local_retention_ms: i64 = "-2" in -2..=LONG;
+        /// How much of a tiered partition stays on disk once it is uploaded, in bytes. -2 means the total retention, and
+        /// -1 sets no limit.
+        "log.local.retention.bytes" log_local_retention_bytes: i64 = "-2" in -2..=LONG;
+        /// The age that a tiered topic's segment must reach before its upload, in milliseconds, unless it reaches
+        /// `log.remote.copy.lag.bytes` first. 0 means no delay, and -1 the local retention (KIP-1241).
+        "log.remote.copy.lag.ms" log_remote_copy_lag_ms: i64 = "0" in -1..=LONG;
+        /// The bytes that must follow a tiered topic's segment before its upload, unless it reaches
+        /// `log.remote.copy.lag.ms` first. 0 means no delay, and -1 the local retention (KIP-1241).
+        "log.remote.copy.lag.bytes" log_remote_copy_lag_bytes: i64 = "-1" in -1..=LONG;
+        /// How much this node may upload, in bytes per second.
+        "remote.log.manager.copy.max.bytes.per.second" remote_log_manager_copy_max_bytes_per_second: u64 = "9223372036854775807" in 1..=LONG;
+        /// How much this node may read from the bucket for consumers, in bytes per second.
+        "remote.log.manager.fetch.max.bytes.per.second" remote_log_manager_fetch_max_bytes_per_second: u64 = "9223372036854775807" in 1..=LONG;
+        /// How long a fetch waits for records from the bucket, in milliseconds. The download continues afterwards.
+        "remote.fetch.max.wait.ms" remote_fetch_max_wait_ms: u64 = "500" in 1..=INT;
+        /// How long a timestamp lookup waits for the bucket if the request has no timeout, in milliseconds (KIP-1075).
+        "remote.list.offsets.request.timeout.ms" remote_list_offsets_request_timeout_ms: u64 = "30000" in 1..=LONG;
+        /// Whether an empty replica of a tiered partition copies only the records that are not uploaded yet, instead of
+        /// all that its leader has on disk (KIP-1023).
+        "follower.fetch.last.tiered.offset.enable" follower_fetch_last_tiered_offset_enable: bool = "false";
+        /// Kafka's setting to turn tiered storage on. `remote.storage.url` does that here; without it, `true` is an error.
+        "remote.log.storage.system.enable" remote_log_storage_system_enable: bool = "false", shown "true with `remote.storage.url`";
+    }
     "Diagnostics" {
         /// The log level (`error`, `warn`, `info`, `debug`, `trace`, `off`), or a list of levels by logger such as
         /// `info,chronik_log=debug`.
@@ -661,7 +712,7 @@ impl OptionSpec {
     /// When a dynamic change takes effect; `None` if the setting is read-only.
     pub fn run_time_change(&self) -> Option<RunTimeChange> {
         let is_topic_default = || TOPIC_CONFIGS.iter().any(|def| def.broker_synonym == Some(self.name));
-        if DYNAMIC.contains(&self.name) || is_topic_default() {
+        if DYNAMIC.contains(&self.name) || DYNAMIC_REMOTE.contains(&self.name) || is_topic_default() {
             Some(RunTimeChange::Immediate)
         } else if DYNAMIC_AFTER_RESTART.contains(&self.name) {
             Some(RunTimeChange::AfterRestart)

@@ -43,6 +43,10 @@ pub struct MemoryShares {
     pub replica_fetches: u64,
     /// The default of `log.cleaner.dedupe.buffer.size`.
     pub cleaner_dedupe: u64,
+    /// The default of `remote.cache.bytes`; 0 without remote storage.
+    pub remote_cache: u64,
+    /// The objects that are being uploaded; 0 without remote storage.
+    pub remote_uploads: u64,
 }
 
 impl MemoryShares {
@@ -61,6 +65,21 @@ impl MemoryShares {
             fetch_sessions: share(16, 80_000_000),
             replica_fetches: total / 16,
             cleaner_dedupe: share(16, 128 * MIB),
+            remote_cache: 0,
+            remote_uploads: 0,
+        }
+    }
+
+    /// Divides `total` bytes on a node with remote storage. Three other shares are halved, unless they reach their caps.
+    pub fn with_remote_storage(total: u64) -> Self {
+        let halved = Self::of(total / 2);
+        Self {
+            tail_rings: halved.tail_rings,
+            client_requests: halved.client_requests,
+            fetch_sessions: halved.fetch_sessions,
+            remote_cache: (total / 8).min(128 * MIB),
+            remote_uploads: (total / 16).min(128 * MIB),
+            ..Self::of(total)
         }
     }
 }
@@ -76,8 +95,11 @@ mod tests {
 
     #[test]
     fn shares_leave_a_third_of_the_memory_for_cluster_state() {
-        for total in [MEMORY_BYTES_MIN, 128 * MIB, 512 * MIB, 4_096 * MIB] {
-            let shares = MemoryShares::of(total);
+        let totals = [MEMORY_BYTES_MIN, 128 * MIB, 512 * MIB, 4_096 * MIB];
+        for shares in
+            totals.map(MemoryShares::of).into_iter().chain(totals.map(MemoryShares::with_remote_storage))
+        {
+            let total = shares.total;
             // Small requests may use a quarter more.
             let sum = shares.client_requests * 5 / 4
                 + shares.tail_rings
@@ -87,7 +109,9 @@ mod tests {
                 + shares.file_chunks
                 + shares.fetch_sessions
                 + shares.replica_fetches
-                + shares.cleaner_dedupe;
+                + shares.cleaner_dedupe
+                + shares.remote_cache
+                + shares.remote_uploads;
             assert!(sum < total / 3 * 2, "{sum} of {total}");
         }
     }

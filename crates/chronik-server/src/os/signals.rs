@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::UnboundedSender;
@@ -27,6 +28,13 @@ impl fmt::Display for Stop {
     }
 }
 
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Whether a signal has requested a shutdown. It is for steps of the startup that block.
+pub(crate) fn is_stopping() -> bool {
+    IS_STOPPING.load(Ordering::Relaxed)
+}
+
 /// The exit code that shells report for a process killed by this signal.
 fn exit_code(kind: SignalKind) -> i32 {
     128 + kind.as_raw_value()
@@ -42,7 +50,6 @@ pub(crate) fn start(stops: UnboundedSender<Stop>) -> io::Result<()> {
     };
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(async {
-            let mut is_stopping = false;
             loop {
                 let (name, kind) = std::future::poll_fn(|cx| {
                     if terminate.poll_recv(cx).is_ready() {
@@ -55,10 +62,9 @@ pub(crate) fn start(stops: UnboundedSender<Stop>) -> io::Result<()> {
                     std::task::Poll::Pending
                 })
                 .await;
-                if is_stopping || stops.send(Stop::Signal(name)).is_err() {
+                if IS_STOPPING.swap(true, Ordering::Relaxed) || stops.send(Stop::Signal(name)).is_err() {
                     std::process::exit(exit_code(kind));
                 }
-                is_stopping = true;
             }
         });
     })?;

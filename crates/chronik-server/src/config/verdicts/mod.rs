@@ -13,7 +13,7 @@ use super::load::{Origin, SettingSource, nearest, translated_names};
 use super::options::{OPTIONS, option};
 use super::secured::is_jaas;
 use super::security::{LISTENER_PREFIX, is_for_listener};
-use table::{ROWS, Verdict};
+use table::{REMOTE_PLUGIN, ROWS, Verdict};
 
 /// The config that Kafka uses as the default of `log.flush.interval.ms`.
 pub(super) const FLUSH_SCHEDULER_INTERVAL: &str = "log.flush.scheduler.interval.ms";
@@ -21,6 +21,9 @@ pub(super) const FLUSH_SCHEDULER_INTERVAL: &str = "log.flush.scheduler.interval.
 /// The prefixes of the configs that Kafka applies per listener and that protect it.
 const PROTECT_LISTENER: [&str; 5] =
     ["ssl.", "sasl.", "connections.max.reauth.ms", "max.connections", "security.providers"];
+
+/// The prefixes of the settings that Kafka passes to its remote storage plugins.
+const REMOTE_PLUGIN_PREFIXES: [&str; 2] = ["rsm.config.", "rlmm.config."];
 
 /// What happens to a setting in one of Kafka's sources.
 #[derive(Debug, PartialEq, Eq)]
@@ -109,6 +112,9 @@ pub(super) fn judge<'a>(name: &str, text: &str, value_of: impl Fn(&str) -> Optio
         Some(Verdict::Refused { reason, remedy, .. }) => {
             Outcome::Refused { reason: reason.to_owned(), remedy: remedy.to_owned() }
         }
+        None if REMOTE_PLUGIN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {
+            Outcome::Ignored(REMOTE_PLUGIN.to_owned())
+        }
         None => {
             let known = OPTIONS.iter().map(|spec| spec.name).chain(kafka_broker_configs().iter().copied());
             let suggestion = nearest(name, known.map(str::to_owned));
@@ -156,6 +162,7 @@ fn honoured_note(name: &str) -> &'static str {
     match name {
         "log.dirs" => "read as `data.dir`; several directories are refused",
         "config.providers" => "Kafka's env, file and directory providers; other classes are refused",
+        "remote.log.storage.system.enable" => "`true` requires `remote.storage.url`",
         FLUSH_SCHEDULER_INTERVAL => "the default of `log.flush.interval.ms`",
         _ => "",
     }

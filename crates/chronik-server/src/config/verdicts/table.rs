@@ -19,6 +19,9 @@ const fn refused(reason: &'static str, remedy: &'static str) -> Verdict {
     Refused { reason, remedy, accepted: &[] }
 }
 
+/// Why the settings of Kafka's remote storage plugins are ignored.
+pub(super) const REMOTE_PLUGIN: &str = "remote storage is built in, and remote.storage.url names its bucket";
+
 /// Names, or prefixes that end in `*`, with their verdict. The first match applies.
 pub(super) const ROWS: &[(&[&str], Verdict)] = &[
     (
@@ -48,10 +51,6 @@ pub(super) const ROWS: &[(&[&str], Verdict)] = &[
             "ssl.engine.factory.class",
         ],
         Plugin,
-    ),
-    (
-        &["remote.log.storage.system.enable"],
-        refused("Chronik has no tiered storage", "remove it, and size the disk for the whole retention"),
     ),
     (
         &["cordoned.log.dirs"],
@@ -105,9 +104,11 @@ pub(super) const ROWS: &[(&[&str], Verdict)] = &[
         &["ssl.allow.dn.changes", "ssl.allow.san.changes"],
         Harmless("certificates are reloaded from their files, and never changed by a request"),
     ),
+    (&["remote.log.storage.manager.*", "remote.log.metadata.*"], Harmless(REMOTE_PLUGIN)),
+    (&["remote.log.index.file.cache.*"], Harmless("remote.cache.bytes limits the cache of remote indexes")),
     (
-        &["remote.*", "log.local.retention.*", "log.remote.*", "follower.fetch.last.tiered.offset.enable"],
-        Harmless("it applies only to tiered storage"),
+        &["remote.log.manager.task.retry.*"],
+        Harmless("Chronik retries remote storage operations on its own schedule"),
     ),
     (&["group.share.assignors"], Harmless("share groups always use the built-in simple assignor")),
     (&["group.streams.assignors"], Harmless("streams groups always use the built-in sticky assignor")),
@@ -156,6 +157,11 @@ pub(super) const ROWS: &[(&[&str], Verdict)] = &[
             "group.coordinator.background.threads",
             "group.coordinator.threads",
             "num.io.threads",
+            "remote.log.manager.copier.thread.pool.size",
+            "remote.log.manager.expiration.thread.pool.size",
+            "remote.log.manager.follower.thread.pool.size",
+            "remote.log.manager.thread.pool.size",
+            "remote.log.reader.threads",
             "share.coordinator.threads",
         ],
         Harmless("Chronik sizes its own thread pools"),
@@ -165,6 +171,7 @@ pub(super) const ROWS: &[(&[&str], Verdict)] = &[
             "group.coordinator.cached.buffer.max.bytes",
             "offsets.load.buffer.size",
             "queued.max.requests",
+            "remote.log.reader.max.pending.tasks",
             "replica.socket.receive.buffer.bytes",
             "share.coordinator.cached.buffer.max.bytes",
             "share.coordinator.load.buffer.size",
@@ -183,7 +190,13 @@ pub(super) const ROWS: &[(&[&str], Verdict)] = &[
     ),
     (&["alter.log.dirs.*", "num.replica.alter.log.dirs.threads"], Harmless("a node has one log directory")),
     (
-        &["controller.quota.window.*", "quota.window.*", "replication.quota.window.*"],
+        &[
+            "controller.quota.window.*",
+            "quota.window.*",
+            "remote.log.manager.copy.quota.*",
+            "remote.log.manager.fetch.quota.*",
+            "replication.quota.window.*",
+        ],
         Harmless("quotas are enforced without configurable sampling windows"),
     ),
     (&["controller.quorum.auto.join.enable"], Harmless("controllers always join the quorum automatically")),

@@ -1,0 +1,118 @@
+//! The settings of remote storage: their validation, and what the broker gets of them.
+
+use chronik_broker::config::{RemoteConfig, TOPIC_CONFIGS};
+use chronik_store::Location;
+
+use super::load::ConfigError;
+use super::options::{Config, OPTIONS, OptionSpec};
+
+/// The name of the setting that turns remote storage on.
+pub(crate) const REMOTE_URL: &str = "remote.storage.url";
+/// Kafka's setting for the same.
+const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
+/// The section of the table with these settings.
+const SECTION: &str = "Remote storage";
+/// The default of `remote.checkpoint.retention.ms`, in checkpoint intervals.
+const CHECKPOINTS_RETAINED: u64 = 120;
+/// How many objects a node uploads at once.
+const UPLOADS_MAX: u64 = 4;
+/// Kafka's dynamic settings that the broker reads by name, in addition to the defaults of topic configs.
+pub(super) const DYNAMIC_REMOTE: [&str; 5] = [
+    "follower.fetch.last.tiered.offset.enable",
+    "remote.fetch.max.wait.ms",
+    "remote.list.offsets.request.timeout.ms",
+    "remote.log.manager.copy.max.bytes.per.second",
+    "remote.log.manager.fetch.max.bytes.per.second",
+];
+
+impl Config {
+    /// Validates the URL, and the settings that depend on it.
+    pub(super) fn check_remote_storage(&mut self) -> Result<(), ConfigError> {
+        let Some(url) = &self.remote_storage_url else { return self.check_without_url() };
+        let written = self.values.written(REMOTE_URL);
+        if let Err(error) = url.expose().parse::<Location>() {
+            return Err(ConfigError::Contradiction(format!("{written} {error}")));
+        }
+        if self.values.is_set(SYSTEM_ENABLE) && !self.remote_log_storage_system_enable {
+            let disabled = self.values.written(SYSTEM_ENABLE);
+            self.values.warn(format!("{disabled} has no effect: {written} turns remote storage on"));
+        }
+        self.values.set_effective(SYSTEM_ENABLE, true.to_string());
+        self.values.choose("remote.checkpoint.retention.ms", self.checkpoint_retention_ms().to_string());
+        self.check_local_retention(
+            "log.local.retention.ms",
+            self.log_local_retention_ms,
+            self.retention_ms(),
+        )?;
+        self.check_local_retention(
+            "log.local.retention.bytes",
+            self.log_local_retention_bytes,
+            self.log_retention_bytes,
+        )
+    }
+
+    fn check_without_url(&mut self) -> Result<(), ConfigError> {
+        let requiring =
+            [("restore", self.restore.is_some()), (SYSTEM_ENABLE, self.remote_log_storage_system_enable)];
+        if let Some((name, _)) = requiring.into_iter().find(|(_, is_on)| *is_on) {
+            return Err(ConfigError::Contradiction(format!(
+                "{} is set, but {REMOTE_URL} (CHRONIK_REMOTE_STORAGE_URL) is not; set it to the bucket for tiered storage \
+                 and backups, such as s3://bucket/prefix",
+                self.values.written(name)
+            )));
+        }
+        for spec in OPTIONS.iter().filter(|spec| spec.section == SECTION && spec.name != SYSTEM_ENABLE) {
+            if self.values.is_set(spec.name) {
+                let written = self.values.written(spec.name);
+                self.values.warn(format!("{written} has no effect: it applies only with {REMOTE_URL}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_local_retention(&self, name: &str, local: i64, total: i64) -> Result<(), ConfigError> {
+        if 0 <= total && (local == -1 || total < local) {
+            return Err(ConfigError::Value {
+                written: self.values.written(name),
+                value: local.to_string(),
+                form: format!("from 0 to the total retention, which is {total}, or -2 for the same"),
+                detail: None,
+            });
+        }
+        Ok(())
+    }
+
+    /// Whether a setting applies only to remote storage, and this node has none.
+    pub(super) fn is_unused(&self, spec: &OptionSpec) -> bool {
+        spec.section == SECTION && self.remote_storage_url.is_none()
+    }
+
+    /// Whether DescribeConfigs gets an entry from this setting. Topics must not appear to inherit an unused one.
+    pub(super) fn is_described(&self, spec: &OptionSpec) -> bool {
+        let is_inherited = || TOPIC_CONFIGS.iter().any(|def| def.broker_synonym == Some(spec.name));
+        !self.is_unused(spec) || (self.values.is_set(spec.name) && !is_inherited())
+    }
+
+    fn checkpoint_retention_ms(&self) -> u64 {
+        let default = self.remote_log_manager_task_interval_ms.saturating_mul(CHECKPOINTS_RETAINED);
+        self.remote_checkpoint_retention_ms.unwrap_or(default.min(i64::MAX.unsigned_abs()))
+    }
+
+    /// The broker's settings. The store is added when the node opens.
+    pub(super) fn remote(&self) -> RemoteConfig {
+        let defaults = RemoteConfig::default();
+        RemoteConfig {
+            restore: self.restore.clone(),
+            task_interval_ms: self.remote_log_manager_task_interval_ms,
+            checkpoint_retention_ms: self.checkpoint_retention_ms(),
+            upload_interval_ms: self.remote_upload_interval_ms,
+            retention_check_interval_ms: self.log_retention_check_interval_ms,
+            cache_bytes: self.remote_cache_bytes,
+            object_bytes: match self.memory().remote_uploads {
+                0 => defaults.object_bytes,
+                bytes => bytes / UPLOADS_MAX,
+            },
+            ..defaults
+        }
+    }
+}
