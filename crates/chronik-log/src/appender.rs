@@ -436,7 +436,7 @@ impl<'a> Appending<'a> {
             first_offset: Offset(earlier.first_offset()),
             last_offset: Offset(earlier.last_offset),
             log_append_time: TimestampMs(earlier.timestamp),
-            log_start_offset: self.log.log_start_offset(),
+            log_start_offset: self.log.retained_start_offset(),
             is_duplicate: true,
             // The original may not be synced yet. In that case the duplicate's acknowledgement waits for the sync too.
             sync_up_to: self
@@ -674,7 +674,7 @@ impl<'a> Appending<'a> {
         if needs_flush {
             self.writer.unsynced_record_count = 0;
         }
-        let log_start_offset = log.log_start_offset();
+        let log_start_offset = log.retained_start_offset();
         let sync_up_to = needs_flush.then_some(Offset(self.next_offset));
         for batch in &group.batches {
             let appended = Appended {

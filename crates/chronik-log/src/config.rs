@@ -77,6 +77,11 @@ pub struct LogConfig {
     /// Not a setting: whether the topic is missing from the metadata, so that the log may be compacted regardless of
     /// `cleanup_policy`. Recovery then accepts offset gaps, and keeps data that it would remove from other logs.
     pub is_topic_unknown: bool,
+    /// `remote.storage.enable`. The retention limits are then the local ones, and apply only to segments that
+    /// [`RemoteBounds`](crate::RemoteBounds) allows to evict.
+    pub is_tiered: bool,
+    /// `follower.fetch.last.tiered.offset.enable`: whether an empty replica skips all records that may be evicted.
+    pub skips_tiered_records: bool,
 }
 
 /// One hour in milliseconds.
@@ -109,6 +114,8 @@ impl Default for LogConfig {
             flush_ms: None,
             file_delete_delay_ms: 60_000,
             is_topic_unknown: false,
+            is_tiered: false,
+            skips_tiered_records: false,
         }
     }
 }

@@ -10,6 +10,7 @@
 //! | Reading | `reader`, `lookup`, `tail_ring`, `txn_index` |
 //! | Removing data | `truncate`, `retention`, `cleaner` |
 //! | Restarting | `checkpoint`, `journal`, `startup`, `recovery` |
+//! | Remote storage | `remote` |
 //! | Corruption | `scrub`, `repair` |
 //!
 //! This crate does not know which broker leads a partition, and it never reads a clock.
@@ -47,6 +48,7 @@ mod partition_queue;
 mod producer_state;
 mod reader;
 mod recovery;
+mod remote;
 mod removal;
 mod repair;
 mod retention;
@@ -76,6 +78,7 @@ pub use manager::{ConfigSource, LogDirDescription, LogManager};
 pub use names::{KAFKA_META_PROPERTIES, is_chronik_file, is_kafka_checkpoint};
 pub use producer_state::ProducerSummary;
 pub use reader::{FileRegion, ReadData, ReadRequest, ReadResult, ReadSource};
+pub use remote::{CleaningPause, RemoteBounds, SegmentSummary};
 pub use repair::Repair;
 pub use scrub::{Corruption, ScrubStep, Scrubber, ScrubberOptions};
 pub use startup::StartingLogManager;

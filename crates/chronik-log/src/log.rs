@@ -56,6 +56,7 @@ pub struct Log {
     topic_id: Mutex<TopicId>,
     pub(crate) dir: Arc<LogDir>,
     pub(crate) reads: crate::reader::ReadState,
+    pub(crate) remote: crate::remote::RemoteState,
     config: RwLock<Arc<LogConfig>>,
     pub(crate) log_start_offset: AtomicI64,
     pub(crate) log_end_offset: AtomicI64,
@@ -220,6 +221,7 @@ impl Log {
             was_flushed: AtomicBool::new(false),
             is_ahead_of_clock: AtomicBool::new(false),
             reads: crate::reader::ReadState::default(),
+            remote: crate::remote::RemoteState::default(),
             holes: Mutex::new(parts.holes),
             segments_lock: Mutex::new(()),
             sync_lock: Mutex::new(()),
@@ -279,7 +281,7 @@ impl Log {
         }
     }
 
-    /// The first offset that the log holds.
+    /// The first offset that the log holds. With tiered storage, the partition may [start earlier](Self::retained_start_offset).
     pub fn log_start_offset(&self) -> Offset {
         Offset(self.log_start_offset.load(Ordering::Acquire))
     }

@@ -26,13 +26,13 @@ pub struct TimestampAndOffset {
 /// The offset to look up. The numbers are the special timestamps of `ListOffsets`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// −2, and also −4 because there is no tiered storage: the log start offset.
+    /// −2 and −4: the first offset of this log.
     Earliest,
     /// −1: the log end offset. For consumers, the broker returns the high watermark or last stable offset instead.
     Latest,
     /// −3: the record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// −5: the last offset in tiered storage (KIP-1005); there is none.
+    /// −5: the last offset in tiered storage (KIP-1005), which a log does not know.
     LatestTiered,
     /// The first record whose timestamp is at or after this one.
     Timestamp(TimestampMs),

@@ -107,10 +107,11 @@ impl Expired {
     fn log_deletion(&self, log: &Log, deleted: &Deleted) {
         let Reasons { below_start, over_size, over_age } = self.reasons;
         let limit = |limit: Option<u64>| limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string());
+        let (tier, place) = if self.config.is_tiered { ("local.", " locally") } else { ("", "") };
         let reasons = [
             (below_start, "are below the log start offset".to_owned()),
-            (over_size, format!("exceed retention.bytes={}", limit(self.config.retention_bytes))),
-            (over_age, format!("are older than retention.ms={}", limit(self.config.retention_ms))),
+            (over_size, format!("exceed {tier}retention.bytes={}", limit(self.config.retention_bytes))),
+            (over_age, format!("are older than {tier}retention.ms={}", limit(self.config.retention_ms))),
         ];
         let reasons: Vec<String> = reasons
             .iter()
@@ -118,7 +119,7 @@ impl Expired {
             .map(|(count, why)| format!("{count} {why}"))
             .collect();
         tracing::info!(
-            "Deleted {} segments ({} bytes) of {}, which starts at offset {} now: {}",
+            "Deleted {} segments ({} bytes) of {}, which starts{place} at offset {} now: {}",
             deleted.segment_count,
             deleted.bytes,
             log.topic_partition(),
@@ -199,21 +200,28 @@ impl Log {
             // The last attempt has failed.
             return Some(i64::MIN);
         }
-        let retention_ms = config.retention_ms.filter(|_| config.cleanup_policy.delete)?;
+        let retention_ms =
+            config.retention_ms.filter(|_| config.cleanup_policy.delete || config.is_tiered)?;
         let view = self.view.lock();
         let first = view.segments.first().filter(|first| first.size_bytes > 0 || view.segments.len() > 1)?;
-        let is_warning_due =
-            now.wall.get() < first.max_timestamp && !self.is_ahead_of_clock.load(Ordering::Relaxed);
-        Some(if is_warning_due { i64::MIN } else { newest_ms(first).saturating_add_unsigned(retention_ms) })
+        let is_warning_due = !config.is_tiered
+            && now.wall.get() < first.max_timestamp
+            && !self.is_ahead_of_clock.load(Ordering::Relaxed);
+        Some(if is_warning_due {
+            i64::MIN
+        } else {
+            newest_ms(&config, first, now).saturating_add_unsigned(retention_ms)
+        })
     }
 
     fn deletable(&self, config: &LogConfig, apply_retention: bool, now: Now) -> Reasons {
         let log_start_offset = self.log_start_offset().get();
         let high_watermark = self.high_watermark().get();
+        let evictable_below = config.is_tiered.then(|| self.remote_bounds().evictable_below.get());
         let view = self.view.lock();
         let mut size_left = self.size_bytes();
         let mut reasons = Reasons::default();
-        let may_delete = apply_retention && config.cleanup_policy.delete;
+
         for (at, segment) in view.segments.iter().enumerate() {
             let last_is_empty = segment.size_bytes == 0 && at + 1 == view.segments.len();
             if last_is_empty || high_watermark < segment.next_offset {
@@ -224,11 +232,15 @@ impl Log {
             let end = view.segments.get(at + 1).map_or(segment.next_offset, |next| next.base_offset);
             let exceeds_size =
                 |limit: u64| size_left.checked_sub(segment.size_bytes).is_some_and(|rest| limit <= rest);
+            let may_delete =
+                apply_retention && evictable_below.map_or(config.cleanup_policy.delete, |below| end <= below);
             if end <= log_start_offset {
                 reasons.below_start += 1;
             } else if may_delete && config.retention_bytes.is_some_and(exceeds_size) {
                 reasons.over_size += 1;
-            } else if may_delete && config.retention_ms.is_some_and(|limit| limit < age_ms(segment, now)) {
+            } else if may_delete
+                && config.retention_ms.is_some_and(|limit| limit < age_ms(config, segment, now))
+            {
                 reasons.over_age += 1;
             } else {
                 break;
@@ -243,8 +255,10 @@ impl Log {
     fn warn_of_future_timestamps(&self, now: Now) -> bool {
         let config = self.config();
         let newest = self.view.lock().segments.first().map_or(-1, |segment| segment.max_timestamp);
-        let is_ahead =
-            config.cleanup_policy.delete && config.retention_ms.is_some() && now.wall.get() < newest;
+        let is_ahead = config.cleanup_policy.delete
+            && !config.is_tiered
+            && config.retention_ms.is_some()
+            && now.wall.get() < newest;
         let has_changed = self.is_ahead_of_clock.swap(is_ahead, Ordering::Relaxed) != is_ahead;
         if is_ahead && has_changed {
             tracing::warn!(
@@ -258,12 +272,11 @@ impl Log {
     }
 }
 
-/// The age of a segment, as in Kafka: by its largest timestamp, even a future one, or by its last append if it has no
-/// timestamps. With `retention.ms` of one day, a record dated tomorrow keeps its segment for two days.
-fn age_ms(segment: &Segment, now: Now) -> u64 {
-    u64::try_from(now.wall.get().saturating_sub(newest_ms(segment))).unwrap_or(0)
+/// The time from which the log's retention time counts for a segment.
+fn newest_ms(config: &LogConfig, segment: &Segment, now: Now) -> i64 {
+    if config.is_tiered { segment.eviction_ms(now) } else { segment.retention_ms() }
 }
 
-fn newest_ms(segment: &Segment) -> i64 {
-    if segment.max_timestamp < 0 { segment.last_append_ms } else { segment.max_timestamp }
+fn age_ms(config: &LogConfig, segment: &Segment, now: Now) -> u64 {
+    u64::try_from(now.wall.get().saturating_sub(newest_ms(config, segment, now))).unwrap_or(0)
 }

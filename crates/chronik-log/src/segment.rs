@@ -45,6 +45,17 @@ pub(crate) struct BatchSummary {
 }
 
 impl Segment {
+    /// The time from which `retention.ms` counts, as in Kafka: the largest timestamp, even a future one, or the last
+    /// append if there are no timestamps. With `retention.ms` of one day, a record dated tomorrow stays for two days.
+    pub(crate) fn retention_ms(&self) -> i64 {
+        if self.max_timestamp < 0 { self.last_append_ms } else { self.max_timestamp }
+    }
+
+    /// The time from which `local.retention.ms` counts. A future timestamp does not keep a segment on the disk.
+    pub(crate) fn eviction_ms(&self, now: chronik_types::Now) -> i64 {
+        if now.wall.get() < self.max_timestamp { self.last_append_ms } else { self.retention_ms() }
+    }
+
     pub(crate) fn new(base_offset: i64, now_ms: i64) -> Self {
         Self {
             base_offset,

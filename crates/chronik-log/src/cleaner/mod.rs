@@ -266,7 +266,8 @@ impl Cleaner {
             log.mark_for(&[Visitor::Cleaner]);
         }
         state.lag_ends.set(partition, log.next_lag_end(&config, now));
-        let range = log.cleanable_range(&config, now)?;
+        // The pause is checked last, so that an upload that it misses sees a last stable offset beyond the range.
+        let range = log.cleanable_range(&config, now).filter(|_| !log.is_cleaning_paused())?;
         let is_removable = state.retained.get(partition).is_some_and(|retained| {
             let bound = retained.bound.as_ref().map_or(0, RemovalBound::offset);
             retained.offset < bound.min(range.upper_bound)

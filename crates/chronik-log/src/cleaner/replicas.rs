@@ -45,13 +45,15 @@ pub(super) struct RemovalBound {
 
 impl RemovalBound {
     pub(super) fn request(replicas: Option<&Arc<dyn OtherReplicas>>, log: &Log, now: MonotonicMs) -> Self {
+        // The bucket counts as a replica that has compacted everything that is uploaded.
+        let uploaded_end = log.remote_bounds().uploaded_end.unwrap_or(Offset(i64::MAX));
         let Some(replicas) = replicas else {
-            return Self { offset: Arc::new(i64::MAX.into()), requested_at: now };
+            return Self { offset: Arc::new(uploaded_end.get().into()), requested_at: now };
         };
         let offset = Arc::new(OnceLock::new());
         // This replica counts too: a batch that it has fetched may have expired before its older values are removed
         // here.
-        let (result, own) = (Arc::clone(&offset), log.compacted_offset());
+        let (result, own) = (Arc::clone(&offset), log.compacted_offset().min(uploaded_end));
         let done = move |others: Offset| {
             result.get_or_init(|| others.min(own).get());
         };

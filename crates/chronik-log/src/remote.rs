@@ -1,0 +1,182 @@
+//! What a log knows about remote storage: which of its records are uploaded, and what an upload needs from it.
+//!
+//! To the log, eviction is ordinary retention. Nothing here is stored: until the broker has set the bounds, a tiered log
+//! deletes nothing.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+
+use chronik_types::{LogIndex, Now, Offset};
+use parking_lot::Mutex;
+
+use crate::changes::Visitor;
+use crate::producer_state::ProducerState;
+use crate::{Log, LogError, ReadData, ReadRequest, ReadSource};
+
+/// The value of `tiered_start` if the partition is not tiered.
+const NOT_TIERED: i64 = -1;
+
+/// The offsets that remote storage sets for a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RemoteBounds {
+    /// The log start offset across both tiers, if the partition is tiered.
+    pub tiered_start: Option<Offset>,
+    /// Records below this offset may be evicted.
+    pub evictable_below: Offset,
+    /// The end of the uploaded records, if there are any. Tombstones and markers from here on are kept until they are
+    /// uploaded too, or a restore would revive deleted keys.
+    pub uploaded_end: Option<Offset>,
+}
+
+pub(crate) struct RemoteState {
+    /// The bounds, and the index of the metadata that they are from.
+    bounds: Mutex<(RemoteBounds, LogIndex)>,
+    /// A copy of that bound, which every fetch reads.
+    tiered_start: AtomicI64,
+    cleaning_pause_count: AtomicUsize,
+}
+
+impl Default for RemoteState {
+    fn default() -> Self {
+        Self {
+            bounds: Mutex::default(),
+            tiered_start: AtomicI64::new(NOT_TIERED),
+            cleaning_pause_count: AtomicUsize::new(0),
+        }
+    }
+}
+
+/// A segment that has records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentSummary {
+    /// Its base offset.
+    pub base_offset: Offset,
+    /// The offset after its last batch.
+    pub end_offset: Offset,
+    /// Its size.
+    pub size_bytes: u64,
+    /// The time from which `retention.ms` counts.
+    pub retention_ms: i64,
+    /// The time from which `local.retention.ms` counts.
+    pub eviction_ms: i64,
+    /// Whether it receives the appends.
+    pub is_active: bool,
+}
+
+/// Keeps compaction from starting a pass on a log.
+pub struct CleaningPause(Arc<Log>);
+
+impl Drop for CleaningPause {
+    fn drop(&mut self) {
+        self.0.remote.cleaning_pause_count.fetch_sub(1, Ordering::SeqCst);
+        self.0.mark_for(&[Visitor::Cleaner]);
+    }
+}
+
+impl Log {
+    /// The current bounds.
+    pub fn remote_bounds(&self) -> RemoteBounds {
+        self.remote.bounds.lock().0
+    }
+
+    /// Sets the bounds, unless the log has those of later metadata than `index`.
+    pub fn set_remote_bounds(&self, bounds: RemoteBounds, index: LogIndex) {
+        let mut current = self.remote.bounds.lock();
+        if index < current.1 {
+            return;
+        }
+        let (before, _) = std::mem::replace(&mut *current, (bounds, index));
+        self.remote
+            .tiered_start
+            .store(bounds.tiered_start.map_or(NOT_TIERED, Offset::get), Ordering::Release);
+        drop(current);
+        if before.evictable_below != bounds.evictable_below {
+            self.mark_for(&[Visitor::Retention]);
+        }
+        if before.tiered_start != bounds.tiered_start {
+            self.notify_change();
+        }
+    }
+
+    /// The log start offset that clients see. If the partition is tiered, it covers the evicted records too.
+    pub fn retained_start_offset(&self) -> Offset {
+        match self.remote.tiered_start.load(Ordering::Acquire) {
+            start if start != NOT_TIERED && self.config().is_tiered => Offset(start),
+            _ => self.log_start_offset(),
+        }
+    }
+
+    /// The segments that have records at or above an offset.
+    pub fn segments_from(&self, now: Now, offset: Offset) -> Vec<SegmentSummary> {
+        let view = self.view.lock();
+        let first = view.segments.partition_point(|segment| segment.next_offset <= offset.get());
+        let segments =
+            view.segments.iter().enumerate().skip(first).filter(|(_, segment)| 0 < segment.size_bytes);
+        segments
+            .map(|(at, segment)| SegmentSummary {
+                base_offset: Offset(segment.base_offset),
+                end_offset: Offset(segment.next_offset),
+                size_bytes: segment.size_bytes,
+                retention_ms: segment.retention_ms(),
+                eviction_ms: segment.eviction_ms(now),
+                is_active: at + 1 == view.segments.len(),
+            })
+            .collect()
+    }
+
+    /// The bytes that precede the batch with an offset in its segment. It reads the index.
+    pub fn bytes_before(&self, offset: Offset) -> Result<u64, LogError> {
+        let request = ReadRequest {
+            start_offset: offset,
+            max_bytes: 1,
+            at_least_one_batch: true,
+            upper_bound_offset: self.log_end_offset(),
+        };
+        Ok(match self.read_from(request, ReadSource::File)?.data {
+            ReadData::File(region) => region.position,
+            ReadData::Empty | ReadData::Memory(_) => 0,
+        })
+    }
+
+    /// Evicts all closed segments that may be evicted, regardless of the local retention. Returns whether there were
+    /// any.
+    pub fn evict_early(&self) -> Result<bool, LogError> {
+        let bound = self.remote_bounds().evictable_below.min(self.high_watermark()).get();
+        let base_offset = {
+            let view = self.view.lock();
+            view.segments.iter().map(|segment| segment.base_offset).rfind(|base_offset| *base_offset <= bound)
+        };
+        match base_offset.map(Offset).filter(|offset| self.log_start_offset() < *offset) {
+            Some(offset) if self.config().is_tiered => self.delete_records(offset).map(|_| true),
+            Some(_) | None => Ok(false),
+        }
+    }
+
+    /// Keeps compaction from starting a pass. A running one removes only records that are replaced below the current
+    /// last stable offset, so an upload from now up to that offset has the latest value of every key.
+    pub fn pause_cleaning(self: &Arc<Self>) -> CleaningPause {
+        self.remote.cleaning_pause_count.fetch_add(1, Ordering::SeqCst);
+        CleaningPause(Arc::clone(self))
+    }
+
+    pub(crate) fn is_cleaning_paused(&self) -> bool {
+        0 < self.remote.cleaning_pause_count.load(Ordering::SeqCst)
+    }
+
+    /// A snapshot of the latest producers that have written nothing from `end_offset` on. A replica that starts at or
+    /// below that offset learns of all others from its log.
+    pub fn idle_producers(&self, end_offset: Offset) -> Vec<u8> {
+        let idle = self.writer.lock().producers.idle_below(end_offset.get());
+        if idle.is_empty() { Vec::new() } else { idle.to_snapshot() }
+    }
+
+    /// Adds the producers that this log does not know from such a snapshot, because their batches precede its start.
+    pub fn add_idle_producers(&self, now: Now, snapshot: &[u8]) {
+        let Some(idle) = ProducerState::from_snapshot(snapshot) else { return };
+        let expiration_ms = self.dir.shared.options.producer_id_expiration_ms;
+        let mut writer = self.writer.lock();
+        if writer.producers.add_idle(&idle, self.log_start_offset().get(), now.wall, expiration_ms) {
+            self.mark_changed();
+        }
+    }
+}
