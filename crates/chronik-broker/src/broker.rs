@@ -25,6 +25,7 @@ use crate::producer_ids::ProducerIds;
 use crate::quorum_lease::QuorumLease;
 use crate::quotas::Quotas;
 use crate::random::Random;
+use crate::remote::Remote;
 use crate::replication::ReplicaFetchers;
 use crate::reply::RecordMemory;
 use crate::share_state::ShareStates;
@@ -67,6 +68,8 @@ pub struct Broker {
     pub partitions: Arc<Partitions>,
     /// The replica fetchers, which replicate partitions from their leaders.
     pub fetchers: Arc<ReplicaFetchers>,
+    /// Uploads to remote storage, and reads from it.
+    pub remote: Arc<Remote>,
     /// The share coordinator, and the client of all share coordinators.
     pub share_states: Arc<ShareStates>,
     /// The group coordinator.
@@ -104,6 +107,7 @@ impl Broker {
         let metadata_queue = Arc::clone(&metadata);
         let cluster = Arc::new(Cluster::new(config, metadata, clock, random));
         let partitions = Arc::new(Partitions::new(Arc::clone(&cluster), logs));
+        let remote = Remote::new(&partitions);
         let requests = Peers::new(&cluster, Arc::clone(&peers));
         let share_states = ShareStates::new(&partitions, Arc::clone(&requests), Groups::catalog(&cluster));
         let groups = Arc::new(Groups::new(&partitions, &share_states, cluster.config.groups.clone()));
@@ -127,10 +131,11 @@ impl Broker {
             }
         }));
         Arc::new(Self {
-            shares: Shares::new(&partitions, &share_states, &controller, &requests),
+            shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
             share_states,
             controller,
             fetchers,
+            remote,
             fetch_sessions: FetchSessions::new(
                 cluster.config.max_incremental_fetch_session_cache_slots,
                 cluster.config.fetch_session_bytes_max,
@@ -244,6 +249,7 @@ impl Broker {
         self.groups.record_topic_changes(image, delta);
         self.share_states.record_topic_changes(image, delta);
         self.controller.follow_image(image, delta);
+        self.remote.wake_if_in_use(image);
         self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
     }
 
@@ -260,6 +266,7 @@ impl Broker {
             self.share_states.apply(delta);
             self.groups.apply(delta);
             self.transactions.apply(delta);
+            self.remote.apply(&changes.image, delta);
             // Last, because it takes longest and no other partition waits for it.
             self.partitions.remove(delta);
         });

@@ -13,6 +13,7 @@ mod isr_batcher;
 mod lifecycle;
 mod readers;
 mod recent_reads;
+mod remote;
 mod replicas;
 mod replication;
 mod role;
@@ -38,6 +39,7 @@ use crate::stats::TrafficCounters;
 
 pub(crate) use follower::{Applied, LeaderResponse, position_in};
 pub(crate) use isr_batcher::IsrBatcher;
+pub(crate) use remote::{AdoptionError, remote_bounds};
 pub(crate) use replication::LeaderContext;
 pub(crate) use role::RoleChangeError;
 pub(crate) use subscribers::{Reader, Slot, Subscriber, Subscription, Watcher};
@@ -50,6 +52,7 @@ use lifecycle::{AtomicLifecycle, Lifecycle};
 pub(crate) use readers::Isolation;
 use readers::{Redirects, StableBytes};
 use recent_reads::RecentReads;
+use remote::RemoteFlags;
 use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
 use subscribers::{Change, Subscribers};
 use worklist::Scheduled;
@@ -126,6 +129,7 @@ pub(crate) struct Partition {
     stable_bytes: StableBytes,
     subscribers: Arc<Subscribers>,
     scheduled: Scheduled,
+    remote: RemoteFlags,
 }
 
 /// The appends that are written together, usually just one.
@@ -197,6 +201,7 @@ impl Partition {
             stable_bytes: StableBytes::default(),
             subscribers,
             scheduled: Scheduled::default(),
+            remote: RemoteFlags::default(),
         }
     }
 
@@ -466,6 +471,7 @@ impl Partition {
             // Followers fetch uncommitted records too.
             self.notify(now, Change::Appended(written.bytes));
             self.schedule(Check::Transactions);
+            self.schedule(Check::Remote);
         }
         let sync_up_to = results.iter().flatten().filter_map(|appended| appended.sync_up_to).max();
         let Some(sync_up_to) = sync_up_to else {

@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use chronik_log::{Log, LogError, LogManager};
-use chronik_metadata::{ConfigResource, Delta, MetadataImage, PartitionChange, PartitionImage, TopicImage};
+use chronik_metadata::{
+    ConfigResource, Delta, MetadataImage, PartitionChange, PartitionImage, PartitionKey, TopicImage,
+};
 use chronik_replication::{FetchPosition, LeaderSettings};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::{Mutex, ReentrantMutex};
@@ -23,6 +25,7 @@ use crate::deleted_topics::DeletedTopics;
 use crate::first_batches::FirstBatches;
 use crate::partition::{
     Check, IsrBatcher, LeaderContext, Partition, PartitionServices, RoleChangeError, Worklists, position_in,
+    remote_bounds,
 };
 use crate::stats::{TopicTraffic, Traffic};
 
@@ -107,6 +110,13 @@ impl Partitions {
         self.open.load().get(&(topic_id, index)).cloned()
     }
 
+    /// Returns a partition's log if this broker has one, without opening the partition.
+    pub(crate) fn log_of(&self, image: &MetadataImage, key: PartitionKey) -> Option<Arc<Log>> {
+        let topic = Arc::clone(&image.topic_by_id(key.topic_id)?.name);
+        let log = self.logs.get(&TopicPartition { topic, partition: key.index });
+        log.filter(|log| [key.topic_id, TopicId::ZERO].contains(&log.topic_id()))
+    }
+
     /// Records which logs an entry removes from this broker. Called on the Raft thread, so it takes no lock that is
     /// held during IO.
     pub(crate) fn record_removals(&self, delta: &Delta) {
@@ -145,6 +155,11 @@ impl Partitions {
         for change in &delta.partitions_changed {
             if let Some(partition) = self.get(change.topic_id, change.partition) {
                 self.update_role_or_postpone(&partition);
+            }
+        }
+        for key in &delta.heads_changed {
+            if let Some(log) = self.log_of(&image, *key) {
+                log.set_remote_bounds(remote_bounds(&image, *key), image.applied_index());
             }
         }
         let is_own = delta.brokers_changed.contains(&self.cluster.node_id());
@@ -541,7 +556,7 @@ impl Partitions {
         match opened {
             Ok(partition) => {
                 self.open.rcu(|open| open.insert((topic.id, index), Arc::clone(&partition)));
-                for check in [Check::Replicas, Check::Transactions] {
+                for check in [Check::Replicas, Check::Transactions, Check::Remote] {
                     // A check that ran before the partition was in `open` has dropped it from its worklist.
                     partition.unschedule(check);
                     partition.schedule(check);

@@ -18,7 +18,7 @@ pub struct Executor {
 impl Executor {
     /// Sets the callback that any thread calls when [`run`](Self::run) has work. Only the first call has an effect.
     pub fn set_waker(&self, waker: Box<dyn Fn() + Send + Sync>) {
-        self.waker.get_or_init(|| waker)();
+        self.waker.get_or_init(|| waker);
     }
 
     /// Starts a task. It is first polled by the next run.

@@ -127,6 +127,17 @@ fn delete(
     if before < Offset::ZERO || high_watermark < before {
         return Err(ErrorCode::OffsetOutOfRange);
     }
-    partition.trim(before, Arc::clone(requester), Box::new(done));
+    let requester = Arc::clone(requester);
+    if log.config().is_tiered {
+        // The start offset of a tiered partition is in the metadata. The local logs follow it.
+        broker.remote.raise_start(&Arc::clone(&partition), before, move |raised| match raised {
+            Ok(start) => {
+                partition.trim(before, requester, Box::new(move |trimmed| done(trimmed.map(|_| start))));
+            }
+            Err(error) => done(Err(error)),
+        });
+    } else {
+        partition.trim(before, requester, Box::new(done));
+    }
     Ok(())
 }

@@ -4,11 +4,13 @@
 //! positions, each from a certain version. Consumers never get an offset that they cannot fetch yet: results are
 //! bounded by the high watermark, or with `read_committed` by the last stable offset (KIP-98).
 
+mod tiered;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_log::{OffsetQuery, TimestampAndOffset};
-use chronik_metadata::{MetadataImage, TopicImage};
+use chronik_metadata::{MetadataImage, PartitionKey, TopicImage};
 use chronik_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use chronik_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -16,6 +18,7 @@ use chronik_protocol::messages::list_offsets_response::{
 use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicPartition};
+use futures_util::FutureExt as _;
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
@@ -102,6 +105,7 @@ impl Api for ListOffsets {
             }
         }
         let mut topics = Vec::with_capacity(request.topics.len());
+        let mut remote_lookups = Vec::new();
         let permissions = broker.access_control.permissions(&context);
         for topic in &request.topics {
             let is_allowed = permissions.authorize(Operation::Describe, AclResource::topic(&topic.name));
@@ -110,25 +114,67 @@ impl Api for ListOffsets {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 // A duplicate partition gets a single result, with an error.
-                let found = match counts.remove(&partition.partition_index) {
+                let lookup = match counts.remove(&partition.partition_index) {
                     None => continue,
                     Some(_) if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
                     Some(1) => find(broker, &image, requester, known, partition, version),
                     Some(_) => Err(ErrorCode::InvalidRequest),
                 };
+                let found = lookup.and_then(|lookup| match lookup {
+                    Lookup::Done(found) => Ok(found),
+                    Lookup::Remote(lookup) => {
+                        remote_lookups.push(((topics.len(), partitions.len()), lookup));
+                        Err(ErrorCode::RequestTimedOut)
+                    }
+                });
                 partitions.push(response(partition.partition_index, found, version));
             }
             topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
         }
-        context.reply(&ListOffsetsResponse { topics, ..Default::default() });
+        drop(permissions);
+        if remote_lookups.is_empty() {
+            context.reply(&ListOffsetsResponse { topics, ..Default::default() });
+        } else {
+            tiered::respond_later(broker, context, request.timeout_ms, topics, remote_lookups);
+        }
     }
 }
 
-fn response(
-    index: i32,
-    found: Result<Option<TimestampAndOffset>, ErrorCode>,
-    version: i16,
-) -> ListOffsetsPartitionResponse {
+/// The result for one partition.
+type Found = Result<Option<TimestampAndOffset>, ErrorCode>;
+
+/// How far a partition's lookup has come.
+enum Lookup {
+    Done(Option<TimestampAndOffset>),
+    /// It needs the bucket.
+    Remote(TimeLookup),
+}
+
+/// A lookup by time, and the bounds of its result.
+struct TimeLookup {
+    partition: Arc<Partition>,
+    query: OffsetQuery,
+    bounds: Bounds,
+}
+
+#[derive(Clone, Copy)]
+struct Bounds {
+    /// The requester cannot fetch from this offset on.
+    fetchable_end: Offset,
+    /// The error if nothing is found, because the high watermark may still rise.
+    unsettled: Option<ErrorCode>,
+}
+
+impl Bounds {
+    fn apply(self, found: Found) -> Found {
+        match found?.filter(|found| found.offset < self.fetchable_end) {
+            None => self.unsettled.map_or(Ok(None), Err),
+            found => Ok(found),
+        }
+    }
+}
+
+fn response(index: i32, found: Found, version: i16) -> ListOffsetsPartitionResponse {
     let response = ListOffsetsPartitionResponse { partition_index: index, ..Default::default() };
     match found {
         Ok(None) => response,
@@ -150,16 +196,17 @@ fn find(
     topic: Option<&Arc<TopicImage>>,
     wanted: &ListOffsetsPartition,
     version: i16,
-) -> Result<Option<TimestampAndOffset>, ErrorCode> {
+) -> Result<Lookup, ErrorCode> {
     if requester.replica_id == DEBUGGING && wanted.timestamp == COMPACTED_OFFSET {
-        return compacted_offset(broker, topic, PartitionIndex(wanted.partition_index)).map(Some);
+        return compacted_offset(broker, topic, PartitionIndex(wanted.partition_index))
+            .map(|it| Lookup::Done(Some(it)));
     }
     let spec = OffsetSpec::of(wanted.timestamp, version).ok_or(ErrorCode::UnsupportedVersion)?;
     let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if let Some(leader_epoch) = epoch_without_log(broker, image, topic, wanted) {
         let start = TimestampAndOffset { timestamp: TimestampMs::NONE, offset: Offset::ZERO, leader_epoch };
-        return Ok(matches!(spec, OffsetSpec::Latest | OffsetSpec::Earliest | OffsetSpec::EarliestLocal)
-            .then_some(start));
+        let is_found = matches!(spec, OffsetSpec::Latest | OffsetSpec::Earliest | OffsetSpec::EarliestLocal);
+        return Ok(Lookup::Done(is_found.then_some(start)));
     }
     let partition = broker.partitions.partition_of(topic, PartitionIndex(wanted.partition_index))?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
@@ -168,19 +215,19 @@ fn find(
     }
     // A new leader does not know the true high watermark yet (KIP-207). Results below its current one are still
     // correct.
-    let is_bounded =
-        !matches!(spec, OffsetSpec::Earliest | OffsetSpec::EarliestLocal | OffsetSpec::LatestTiered);
-    let is_unsettled = requester.replica_id == CONSUMER && is_bounded && !partition.is_settled();
-    let found =
-        if is_unsettled && spec == OffsetSpec::Latest { None } else { look_up(&partition, requester, spec)? };
-    if is_unsettled && found.is_none() {
-        return Err(if OFFSET_NOT_AVAILABLE_FROM <= version {
+    let unsettled = (requester.replica_id == CONSUMER && !partition.is_settled()).then_some(
+        if OFFSET_NOT_AVAILABLE_FROM <= version {
             ErrorCode::OffsetNotAvailable
         } else {
             ErrorCode::LeaderNotAvailable
-        });
-    }
-    Ok(found)
+        },
+    );
+    let fetchable_end = match (requester.replica_id, requester.read_committed) {
+        (CONSUMER, true) => partition.last_stable_offset(),
+        (CONSUMER, false) => partition.high_watermark(),
+        _ => partition.log().log_end_offset(),
+    };
+    look_up(broker, partition, spec, Bounds { fetchable_end, unsettled })
 }
 
 /// Returns how far this broker has compacted its replica, for the log cleaners of the other replicas. Does not open the
@@ -217,6 +264,7 @@ fn epoch_without_log(
     let logs = &broker.partitions.logs;
     let is_led = state.leader == Some(node)
         && !state.is_recovering
+        && image.remote_head(PartitionKey { topic_id: topic.id, index }).is_none()
         && image.broker(node).is_some_and(|own| own.incarnation == broker.cluster.incarnation)
         && [LeaderEpoch::NONE, state.leader_epoch].contains(&LeaderEpoch(wanted.current_leader_epoch));
     let has_no_log = || !logs.is_failed(&name) && logs.get(&name).is_none() && logs.offline_dirs().is_empty();
@@ -226,45 +274,35 @@ fn epoch_without_log(
 }
 
 fn look_up(
-    partition: &Partition,
-    requester: Requester,
+    broker: &Broker,
+    partition: Arc<Partition>,
     spec: OffsetSpec,
-) -> Result<Option<TimestampAndOffset>, ErrorCode> {
-    let log = partition.log();
-    let fetchable_end = match (requester.replica_id, requester.read_committed) {
-        (CONSUMER, true) => partition.last_stable_offset(),
-        (CONSUMER, false) => partition.high_watermark(),
-        _ => log.log_end_offset(),
-    };
-    let (query, is_bounded) = match spec {
+    bounds: Bounds,
+) -> Result<Lookup, ErrorCode> {
+    let local_start =
+        || partition.log().offset_for(OffsetQuery::Earliest).map_err(|error| error.error_code());
+    let query = match spec {
+        OffsetSpec::MaxTimestamp => OffsetQuery::MaxTimestamp,
+        OffsetSpec::At(timestamp) => OffsetQuery::Timestamp(timestamp),
         OffsetSpec::Latest => {
-            return Ok(Some(TimestampAndOffset {
-                timestamp: TimestampMs::NONE,
-                offset: fetchable_end,
-                leader_epoch: partition.leader_epoch(),
-            }));
+            let (offset, leader_epoch) = (bounds.fetchable_end, partition.leader_epoch());
+            let end = TimestampAndOffset { timestamp: TimestampMs::NONE, offset, leader_epoch };
+            return bounds.unsettled.map_or(Ok(Lookup::Done(Some(end))), Err);
         }
-        // Tiered storage is not supported.
-        OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => return Ok(None),
-        OffsetSpec::Earliest | OffsetSpec::EarliestLocal => (OffsetQuery::Earliest, false),
-        OffsetSpec::MaxTimestamp => (OffsetQuery::MaxTimestamp, true),
-        OffsetSpec::At(timestamp) => (OffsetQuery::Timestamp(timestamp), true),
+        OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
+            let (local, head) = (local_start()?, broker.remote.tiered_head(&partition));
+            return Ok(Lookup::Done(tiered::start(head.as_deref(), local, spec)));
+        }
+        OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
+            let head = broker.remote.tiered_head(&partition);
+            return Ok(Lookup::Done(head.and_then(|head| tiered::end(&partition, &head, spec))));
+        }
     };
-    let found = log.offset_for(query).map_err(|error| {
-        tracing::warn!(
-            topic = &*partition.topic,
-            partition = partition.index.get(),
-            ?query,
-            "cannot look up an offset: {error}"
-        );
-        error.error_code()
-    })?;
-    Ok(found.filter(|found| !is_bounded || is_fetchable(found, fetchable_end)))
-}
-
-/// Returns whether the requester may fetch the offset that was found.
-fn is_fetchable(found: &TimestampAndOffset, fetchable_end: Offset) -> bool {
-    found.offset < fetchable_end
+    let found = broker.remote.find(&partition, query).now_or_never();
+    match found {
+        Some(found) => bounds.apply(found).map(Lookup::Done),
+        None => Ok(Lookup::Remote(TimeLookup { partition, query, bounds })),
+    }
 }
 
 #[cfg(test)]

@@ -534,7 +534,7 @@ impl PendingAppend {
             {
                 outcome.error_code = ErrorCode::NotEnoughReplicasAfterAppend;
             } else {
-                fill(&mut outcome, self.partition.log().log_start_offset(), result);
+                fill(&mut outcome, self.partition.log().retained_start_offset(), result);
             }
             self.outcomes.set(self.position, outcome);
         };

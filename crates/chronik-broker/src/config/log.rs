@@ -6,11 +6,19 @@ use chronik_log::{CleanupPolicy, LogConfig};
 use chronik_metadata::{ConfigResource, MetadataImage};
 use chronik_protocol::records::{Compression, TimestampType};
 
-use super::{BrokerValues, TopicCompression, TopicOverrides, TopicSettings};
+use super::{BrokerValues, RemoteSettings, TimeAndSize, TopicCompression, TopicOverrides, TopicSettings};
 
 /// Returns the log config for a topic's overrides and the broker's defaults.
 pub fn log_config(overrides: &TopicOverrides, broker: &BrokerValues) -> Arc<LogConfig> {
-    Arc::new(to_log_config(&TopicSettings::resolve(overrides, broker)))
+    let mut config = to_log_config(&TopicSettings::resolve(overrides, broker));
+    let remote = RemoteSettings::resolve(overrides, broker);
+    if remote.is_tiered {
+        // The log only evicts. The leader applies the total retention, by raising the start offset in the metadata.
+        let local = if remote.is_copy_disabled { TimeAndSize::default() } else { remote.local_retention };
+        (config.is_tiered, config.retention_ms, config.retention_bytes) = (true, local.ms, local.bytes);
+        config.skips_tiered_records = broker.get("follower.fetch.last.tiered.offset.enable") == Some("true");
+    }
+    Arc::new(config)
 }
 
 /// Returns the log config of `topic` in `image`. Recovery calls this before the broker exists.
@@ -81,6 +89,8 @@ fn to_log_config(settings: &TopicSettings) -> LogConfig {
         flush_ms: limit(settings.flush_ms),
         file_delete_delay_ms: unsigned(settings.file_delete_delay_ms),
         is_topic_unknown: false,
+        is_tiered: false,
+        skips_tiered_records: false,
     }
 }
 

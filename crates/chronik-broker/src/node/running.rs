@@ -66,6 +66,7 @@ pub enum ShutDownError {
 impl Drop for Node {
     fn drop(&mut self) {
         self.metadata.close();
+        self.broker.remote.executor.cancel_all();
     }
 }
 
@@ -109,6 +110,7 @@ impl Node {
         broker.start_replica_checks(clock.now());
         logs.set_maintenance_waker(Box::new(waker(Task::Maintenance)));
         logs.set_scrub_waker(Box::new(waker(Task::Scrub)));
+        broker.remote.set_waker(Arc::new(waker(Task::Remote)));
         Self { broker, logs, raft, metadata, clock, registration_file }
     }
 

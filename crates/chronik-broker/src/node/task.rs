@@ -23,6 +23,8 @@ pub enum Task {
     Maintenance,
     /// Scans the logs for corruption.
     Scrub,
+    /// Uploads to remote storage, and the other work that waits for a bucket.
+    Remote,
     /// Syncs the logs with pending flush requests, each file once per run, unless a sync executor does.
     Sync,
     /// Applies metadata changes to the partitions, and completes the requests that waited for the metadata log.
@@ -31,8 +33,15 @@ pub enum Task {
 
 impl Task {
     /// All tasks, in the order in which the server stops them.
-    pub const ALL: [Self; 6] =
-        [Self::Timers, Self::Controller, Self::Maintenance, Self::Scrub, Self::Sync, Self::Apply];
+    pub const ALL: [Self; 7] = [
+        Self::Timers,
+        Self::Controller,
+        Self::Maintenance,
+        Self::Scrub,
+        Self::Remote,
+        Self::Sync,
+        Self::Apply,
+    ];
 
     /// Returns the name of the task's thread.
     pub const fn name(self) -> &'static str {
@@ -41,6 +50,7 @@ impl Task {
             Self::Controller => "controller",
             Self::Maintenance => "maintenance",
             Self::Scrub => "scrubber",
+            Self::Remote => "remote-storage",
             Self::Sync => "fsync",
             Self::Apply => "metadata-apply",
         }
@@ -66,6 +76,7 @@ impl Node {
             }
             Task::Apply => self.broker.apply_metadata(),
             Task::Scrub => Some(self.broker.fetchers.scrub(now)),
+            Task::Remote => self.broker.remote.run(now),
             Task::Sync => {
                 self.logs.flush_queue().sync_batch();
                 None

@@ -190,6 +190,7 @@ impl Partition {
         }
         match follower::next_step(&LogView(&self.log), response.fetched_from, &summary) {
             Step::Wait { delay_ms } => Ok(delay_ms),
+            Step::Append if self.skip_tiered_records(now, response.high_watermark)? => Ok(0),
             Step::Append => {
                 if !response.records.is_empty() {
                     self.begin_with_batch(now, response.log_start_offset, &response.records)?;
@@ -230,12 +231,19 @@ impl Partition {
                     self.topic,
                     self.index,
                 );
-                self.log.truncate_fully_and_start_at(now, offset)?;
-                self.initial_sync.begin_if(true);
-                self.set_follower_high_watermark(offset);
+                self.restart_at(now, offset)?;
                 Ok(0)
             }
         }
+    }
+
+    /// Empties the log, and begins an initial sync at an offset.
+    pub(super) fn restart_at(&self, now: Now, offset: Offset) -> Result<(), LogError> {
+        self.log.truncate_fully_and_start_at(now, offset)?;
+        self.initial_sync.begin_if(true);
+        self.set_follower_high_watermark(offset);
+        self.request_idle_producers();
+        Ok(())
     }
 
     /// Advances the high watermark and log start offset to the leader's, within the bounds of this log.
@@ -286,7 +294,7 @@ impl Partition {
     }
 
     /// Sets a follower's high watermark, which the caller has limited to this log.
-    fn set_follower_high_watermark(&self, high_watermark: Offset) {
+    pub(super) fn set_follower_high_watermark(&self, high_watermark: Offset) {
         self.high_watermark.store(high_watermark.get(), Ordering::SeqCst);
         self.log.set_high_watermark(high_watermark);
     }

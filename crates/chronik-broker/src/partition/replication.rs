@@ -105,6 +105,7 @@ impl Partition {
                 return done(Err(error.error_code()));
             }
         }
+        self.schedule(Check::Remote);
         let abandoned = {
             let mut replicas = self.replicas.lock();
             let Some(low_watermark) = self.low_watermark(&mut replicas) else {

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::replicas::{Committing, Role, Trimming, fail};
 use super::replication::{Deferred, LeaderContext};
-use super::{Check, Partition};
+use super::{Check, Partition, remote_bounds};
 
 /// How long a role change waits for a write to the partition before it is postponed. A write that hangs must not delay
 /// the other partitions.
@@ -71,6 +71,7 @@ impl Partition {
             let Some(state) = self.state_in(&image).filter(|_| !self.lifecycle.is_removed()) else {
                 return Ok(());
             };
+            self.log.set_remote_bounds(remote_bounds(&image, self.key()), image.applied_index());
             let outcome = self.change_role(now, state, &leader_context_in(&image), &mut completions);
             if !matches!(outcome, Err(RoleChangeError::Postponed)) {
                 self.role_change_failed.store(outcome.is_err(), Ordering::Release);
@@ -86,6 +87,7 @@ impl Partition {
             self.schedule(Check::Replicas);
         }
         self.schedule(Check::Transactions);
+        self.schedule(Check::Remote);
         self.subscribers.mark_changed();
         let Completions { waiting, trimming, deferred, wake, drains } = completions;
         fail(now, waiting, trimming);
@@ -181,13 +183,17 @@ impl Partition {
             completions.deferred = deferred;
             return Ok(());
         }
-        let _appending = self.lock_for_role_change(&self.appending)?;
+        let appending = self.lock_for_role_change(&self.appending)?;
         completions.drains = true;
         if state.leader_epoch < self.leader_epoch() || self.lifecycle.is_removed() {
             return Ok(());
         }
         if self.is_syncing_fetched() {
             return Err(RoleChangeError::Postponed);
+        }
+        if self.begin_adoption_if_behind(leader_context.image, state.leader_epoch) {
+            drop(appending);
+            return self.follow(now, None, state.leader_epoch, false, completions);
         }
         // This log is now authoritative, so any records missing from it are lost.
         self.log.clear_holes()?;

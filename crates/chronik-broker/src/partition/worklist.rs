@@ -15,6 +15,8 @@ pub(crate) enum Check {
     Replicas,
     /// Hanging transactions.
     Transactions,
+    /// Uploads to remote storage, and everything else that follows from the partition's remote head.
+    Remote,
 }
 
 /// One value for each [`Check`].
@@ -22,6 +24,7 @@ pub(crate) enum Check {
 pub(crate) struct PerCheck<T> {
     replicas: T,
     transactions: T,
+    remote: T,
 }
 
 impl<T> PerCheck<T> {
@@ -29,6 +32,7 @@ impl<T> PerCheck<T> {
         match check {
             Check::Replicas => &self.replicas,
             Check::Transactions => &self.transactions,
+            Check::Remote => &self.remote,
         }
     }
 }

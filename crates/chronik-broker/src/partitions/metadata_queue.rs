@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use chronik_metadata::{
     BarrierDone, CommandBatch, ConfigResource, Delta, MetadataImage, MetadataListener, MetadataLog,
-    PartitionChange, ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState, TopicImage,
+    PartitionChange, PartitionKey, ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState,
+    TopicImage,
 };
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
@@ -44,6 +45,7 @@ struct MergedDeltas {
     partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, PartitionChange>>,
     configs: BTreeSet<ConfigResource>,
     brokers: BTreeSet<NodeId>,
+    heads: BTreeSet<PartitionKey>,
     broker_configs_changed: bool,
 }
 
@@ -68,6 +70,7 @@ impl MergedDeltas {
         }
         self.configs.extend(delta.configs_changed.iter().cloned());
         self.brokers.extend(&delta.brokers_changed);
+        self.heads.extend(&delta.heads_changed);
     }
 
     fn finish(self) -> Option<MetadataChanges> {
@@ -78,6 +81,7 @@ impl MergedDeltas {
                 partitions_changed: self.partitions.into_values().flat_map(BTreeMap::into_values).collect(),
                 configs_changed: self.configs.into_iter().collect(),
                 brokers_changed: self.brokers.into_iter().collect(),
+                heads_changed: self.heads.into_iter().collect(),
                 ..Delta::default()
             },
             broker_configs_changed: self.broker_configs_changed,

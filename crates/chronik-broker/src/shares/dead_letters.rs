@@ -20,6 +20,7 @@ use chronik_types::{ErrorCode, Now, Offset, PartitionIndex, validate_topic_name}
 use super::{ShareLeader, Shares, add};
 use crate::coordination::read_region;
 use crate::partition::Partition;
+use crate::remote::{EvictedRead, Remote};
 
 /// The topic config with which a topic opts in.
 const OPT_IN: &str = "errors.deadletterqueue.group.enable";
@@ -87,7 +88,7 @@ impl Shares {
             }
         };
         let size_max = cluster.log_config_of(&image, &topic.name).max_message_bytes;
-        let source = Source { leader, copies: settings.copies_dead_letters };
+        let source = Source { leader, remote: &self.remote, copies: settings.copies_dead_letters };
         let (batch, letters) = match source.batch(now, letters, size_max) {
             Ok(built) => built,
             Err(error) => return done(now, Err(error)),
@@ -212,6 +213,7 @@ type Contents = (Option<Vec<u8>>, Option<Vec<u8>>);
 /// The share partition whose records become dead letters.
 struct Source<'a> {
     leader: &'a ShareLeader,
+    remote: &'a Remote,
     copies: bool,
 }
 
@@ -230,7 +232,7 @@ impl Source<'_> {
         let mut each: Vec<_> = each.take(DEAD_LETTERS_MAX).collect();
         let mut contents = BTreeMap::new();
         if self.copies {
-            let read_end = read_contents(self.leader.partition(), &each, &mut contents)?;
+            let read_end = read_contents(self.remote, self.leader.partition(), &each, &mut contents)?;
             each.retain(|letter| letter.first < read_end);
         }
         let (mut builder, mut size_bytes) = (BatchBuilder::new(BatchOptions::default()), BATCH_HEADER_BYTES);
@@ -281,12 +283,13 @@ impl Source<'_> {
 /// Reads the records of the first letters, which are single offsets, in one read of the log. Returns the offset up to
 /// which it has looked for them, which is beyond the first.
 fn read_contents(
+    remote: &Remote,
     partition: &Partition,
     letters: &[DeadLetters],
     contents: &mut BTreeMap<i64, Contents>,
 ) -> Result<i64, ErrorCode> {
     let first = letters.first().map_or(0, |letter| letter.first);
-    let log_start_offset = partition.log().log_start_offset().get();
+    let log_start_offset = partition.log().retained_start_offset().get();
     if first < log_start_offset {
         return Ok(log_start_offset);
     }
@@ -296,7 +299,15 @@ fn read_contents(
         at_least_one_batch: true,
         upper_bound_offset: partition.high_watermark(),
     };
-    let read = partition.log().read(request).map_err(|_| ErrorCode::KafkaStorageError)?;
+    let read = if request.start_offset < partition.log().log_start_offset() {
+        match remote.read(partition, request, (None, 0), None)? {
+            EvictedRead::Found { read, .. } => read,
+            EvictedRead::Pending => return Err(ErrorCode::OffsetNotAvailable),
+            EvictedRead::Gap(end) => return Ok(end.get()),
+        }
+    } else {
+        partition.log().read(request).map_err(|_| ErrorCode::KafkaStorageError)?
+    };
     let chunks: Vec<Bytes> = match read.data {
         ReadData::Empty if read.is_held_back || request.upper_bound_offset <= request.start_offset => {
             return Err(ErrorCode::OffsetNotAvailable);

@@ -23,6 +23,7 @@ use crate::groups::share_settings::{ShareSettings, share_settings};
 use crate::partitions::Partitions;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, SerialChannel};
+use crate::remote::Remote;
 use crate::share_state::ShareStates;
 
 pub(crate) use dead_letters::accepts_dead_letters;
@@ -33,6 +34,7 @@ pub(crate) use sessions::{CLOSE_EPOCH, MemberKey, OPEN_EPOCH};
 /// The share sessions and share partitions of this broker.
 pub struct Shares {
     partitions: Arc<Partitions>,
+    remote: Arc<Remote>,
     states: Arc<ShareStates>,
     controller: Arc<Controller>,
     dead_letter_channel: Arc<SerialChannel>,
@@ -75,12 +77,14 @@ pub struct ShareStats {
 impl Shares {
     pub(crate) fn new(
         partitions: &Arc<Partitions>,
+        remote: &Arc<Remote>,
         states: &Arc<ShareStates>,
         controller: &Arc<Controller>,
         peers: &Arc<Peers>,
     ) -> Arc<Self> {
         Arc::new(Self {
             partitions: Arc::clone(partitions),
+            remote: Arc::clone(remote),
             states: Arc::clone(states),
             controller: Arc::clone(controller),
             dead_letter_channel: SerialChannel::new(peers, PeerChannel::DeadLetters),

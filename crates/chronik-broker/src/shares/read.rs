@@ -14,11 +14,13 @@ use chronik_log::{
 use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
 use chronik_share::{Acquired, Batch, Demand};
 use chronik_types::{ErrorCode, Now, Offset, TimestampMs};
+use futures_util::FutureExt as _;
 
 use super::ShareLeader;
 use super::leader::Position;
 use crate::groups::share_settings::{OffsetReset, ShareSettings};
 use crate::partition::Partition;
+use crate::remote::{DownloadWaker, EvictedRead, Remote};
 use crate::reply::{RecordMemory, ResponsePart};
 
 /// The least that is read, because the size of the records is only an estimate.
@@ -34,17 +36,21 @@ pub(crate) fn readable_end(partition: &Partition, settings: &ShareSettings) -> i
 }
 
 /// The start offset of a share partition that has none.
-pub(super) fn initial_offset(now: Now, partition: &Partition, reset: OffsetReset) -> Result<i64, ErrorCode> {
+pub(super) fn initial_offset(
+    now: Now,
+    remote: &Remote,
+    partition: &Partition,
+    reset: OffsetReset,
+) -> Result<i64, ErrorCode> {
     let latest = partition.high_watermark();
     let offset = match reset {
-        OffsetReset::Earliest => partition.log().log_start_offset(),
+        OffsetReset::Earliest => partition.log().retained_start_offset(),
         OffsetReset::Latest => latest,
         OffsetReset::ByDuration { ms } => {
             let since = TimestampMs(now.wall.get().saturating_sub(ms).max(0));
-            let found = partition
-                .log()
-                .offset_for(OffsetQuery::Timestamp(since))
-                .map_err(|error| error.error_code())?;
+            // The downloads of a lookup in the bucket continue, and the next attempt finds them in the cache.
+            let found = remote.find(partition, OffsetQuery::Timestamp(since)).now_or_never();
+            let found = found.unwrap_or(Err(ErrorCode::OffsetNotAvailable))?;
             found.map_or(latest, |found| found.offset.min(latest))
         }
     };
@@ -60,6 +66,8 @@ pub(crate) struct Budget<'a> {
     /// The bytes that earlier partitions have put into the response.
     pub(crate) used_bytes: u64,
     pub(crate) memory: &'a Arc<RecordMemory>,
+    pub(crate) remote: &'a Remote,
+    pub(crate) download_waker: Option<&'a Arc<DownloadWaker>>,
 }
 
 /// The result of reading one share partition.
@@ -103,7 +111,7 @@ pub(crate) fn fetch(
         let Some(position) = position.filter(|position| position.next_offset < end) else {
             return Ok(nothing);
         };
-        let log_start_offset = partition.log().log_start_offset().get();
+        let log_start_offset = partition.log().retained_start_offset().get();
         if position.next_offset < log_start_offset {
             leader.skip_deleted(now, log_start_offset);
             continue;
@@ -111,7 +119,7 @@ pub(crate) fn fetch(
         let mut read = match read_batches(partition, position, end, settings, budget) {
             Ok(read) if read.batches.is_empty() => return Ok(nothing),
             Ok(read) => read,
-            // Retention has just deleted the offset.
+            // The offset was deleted or evicted just now.
             Err(ErrorCode::OffsetOutOfRange) => continue,
             Err(error) => return Err(error),
         };
@@ -204,8 +212,25 @@ fn read_batches(
         .saturating_add(estimate / 4)
         .max(READ_BYTES_MIN)
         .min(budget.max_bytes.saturating_sub(budget.used_bytes));
-    let request = request(from, end, max_bytes, budget.used_bytes == 0);
+    let mut request = request(from, end, max_bytes, budget.used_bytes == 0);
     let log = partition.log();
+    if (log.retained_start_offset()..log.log_start_offset()).contains(&request.start_offset) {
+        match budget.remote.read(
+            partition,
+            request,
+            (Some(budget.memory), budget.used_bytes),
+            budget.download_waker,
+        )? {
+            EvictedRead::Pending => return Ok(Read::default()),
+            EvictedRead::Gap(end) => request.start_offset = end,
+            EvictedRead::Found { read, aborted, lease } => {
+                let aborted = if settings.reads_committed { &aborted[..] } else { &[] };
+                let read = list_batches(partition, read, aborted, from..wanted_end)
+                    .ok_or(ErrorCode::KafkaStorageError)?;
+                return Ok(Read { lease, ..read });
+            }
+        }
+    }
     let read_from = |source| {
         let (result, aborted) = if settings.reads_committed {
             log.read_committed_from(request, source)

@@ -32,7 +32,7 @@ pub(super) enum Task {
 }
 
 impl Task {
-    pub(super) const COUNT: usize = 10;
+    pub(super) const COUNT: usize = 11;
 
     /// The task's index, below [`Self::COUNT`].
     pub(super) const fn number(self) -> usize {
@@ -47,6 +47,7 @@ impl Task {
             Self::Ready => 7,
             Self::Leave => 8,
             Self::Node(NodeTask::Apply) => 9,
+            Self::Node(NodeTask::Remote) => 10,
         }
     }
 }

@@ -33,6 +33,8 @@ use read::{FetchLimits, Replica, read_all, record_follower_fetch};
 
 /// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
+/// The config for the least time that a fetch waits for evicted records, and its default.
+const REMOTE_WAIT_MS: (&str, i32) = ("remote.fetch.max.wait.ms", 500);
 
 /// A decoded fetch with its partitions resolved.
 struct FetchPlan {
@@ -160,6 +162,8 @@ impl Api for Fetch {
             link: broker.cluster.controller_link.get().filter(|_| matches!(rack, Rack::Other(_))).cloned(),
             rack,
             record_memory: Arc::clone(&broker.record_memory),
+            remote: Arc::clone(&broker.remote),
+            download_waker: replica.map_or_else(|| broker.remote.download_waker(), |_| None),
         };
         let is_unauthorized_follower = replica.is_some() && limits.replica.is_none();
         let by_id = version >= TOPIC_ID_VERSION;
@@ -220,6 +224,14 @@ impl Api for Fetch {
             }
         }
         let mut reading = read_all(&plan.limits, &plan.targets);
+        // As on Kafka, a fetch waits for a download even if the client would not wait for new records.
+        let awaits_download = reading.bytes == 0 && plan.limits.awaits_download();
+        if awaits_download {
+            let wait_ms =
+                broker.cluster.configs.values().get(REMOTE_WAIT_MS.0).and_then(|value| value.parse().ok());
+            plan.limits.max_wait_ms = plan.limits.max_wait_ms.max(wait_ms.unwrap_or(REMOTE_WAIT_MS.1));
+            plan.limits.min_bytes = plan.limits.min_bytes.max(1);
+        }
         let is_time_up = plan.limits.max_wait_ms <= 0;
         if is_time_up
             || broker.cluster.is_stopping()

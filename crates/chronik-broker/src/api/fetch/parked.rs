@@ -117,6 +117,7 @@ pub(super) fn park(
             Subscriber::new(now.monotonic, plan.limits.reader())
         }
     };
+    let download_waker = plan.limits.download_waker.clone();
     let pending =
         |id| PendingFetch { context, plan, watch: Watch { id, subscriber, subscriptions: Vec::new() } };
     let responding = Arc::clone(broker);
@@ -143,7 +144,9 @@ pub(super) fn park(
     let owes_high_watermark = || {
         parked.waiting.with_request(|pending| pending.plan.owes_high_watermark(now.monotonic)) == Some(true)
     };
+    let watcher = Arc::clone(&parked) as Arc<dyn Watcher>;
     if broker.cluster.is_stopping()
+        || download_waker.is_some_and(|waker| waker.watch(&watcher))
         || has_missed_changes == Some(true) && parked.has_enough()
         || owes_high_watermark()
     {

@@ -9,6 +9,7 @@ use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 use crate::cluster::ControllerLink;
 use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
 use crate::partition::{Isolation, Partition, Reader};
+use crate::remote::{DownloadWaker, EvictedRead, Remote};
 use crate::reply::{RecordLease, RecordMemory};
 
 use super::rack::Rack;
@@ -31,12 +32,26 @@ pub(crate) struct FetchLimits {
     pub(crate) link: Option<Arc<dyn ControllerLink>>,
     /// Bounds the records that responses to consumers keep in memory.
     pub(crate) record_memory: Arc<RecordMemory>,
+    pub(crate) remote: Arc<Remote>,
+    /// Set if this fetch may wait for evicted records.
+    pub(crate) download_waker: Option<Arc<DownloadWaker>>,
 }
 
 impl FetchLimits {
     /// Returns the kind of client, which decides the changes that wake this fetch.
     pub(super) fn reader(&self) -> Reader {
         self.replica.map_or(Reader::Consumer(self.isolation), |replica| Reader::Follower(replica.node))
+    }
+
+    /// Returns whether a partition's records are being downloaded.
+    pub(super) fn awaits_download(&self) -> bool {
+        self.download_waker.as_ref().is_some_and(|waker| waker.is_awaited())
+    }
+
+    /// Returns the log start offset for this fetch. Other brokers replicate only the local log.
+    fn start_of(&self, partition: &Partition) -> Offset {
+        let is_client = self.replica.is_none() && !self.any_replica;
+        if is_client { partition.log().retained_start_offset() } else { partition.log().log_start_offset() }
     }
 
     /// Fails if this broker's role does not allow it to serve this fetch.
@@ -216,8 +231,12 @@ pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
                 let remaining = max_bytes.saturating_sub(reading.bytes);
                 let wanted = remaining.min(u64::try_from(target.fetch.max_bytes).unwrap_or(0));
                 let outcome = read_one(limits, partition, &target.fetch, wanted, reading.bytes);
-                reading.is_urgent |=
-                    outcome.error != ErrorCode::None || outcome.is_redirect() || outcome.has_more;
+                // A failing bucket is reported after the wait, so that clients do not repeat their fetches at once.
+                let is_evicted = || target.fetch.fetch_offset < partition.log().log_start_offset().get();
+                let is_delayed = outcome.error == ErrorCode::KafkaStorageError && is_evicted();
+                reading.is_urgent |= outcome.error != ErrorCode::None && !is_delayed
+                    || outcome.is_redirect()
+                    || outcome.has_more;
                 outcome
             }
         };
@@ -283,7 +302,7 @@ fn try_read(
         error: ErrorCode::None,
         high_watermark: high_watermark.get(),
         last_stable_offset: last_stable_offset.get(),
-        log_start_offset: log.log_start_offset().get(),
+        log_start_offset: limits.start_of(partition).get(),
         diverging_epoch,
         preferred_replica,
         data: ReadData::Empty,
@@ -302,7 +321,7 @@ fn try_read(
         partition.check_leader_epoch(fetch.current_leader_epoch)?;
         return Ok(outcome);
     }
-    let request = ReadRequest {
+    let mut request = ReadRequest {
         start_offset: Offset(fetch.fetch_offset),
         max_bytes: usize::try_from(max_bytes).unwrap_or(usize::MAX),
         at_least_one_batch: preceding_bytes == 0,
@@ -312,20 +331,45 @@ fn try_read(
             None => high_watermark,
         },
     };
-    let read_from = |source| match limits.isolation {
+    let read_from = |request, source| match limits.isolation {
         Isolation::ReadUncommitted => log.read_from(request, source).map(|read| (read, None)),
         Isolation::ReadCommitted => {
             log.read_committed_from(request, source).map(|(read, aborted)| (read, Some(aborted)))
         }
     };
-    let mut read = read_from(ReadSource::Any);
+    let mut read = read_from(request, ReadSource::Any);
+    if read.is_ok() && fetch.fetch_offset < outcome.log_start_offset {
+        // The start offset of a tiered partition was raised, and the local log has not followed yet.
+        return Err(ErrorCode::OffsetOutOfRange);
+    }
+    while let Err(LogError::OffsetOutOfRange { log_start_offset: local_start, .. }) = read
+        && (limits.start_of(partition)..local_start).contains(&request.start_offset)
+    {
+        let memory = (Some(&limits.record_memory), preceding_bytes);
+        match limits.remote.read(partition, request, memory, limits.download_waker.as_ref())? {
+            EvictedRead::Pending => return Ok(outcome),
+            EvictedRead::Gap(end) => {
+                request.start_offset = end;
+                read = read_from(request, ReadSource::Any);
+            }
+            EvictedRead::Found { read: found, aborted, lease } => {
+                outcome.lease = lease;
+                read = Ok((found, (limits.isolation == Isolation::ReadCommitted).then_some(aborted)));
+            }
+        }
+    }
     // Followers need no reservation: their number and `replica.fetch.response.max.bytes` bound their responses.
     if let (Ok((result, _)), None) = (&read, limits.replica)
         && let ReadData::Memory(batches) = &result.data
+        && outcome.lease.is_none()
     {
         outcome.lease = limits.record_memory.try_reserve(batches, preceding_bytes);
         if outcome.lease.is_none() {
-            read = read_from(ReadSource::File);
+            read = read_from(request, ReadSource::File);
+            if matches!(read, Err(LogError::OffsetOutOfRange { .. })) {
+                // The records were evicted or deleted just now. The next fetch finds out which.
+                return Ok(outcome);
+            }
         }
     }
     // A leader that was deposed during the read may have truncated its log, which invalidates the result.
@@ -334,7 +378,7 @@ fn try_read(
     match read {
         Ok((read, aborted)) => {
             outcome.aborted = aborted;
-            outcome.log_start_offset = read.log_start_offset.get();
+            outcome.log_start_offset = limits.start_of(partition).min(request.start_offset).get();
             outcome.len_bytes = read.len_bytes;
             outcome.is_at_end = request.upper_bound_offset <= request.start_offset;
             outcome.has_more = read.len_bytes > 0 && read.next_offset < request.upper_bound_offset;
@@ -392,7 +436,8 @@ fn divergence(
     let log = partition.log();
     let end =
         log.end_offset_for_epoch(LeaderEpoch(fetch.last_fetched_epoch)).ok_or(ErrorCode::OffsetOutOfRange)?;
-    if fetch.fetch_offset < log.log_start_offset().get() {
+    let start = if is_replica { log.log_start_offset() } else { log.retained_start_offset() };
+    if fetch.fetch_offset < start.get() {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let diverges = |end: &EpochEndOffset| {

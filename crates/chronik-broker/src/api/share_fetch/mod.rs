@@ -17,6 +17,7 @@ use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::share_settings::ShareSettings;
+use crate::remote::DownloadWaker;
 use crate::reply::ResponsePart;
 use crate::share_state::messages::TopicPartition;
 use crate::shares::read::{self, Budget, Fetched};
@@ -48,6 +49,7 @@ struct Plan {
     acknowledged: Acknowledged,
     /// The share partitions that have failed while the request was parked. It does not load them again.
     failed: BTreeMap<TopicPartition, ErrorCode>,
+    download_waker: Option<Arc<DownloadWaker>>,
 }
 
 /// A share partition that had no records for a fetch, and what the fetch saw of it.
@@ -155,6 +157,7 @@ fn plan(
         request.max_bytes.min(broker.cluster.config.fetch_max_bytes).min(broker.quotas.amount_max(context));
     let unsigned = |value: i32| u64::try_from(value).unwrap_or(0);
     Ok(Plan {
+        download_waker: broker.remote.download_waker(),
         member,
         session_id,
         partitions,
@@ -251,6 +254,8 @@ fn acquire(
         max_bytes: plan.max_bytes,
         used_bytes: 0,
         memory: &broker.record_memory,
+        remote: &broker.remote,
+        download_waker: plan.download_waker.as_ref(),
     };
     let mut awaited = Vec::new();
     for (partition, leader) in leaders {

@@ -63,6 +63,7 @@ pub(super) fn park(
     let isolation =
         if settings.reads_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
     let subscriber = Subscriber::new(now.monotonic, Reader::Consumer(isolation));
+    let download_waker = plan.download_waker.clone();
     let pending =
         |id| (context, plan, Watch { id, subscriber, subscriptions: Vec::new(), leaders: Vec::new() });
     let reading = Arc::clone(broker);
@@ -94,7 +95,8 @@ pub(super) fn park(
         has_changed
     });
     waiting.park(deadline);
-    if has_missed_changes == Some(true) || broker.cluster.is_stopping() {
+    let has_downloaded = download_waker.is_some_and(|waker| waker.watch(&watcher));
+    if has_missed_changes == Some(true) || has_downloaded || broker.cluster.is_stopping() {
         waiting.end(now);
     }
 }

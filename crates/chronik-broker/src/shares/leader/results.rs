@@ -19,6 +19,7 @@ impl ShareLeader {
             let records = if is_new {
                 SharePartition::starting_at(read::initial_offset(
                     now,
+                    &shares.remote,
                     &self.partition,
                     settings.offset_reset,
                 )?)

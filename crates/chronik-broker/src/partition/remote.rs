@@ -1,0 +1,247 @@
+//! A partition's side of remote storage: the bounds of its log, and the changes by which a new leader adopts uploaded
+//! records that it lacks.
+//!
+//! Uploaded offsets are final (TIER-2). A replica that is elected without them has no role until it has adopted them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use chronik_coordinator::Producer;
+use chronik_log::{
+    AppendError, AppendOrigin, LogError, ProducerSummary, ReadRequest, RemoteBounds, TransactionNumber,
+};
+use chronik_metadata::{MetadataImage, PartitionKey, RemoteContents, RemoteHead};
+use chronik_protocol::records::{BatchHeader, BuildError, ControlType, EndTxnMarker};
+use chronik_types::{LeaderEpoch, Now, Offset};
+use parking_lot::Mutex;
+use thiserror::Error;
+
+use super::{Check, Partition, marker_batch};
+
+/// The state of a partition that only remote storage uses.
+#[derive(Default)]
+pub(super) struct RemoteFlags {
+    /// The leader epoch in which this replica was elected, if it has to adopt records first.
+    adopts_in: Mutex<Option<LeaderEpoch>>,
+    /// Whether the log may lack the state of producers whose batches are all evicted.
+    lacks_producers: AtomicBool,
+    /// Whether this replica has become the leader with records missing inside its log.
+    has_led_with_holes: AtomicBool,
+}
+
+/// Why a step of an adoption has failed.
+#[derive(Debug, Error)]
+pub(crate) enum AdoptionError {
+    #[error("this broker is no longer the elected leader")]
+    Deposed,
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error(transparent)]
+    Marker(#[from] BuildError),
+}
+
+/// The bounds that an image sets for a partition's logs.
+pub(crate) fn remote_bounds(image: &MetadataImage, key: PartitionKey) -> RemoteBounds {
+    image.remote_head(key).map_or_else(RemoteBounds::default, |head| RemoteBounds {
+        tiered_start: head.is_tiered.then_some(Offset(head.start_offset)),
+        evictable_below: Offset(if head.is_tiered { head.checkpointed_end_offset } else { 0 }),
+        uploaded_end: head.contents.as_ref().map(|contents| Offset(contents.end_offset)),
+    })
+}
+
+impl Partition {
+    pub(crate) fn key(&self) -> PartitionKey {
+        PartitionKey { topic_id: self.topic_id, index: self.index }
+    }
+
+    /// Decides whether a new leader must adopt records before it leads. The image includes every commit that earlier
+    /// leaders can make, because it includes the election.
+    pub(super) fn begin_adoption_if_behind(&self, image: &MetadataImage, epoch: LeaderEpoch) -> bool {
+        let is_behind = image.remote_head(self.key()).is_some_and(|head| {
+            !self.has_uploaded_records(head)
+                || self.unfinished_transactions(head).iter().any(|open| {
+                    // One that began in deleted records may be unknown to the replica that has uploaded past it.
+                    Some(Offset(head.start_offset)) <= open.current_txn_start_offset
+                })
+        });
+        *self.remote.adopts_in.lock() = is_behind.then_some(epoch);
+        if !is_behind {
+            self.remote.has_led_with_holes.fetch_or(self.log.hole().is_some(), Ordering::AcqRel);
+            self.request_idle_producers();
+        }
+        is_behind
+    }
+
+    /// The epoch in which this replica is elected, but has not adopted the uploaded records yet.
+    pub(crate) fn adopts_in(&self) -> Option<LeaderEpoch> {
+        let epoch = *self.remote.adopts_in.lock();
+        epoch.filter(|epoch| *epoch == self.leader_epoch() && !self.lifecycle.is_removed())
+    }
+
+    /// Whether the log reaches the end of the uploaded records, and has the same record there.
+    pub(crate) fn has_uploaded_records(&self, head: &RemoteHead) -> bool {
+        let end = Offset(head.end_offset());
+        let Some(contents) = head.contents.as_ref().filter(|_| self.log.log_start_offset() < end) else {
+            return end <= self.log.log_end_offset();
+        };
+        // A replica never learns of an epoch whose records were all compacted away before it copied them.
+        let is_compacted_away = || {
+            let last = Offset(end.get() - 1);
+            let upper_bound_offset = self.log.log_end_offset();
+            let read = ReadRequest {
+                start_offset: last,
+                max_bytes: 1,
+                at_least_one_batch: true,
+                upper_bound_offset,
+            };
+            self.log.hole().is_none() && self.log.read(read).is_ok_and(|read| last < read.first_offset)
+        };
+        end <= self.log.log_end_offset()
+            && (self.log.epoch_before(end) == Some(contents.last_epoch()) || is_compacted_away())
+    }
+
+    /// The open transactions that began in uploaded records. They had ended before the upload, so their markers are lost.
+    pub(crate) fn unfinished_transactions(&self, head: &RemoteHead) -> Vec<ProducerSummary> {
+        let Some(contents) = &head.contents else { return Vec::new() };
+        let mut open = self.log.open_transactions();
+        open.retain(|open| {
+            open.current_txn_start_offset.is_some_and(|first| first.get() < contents.end_offset)
+        });
+        open
+    }
+
+    /// The offset up to which the log is known to equal the uploaded records.
+    fn common_end(&self, contents: &RemoteContents) -> Option<Offset> {
+        let mut end = contents.end_offset;
+        for epoch in contents.epochs.iter().rev() {
+            let own = self.log.end_offset_for_epoch(LeaderEpoch(epoch.epoch));
+            let own = own.filter(|own| own.leader_epoch.get() == epoch.epoch);
+            // The log also reports an end for an epoch that precedes its first record.
+            if let Some(own) = own.filter(|own| self.log.log_start_offset() < own.end_offset) {
+                let common = own.end_offset.min(Offset(end));
+                return Some(self.log.hole_within().map_or(common, |hole| hole.min(common)));
+            }
+            end = epoch.start_offset;
+        }
+        None
+    }
+
+    /// Changes the log, unless the adoption in `epoch` has ended.
+    fn while_adopting<T>(
+        self: &Arc<Self>,
+        now: Now,
+        epoch: LeaderEpoch,
+        change: impl FnOnce() -> Result<T, AdoptionError>,
+    ) -> Result<T, AdoptionError> {
+        let checked = || if self.adopts_in() == Some(epoch) { change() } else { Err(AdoptionError::Deposed) };
+        self.without_appends(now, checked, |result| result)
+    }
+
+    /// Removes the records that differ from the uploaded ones, and returns the offset from which to download. A tiered
+    /// log skips what it could evict at once.
+    pub(crate) fn truncate_for_adoption(
+        self: &Arc<Self>,
+        now: Now,
+        epoch: LeaderEpoch,
+        head: &RemoteHead,
+    ) -> Result<Offset, AdoptionError> {
+        self.while_adopting(now, epoch, || {
+            let config = self.log.config();
+            let evictable_end =
+                if head.is_tiered && config.is_tiered { head.checkpointed_end_offset } else { 0 };
+            let needed_from = Offset(head.start_offset.max(evictable_end));
+            // Compaction may have removed records in favour of ones that are lost.
+            let contents = head.contents.as_ref().filter(|_| !config.cleanup_policy.compact);
+            let common = contents.and_then(|contents| self.common_end(contents));
+            if let Some(end) = common.filter(|end| needed_from <= *end && self.log.log_start_offset() < *end)
+            {
+                self.log.truncate_to(now, end)?;
+                self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
+            } else {
+                self.log.truncate_fully_and_start_at(now, needed_from)?;
+                self.set_follower_high_watermark(needed_from);
+            }
+            Ok(self.log.log_end_offset())
+        })
+    }
+
+    /// Appends downloaded batches.
+    pub(crate) fn append_adopted(
+        self: &Arc<Self>,
+        now: Now,
+        epoch: LeaderEpoch,
+        batches: Bytes,
+    ) -> Result<(), AdoptionError> {
+        self.while_adopting(now, epoch, || {
+            let start = self.log.log_start_offset();
+            let first = BatchHeader::parse(&batches).map_or(start, |first| first.base_offset);
+            // The log start offset may be inside a batch.
+            if first < start {
+                self.log.truncate_fully_and_start_at(now, first)?;
+            }
+            self.log.append_as_follower(now, batches, epoch)?;
+            if first < start {
+                self.set_follower_high_watermark(start);
+                self.log.delete_records(start)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Writes the markers of transactions whose own markers are lost.
+    pub(crate) fn end_adopted_transactions(
+        self: &Arc<Self>,
+        now: Now,
+        epoch: LeaderEpoch,
+        outcomes: Vec<(ProducerSummary, ControlType)>,
+    ) -> Result<(), AdoptionError> {
+        self.while_adopting(now, epoch, || {
+            for (open, control_type) in outcomes {
+                let producer = Producer { id: open.producer_id, epoch: open.producer_epoch };
+                let marker = EndTxnMarker { control_type, coordinator_epoch: open.coordinator_epoch.max(0) };
+                let origin =
+                    AppendOrigin::EndOfTransaction(TransactionNumber { number: 0, raises_epoch: false });
+                self.log.append(now, marker_batch(now, producer, marker)?, origin, epoch)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// On an empty follower, skips the records that may be evicted if the broker is configured to (KIP-1023). Returns
+    /// whether it did.
+    pub(super) fn skip_tiered_records(
+        &self,
+        now: Now,
+        leader_high_watermark: Offset,
+    ) -> Result<bool, LogError> {
+        let end = self.log.log_end_offset();
+        if self.log.log_start_offset() < end || !self.log.config().skips_tiered_records {
+            return Ok(false);
+        }
+        let offset = self.log.remote_bounds().evictable_below;
+        let skips = end < offset && offset <= leader_high_watermark;
+        if skips {
+            self.restart_at(now, offset)?;
+        }
+        Ok(skips)
+    }
+
+    /// Has the state of idle producers loaded from the bucket, if the partition is tiered.
+    pub(crate) fn request_idle_producers(&self) {
+        self.remote.lacks_producers.store(true, Ordering::Release);
+        self.schedule(Check::Remote);
+    }
+
+    /// Whether that was requested since the last call.
+    pub(crate) fn take_idle_producers_request(&self) -> bool {
+        self.remote.lacks_producers.swap(false, Ordering::AcqRel)
+    }
+
+    /// Whether the bucket may have records that are missing inside this log.
+    pub(crate) fn has_led_with_holes(&self) -> bool {
+        self.remote.has_led_with_holes.load(Ordering::Acquire)
+    }
+}

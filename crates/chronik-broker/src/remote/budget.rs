@@ -1,0 +1,76 @@
+//! A limit on the memory or the number of background tasks, which admits them in the order of their arrival.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures_channel::oneshot;
+use parking_lot::Mutex;
+
+/// An amount that tasks share.
+pub(super) struct Budget {
+    total: u64,
+    state: Mutex<State>,
+}
+
+struct State {
+    free: u64,
+    /// Bounded by the partitions, because each runs at most one task of a kind.
+    waiting: VecDeque<(u64, oneshot::Sender<()>)>,
+}
+
+/// A part of a budget. Dropping it returns that part.
+pub(super) struct Permit {
+    budget: Arc<Budget>,
+    amount: u64,
+}
+
+impl Budget {
+    pub(super) fn new(total: u64) -> Arc<Self> {
+        Arc::new(Self { total, state: Mutex::new(State { free: total, waiting: VecDeque::new() }) })
+    }
+
+    /// Waits for an amount, or for the whole budget if that is less. Only a shutdown may drop the future.
+    pub(super) async fn acquire(self: &Arc<Self>, amount: u64) -> Permit {
+        let (amount, (sender, receiver)) = (amount.min(self.total), oneshot::channel());
+        self.state.lock().waiting.push_back((amount, sender));
+        self.admit(0);
+        let _cancelled = receiver.await;
+        Permit { budget: Arc::clone(self), amount }
+    }
+
+    fn admit(&self, returned: u64) {
+        let State { free, waiting } = &mut *self.state.lock();
+        *free += returned;
+        while let Some((amount, sender)) = waiting.pop_front_if(|(amount, _)| *amount <= *free) {
+            *free -= amount;
+            // Dropping the sender wakes the task.
+            drop(sender);
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.budget.admit(self.amount);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn small_request_does_not_overtake_a_large_one() {
+        let budget = Budget::new(10);
+        let first = budget.acquire(6).now_or_never().unwrap();
+        let (mut large, mut small) = (Box::pin(budget.acquire(99)), Box::pin(budget.acquire(1)));
+        assert!(large.as_mut().now_or_never().is_none() && small.as_mut().now_or_never().is_none());
+        drop(first);
+        let large = large.now_or_never().unwrap();
+        assert!(small.as_mut().now_or_never().is_none());
+        drop(large);
+        assert!(small.now_or_never().is_some());
+    }
+}

@@ -1,0 +1,213 @@
+//! Remote storage for the partitions of this broker: uploads, reads of evicted records, retention across both tiers,
+//! and the adoption of uploaded records by a leader that lacks them.
+//!
+//! `schedule` decides what each partition needs. The work that waits for the bucket runs as futures on one thread, so
+//! no request thread ever waits for it.
+
+mod adopt;
+mod backlog;
+mod budget;
+mod flush;
+mod lookup;
+mod pace;
+mod read;
+mod retention;
+mod schedule;
+mod stats;
+mod upload;
+
+use std::error::Error;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use chronik_controller::{META_TOPIC, TRANSACTIONS_TOPIC};
+use chronik_metadata::{
+    Command, CommandBatch, ConfigResource, MetadataImage, PartitionKey, ProposeError, RemoteHead,
+};
+use chronik_remote::{Executor, Reader, Store};
+use chronik_types::{MonotonicMs, Now};
+use futures_channel::oneshot;
+use parking_lot::Mutex;
+
+use crate::cluster::Cluster;
+use crate::config::{RemoteSettings, TopicOverrides};
+use crate::partitions::Partitions;
+
+use budget::Budget;
+use pace::Pace;
+pub(crate) use read::{DownloadWaker, EvictedRead};
+use schedule::Schedule;
+use stats::Counters;
+pub use stats::{RemoteFailure, RemoteOperation, RemoteStats};
+
+/// The uploads in flight hold at most the memory of this many whole objects.
+const UPLOAD_OBJECTS_MAX: u64 = 4;
+/// The maximum number of partitions that download records to become leaders at once.
+const ADOPTIONS_MAX: u64 = 16;
+/// The maximum number of partitions that read their manifests for retention or for producer state at once.
+const MANIFEST_READS_MAX: u64 = 16;
+
+/// Why background work has failed. It is logged, and the work is repeated.
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
+
+/// The bucket, as this broker uses it.
+struct Access {
+    /// Counts its requests.
+    store: Store,
+    reader: Arc<Reader>,
+}
+
+/// This broker's use of remote storage.
+pub struct Remote {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) executor: Arc<Executor>,
+    partitions: Arc<Partitions>,
+    /// `None` if this node has no URL.
+    access: Option<Access>,
+    /// The generation whose owner object this node has found in its bucket, or 0.
+    verified_generation: AtomicU64,
+    schedule: Mutex<Schedule>,
+    /// Whether partitions are to be visited before the next tick.
+    has_news: AtomicBool,
+    wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
+    upload_memory: Arc<Budget>,
+    adoptions: Arc<Budget>,
+    manifest_reads: Arc<Budget>,
+    upload_pace: Pace,
+    read_pace: Pace,
+    /// The number of flushes in progress, which make every upload due.
+    flush_count: AtomicUsize,
+    /// The number of offset lookups that wait for the bucket.
+    lookup_count: AtomicUsize,
+    counters: Arc<Counters>,
+}
+
+impl Remote {
+    pub(crate) fn new(partitions: &Arc<Partitions>) -> Arc<Self> {
+        let (cluster, counters) = (Arc::clone(&partitions.cluster), Arc::<Counters>::default());
+        let config = &cluster.config.remote;
+        let access = config.store.as_ref().map(|store| {
+            let (store, clock) = (counters.count_requests_to(store), Arc::clone(&cluster.clock));
+            let reader =
+                Reader::new(store.clone(), Box::new(move || clock.now().monotonic), config.cache_bytes);
+            Access { store, reader }
+        });
+        Arc::new(Self {
+            executor: Arc::default(),
+            partitions: Arc::clone(partitions),
+            access,
+            verified_generation: AtomicU64::new(0),
+            schedule: Mutex::default(),
+            has_news: AtomicBool::new(false),
+            wake: OnceLock::new(),
+            upload_memory: Budget::new(UPLOAD_OBJECTS_MAX * config.object_bytes),
+            adoptions: Budget::new(ADOPTIONS_MAX),
+            manifest_reads: Budget::new(MANIFEST_READS_MAX),
+            upload_pace: Pace::new("remote.log.manager.copy.max.bytes.per.second"),
+            read_pace: Pace::new("remote.log.manager.fetch.max.bytes.per.second"),
+            flush_count: AtomicUsize::new(0),
+            lookup_count: AtomicUsize::new(0),
+            counters,
+            cluster,
+        })
+    }
+
+    /// This node's bucket, if it has a URL.
+    pub(crate) fn store(&self) -> Option<&Store> {
+        self.access.as_ref().map(|access| &access.store)
+    }
+
+    fn access(&self) -> Result<&Access, &'static str> {
+        self.access
+            .as_ref()
+            .ok_or("this node has no remote.storage.url; set the same one as on the other nodes")
+    }
+
+    /// Whether remote storage concerns this node. If not, its task never runs.
+    pub(crate) fn is_in_use(&self, image: &MetadataImage) -> bool {
+        self.access.is_some()
+            || image.remote_state().is_some()
+            || image.remote_location_of(self.cluster.node_id()).is_some()
+    }
+
+    /// Sets the callback that schedules [`run`](Self::run). Call it once.
+    pub(crate) fn set_waker(&self, wake: Arc<dyn Fn() + Send + Sync>) {
+        let for_tasks = Arc::clone(self.wake.get_or_init(|| wake));
+        self.executor.set_waker(Box::new(move || for_tasks()));
+        self.wake_if_in_use(&self.cluster.metadata.image());
+    }
+
+    /// Schedules [`run`](Self::run) after a change of the metadata.
+    pub(crate) fn wake_if_in_use(&self, image: &MetadataImage) {
+        if let Some(wake) = self.wake.get().filter(|_| self.is_in_use(image)) {
+            wake();
+        }
+    }
+
+    /// Runs the work that is due, and returns when to run it again.
+    pub(crate) fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        let next_tick = self.visit_due(now);
+        if self.executor.run() { Some(now.monotonic) } else { next_tick }
+    }
+
+    /// Allows uploads in a generation, or with 0 forbids them.
+    pub(crate) fn set_verified_generation(&self, generation: u64) {
+        self.verified_generation.store(generation, Ordering::Release);
+    }
+
+    /// The generation in which this node may write to the bucket, if it may.
+    pub(crate) fn writable_generation(&self, image: &MetadataImage) -> Option<u64> {
+        let generation = image.remote_state().filter(|state| !state.is_rolled_back)?.generation;
+        (generation == self.verified_generation.load(Ordering::Acquire)).then_some(generation)
+    }
+
+    /// A topic's effective remote storage configs.
+    pub fn settings(&self, image: &MetadataImage, topic: &Arc<str>) -> RemoteSettings {
+        let (none, values) = (TopicOverrides::new(), self.cluster.configs.values());
+        let overrides = image.configs(&ConfigResource::Topic(Arc::clone(topic)));
+        let mut settings = RemoteSettings::resolve(overrides.map_or(&none, |set| set), &values);
+        // A restored cluster has other nodes, and no open transactions.
+        settings.is_backed_up &= ![META_TOPIC, TRANSACTIONS_TOPIC].contains(&&**topic);
+        settings
+    }
+
+    /// A partition's current head, which is empty if it has none.
+    fn head(&self, key: PartitionKey) -> Arc<RemoteHead> {
+        self.cluster.metadata.image().remote_head(key).cloned().unwrap_or_default()
+    }
+
+    /// Proposes commands, and completes once this node has applied them.
+    pub(crate) async fn propose(&self, commands: Vec<Command>) -> Result<(), ProposeError> {
+        let (sender, receiver) = oneshot::channel();
+        let done = Box::new(move |applied: Result<_, _>| drop(sender.send(applied.map(drop))));
+        self.cluster.metadata.propose(CommandBatch::new(commands), done);
+        receiver.await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
+    }
+
+    /// Completes after a delay. It never completes once the broker is stopping.
+    pub(crate) async fn sleep_ms(&self, delay_ms: u64) {
+        if self.cluster.is_stopping() {
+            return std::future::pending().await;
+        }
+        let (sender, receiver) = oneshot::channel::<()>();
+        self.cluster.timers.run_at(self.now().monotonic.plus_ms(delay_ms), move |_| drop(sender));
+        let _cancelled = receiver.await;
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        self.cluster.clock.now()
+    }
+}
+
+/// Lets the other tasks run.
+async fn yield_now() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return std::task::Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        std::task::Poll::Pending
+    })
+    .await;
+}

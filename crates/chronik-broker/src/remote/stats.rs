@@ -1,0 +1,204 @@
+//! The counters of remote storage, and the log lines about its failures.
+
+use std::fmt::Display;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use chronik_remote::{Bucket, BucketDone, BucketErrorKind, Listed, PutMode, ReaderStats, Store, keys};
+use chronik_types::{MonotonicMs, TimestampMs};
+use parking_lot::Mutex;
+
+use super::Remote;
+
+/// The least time between two warnings. An outage fails the work of thousands of partitions again and again.
+const WARNING_INTERVAL_MS: u64 = 10_000;
+
+/// The kinds of requests to a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemoteOperation {
+    /// A write.
+    Put,
+    /// A read.
+    Get,
+    /// A listing.
+    List,
+    /// A deletion of one or more objects.
+    Delete,
+}
+
+impl RemoteOperation {
+    /// All operations, in the order of their counters.
+    pub const ALL: [Self; 4] = [Self::Put, Self::Get, Self::List, Self::Delete];
+
+    /// The operation's name in metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Put => "put",
+            Self::Get => "get",
+            Self::List => "list",
+            Self::Delete => "delete",
+        }
+    }
+}
+
+/// Work with the bucket that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteFailure {
+    /// When it failed.
+    pub at: TimestampMs,
+    /// One line with the work and the cause.
+    pub message: String,
+}
+
+/// One broker's use of remote storage. The counts are totals since the process started.
+#[derive(Clone, Debug, Default)]
+pub struct RemoteStats {
+    /// Whether this node may write to the bucket: the cluster has claimed it, and this node has verified that.
+    pub is_writable: bool,
+    /// The bytes that wait for their upload, in the partitions that this broker leads.
+    pub upload_lag_bytes: u64,
+    /// How long the oldest of them have waited at most.
+    pub upload_lag_ms: u64,
+    /// How long the upload that is most overdue has been due. It stays near 0 while uploads keep up.
+    pub upload_overdue_ms: u64,
+    /// The partitions that this broker cannot lead before it has downloaded records.
+    pub adopting_count: usize,
+    /// The requests, by [`RemoteOperation`].
+    pub request_counts: [u64; 4],
+    /// The failed requests, by [`RemoteOperation`].
+    pub error_counts: [u64; 4],
+    /// The bytes of successful writes.
+    pub uploaded_bytes: u64,
+    /// The bytes of successful reads.
+    pub downloaded_bytes: u64,
+    /// The read cache.
+    pub reader: ReaderStats,
+    /// The latest failure.
+    pub last_failure: Option<RemoteFailure>,
+}
+
+#[derive(Default)]
+pub(super) struct Counters {
+    requests: [AtomicU64; 4],
+    errors: [AtomicU64; 4],
+    uploaded_bytes: AtomicU64,
+    downloaded_bytes: AtomicU64,
+    failures: Mutex<Failures>,
+}
+
+#[derive(Default)]
+struct Failures {
+    last: Option<RemoteFailure>,
+    warned_at: Option<MonotonicMs>,
+    /// The failures since then.
+    unlogged_count: u64,
+}
+
+impl Counters {
+    pub(super) fn count_requests_to(self: &Arc<Self>, store: &Store) -> Store {
+        Store::new(Arc::new(Counted { bucket: Arc::clone(store.bucket()), counters: Arc::clone(self) }))
+    }
+}
+
+struct Counted {
+    bucket: Arc<dyn Bucket>,
+    counters: Arc<Counters>,
+}
+
+impl Counted {
+    /// Counts a request now, and its outcome later. Only a partition's objects are expected to exist.
+    fn count<T: 'static>(
+        &self,
+        (operation, key): (RemoteOperation, &str),
+        done: BucketDone<T>,
+        on_success: impl FnOnce(&Counters, &T) + Send + 'static,
+    ) -> BucketDone<T> {
+        let (counters, must_exist) = (Arc::clone(&self.counters), key.starts_with(keys::DATA));
+        counters.requests[operation as usize].fetch_add(1, Ordering::Relaxed);
+        Box::new(move |result| {
+            match &result {
+                Ok(value) => on_success(&counters, value),
+                Err(error) if must_exist || error.kind == BucketErrorKind::Failed => {
+                    counters.errors[operation as usize].fetch_add(1, Ordering::Relaxed);
+                }
+                Err(_) => {}
+            }
+            done(result);
+        })
+    }
+}
+
+impl Bucket for Counted {
+    fn location(&self) -> &str {
+        self.bucket.location()
+    }
+
+    fn put(&self, key: &str, bytes: Bytes, mode: PutMode, done: BucketDone<()>) {
+        let size_bytes = bytes.len() as u64;
+        let done = self.count((RemoteOperation::Put, key), done, move |counters, ()| {
+            counters.uploaded_bytes.fetch_add(size_bytes, Ordering::Relaxed);
+        });
+        self.bucket.put(key, bytes, mode, done);
+    }
+
+    fn get(&self, key: &str, range: Option<Range<u64>>, done: BucketDone<Bytes>) {
+        let done = self.count((RemoteOperation::Get, key), done, |counters, bytes| {
+            counters.downloaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        });
+        self.bucket.get(key, range, done);
+    }
+
+    fn list(&self, prefix: &str, done: BucketDone<Vec<Listed>>) {
+        self.bucket.list(prefix, self.count((RemoteOperation::List, prefix), done, |_, _| ()));
+    }
+
+    fn list_prefixes(&self, prefix: &str, done: BucketDone<Vec<String>>) {
+        self.bucket.list_prefixes(prefix, self.count((RemoteOperation::List, prefix), done, |_, _| ()));
+    }
+
+    fn delete(&self, keys: Vec<String>, done: BucketDone<()>) {
+        self.bucket.delete(keys, self.count((RemoteOperation::Delete, ""), done, |_, ()| ()));
+    }
+}
+
+impl Remote {
+    /// Records that `work`, such as "upload orders-0", has failed and will be repeated.
+    pub(crate) fn report_failure(&self, work: impl Display, cause: impl Display) {
+        let (now, message) = (self.now(), format!("Cannot {work}: {cause}"));
+        let mut failures = self.counters.failures.lock();
+        if failures.warned_at.is_none_or(|at| WARNING_INTERVAL_MS <= now.monotonic.since_ms(at)) {
+            failures.warned_at = Some(now.monotonic);
+            match std::mem::take(&mut failures.unlogged_count) {
+                0 => tracing::warn!("{message}; will retry"),
+                count => tracing::warn!("{message}; will retry ({count} other failures were not logged)"),
+            }
+        } else {
+            failures.unlogged_count += 1;
+        }
+        failures.last = Some(RemoteFailure { at: now.wall, message });
+    }
+
+    /// The current figures, or `None` if this node does not use remote storage.
+    pub fn stats(&self) -> Option<RemoteStats> {
+        let image = self.cluster.metadata.image();
+        if !self.is_in_use(&image) {
+            return None;
+        }
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let last_failure = self.counters.failures.lock().last.clone();
+        let mut stats = RemoteStats {
+            is_writable: self.writable_generation(&image).is_some(),
+            request_counts: self.counters.requests.each_ref().map(read),
+            error_counts: self.counters.errors.each_ref().map(read),
+            uploaded_bytes: read(&self.counters.uploaded_bytes),
+            downloaded_bytes: read(&self.counters.downloaded_bytes),
+            reader: self.access.as_ref().map(|access| access.reader.stats()).unwrap_or_default(),
+            last_failure,
+            ..RemoteStats::default()
+        };
+        self.schedule.lock().add_backlogs_to(self.now().monotonic, &mut stats);
+        Some(stats)
+    }
+}

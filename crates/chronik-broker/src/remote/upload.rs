@@ -1,0 +1,390 @@
+//! Uploads a leader's records: data objects first, then the manifest, and then the commit in the metadata.
+//!
+//! Nothing refers to an object before that commit. The objects of a failed attempt are left to the controller's cleanup.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_log::{Log, ReadData, ReadRequest, ReadSource};
+use chronik_metadata::{
+    CommitRemote, EPOCHS_MAX, EpochStart, PartitionKey, RemoteContents, RemoteHead, RemoteSize,
+};
+use chronik_protocol::records::BatchIter;
+use chronik_remote::keys::{Kind, object_key, object_name};
+use chronik_remote::{Aborted, Manifest, ObjectBuilder, ObjectEntry, PutMode, RemoteError};
+use chronik_types::{LeaderEpoch, Now, Offset};
+
+use super::backlog::{Backlog, Extent, Position};
+use super::{Failure, Remote, yield_now};
+use crate::partition::Partition;
+
+/// The maximum number of objects in one commit, so that a large backlog is evicted as it goes and others get their turn.
+const COMMIT_OBJECTS_MAX: usize = 8;
+/// How much is read from the log before other tasks run.
+const READ_BYTES_MAX: u64 = 1 << 20;
+/// Room for the trailer, so that appending it does not move the object.
+const TRAILER_BYTES: usize = 4 << 10;
+/// How often one object is written before the upload fails. That discards all objects of its commit.
+const PUT_ATTEMPTS_MAX: u64 = 3;
+/// The delay before the second attempt.
+const PUT_RETRY_MS: u64 = 100;
+/// After this many failed uploads in a row, an unreadable manifest is replaced if the log still has all records.
+const MANIFEST_FAILURES_MAX: u32 = 5;
+/// The age at which the backup of a compacted log is replaced, so that deleted keys leave the bucket too.
+const FULL_UPLOAD_AGE_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+
+/// One attempt at a commit.
+struct Upload<'a> {
+    remote: &'a Remote,
+    partition: &'a Partition,
+    epoch: LeaderEpoch,
+    generation: u64,
+    version: u64,
+    manifest: Manifest,
+    /// The new contents, without their manifest's name.
+    contents: Option<RemoteContents>,
+    /// The next offset to upload.
+    next: Offset,
+}
+
+impl Remote {
+    /// Whether the backup of a compacted log should be replaced, because it has many records that the log has dropped.
+    pub(super) fn is_backup_outdated(&self, now: Now, partition: &Partition, head: &RemoteHead) -> bool {
+        let log = partition.log();
+        head.contents.as_ref().is_some_and(|contents| {
+            let slack_bytes = self.cluster.config.remote.object_bytes / 64;
+            let is_old = contents.full_upload_ms.saturating_add(FULL_UPLOAD_AGE_MS) < now.wall.get();
+            let is_cleaned = log.cleaned_up_to().is_some() && log.config().cleanup_policy.compact;
+            is_cleaned
+                && head.start_offset <= contents.size.from_offset
+                && (is_old || 2 * log.size_bytes() + slack_bytes < contents.size.bytes)
+                && may_replace(partition, head)
+        })
+    }
+
+    /// Uploads and commits the due part of a backlog of about `size_bytes`.
+    pub(super) async fn upload(
+        self: Arc<Self>,
+        partition: Arc<Partition>,
+        epoch: LeaderEpoch,
+        mut extent: Extent,
+        (size_bytes, failure_count): (u64, u32),
+    ) -> Result<(), Failure> {
+        let (key, log) = (partition.key(), partition.log());
+        let object_bytes = self.cluster.config.remote.object_bytes;
+        let is_compacted = log.config().cleanup_policy.compact;
+        let expected_bytes = if is_compacted { log.size_bytes() } else { size_bytes.saturating_mul(2) };
+        let limit_bytes = expected_bytes.clamp(object_bytes / 8, object_bytes);
+        let _memory = self.upload_memory.acquire(limit_bytes).await;
+        let _pause = is_compacted.then(|| log.pause_cleaning());
+        let (began, head) = (self.now(), self.head(key));
+        let Some(generation) = self.writable_generation(&self.cluster.metadata.image()) else {
+            return Ok(());
+        };
+        let base = if self.is_backup_outdated(began, &partition, &head) {
+            None
+        } else {
+            self.base_manifest(&partition, &head, failure_count).await?
+        };
+        let (stable, local_start) = (partition.last_stable_offset(), log.log_start_offset());
+        // A compacted log is consistent only beyond its cleaned part, and a replacement must not end earlier.
+        let is_indivisible = is_compacted || base.is_none() && head.contents.is_some();
+        if is_indivisible {
+            if Some(stable) < log.cleaned_up_to() {
+                return Err("the high watermark is still below the compacted records".into());
+            }
+            extent = Extent::Until(stable);
+        }
+        let start_offset =
+            if head.is_tiered { head.start_offset } else { head.start_offset.max(local_start.get()) };
+        let mut upload = Upload {
+            remote: &self,
+            partition: &partition,
+            epoch,
+            generation,
+            version: head.version + 1,
+            next: local_start.max(Offset(if base.is_some() { head.end_offset() } else { start_offset })),
+            contents: head.contents.clone().filter(|_| base.is_some()),
+            manifest: base.unwrap_or_default(),
+        };
+        upload.manifest.remove_below(start_offset);
+        let (Extent::Until(end) | Extent::WholeObjects(end)) = extent;
+        if end <= upload.next {
+            // Retention has passed these records while the upload waited.
+            return Ok(());
+        }
+        let mut object_count = 0;
+        while upload.next < end && (is_indivisible || object_count < COMMIT_OBJECTS_MAX) {
+            // The objects of a tiered log end with its segments, which keeps retention as fine as Kafka's.
+            let segments = if head.is_tiered { log.segments_from(began, upload.next) } else { Vec::new() };
+            let until = segments.first().map_or(end, |segment| segment.end_offset.min(end));
+            let needs_whole = 0 < object_count && until == end && extent == Extent::WholeObjects(end);
+            if !upload.add_object(until, limit_bytes, needs_whole).await? {
+                break;
+            }
+            object_count += 1;
+        }
+        if object_count == 0 {
+            return Err("the log has no batch where its index expects one".into());
+        }
+        let is_caught_up = stable <= upload.next;
+        upload.commit(&head, start_offset).await?;
+        if is_caught_up {
+            self.caught_up(key, began.monotonic);
+        }
+        Ok(())
+    }
+
+    /// The manifest that the next one extends, or `None` to upload the log from its start.
+    async fn base_manifest(
+        &self,
+        partition: &Partition,
+        head: &RemoteHead,
+        failure_count: u32,
+    ) -> Result<Option<Manifest>, Failure> {
+        let Some(contents) = &head.contents else { return Ok(None) };
+        let is_lost =
+            |error: &RemoteError| error.is_not_found() || matches!(error, RemoteError::Corrupt { .. });
+        match self.access()?.reader.manifest(partition.key(), &contents.manifest).await {
+            Ok(manifest) => {
+                self.add_idle_producers(partition, contents, &manifest);
+                Ok(Some(Manifest::clone(&manifest)))
+            }
+            Err(error)
+                if MANIFEST_FAILURES_MAX <= failure_count
+                    && is_lost(&error)
+                    && may_replace(partition, head) =>
+            {
+                tracing::warn!(
+                    "Uploading {}-{} again from its start: {error}",
+                    partition.topic,
+                    partition.index
+                );
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Adds the producers of a manifest to a log that has all later records.
+    pub(super) fn add_idle_producers(
+        &self,
+        partition: &Partition,
+        contents: &RemoteContents,
+        manifest: &Manifest,
+    ) {
+        if partition.log().log_start_offset().get() <= contents.end_offset {
+            partition.log().add_idle_producers(self.now(), &manifest.producers);
+        }
+    }
+}
+
+/// Whether the log has everything that the head refers to.
+fn may_replace(partition: &Partition, head: &RemoteHead) -> bool {
+    !partition.has_led_with_holes()
+        && partition.log().log_start_offset().get() <= head.start_offset
+        && head.end_offset() <= partition.last_stable_offset().get()
+}
+
+impl Upload<'_> {
+    fn key(&self) -> PartitionKey {
+        self.partition.key()
+    }
+
+    fn new_name(&self, kind: Kind) -> String {
+        let random = &self.remote.cluster.random;
+        let random = u64::from(random.next_u32()) << 32 | u64::from(random.next_u32());
+        object_name(self.generation, self.version, random, kind)
+    }
+
+    /// Fails if the commit would be rejected. A deposed leader's log may also have changed during a read.
+    fn check_leader(&self) -> Result<(), Failure> {
+        let is_leader = self.partition.check_role().is_ok() && self.partition.leader_epoch() == self.epoch;
+        let generation = self.remote.writable_generation(&self.remote.cluster.metadata.image());
+        (is_leader && generation == Some(self.generation))
+            .then_some(())
+            .ok_or("this broker may no longer upload it".into())
+    }
+
+    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
+        let (remote, key) = (self.remote, object_key(self.key(), name));
+        while let delay_ms @ 1.. = remote.upload_pace.delay_ms(&remote.cluster, remote.now().monotonic) {
+            remote.sleep_ms(delay_ms.min(remote.tick_ms())).await;
+        }
+        remote.upload_pace.spend(&remote.cluster, remote.now().monotonic, bytes.len() as u64);
+        let mut attempt = 1;
+        loop {
+            self.check_leader()?;
+            let put = remote.access()?.store.put(&key, bytes.clone(), PutMode::Overwrite);
+            match put.await {
+                Err(_) if attempt < PUT_ATTEMPTS_MAX => remote.sleep_ms(attempt * PUT_RETRY_MS).await,
+                result => return Ok(result?),
+            }
+            attempt += 1;
+        }
+    }
+
+    /// Uploads the next batches below `until`. Returns false if there are none, or too few for `needs_whole`.
+    async fn add_object(
+        &mut self,
+        until: Offset,
+        limit_bytes: u64,
+        needs_whole: bool,
+    ) -> Result<bool, Failure> {
+        let (log, now) = (self.partition.log(), self.remote.now());
+        if needs_whole {
+            let backlog = Backlog::of(now, log, self.next.get(), &mut Position::default());
+            if backlog.size_bytes() < limit_bytes {
+                return Ok(false);
+            }
+        }
+        let mut object = NewObject { next: self.next, ..NewObject::default() };
+        object.batches.reserve_exact(usize::try_from(limit_bytes.min(log.size_bytes()))? + TRAILER_BYTES);
+        while object.next < until && object.read(log, until, limit_bytes)? {
+            yield_now().await;
+        }
+        let NewObject { builder, batches, aborted, epochs, next } = object;
+        let Some((entry, bytes)) =
+            builder.finish(self.new_name(Kind::Data), batches, aborted, now.wall.get())
+        else {
+            return Ok(false);
+        };
+        self.put(&entry.name, bytes).await?;
+        self.next = next;
+        self.record(now, &entry, epochs);
+        self.manifest.objects.push(entry);
+        let name = self.new_name(Kind::Page);
+        if let Some((name, page)) = self.manifest.spill(|| name) {
+            self.put(&name, page.encode()).await?;
+        }
+        Ok(true)
+    }
+
+    /// Adds an object to the totals.
+    fn record(&mut self, now: Now, entry: &ObjectEntry, epochs: Vec<EpochStart>) {
+        let span = entry.span;
+        let contents = self.contents.get_or_insert_with(|| RemoteContents {
+            size: RemoteSize {
+                from_offset: self.partition.log().log_start_offset().get().min(span.end_offset - 1),
+                bytes: 0,
+                first_retention_ms: span.retention_ms,
+                last_retention_ms: span.retention_ms,
+                max_timestamp: span.max_timestamp,
+            },
+            full_upload_ms: now.wall.get(),
+            ..RemoteContents::default()
+        });
+        contents.end_offset = span.end_offset;
+        contents.size.bytes += span.size_bytes;
+        contents.size.last_retention_ms = contents.size.last_retention_ms.max(span.retention_ms);
+        contents.size.max_timestamp = contents.size.max_timestamp.max(span.max_timestamp);
+        contents.epochs.extend(epochs);
+        contents.epochs.dedup_by_key(|it| it.epoch);
+    }
+
+    async fn commit(mut self, head: &RemoteHead, start_offset: i64) -> Result<(), Failure> {
+        let Some(mut contents) = self.contents.take() else { return Ok(()) };
+        let outdated_count =
+            contents.epochs.partition_point(|it| it.start_offset <= start_offset).saturating_sub(1);
+        contents.epochs.drain(..outdated_count.max(contents.epochs.len().saturating_sub(EPOCHS_MAX)));
+        // Also for a topic that is not tiered yet, because no upload precedes its first eviction then.
+        self.manifest.producers = self.partition.log().idle_producers(Offset(contents.end_offset)).into();
+        let name = self.new_name(Kind::Manifest);
+        self.put(&name, self.manifest.encode()).await?;
+        contents.manifest.clone_from(&name);
+        let (remote, key) = (self.remote, self.key());
+        let commit = CommitRemote {
+            partition: key.into(),
+            leader_epoch: self.epoch.get(),
+            generation: self.generation,
+            version: self.version,
+            start_offset,
+            contents: Some(contents),
+        };
+        let replaced = head.contents.as_ref().map(|old| &*old.manifest);
+        remote.access()?.reader.replace_manifest(key, None, &name, Arc::new(self.manifest.clone()));
+        remote.propose(vec![commit.into()]).await?;
+        remote.access()?.reader.replace_manifest(key, replaced, &name, Arc::new(self.manifest));
+        // If retention has changed the head first, the next attempt starts from the new one.
+        let has_advanced = self.version <= remote.head(key).version;
+        has_advanced
+            .then_some(())
+            .ok_or("the commit was rejected, because the partition has a new leader".into())
+    }
+}
+
+/// The batches of one object, as they are read from the log.
+#[derive(Default)]
+struct NewObject {
+    builder: ObjectBuilder,
+    batches: Vec<u8>,
+    aborted: Vec<Aborted>,
+    epochs: Vec<EpochStart>,
+    next: Offset,
+}
+
+impl NewObject {
+    /// Reads and verifies more batches. Returns false if there are none, or the object is full.
+    fn read(&mut self, log: &Log, until: Offset, limit_bytes: u64) -> Result<bool, Failure> {
+        let before = self.batches.len();
+        let room_bytes = limit_bytes.saturating_sub(before as u64);
+        let request = |max_bytes: u64, at_least_one_batch| ReadRequest {
+            start_offset: self.next,
+            max_bytes: usize::try_from(max_bytes).unwrap_or(usize::MAX),
+            at_least_one_batch,
+            upper_bound_offset: until,
+        };
+        let (read, aborted) =
+            log.read_committed_from(request(room_bytes.min(READ_BYTES_MAX), true), ReadSource::File)?;
+        let ReadData::File(region) = read.data else { return Ok(false) };
+        if 0 < before && room_bytes < region.len_bytes {
+            return Ok(false);
+        }
+        self.batches.resize(before + usize::try_from(region.len_bytes)?, 0);
+        let mut filled = before;
+        while filled < self.batches.len() {
+            let position = region.position + (filled - before) as u64;
+            let count = region.file.read_at(&mut self.batches[filled..], position)?;
+            filled += Some(count).filter(|count| 0 < *count).ok_or("a segment is shorter than its index")?;
+        }
+        let offset = self.next;
+        if self.index(log, before, read.next_offset).is_none() {
+            log.report_suspected_corruption(offset);
+            return Err(format!("the log has a corrupt batch at or after offset {offset}").into());
+        }
+        self.aborted.extend(aborted.iter().map(|it| Aborted {
+            marker_offset: it.marker_offset.get(),
+            producer_id: it.producer_id.get(),
+            first_offset: it.first_offset.get(),
+        }));
+        Ok(true)
+    }
+
+    /// Indexes the batches from a position, which end at or below `end`. Returns `None` if one is corrupt.
+    fn index(&mut self, log: &Log, position: usize, end: Offset) -> Option<()> {
+        let mut batches = BatchIter::new(self.batches.get(position..)?);
+        for batch in &mut batches {
+            let batch = batch.ok()?;
+            let header = &batch.header;
+            let after = header.last_offset()?.next();
+            header.check_crc(batch.bytes).ok()?;
+            // The checksum covers neither the base offset nor the epoch.
+            let follows =
+                self.next <= header.base_offset || position + batch.position == 0 && self.next < after;
+            let epoch = header.partition_leader_epoch;
+            let is_new_epoch = self.epochs.last().is_none_or(|last| last.epoch != epoch.get());
+            let is_known_epoch = || log.epoch_before(after).is_none_or(|known| known == epoch);
+            if !follows || end < after || is_new_epoch && !is_known_epoch() {
+                return None;
+            } else if is_new_epoch {
+                self.epochs.push(EpochStart {
+                    epoch: epoch.get(),
+                    start_offset: header.base_offset.min(self.next).get(),
+                });
+            }
+            self.builder.add(header, after.get());
+            self.next = after;
+        }
+        (batches.remaining_bytes() == 0).then_some(())
+    }
+}
