@@ -63,6 +63,8 @@ pub struct RemoteStats {
     pub upload_lag_ms: u64,
     /// How long the upload that is most overdue has been due. It stays near 0 while uploads keep up.
     pub upload_overdue_ms: u64,
+    /// The configured time between checkpoints.
+    pub checkpoint_interval_ms: u64,
     /// The partitions that this broker cannot lead before it has downloaded records.
     pub adopting_count: usize,
     /// The requests, by [`RemoteOperation`].
@@ -190,6 +192,7 @@ impl Remote {
         let last_failure = self.counters.failures.lock().last.clone();
         let mut stats = RemoteStats {
             is_writable: self.writable_generation(&image).is_some(),
+            checkpoint_interval_ms: self.cluster.config.remote.task_interval_ms,
             request_counts: self.counters.requests.each_ref().map(read),
             error_counts: self.counters.errors.each_ref().map(read),
             uploaded_bytes: read(&self.counters.uploaded_bytes),

@@ -193,7 +193,7 @@ impl Sources<'_> {
         // A partition without a log has never been written to.
         let log = self.node.logs.get(name);
         Some(log.map_or(PartitionBounds { log_start_offset: 0, high_watermark: 0 }, |log| PartitionBounds {
-            log_start_offset: log.log_start_offset().get(),
+            log_start_offset: log.retained_start_offset().get(),
             high_watermark: log.high_watermark().get(),
         }))
     }

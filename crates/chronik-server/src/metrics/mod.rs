@@ -20,6 +20,7 @@ mod idle;
 mod partitions;
 mod process;
 mod rebalances;
+mod remote;
 mod rows;
 mod security;
 mod share_groups;
@@ -208,6 +209,7 @@ impl Collector for NodeCollector {
         security::collect_authentications(&mut into, node)?;
         traffic::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
         partitions::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
+        remote::collect(&mut into, node, telemetry.clock.now(), &telemetry.limits, &mut omitted)?;
         groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
         share_groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
         omitted.collect(&mut into)

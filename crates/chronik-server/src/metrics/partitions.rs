@@ -30,7 +30,7 @@ const FAMILIES: [Family; 12] = [
         row.leads.then(|| row.log.as_ref().map_or(0, |log| log.high_watermark().get()))
     }),
     ("kafka_topic_partition_oldest_offset", "The log start offset of a partition.", |row| {
-        row.leads.then(|| row.log.as_ref().map_or(0, |log| log.log_start_offset().get()))
+        row.leads.then(|| row.log.as_ref().map_or(0, |log| log.retained_start_offset().get()))
     }),
     ("kafka_topic_partition_leader", "The leader of a partition, or -1 if it has none.", |row| {
         Some(row.state.leader.map_or(-1, |leader| i64::from(leader.get())))
