@@ -26,6 +26,7 @@ use crate::quorum_lease::QuorumLease;
 use crate::quotas::Quotas;
 use crate::random::Random;
 use crate::remote::Remote;
+use crate::remote_control::RemoteControl;
 use crate::replication::ReplicaFetchers;
 use crate::reply::RecordMemory;
 use crate::share_state::ShareStates;
@@ -80,6 +81,8 @@ pub struct Broker {
     pub controller: Arc<Controller>,
     /// The share sessions and share partitions.
     pub shares: Arc<Shares>,
+    /// The claim on the bucket, checkpoints, cleanup and restore.
+    pub(crate) remote_control: Arc<RemoteControl>,
     /// SASL authentication.
     pub(crate) authenticator: Arc<Authenticator>,
     /// ACL authorization.
@@ -132,6 +135,7 @@ impl Broker {
         }));
         Arc::new(Self {
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
+            remote_control: RemoteControl::new(&partitions, &remote),
             share_states,
             controller,
             fetchers,

@@ -33,6 +33,7 @@ mod quotas;
 mod random;
 mod registration_file;
 mod remote;
+mod remote_control;
 mod replication;
 mod reply;
 mod sharded;

@@ -67,6 +67,11 @@ pub fn split_key(key: &str) -> Option<(PartitionKey, &str)> {
     Some((PartitionKey { topic_id: topic_of(key)?, index }, parts.next()?))
 }
 
+/// Parses a number only in the form in which keys have it.
+pub(crate) fn parse_number(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|number: &u64| number.to_string() == text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,7 @@
 //! run this code deterministically.
 
 mod bucket;
+pub mod checkpoint;
 mod envelope;
 mod error;
 mod executor;
@@ -13,6 +14,7 @@ pub mod keys;
 mod manifest;
 mod memory;
 mod object;
+pub mod owner;
 mod reader;
 
 pub use bucket::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, Store};

@@ -681,6 +681,9 @@ async fn enter_service(
         if node.advance_startup(&mut startup, clock.now())? {
             break;
         }
+        if let Some(text) = node.remote_refusal() {
+            return Err(text.into());
+        }
         if node.is_controller_with_replicas() {
             let id = node.broker.cluster.node_id();
             return Err(format!(

@@ -81,6 +81,7 @@ impl Node {
             && is_in_contact
             && broker.cluster.is_unfenced()
             && broker.cluster.is_initialized()
+            && broker.remote_control.admits_clients()
         {
             // The image is now current, so it shows which logs belong to this broker.
             broker.partitions.clean_up_stray_logs();
@@ -90,6 +91,11 @@ impl Node {
             startup.stage = Stage::Serving;
         }
         Ok(startup.is_serving())
+    }
+
+    /// Returns why this node cannot start with its bucket, if so. The text gives the remedy.
+    pub fn remote_refusal(&self) -> Option<String> {
+        self.broker.remote_control.refusal()
     }
 
     /// Returns whether this node is configured as a controller only, but the current metadata has replicas on it. It

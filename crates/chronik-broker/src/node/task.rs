@@ -76,7 +76,7 @@ impl Node {
             }
             Task::Apply => self.broker.apply_metadata(),
             Task::Scrub => Some(self.broker.fetchers.scrub(now)),
-            Task::Remote => self.broker.remote.run(now),
+            Task::Remote => self.broker.remote_control.run(now),
             Task::Sync => {
                 self.logs.flush_queue().sync_batch();
                 None

@@ -155,6 +155,11 @@ impl Remote {
         self.verified_generation.store(generation, Ordering::Release);
     }
 
+    /// The generation that was last allowed, or 0.
+    pub(crate) fn verified_generation(&self) -> u64 {
+        self.verified_generation.load(Ordering::Acquire)
+    }
+
     /// The generation in which this node may write to the bucket, if it may.
     pub(crate) fn writable_generation(&self, image: &MetadataImage) -> Option<u64> {
         let generation = image.remote_state().filter(|state| !state.is_rolled_back)?.generation;

@@ -1,0 +1,181 @@
+//! The cluster-wide side of remote storage: the claim on the bucket, checkpoints, cleanup, restore and flushes.
+//!
+//! Every node runs the tasks of `admission` and `verification`. The controller also runs `claim`, which leads to the
+//! others. All are futures on the executor of [`Remote`], and `chronik-remote` has their algorithms.
+
+mod admission;
+mod checkpoints;
+mod claim;
+mod verification;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use chronik_metadata::{Command, CommandBatch, MetadataImage, ProposeError, REMOTE_FORMAT};
+use chronik_remote::owner::Owner;
+use chronik_types::{LogIndex, MonotonicMs, Now, Term};
+use futures_channel::oneshot;
+use futures_util::future::select;
+use parking_lot::Mutex;
+
+use crate::cluster::Cluster;
+use crate::partitions::Partitions;
+use crate::remote::Remote;
+
+use admission::Admission;
+
+/// How often a task checks a condition that no change of the metadata announces.
+const POLL_MS: u64 = 20;
+/// The longest delay before failed work is repeated.
+const RETRY_MS_MAX: u64 = 2_000;
+/// The maximum number of partitions in one proposal.
+const COMMANDS_MAX: usize = 2_000;
+
+/// The tasks that wait for a change of the metadata.
+#[derive(Default)]
+struct Waiters {
+    /// The applied index, and the term in which this node is the controller, at the last run.
+    seen: (LogIndex, Option<Term>),
+    /// Each task has at most one entry. Dropping the sender wakes it.
+    deadlines: Vec<(MonotonicMs, oneshot::Sender<()>)>,
+}
+
+/// Runs this node's part in the cluster's use of a bucket.
+pub(crate) struct RemoteControl {
+    cluster: Arc<Cluster>,
+    partitions: Arc<Partitions>,
+    remote: Arc<Remote>,
+    is_started: AtomicBool,
+    waiters: Mutex<Waiters>,
+    admission: Mutex<Admission>,
+}
+
+impl RemoteControl {
+    pub(crate) fn new(partitions: &Arc<Partitions>, remote: &Arc<Remote>) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: Arc::clone(&partitions.cluster),
+            partitions: Arc::clone(partitions),
+            remote: Arc::clone(remote),
+            is_started: AtomicBool::new(false),
+            waiters: Mutex::default(),
+            admission: Mutex::default(),
+        })
+    }
+
+    /// Runs all due work of remote storage, and returns when to run it again.
+    pub(crate) fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        let image = self.image();
+        if !self.is_started.load(Ordering::Acquire) {
+            if !self.remote.is_in_use(&image) {
+                return None;
+            }
+            self.is_started.store(true, Ordering::Release);
+            self.remote.executor.spawn(Arc::clone(self).run_node());
+            self.remote.executor.spawn(Arc::clone(self).run_controller());
+        }
+        let seen = (image.applied_index(), self.controller_term());
+        let mut waiters = self.waiters.lock();
+        let has_changed = std::mem::replace(&mut waiters.seen, seen) != seen;
+        waiters.deadlines.retain(|(at, sender)| !has_changed && now.monotonic < *at && !sender.is_canceled());
+        drop(waiters);
+        let next = self.remote.run(now);
+        let waiters = self.waiters.lock();
+        waiters.deadlines.iter().map(|(at, _)| *at).chain(next).min()
+    }
+
+    async fn run_node(self: Arc<Self>) {
+        while !self.is_image_current() {
+            self.wait_for_change(POLL_MS).await;
+        }
+        self.admit().await;
+        if self.refusal().is_none() {
+            futures_util::future::join(self.report_location(), self.verify_ownership()).await;
+        }
+    }
+
+    async fn run_controller(self: Arc<Self>) {
+        loop {
+            self.wait_until(|image| {
+                self.controller_term().is_some() && REMOTE_FORMAT <= image.format_version()
+            })
+            .await;
+            let Some(term) = self.controller_term() else { continue };
+            self.run_while(|_| self.controller_term() == Some(term), self.lead(term)).await;
+        }
+    }
+
+    fn image(&self) -> Arc<MetadataImage> {
+        self.cluster.metadata.image()
+    }
+
+    /// Whether the image includes everything that was committed before this node started.
+    fn is_image_current(&self) -> bool {
+        !self.partitions.logs.are_deletions_paused() && self.image().cluster_identity().is_some()
+    }
+
+    /// The term in which this node is the controller, once it has applied all entries of earlier terms.
+    fn controller_term(&self) -> Option<Term> {
+        let quorum = self.cluster.metadata.quorum();
+        (quorum.is_leader && quorum.term <= self.image().applied_term()).then_some(quorum.term)
+    }
+
+    fn interval_ms(&self) -> u64 {
+        self.cluster.config.remote.task_interval_ms
+    }
+
+    /// Completes when the metadata or the controller changes, and at the latest after a delay.
+    async fn wait_for_change(&self, delay_ms: u64) {
+        let (sender, receiver) = oneshot::channel();
+        self.waiters.lock().deadlines.push((self.remote.now().monotonic.plus_ms(delay_ms), sender));
+        let _woken = receiver.await;
+    }
+
+    /// Makes the tasks check their conditions, after a change outside the metadata.
+    fn wake_waiters(&self) {
+        self.waiters.lock().deadlines.clear();
+    }
+
+    async fn wait_until(&self, condition: impl Fn(&MetadataImage) -> bool) {
+        while !condition(&self.image()) {
+            self.wait_for_change(RETRY_MS_MAX).await;
+        }
+    }
+
+    /// Waits for a condition, at most until a deadline. Returns whether it holds.
+    async fn wait_until_or(&self, deadline: MonotonicMs, condition: impl Fn(&MetadataImage) -> bool) -> bool {
+        while !condition(&self.image()) {
+            match deadline.since_ms(self.remote.now().monotonic) {
+                0 => return false,
+                left_ms => self.wait_for_change(left_ms).await,
+            }
+        }
+        true
+    }
+
+    /// Runs `work`, and cancels it once a condition no longer holds.
+    async fn run_while(&self, condition: impl Fn(&MetadataImage) -> bool, work: impl Future<Output = ()>) {
+        select(pin!(self.wait_until(|image| !condition(image))), Box::pin(work)).await;
+    }
+
+    /// The delay before failed work is repeated.
+    async fn pause(&self) {
+        self.remote.sleep_ms(self.interval_ms().min(RETRY_MS_MAX)).await;
+    }
+
+    /// Proposes commands as the controller of `term`, and completes once this node has applied them.
+    async fn propose_in(&self, term: Term, commands: Vec<Command>) -> Result<(), ProposeError> {
+        let (sender, receiver) = oneshot::channel();
+        let done = Box::new(move |applied: Result<_, _>| drop(sender.send(applied.map(drop))));
+        self.cluster.metadata.propose_as_leader(term, CommandBatch::new(commands), done);
+        receiver.await.unwrap_or(Err(ProposeError::LeadershipLost))
+    }
+}
+
+/// The owner object that an image expects in the bucket. Its generation is 0 if the cluster has no claim.
+fn own_claim(image: &MetadataImage) -> Owner {
+    Owner {
+        generation: image.remote_generation(),
+        identity: image.cluster_identity().unwrap_or_default().to_owned(),
+    }
+}
