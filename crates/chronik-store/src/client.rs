@@ -21,7 +21,7 @@ use crate::variables::Variables;
 /// The threads for HTTP and for callbacks. One can hash an upload while the other serves reads.
 const WORKER_THREADS: usize = 2;
 /// How many writes may be in flight.
-const WRITES_MAX: usize = 8;
+pub(crate) const WRITES_MAX: usize = 8;
 /// How many listings and deletions may be in flight.
 const MAINTENANCE_MAX: usize = 4;
 /// The threads for name lookups and credential files, beyond one for each operation in flight.

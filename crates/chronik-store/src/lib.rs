@@ -53,3 +53,6 @@ pub fn open(url: &str) -> Result<Store, OpenError> {
     let location = url.parse().map_err(OpenError::Url)?;
     client::connect(&location, &Variables::of_process(), deadline::TIMEOUT)
 }
+
+#[cfg(test)]
+mod tests;
