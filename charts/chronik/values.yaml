@@ -49,6 +49,25 @@ persistence:
   # Defaults to the cluster's default class.
   storageClass: ""
 
+# Tiered storage and backups (docs/kubernetes.md).
+remoteStorage:
+  # s3://bucket/prefix, gs://bucket/prefix or az://container/prefix. For file:///path, mount a volume that all pods share
+  # with extraVolumes and extraVolumeMounts.
+  url: ""
+  # The URL of another server than the provider's own, such as http://minio:9000.
+  endpoint: ""
+  # The region of an S3 bucket.
+  region: ""
+  # A Secret whose keys are the provider's variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it empty
+  # if the service account has a cloud identity.
+  existingSecret: ""
+  # The id of a lost cluster to restore from the bucket. It has no effect unless all volumes are empty.
+  restore: ""
+
+serviceAccount:
+  # For a cloud identity, such as eks.amazonaws.com/role-arn or iam.gke.io/gcp-service-account.
+  annotations: {}
+
 # The node sizes its caches and buffers from the memory limit, which also covers its page cache.
 resources:
   requests: {cpu: 250m, memory: 1Gi}

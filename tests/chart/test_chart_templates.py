@@ -15,7 +15,7 @@ from prerequisites import ROOT, program
 
 EVERYTHING = (
     "tls.existingSecret=certificate,external.enabled=true,rack.enabled=true,serviceMonitor.enabled=true,"
-    "prometheusRule.enabled=true"
+    "prometheusRule.enabled=true,remoteStorage.url=s3://bucket,remoteStorage.existingSecret=keys"
 )
 
 
@@ -103,9 +103,52 @@ def test_alerts_are_those_of_the_manual_limited_to_the_release(tmp_path: Path) -
         ("config.cluster.peers=a:1:2", "config sets cluster.peers"),
         ("config.admin.password=secret", "config sets admin.password"),
         ("external.enabled=true,external.type=LoadBalancer", "set external.host"),
+        ("remoteStorage.url=s3://key:secret@bucket", "remoteStorage.url must"),
+        ("remoteStorage.url=https://bucket", "remoteStorage.url must"),
+        ("remoteStorage.url=s3://bucket,remoteStorage.endpoint=minio:9000", "endpoint"),
+        ("remoteStorage.url=gs://bucket,remoteStorage.region=eu", "applies only to s3://"),
+        ("remoteStorage.url=file:///mnt,remoteStorage.endpoint=http://a", "does not apply to file://"),
+        ("remoteStorage.restore=abc", "set remoteStorage.url"),
         ("prometheusRule.enabled=true", "serviceMonitor.enabled=true"),
     ],
 )
 def test_invalid_values_are_refused(tmp_path: Path, values: str, cause: str) -> None:
     result = helm(tmp_path, "template", CHART, "--set", values)
     assert result.returncode != 0 and cause in result.stderr
+
+
+def test_remote_storage_sets_the_variables_of_its_provider(tmp_path: Path) -> None:
+    def added(objects: dict[str, Object]) -> dict[str, str]:
+        variables = objects["StatefulSet/chronik"]["spec"]["template"]["spec"]["containers"][0]["env"]
+        prefixes = ("AWS_", "AZURE_", "GOOGLE_", "CHRONIK_RE")
+        return {found["name"]: found["value"] for found in variables if found["name"].startswith(prefixes)}
+
+    remote = {
+        "url": "s3://bucket/prefix",
+        "endpoint": "http://minio:9000",
+        "region": "eu-west-1",
+        "existingSecret": "bucket-keys",
+        "restore": "-1234e5",
+    }
+    values = {"remoteStorage": remote, "serviceAccount": {"annotations": {"eks.amazonaws.com/role-arn": "arn:a"}}}
+    (tmp_path / "values.json").write_text(json.dumps(values))
+    objects = render(tmp_path, "--values", tmp_path / "values.json")
+    assert added(objects) == {
+        "CHRONIK_REMOTE_STORAGE_URL": "s3://bucket/prefix",
+        "AWS_ENDPOINT_URL": "http://minio:9000",
+        "AWS_REGION": "eu-west-1",
+        "CHRONIK_RESTORE": "-1234e5",
+    }
+    container = objects["StatefulSet/chronik"]["spec"]["template"]["spec"]["containers"][0]
+    assert container["envFrom"] == [{"secretRef": {"name": "bucket-keys"}}]
+    assert objects["ServiceAccount/chronik"]["metadata"]["annotations"] == {"eks.amazonaws.com/role-arn": "arn:a"}
+    for url, variable in [("az://container", "AZURE_STORAGE_ENDPOINT"), ("gs://bucket", "GOOGLE_BASE_URL")]:
+        objects = render(tmp_path, "--set", f"remoteStorage.url={url},remoteStorage.endpoint=https://host")
+        assert added(objects) == {"CHRONIK_REMOTE_STORAGE_URL": url, variable: "https://host"}
+    assert added(render(tmp_path)) == {}
+
+
+def test_values_of_an_earlier_chart_still_render(tmp_path: Path) -> None:
+    """`helm upgrade --reuse-values` does not add the new chart's defaults."""
+    earlier = render(tmp_path, "--set", "remoteStorage=null,serviceAccount=null")
+    assert earlier["StatefulSet/chronik"] == render(tmp_path)["StatefulSet/chronik"]

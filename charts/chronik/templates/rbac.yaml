@@ -5,6 +5,9 @@ metadata:
   namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "chronik.labels" $ | nindent 4 }}
+  {{- with (.Values.serviceAccount).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 automountServiceAccountToken: false
 {{- if .Values.rack.enabled }}
 {{- $role := printf "%s:%s:read-nodes" .Release.Namespace (include "chronik.name" .) | quote }}

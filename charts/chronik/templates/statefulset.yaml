@@ -79,7 +79,12 @@ spec:
             {{- end }}
             {{- end }}
             {{- end }}
+            {{- with include "chronik.remoteStorageEnv" . | trim }}{{ nindent 12 . }}{{ end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with (.Values.remoteStorage).existingSecret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: raft, containerPort: 9093}
