@@ -25,7 +25,14 @@ use chronik_server::process::{Context, Node};
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 fn open(data_dir: &Path) -> Result<Node, String> {
-    let environment = vec![(OsString::from("CHRONIK_DATA_DIR"), data_dir.as_os_str().to_owned())];
+    open_with_url(data_dir, "")
+}
+
+fn open_with_url(data_dir: &Path, remote_storage_url: &str) -> Result<Node, String> {
+    let environment = vec![
+        (OsString::from("CHRONIK_DATA_DIR"), data_dir.as_os_str().to_owned()),
+        (OsString::from("CHRONIK_REMOTE_STORAGE_URL"), remote_storage_url.into()),
+    ];
     let loaded = config::load([OsString::from("chronik-server")], environment, |_| Ok(Vec::new()));
     let Ok(Command::Run(config)) = loaded else { panic!("the settings are right") };
     let context = Context {
@@ -44,6 +51,14 @@ fn open(data_dir: &Path) -> Result<Node, String> {
     let ready = std::mem::replace(&mut node.ready, Box::pin(std::future::pending()));
     runtime.block_on(ready).map_err(|error| error.to_string())?;
     Ok(node)
+}
+
+fn eventually(what: &str, condition: impl Fn() -> bool) {
+    let clock = Clock::start();
+    while !condition() {
+        assert!(u128::from(clock.monotonic().0) < TIMEOUT.as_millis(), "timed out waiting until {what}");
+        std::thread::park_timeout(Duration::from_millis(20));
+    }
 }
 
 fn close(node: Node) {
@@ -145,4 +160,31 @@ fn topics_and_records_survive_a_restart() {
     assert_eq!(create(&node.service, "kept", &[]), 36, "TOPIC_ALREADY_EXISTS");
     assert_eq!(produce(&node.service, "kept", batch(100)), (0, 1));
     close(node);
+}
+
+#[test]
+fn a_node_with_a_tiered_topic_needs_its_url_but_not_its_bucket() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (data_dir, bucket) = (dir.path().join("data"), dir.path().join("bucket"));
+    let open_with = |bucket: &Path| open_with_url(&data_dir, &format!("file://{}", bucket.display()));
+    close(open(&data_dir).expect("an empty directory"));
+    let node = open_with(&bucket).expect("the probe creates the bucket");
+    let tiered = [("remote.storage.enable", "true")];
+    eventually("the topic exists", || create(&node.service, "tiered", &tiered) == 0);
+    eventually("the cluster owns the bucket", || bucket.join("owner").exists());
+    close(node);
+
+    let rejection = open(&data_dir).err().expect("the URL is missing");
+    assert!(
+        rejection.contains("topic 'tiered'") && rejection.contains("CHRONIK_REMOTE_STORAGE_URL"),
+        "{rejection}"
+    );
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let rejection = open_with(file.path()).err().expect("a new location is probed");
+    assert!(rejection.contains("cannot create file://"), "{rejection}");
+
+    #[expect(clippy::disallowed_methods, reason = "simulates a file system that is not mounted")]
+    std::fs::rename(&bucket, dir.path().join("away")).expect("the bucket exists");
+    close(open_with(&bucket).expect("a known location is not probed"));
+    assert!(!bucket.exists());
 }

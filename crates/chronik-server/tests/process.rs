@@ -352,3 +352,44 @@ fn running_out_of_open_files_does_not_end_the_listener() {
     last.send(RELEASE, 2, b"");
     last.receive();
 }
+
+/// The variables for a bucket on this endpoint.
+fn bucket_at(endpoint: &str) -> [(&str, &str); 4] {
+    [
+        ("CHRONIK_REMOTE_STORAGE_URL", "s3://bucket/prefix"),
+        ("AWS_ENDPOINT_URL", endpoint),
+        ("AWS_ACCESS_KEY_ID", "key-id"),
+        ("AWS_SECRET_ACCESS_KEY", "secret-key"),
+    ]
+}
+
+#[test]
+fn an_unusable_bucket_is_a_settings_error_and_leaves_no_data_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = dir.path().join("data");
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", server.local_addr().unwrap());
+    std::thread::spawn(move || server.incoming().for_each(drop));
+    // An endpoint without TLS needs no CA certificates.
+    let missing = dir.path().join("missing");
+    let no_certificates = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| (name, missing.to_str().unwrap()));
+    let variables = [&bucket_at(&endpoint)[..], &no_certificates].concat();
+    let parts = ["CHRONIK_REMOTE_STORAGE_URL", "cannot write s3://bucket/prefix/probe/", &endpoint];
+    assert_fails("", &data_dir, &variables, 2, &parts);
+    let secured = endpoint.replace("http", "https");
+    let variables = [&bucket_at(&secured)[..], &no_certificates].concat();
+    assert_fails("", &data_dir, &variables, 2, &["ca-certificates"]);
+    assert!(!data_dir.exists());
+}
+
+#[test]
+fn sigterm_ends_the_probe_of_a_hung_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let process =
+        Process::start("", dir.path(), &bucket_at(&format!("http://{}", server.local_addr().unwrap())));
+    let _unanswered = server.accept().unwrap();
+    process.signal(Signal::TERM);
+    let (status, errors) = process.end();
+    assert_eq!((status.code(), errors.as_str()), (Some(0), ""));
+}

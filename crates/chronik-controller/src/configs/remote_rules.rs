@@ -148,3 +148,6 @@ fn check_format(image: &MetadataImage, name: &str) -> Result<(), String> {
         _ => Ok(()),
     }
 }
+
+#[cfg(test)]
+mod tests;

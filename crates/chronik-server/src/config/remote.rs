@@ -116,3 +116,6 @@ impl Config {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -29,8 +29,10 @@ fn directory_is_a_bucket_and_keeps_no_empty_directories() {
 fn one_of_concurrent_creations_succeeds() {
     let root = tempfile::tempdir().unwrap();
     let store = open(root.path(), PATIENT);
-    let writes: Vec<_> = (0..20_u8).map(|id| store.put("owner/1", vec![id].into(), PutMode::Create)).collect();
-    let outcomes: Vec<_> = writes.into_iter().map(|write| block_on(write).map_err(|error| error.kind)).collect();
+    let writes: Vec<_> =
+        (0..20_u8).map(|id| store.put("owner/1", vec![id].into(), PutMode::Create)).collect();
+    let outcomes: Vec<_> =
+        writes.into_iter().map(|write| block_on(write).map_err(|error| error.kind)).collect();
     let winner = usize::from(block_on(store.get("owner/1", None)).unwrap()[0]);
     for (id, outcome) in outcomes.into_iter().enumerate() {
         assert_eq!(outcome, if id == winner { Ok(()) } else { Err(BucketErrorKind::Exists) });
@@ -61,7 +63,8 @@ fn listing_removes_the_files_of_a_killed_writer() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name);
     let make_old = |name| File::open(path(name)).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
-    let files = ["data/a/0/old.data#1", "data/b/0/old.data#2", "data/b/0/new.data#1", "data/b/0/kept", "notes/x#1"];
+    let files =
+        ["data/a/0/old.data#1", "data/b/0/old.data#2", "data/b/0/new.data#1", "data/b/0/kept", "notes/x#1"];
     for name in files {
         fs::create_dir_all(path(name).parent().unwrap()).unwrap();
         fs::write(path(name), "bytes").unwrap();

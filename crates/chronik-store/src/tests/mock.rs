@@ -38,7 +38,8 @@ pub(super) enum Fault {
 /// An error response that repeats the request's credentials, as S3's do.
 pub(super) fn error(status: u16, code: &str, request: &Request) -> Fault {
     let echo = format!("{} {:?}", request.target, request.headers);
-    let body = format!("<Error><Code>{code}</Code>\n<Message>{echo}</Message><Region>eu-west-1</Region></Error>");
+    let body =
+        format!("<Error><Code>{code}</Code>\n<Message>{echo}</Message><Region>eu-west-1</Region></Error>");
     Fault::Reply(status, body)
 }
 
@@ -76,7 +77,11 @@ impl Mock {
 
     /// This endpoint and static keys, overridden by `others`.
     pub(super) fn variables(&self, others: &[(&str, &str)]) -> Variables {
-        let own = [("AWS_ENDPOINT_URL", &*self.url), ("AWS_ACCESS_KEY_ID", KEY_ID), ("AWS_SECRET_ACCESS_KEY", SECRET)];
+        let own = [
+            ("AWS_ENDPOINT_URL", &*self.url),
+            ("AWS_ACCESS_KEY_ID", KEY_ID),
+            ("AWS_SECRET_ACCESS_KEY", SECRET),
+        ];
         variables(&[&own, others].concat())
     }
 
@@ -126,7 +131,8 @@ fn read_request(stream: &TcpStream) -> Option<Request> {
     let mut lines = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
     let first = lines.next()?;
     let (method, target) = first.strip_suffix(" HTTP/1.1")?.split_once(' ')?;
-    let header = |line: String| line.split_once(": ").map(|(name, value)| (name.to_lowercase(), value.to_owned()));
+    let header =
+        |line: String| line.split_once(": ").map(|(name, value)| (name.to_lowercase(), value.to_owned()));
     let headers: BTreeMap<_, _> = lines.filter_map(header).collect();
     let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
     let mut body = String::new();
@@ -137,7 +143,9 @@ fn read_request(stream: &TcpStream) -> Option<Request> {
 
 pub(super) fn response(status: u16, headers: &str, body: &str) -> String {
     let length = body.len();
-    format!("HTTP/1.1 {status} X\r\nConnection: close\r\nETag: \"1\"\r\nContent-Length: {length}\r\n{headers}\r\n{body}")
+    format!(
+        "HTTP/1.1 {status} X\r\nConnection: close\r\nETag: \"1\"\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
+    )
 }
 
 impl State {
@@ -170,22 +178,30 @@ impl State {
         let Some(object) = self.objects.get(key) else {
             return response(404, "", "<Error><Code>NoSuchKey</Code></Error>");
         };
-        let Some((first, last)) = range.and_then(|range| range.strip_prefix("bytes=")?.split_once('-')) else {
+        let Some((first, last)) = range.and_then(|range| range.strip_prefix("bytes=")?.split_once('-'))
+        else {
             return response(200, "", object);
         };
         let (first, last) = (first.parse().unwrap(), last.parse::<usize>().unwrap().min(object.len() - 1));
         if last < first {
             return response(416, "", "<Error><Code>InvalidRange</Code></Error>");
         }
-        response(206, &format!("Content-Range: bytes {first}-{last}/{}\r\n", object.len()), &object[first..=last])
+        response(
+            206,
+            &format!("Content-Range: bytes {first}-{last}/{}\r\n", object.len()),
+            &object[first..=last],
+        )
     }
 
     fn list(&self, target: &str) -> String {
-        let prefix = target.split(['?', '&']).find_map(|pair| pair.strip_prefix("prefix=")).unwrap_or_default();
+        let prefix =
+            target.split(['?', '&']).find_map(|pair| pair.strip_prefix("prefix=")).unwrap_or_default();
         let entry = |(key, object): (&String, &String)| {
             let below = key.strip_prefix(prefix)?.split_once('/').filter(|_| target.contains("delimiter"));
             Some(match below {
-                Some((name, _)) => format!("<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>"),
+                Some((name, _)) => {
+                    format!("<CommonPrefixes><Prefix>{prefix}{name}/</Prefix></CommonPrefixes>")
+                }
                 None => format!(
                     "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2020-01-01T00:00:00Z</LastModified></Contents>",
                     object.len()

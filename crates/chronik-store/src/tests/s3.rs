@@ -99,7 +99,8 @@ fn creation_with_an_unknown_outcome_does_not_report_another_writer() {
 fn malformed_response_is_an_error() {
     let mock = Mock::start();
     let store = mock.store(PATIENT);
-    let announcing = |length: &str| response(200, "", "abc").replace("Length: 3", &format!("Length: {length}"));
+    let announcing =
+        |length: &str| response(200, "", "abc").replace("Length: 3", &format!("Length: {length}"));
     for text in [announcing("9"), announcing("9223372036854775807"), "not HTTP".to_owned()] {
         mock.set_faults(move |_| Some(Fault::Raw(text.clone())));
         assert_eq!(block_on(store.get("a", None)).unwrap_err().kind, BucketErrorKind::Failed);
@@ -148,7 +149,10 @@ fn probe_detects_each_missing_operation_and_cleans_up() {
     type Faults = fn(&Request) -> Option<Fault>;
     let cases: [(Faults, &str); 5] = [
         (|_| Some(Fault::IgnoreCondition), "needs create-only writes"),
-        (|it| it.headers.contains_key("if-none-match").then(|| error(501, "NotImplemented", it)), "create-only"),
+        (
+            |it| it.headers.contains_key("if-none-match").then(|| error(501, "NotImplemented", it)),
+            "create-only",
+        ),
         (|it| it.target.contains("list-type").then(|| error(403, "AccessDenied", it)), "cannot list"),
         (|it| (it.method == "GET").then(|| Fault::Reply(200, "cached".to_owned())), "other bytes"),
         (|it| (it.method == "POST").then(|| error(403, "AccessDenied", it)), "cannot delete"),

@@ -36,11 +36,14 @@ fn invalid_variable_is_named_without_its_value() {
         ("AWS_ACCESS_KEY_ID", "hunter2\nmore"),
         ("AWS_SECRET_ACCESS_KEY", ""),
     ] {
-        let message = connect("s3://bucket", &mock.variables(&[(name, value)]), PATIENT).unwrap_err().to_string();
+        let message =
+            connect("s3://bucket", &mock.variables(&[(name, value)]), PATIENT).unwrap_err().to_string();
         assert!(message.contains(name) && !message.contains("hunter2"), "{message}");
     }
     let without_keys = variables(&[("AWS_ENDPOINT_URL", &mock.url), ("AWS_EC2_METADATA_DISABLED", "true")]);
-    assert!(connect("s3://bucket", &without_keys, PATIENT).unwrap_err().to_string().contains("no credentials"));
+    assert!(
+        connect("s3://bucket", &without_keys, PATIENT).unwrap_err().to_string().contains("no credentials")
+    );
 }
 
 #[test]
@@ -72,7 +75,8 @@ fn google_requests_have_the_token_and_the_condition() {
 #[test]
 fn azure_connection_string_is_used_and_its_signature_stays_hidden() {
     let mock = Mock::start();
-    let connection = format!("AccountName=me;BlobEndpoint={}/me;SharedAccessSignature=sv=1&sig=hunter2", mock.url);
+    let connection =
+        format!("AccountName=me;BlobEndpoint={}/me;SharedAccessSignature=sv=1&sig=hunter2", mock.url);
     let variables =
         variables(&[("AZURE_STORAGE_CONNECTION_STRING", &connection), ("IDENTITY_ENDPOINT", &mock.url)]);
     let store = connect("az://container/prefix", &variables, PATIENT).unwrap();

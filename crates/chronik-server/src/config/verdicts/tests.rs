@@ -9,7 +9,9 @@ use crate::config::{Command, Config, ValueType, load};
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 /// The honoured settings whose effect is not visible in `effect`. Other tests cover them.
-const TESTED_ELSEWHERE: [&str; 12] = [
+const TESTED_ELSEWHERE: [&str; 13] = [
+    // It is only validated; see `remote`.
+    "remote.log.storage.system.enable",
     // In `sources`.
     "config.providers",
     // In `sasl` and `tests/security`.
@@ -67,7 +69,7 @@ fn effect(properties: &str) -> Result<String, String> {
 }
 
 /// The configurations in which an honoured setting may have its effect.
-fn contexts() -> [String; 6] {
+fn contexts() -> [String; 7] {
     let quorum = "node.id=1\nlisteners=PLAINTEXT://a:1,OTHER://a:2,CONTROLLER://a:3\nnode.secret=0123456789abcdef0123456789abcdef\n\
                   listener.security.protocol.map=OTHER:PLAINTEXT,CONTROLLER:PLAINTEXT\n";
     [
@@ -80,6 +82,7 @@ fn contexts() -> [String; 6] {
         format!("{quorum}controller.quorum.voters=1@a:3,2@b:3\n"),
         format!("{quorum}controller.quorum.bootstrap.servers=a:3,b:3\n"),
         quorum.to_owned(),
+        "remote.storage.url=file:///bucket\n".to_owned(),
     ]
 }
 

@@ -1,0 +1,177 @@
+//! Tests of the remote storage configs, through the planning of config changes.
+
+use chronik_metadata::{Command, CommandBatch, CreateTopic, SetFormatVersion};
+use chronik_types::{ErrorCode, LogIndex, NodeId, Term, TopicId};
+
+use super::*;
+use crate::api_error::ApiError;
+use crate::configs::{BrokerConfigs, ConfigChange, ConfigRequest, PlannedConfigs, resource_type};
+
+/// A cluster with the topics `t` and `__meta`.
+struct Cluster {
+    image: MetadataImage,
+    configs: BrokerConfigs,
+}
+
+/// Splits `a=1 b` into names and values.
+fn pairs(text: &str) -> impl Iterator<Item = (String, Option<String>)> {
+    text.split_whitespace().map(|pair| match pair.split_once('=') {
+        Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+        None => (pair.to_owned(), None),
+    })
+}
+
+/// Sets the configs that have a value, and deletes the others.
+fn change(text: &str) -> ConfigRequest {
+    let change =
+        |(name, value): (_, Option<_>)| ConfigChange { name, operation: value.is_none().into(), value };
+    ConfigRequest::Change(pairs(text).map(change).collect())
+}
+
+impl Cluster {
+    fn new(format: u32, has_bucket: bool, given: &str) -> Self {
+        let given: BrokerValues = pairs(given).map(|(name, value)| (name, value.unwrap())).collect();
+        let image = MetadataImage::default();
+        let configs =
+            BrokerConfigs::new(NodeId(1), Vec::new(), &given.with_remote_storage(has_bucket), &image);
+        let mut cluster = Self { image, configs };
+        cluster.apply(vec![SetFormatVersion::new(format).into()]);
+        cluster.apply(vec![CreateTopic::new("t", TopicId(7), 1, 1).into()]);
+        cluster.apply(vec![CreateTopic::new("__meta", TopicId(8), 1, 1).into()]);
+        cluster
+    }
+
+    fn with_bucket() -> Self {
+        Self::new(REMOTE_FORMAT, true, "")
+    }
+
+    fn apply(&mut self, commands: Vec<Command>) {
+        let index = LogIndex(self.image.applied_index().get() + 1);
+        self.image = self.image.apply(index, Term(1), &CommandBatch::new(commands)).unwrap().image;
+    }
+
+    fn alter(&mut self, topic: &str, wanted: &ConfigRequest) -> Result<(), String> {
+        match self.configs.plan(&self.image, resource_type::TOPIC, topic, wanted) {
+            Ok(PlannedConfigs::Changes(commands)) => {
+                self.apply(commands.into_iter().map(Command::from).collect());
+            }
+            Err(ApiError { code: ErrorCode::InvalidConfig, message }) => return Err(message),
+            other => panic!("{other:?}"),
+        }
+        Ok(())
+    }
+
+    fn tier(&mut self, others: &str) -> Result<(), String> {
+        self.alter("t", &change(&format!("{ENABLE}=true {others}")))
+    }
+}
+
+#[test]
+fn tiered_topic_follows_kafkas_rules() {
+    for valid in [
+        "cleanup.policy=",
+        "retention.ms=5 local.retention.ms=5 remote.copy.lag.ms=5",
+        "retention.ms=-1 local.retention.ms=-1 remote.copy.lag.ms=99",
+        "retention.bytes=-7 local.retention.bytes=9",
+        "remote.log.copy.disable=true retention.bytes=5 local.retention.bytes=5",
+    ] {
+        assert_eq!(Cluster::with_bucket().tier(valid), Ok(()), "{valid}");
+    }
+    for (invalid, message) in [
+        ("cleanup.policy=compact", DELETE_POLICY_ONLY),
+        ("cleanup.policy=delete,compact", DELETE_POLICY_ONLY),
+        (
+            "local.retention.ms=-1",
+            "Invalid value -1 for configuration local.retention.ms: Value must not be -1 as retention.ms value is set as \
+             604800000.",
+        ),
+        (
+            "retention.bytes=0 local.retention.bytes=1 local.retention.ms=-1",
+            "Invalid value 1 for configuration local.retention.bytes: Value must not be more than retention.bytes \
+             property value: 0",
+        ),
+        (
+            "retention.ms=5 remote.copy.lag.ms=6",
+            "Invalid value 6 for configuration remote.copy.lag.ms: Value must not exceed local.retention.ms (effective \
+             value: 5)",
+        ),
+        ("local.retention.bytes=0 remote.copy.lag.bytes=1", "local.retention.bytes (effective value: 0)"),
+        (
+            "remote.log.copy.disable=true local.retention.ms=5",
+            "the `local.retention.ms` and `retention.ms` must be",
+        ),
+        (
+            "remote.log.copy.disable=true local.retention.bytes=5",
+            "the `local.retention.bytes` and `retention.bytes`",
+        ),
+    ] {
+        let error = Cluster::with_bucket().tier(invalid).unwrap_err();
+        assert!(error.contains(message), "{error}");
+        for has_bucket in [true, false] {
+            let untiered = Cluster::new(REMOTE_FORMAT, has_bucket, "").alter("t", &change(invalid));
+            assert_eq!(untiered, Ok(()), "{invalid}");
+        }
+    }
+}
+
+#[test]
+fn inherited_values_count() {
+    let cluster = |given| Cluster::new(REMOTE_FORMAT, true, given);
+    assert!(cluster("log.local.retention.ms=9").tier("retention.ms=8").unwrap_err().contains("value 9"));
+    assert_eq!(cluster("log.cleanup.policy=compact").tier(""), Err(DELETE_POLICY_ONLY.to_owned()));
+    assert_eq!(cluster("log.cleanup.policy=compact").tier("cleanup.policy=delete"), Ok(()));
+}
+
+#[test]
+fn tiering_needs_a_bucket_the_format_and_a_users_topic() {
+    let error = Cluster::new(REMOTE_FORMAT, false, "").tier("").unwrap_err();
+    assert!(error.starts_with("Tiered Storage functionality is disabled in the broker."), "{error}");
+    let mut old = Cluster::new(REMOTE_FORMAT - 1, true, "");
+    assert!(old.tier("").unwrap_err().contains("Upgrade all nodes"));
+    assert!(old.alter("t", &change("remote.backup.enable=false")).unwrap_err().contains("Upgrade all nodes"));
+    let error = Cluster::with_bucket().alter("__meta", &change("remote.storage.enable=true")).unwrap_err();
+    assert!(error.contains("internal topic __meta"), "{error}");
+}
+
+#[test]
+fn turning_tiering_off_needs_consent_in_both_apis() {
+    type Api = fn(&str) -> ConfigRequest;
+    let replace = |text: &str| ConfigRequest::Replace(pairs(text).collect());
+    let apis: [(Api, [&str; 2]); 2] =
+        [(change, ["remote.storage.enable=false", ENABLE]), (replace, ["remote.storage.enable=FALSE", ""])];
+    for (request, ways) in apis {
+        for way in ways {
+            let mut cluster = Cluster::with_bucket();
+            cluster.tier("").unwrap();
+            let error = cluster.alter("t", &request(way)).unwrap_err();
+            assert!(error.starts_with("It is invalid to disable remote storage"), "{way}: {error}");
+            cluster.alter("t", &request(&format!("{way} remote.log.delete.on.disable=true"))).unwrap();
+            cluster.alter("t", &change("remote.log.delete.on.disable cleanup.policy=compact")).unwrap();
+        }
+    }
+}
+
+#[test]
+fn tiered_topic_cannot_inherit_compaction() {
+    let mut cluster = Cluster::with_bucket();
+    let compact = |cluster: &Cluster| {
+        cluster.configs.plan(&cluster.image, resource_type::BROKER, "", &change("log.cleanup.policy=compact"))
+    };
+    cluster.tier("").unwrap();
+    assert!(compact(&cluster).unwrap_err().message.ends_with("on topic t first."));
+    cluster.tier("cleanup.policy=delete").unwrap();
+    compact(&cluster).unwrap();
+}
+
+#[test]
+fn backup_config_is_listed_only_with_a_bucket_or_a_value() {
+    let listed = |values: &BrokerValues, overrides: &TopicOverrides| {
+        [BACKUP_ENABLE, BROKER_BACKUP_ENABLE, ENABLE].map(|name| values.lists(name, overrides))
+    };
+    let (none, plain) = (TopicOverrides::new(), BrokerValues::new());
+    let set = |name: &str| [(name.to_owned(), "false".to_owned())];
+    assert_eq!(listed(&plain, &none), [false, false, true]);
+    assert_eq!(listed(&plain, &set(BACKUP_ENABLE).into()), [true, false, true]);
+    assert_eq!(listed(&set(BROKER_BACKUP_ENABLE).into_iter().collect(), &none), [true; 3]);
+    assert_eq!(listed(&plain.with_remote_storage(true), &none), [true; 3]);
+}

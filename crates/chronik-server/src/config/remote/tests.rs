@@ -1,0 +1,90 @@
+//! Tests of the settings of remote storage.
+
+use std::ffi::OsString;
+
+use super::*;
+use crate::config::{Command, load};
+use crate::memory::MIB;
+
+const URL: &str = "remote.storage.url=file:///bucket\n";
+
+/// Loads a `server.properties`.
+fn loaded(properties: &str) -> Result<Config, String> {
+    let arguments = ["chronik-server", "--properties=p"].map(OsString::from);
+    match load(arguments, [], |_| Ok(properties.as_bytes().to_vec())) {
+        Ok(Command::Run(config)) => Ok(*config),
+        Ok(other) => panic!("{other:?}"),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn with_url(properties: &str) -> Config {
+    loaded(&format!("{URL}{properties}")).unwrap()
+}
+
+#[test]
+fn invalid_settings_are_explained_without_a_secret() {
+    for (properties, expected) in [
+        (
+            "remote.storage.url=s3://key:hunter2@bucket",
+            "remote.storage.url in p must not contain credentials",
+        ),
+        ("remote.storage.url=az://container?sig=hunter2", "must not contain '?'"),
+        ("restore=abc", "restore in p is set, but remote.storage.url"),
+        ("remote.log.storage.system.enable=true", "CHRONIK_REMOTE_STORAGE_URL"),
+        (&format!("{URL}log.retention.hours=1\nlog.local.retention.ms=3600001"), "which is 3600000"),
+        (&format!("{URL}log.retention.bytes=5\nlog.local.retention.bytes=-1"), "which is 5"),
+    ] {
+        let error = loaded(properties).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn without_the_url_the_settings_only_cause_warnings() {
+    let plain = loaded("log.retention.ms=5").unwrap().broker(1);
+    assert!(plain.entries.iter().all(|entry| !entry.name.contains("remote") && entry.name != "restore"));
+    let config = loaded("log.retention.ms=5\nlog.local.retention.ms=9\nremote.fetch.max.wait.ms=7").unwrap();
+    assert_eq!(config.values.warnings().len(), 2);
+    assert_eq!(config.broker(1).topic_values, plain.topic_values);
+}
+
+#[test]
+fn kafkas_tiered_configuration_works_with_the_url() {
+    let config = with_url(
+        "remote.log.storage.system.enable=true\nremote.log.storage.manager.class.name=a.B\nrsm.config.key=hunter2\n\
+         remote.log.reader.threads=3\nlog.local.retention.ms=9\nfollower.fetch.last.tiered.offset.enable=TRUE\n\
+         remote.log.manager.copy.max.bytes.per.second=+8",
+    );
+    assert_eq!(config.values.warnings().len(), 3);
+    let broker = config.broker(1);
+    assert!(!format!("{config:?} {broker:?} {:?}", config.values.warnings()).contains("hunter2"));
+    for (name, value) in [
+        ("log.local.retention.ms", "9"),
+        ("follower.fetch.last.tiered.offset.enable", "true"),
+        ("remote.log.manager.copy.max.bytes.per.second", "8"),
+    ] {
+        assert_eq!(broker.topic_values.get(name), Some(value));
+    }
+}
+
+#[test]
+fn defaults_follow_the_interval_and_the_memory() {
+    assert_eq!(with_url("remote.log.manager.task.interval.ms=10").remote().checkpoint_retention_ms, 1_200);
+    let sizes = |properties: &str, memory_mib: u64| {
+        let mut config = with_url(properties);
+        config.fit_to_memory(memory_mib * MIB);
+        let remote = config.remote();
+        [remote.cache_bytes / MIB, remote.object_bytes / MIB]
+    };
+    assert_eq!([sizes("", 8_192), sizes("", 512), sizes("", 64)], [[128, 32], [64, 8], [8, 1]]);
+    assert_eq!(sizes("remote.cache.bytes=104857600", 512), [100, 8]);
+}
+
+#[test]
+fn restored_id_applies_only_to_a_new_cluster_without_an_id() {
+    let config = with_url("restore=lost");
+    assert_eq!(config.broker(1).cluster_id.as_deref(), Some("lost"));
+    assert_eq!(config.expected_cluster_id().check("existing"), Ok(()));
+    assert_eq!(with_url("restore=lost\ncluster.id=new").broker(1).cluster_id.as_deref(), Some("new"));
+}
