@@ -48,6 +48,7 @@ mod quotas;
 mod racks;
 mod reassignment;
 mod registration;
+mod remote;
 mod repairs;
 mod replication_address;
 mod shares;

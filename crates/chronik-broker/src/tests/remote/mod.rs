@@ -1,0 +1,192 @@
+//! Remote storage on one node, with a bucket in memory.
+
+mod adoption;
+mod reads;
+mod retention;
+mod uploads;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use chronik_metadata::{RemoteHead, SetPartitionLeader};
+use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use chronik_protocol::messages::fetch_response::PartitionData;
+use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use chronik_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
+use chronik_protocol::records::{BatchIter, BatchOptions};
+use chronik_remote::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, MemoryBucket, PutMode, Store};
+use chronik_types::{ErrorCode, PartitionIndex};
+
+use super::leadership::apply;
+use super::{Fixture, NODE, Pending, code, take_response};
+use crate::clock::Clock as _;
+use crate::config::{BrokerConfig, RemoteConfig};
+use crate::node::Task;
+
+const TOPIC: &str = "a";
+const UPLOAD_INTERVAL_MS: u64 = 10_000;
+/// Long enough for an upload, a checkpoint and the log's retention check.
+const EVICTION_MS: u64 = 320_000;
+const TIERED: [(&str, &str); 3] = [("remote.storage.enable", "true"), ("local.retention.ms", "1000"), ("retention.ms", "-1")];
+
+/// A bucket that can be made to fail.
+#[derive(Default)]
+struct TestBucket {
+    inner: MemoryBucket,
+    is_down: AtomicBool,
+}
+
+impl TestBucket {
+    fn unless_down<T>(&self, done: BucketDone<T>, operation: impl FnOnce(BucketDone<T>)) {
+        if self.is_down.load(Ordering::Relaxed) {
+            done(Err(BucketError::new(BucketErrorKind::Failed, "the bucket is down")));
+        } else {
+            operation(done);
+        }
+    }
+}
+
+impl Bucket for TestBucket {
+    fn location(&self) -> &str {
+        self.inner.location()
+    }
+
+    fn put(&self, key: &str, bytes: Bytes, mode: PutMode, done: BucketDone<()>) {
+        self.unless_down(done, |done| self.inner.put(key, bytes, mode, done));
+    }
+
+    fn get(&self, key: &str, range: Option<Range<u64>>, done: BucketDone<Bytes>) {
+        self.unless_down(done, |done| self.inner.get(key, range, done));
+    }
+
+    fn list(&self, prefix: &str, done: BucketDone<Vec<Listed>>) {
+        self.unless_down(done, |done| self.inner.list(prefix, done));
+    }
+
+    fn list_prefixes(&self, prefix: &str, done: BucketDone<Vec<String>>) {
+        self.unless_down(done, |done| self.inner.list_prefixes(prefix, done));
+    }
+
+    fn delete(&self, keys: Vec<String>, done: BucketDone<()>) {
+        self.unless_down(done, |done| self.inner.delete(keys, done));
+    }
+}
+
+/// A node with one partition of [`TOPIC`].
+struct Setup {
+    fixture: Fixture,
+    bucket: Arc<TestBucket>,
+}
+
+impl Setup {
+    fn new(configs: &[(&str, &str)]) -> Self {
+        let bucket = Arc::<TestBucket>::default();
+        let remote = RemoteConfig {
+            store: Some(Store::new(Arc::clone(&bucket) as Arc<dyn Bucket>)),
+            task_interval_ms: 2_000,
+            upload_interval_ms: UPLOAD_INTERVAL_MS,
+            retention_check_interval_ms: 2_000,
+            object_bytes: 8_000,
+            ..RemoteConfig::default()
+        };
+        let setup = Self { fixture: Fixture::with_config(BrokerConfig { remote, ..BrokerConfig::default() }), bucket };
+        setup.pass(1_000);
+        setup.fixture.create_topic(TOPIC, 1, configs);
+        setup
+    }
+
+    /// Advances the clock in steps, and runs the background tasks after each.
+    fn pass(&self, ms: u64) {
+        let step_ms = (ms / 100).max(250).min(ms);
+        for _ in 0..ms.div_ceil(step_ms) {
+            self.fixture.advance(step_ms);
+            for _ in 0..1_000 {
+                self.fixture.run(Task::Sync);
+                self.fixture.run(Task::Apply);
+                let next = [self.fixture.run(Task::Remote), self.fixture.run(Task::Remote)];
+                if next.iter().flatten().all(|at| self.fixture.clock.now().monotonic < *at) {
+                    break;
+                }
+            }
+            self.fixture.run(Task::Maintenance);
+        }
+    }
+
+    fn set_down(&self, is_down: bool) {
+        self.bucket.is_down.store(is_down, Ordering::Relaxed);
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.fixture.clock.now().wall.get()
+    }
+
+    /// Appends batches of one record each.
+    fn append(&self, count: usize) {
+        for _ in 0..count {
+            self.fixture.append(TOPIC, 0, &[self.now_ms()], BatchOptions::default());
+        }
+    }
+
+    fn head(&self) -> Arc<RemoteHead> {
+        self.fixture.image().remote_head(self.fixture.partition(TOPIC, 0).key()).cloned().unwrap_or_default()
+    }
+
+    fn local_offsets(&self) -> Range<i64> {
+        let partition = self.fixture.partition(TOPIC, 0);
+        partition.log().log_start_offset().get()..partition.log().log_end_offset().get()
+    }
+
+    fn set_leader(&self, leads: bool) {
+        let id = self.fixture.partition(TOPIC, 0).topic_id;
+        apply(&self.fixture, vec![SetPartitionLeader::new(id, PartitionIndex(0), leads.then_some(NODE)).into()]);
+    }
+
+    /// Lets time pass until a request is complete.
+    fn await_reply(&self, pending: &Pending) {
+        for _ in 0..200 {
+            if pending.lock().is_some() {
+                return;
+            }
+            self.pass(250);
+        }
+    }
+
+    /// A `read_committed` fetch that does not wait for new records.
+    fn fetch(&self, fetch_offset: i64) -> PartitionData {
+        let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
+        let topics = vec![FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..Default::default() }];
+        let request = FetchRequest { replica_id: -1, isolation_level: 1, topics, ..Default::default() };
+        let pending = self.fixture.send(12, &request);
+        self.await_reply(&pending);
+        take_response::<FetchResponse>(&pending, 12).responses.remove(0).partitions.remove(0)
+    }
+
+    /// The base offsets of all batches from an offset on.
+    fn consume(&self, mut offset: i64) -> Vec<i64> {
+        let mut offsets = Vec::new();
+        for _ in 0..1_000 {
+            let found = self.fetch(offset);
+            assert_eq!(code(found.error_code), ErrorCode::None, "at offset {offset}");
+            if found.high_watermark <= offset {
+                return offsets;
+            }
+            for batch in BatchIter::new(&found.records.unwrap_or_default()).map(Result::unwrap) {
+                offsets.push(batch.header.base_offset.get());
+                offset = batch.header.last_offset().unwrap().next().get();
+            }
+        }
+        panic!("the consumer is stuck at offset {offset}");
+    }
+
+    /// The offset and the leader epoch that `ListOffsets` returns.
+    fn list_offset(&self, timestamp: i64) -> Result<(i64, i32), ErrorCode> {
+        let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions }];
+        let pending = self.fixture.send(11, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+        self.await_reply(&pending);
+        let found = take_response::<ListOffsetsResponse>(&pending, 11).topics.remove(0).partitions.remove(0);
+        if found.error_code == 0 { Ok((found.offset, found.leader_epoch)) } else { Err(code(found.error_code)) }
+    }
+}
