@@ -17,7 +17,9 @@ mod producer_ids;
 mod quota;
 mod reassignment;
 mod remote;
+mod remote_flush;
 mod remote_head;
+mod remote_restore;
 mod roles;
 mod topic;
 
@@ -40,10 +42,12 @@ pub use producer_ids::AllocateProducerIds;
 pub use quota::{QuotaEntityMessage, QuotaMap, QuotaNameMessage, SetClientQuota};
 pub use reassignment::{Reassignment, SetReplicas};
 pub use remote::{NoteCheckpoint, REMOTE_FORMAT, RemoteState, SetRemoteLocation, SetRemoteState};
+pub use remote_flush::{NoteFlush, ReportFlush};
 pub use remote_head::{
     CommitRemote, EPOCHS_MAX, EpochStart, MarkCheckpointed, PartitionKey, PartitionMessage, RemoteContents,
     RemoteHead, RemoteSize, RestoreHead, SetLogStart,
 };
+pub use remote_restore::{RaiseLeaderEpoch, RaiseProducerId, RestoreSource, SetRestoredEnds};
 pub use roles::Roles;
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 
@@ -176,6 +180,11 @@ records! {
         28 SetLogStart,
         29 MarkCheckpointed,
         30 RestoreHead,
+        31 RaiseLeaderEpoch,
+        32 RaiseProducerId,
+        33 SetRestoredEnds,
+        34 ReportFlush,
+        35 NoteFlush,
     }
 }
 

@@ -44,7 +44,7 @@ impl Record for AllocateProducerIds {
 /// The producer id section of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ProducerIds {
-    next: i64,
+    pub(super) next: i64,
 }
 
 impl MetadataImage {

@@ -8,7 +8,7 @@ use prost::Message;
 use rpds::RedBlackTreeMapSync;
 
 use super::remote_head::{PartitionKey, PartitionMessage, RemoteHead};
-use super::{Record, Section};
+use super::{Record, ReportFlush, RestoreSource, Section, SetRestoredEnds};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
@@ -36,6 +36,23 @@ pub struct RemoteState {
     /// a missing range of offsets is an error.
     #[prost(bool, tag = "5")]
     pub is_rolled_back: bool,
+    /// Set while a restore is in progress. No node serves clients, and nothing is uploaded.
+    #[prost(message, optional, tag = "6")]
+    pub restore: Option<RestoreSource>,
+    /// The ids of topics that only the bucket knew after a rollback, big-endian and sorted. The cleanup leaves them to
+    /// the operator.
+    #[prost(bytes = "vec", repeated, tag = "7")]
+    pub kept_topics: Vec<Vec<u8>>,
+    /// A digest of the heads after a flush that left no record out, unless records have arrived since.
+    #[prost(fixed32, optional, tag = "8")]
+    pub flushed_digest: Option<u32>,
+}
+
+impl RemoteState {
+    /// Whether a topic is in [`kept_topics`](Self::kept_topics).
+    pub fn keeps(&self, topic_id: TopicId) -> bool {
+        self.kept_topics.binary_search_by(|kept| kept.as_slice().cmp(&topic_id.0.to_be_bytes())).is_ok()
+    }
 }
 
 /// Records the bucket that a node is configured with.
@@ -115,12 +132,20 @@ impl Record for NoteCheckpoint {
 /// The remote storage section of the image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Remote {
-    state: Option<Arc<RemoteState>>,
+    pub(super) state: Option<Arc<RemoteState>>,
     locations: RedBlackTreeMapSync<NodeId, Arc<str>>,
     pub(super) heads: RedBlackTreeMapSync<TopicId, RedBlackTreeMapSync<PartitionIndex, Arc<RemoteHead>>>,
+    pub(super) restored_ends: RedBlackTreeMapSync<TopicId, RedBlackTreeMapSync<PartitionIndex, Arc<[i64]>>>,
+    pub(super) flush_reports: RedBlackTreeMapSync<NodeId, Arc<ReportFlush>>,
 }
 
 impl Remote {
+    pub(super) fn put_restored_ends(&mut self, ends: &SetRestoredEnds) {
+        let key = ends.partition.key();
+        let of_topic = self.restored_ends.get(&key.topic_id).cloned().unwrap_or_default();
+        self.restored_ends.insert_mut(key.topic_id, of_topic.insert(key.index, ends.end_offsets[..].into()));
+    }
+
     pub(super) fn put(&mut self, key: PartitionKey, head: RemoteHead) {
         let of_topic = self.heads.get(&key.topic_id).cloned().unwrap_or_default();
         self.heads.insert_mut(key.topic_id, of_topic.insert(key.index, Arc::new(head)));
@@ -169,6 +194,10 @@ pub(crate) struct RemoteMessage {
     locations: Vec<SetRemoteLocation>,
     #[prost(message, repeated, tag = "22")]
     heads: Vec<HeadMessage>,
+    #[prost(message, repeated, tag = "23")]
+    restored_ends: Vec<SetRestoredEnds>,
+    #[prost(message, repeated, tag = "24")]
+    flush_reports: Vec<ReportFlush>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -191,7 +220,15 @@ impl Section for Remote {
             partition: key.into(),
             head: RemoteHead::clone(head),
         };
+        let restored_ends = self.restored_ends.iter().flat_map(|(&topic_id, of_topic)| {
+            of_topic.iter().map(move |(&index, ends)| SetRestoredEnds {
+                partition: PartitionKey { topic_id, index }.into(),
+                end_offsets: ends.to_vec(),
+            })
+        });
         RemoteMessage {
+            restored_ends: restored_ends.collect(),
+            flush_reports: self.flush_reports.values().map(|report| ReportFlush::clone(report)).collect(),
             state: self.state.as_deref().cloned(),
             locations: self.locations.iter().map(location).collect(),
             heads: self.heads().map(head).collect(),
@@ -208,6 +245,11 @@ impl Section for Remote {
             }
             remote.put(partition.key(), head);
         }
+        for ends in &message.restored_ends {
+            remote.put_restored_ends(ends);
+        }
+        remote.flush_reports =
+            message.flush_reports.into_iter().map(|it| (NodeId(it.node_id), Arc::new(it))).collect();
         Ok(remote)
     }
 }

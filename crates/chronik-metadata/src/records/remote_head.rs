@@ -156,7 +156,7 @@ impl RemoteHead {
 
 impl Draft<'_> {
     /// The leader epoch of a partition that exists.
-    fn leader_epoch_of(&self, key: PartitionKey) -> Option<LeaderEpoch> {
+    pub(super) fn leader_epoch_of(&self, key: PartitionKey) -> Option<LeaderEpoch> {
         let topic = match self.topics.get(&key.topic_id) {
             Some(changed) => changed.as_ref()?,
             None => self.base.topic_by_id(key.topic_id)?,

@@ -121,6 +121,7 @@ impl Record for DeleteTopic {
         draft.touched.topics.insert(topic_id);
         draft.put_configs(ConfigResource::Topic(name), ConfigMap::new());
         draft.next.sections.remote.heads.remove_mut(&topic_id);
+        draft.next.sections.remote.restored_ends.remove_mut(&topic_id);
         Ok(CommandOutput::Done)
     }
 }
