@@ -44,6 +44,7 @@
 
 mod group;
 mod partition;
+mod restored;
 mod runtime;
 mod share_state;
 mod transactions;

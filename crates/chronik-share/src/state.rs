@@ -132,6 +132,19 @@ impl ShareState {
         })
     }
 
+    /// Forgets the offsets from `end_offset` on, whose records are lost.
+    pub fn truncate_to(&mut self, end_offset: i64) {
+        if end_offset <= self.start_offset {
+            (self.start_offset, self.complete_count) = (end_offset, 0);
+        } else if self.batches.iter().any(|batch| end_offset <= batch.last_offset) {
+            self.complete_count = -1;
+        }
+        self.batches.retain(|batch| batch.first_offset < end_offset);
+        for batch in &mut self.batches {
+            batch.last_offset = batch.last_offset.min(end_offset.saturating_sub(1));
+        }
+    }
+
     /// Applies changes. The resulting batches are sorted and disjoint, and do not depend on the order of the changes.
     pub fn merge(&mut self, changes: &Self) {
         self.start_offset = self.start_offset.max(changes.start_offset);

@@ -230,7 +230,10 @@ impl<C: Coordinator> Job<C> {
                 })?;
                 let end = partition.coordinator_log_end(partitions.cluster.clock.now());
                 let end = end.ok_or(Abandoned { retry_ms: NOT_COMMITTED_PAUSE_MS })?;
-                Ok(none.insert(Load::new(partition, loader.new_coordinator(partitions), end)))
+                let mut coordinator = loader.new_coordinator(partitions);
+                coordinator
+                    .set_restored_ends(partitions.cluster.metadata.image().restored_ends(partition.key()));
+                Ok(none.insert(Load::new(partition, coordinator, end)))
             }
         }
     }

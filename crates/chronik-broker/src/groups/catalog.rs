@@ -3,8 +3,8 @@
 use std::sync::{Arc, Weak};
 
 use chronik_coordinator::{Catalog, GroupOverrides, GroupType, StreamsOverrides};
-use chronik_metadata::MetadataImage;
-use chronik_types::TopicId;
+use chronik_metadata::{MetadataImage, PartitionKey};
+use chronik_types::{PartitionIndex, TopicId};
 
 use super::overrides::{group_overrides, streams_overrides};
 use crate::cluster::Cluster;
@@ -30,6 +30,11 @@ impl Catalog for ImageCatalog {
 
     fn topic_name(&self, id: TopicId) -> Option<Arc<str>> {
         self.image()?.topic_by_id(id).map(|topic| Arc::clone(&topic.name))
+    }
+
+    fn lowest_restored_end(&self, topic_id: TopicId, index: i32, restore_count: usize) -> i64 {
+        let key = PartitionKey { topic_id, index: PartitionIndex(index) };
+        self.image().map_or(i64::MAX, |image| image.lowest_restored_end(key, restore_count))
     }
 
     fn overrides(&self, group_type: GroupType, group_id: &str) -> GroupOverrides {

@@ -24,6 +24,10 @@ pub trait Catalog: Send + Sync {
     fn streams_overrides(&self, _group_id: &str) -> StreamsOverrides {
         StreamsOverrides::default()
     }
+    /// The lowest log end offset that the latest `restore_count` restores of the cluster gave a partition.
+    fn lowest_restored_end(&self, _topic_id: TopicId, _index: i32, _restore_count: usize) -> i64 {
+        i64::MAX
+    }
 }
 
 /// The catalog that all group coordinators of a node share. The default has no topics.

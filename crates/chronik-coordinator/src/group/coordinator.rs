@@ -15,12 +15,13 @@ use crate::group::env::{Change, Changes, Effects, Env, PendingWrite};
 use crate::group::member_id::MemberIds;
 use crate::group::modern::writes::GroupWrites;
 use crate::group::modern::{GroupType, ModernGroup, ModernGroups};
-use crate::group::offsets::{Offsets, Value};
+use crate::group::offsets::{CommittedOffset, OffsetKey, Offsets, Value};
 use crate::group::rebalance::Trigger;
 use crate::group::records::{ReplayError, Replayed, read_record};
 use crate::group::response::Response;
 use crate::group::share::state_changes::{StateChange, StateChanges};
 use crate::group::timers::Timer;
+use crate::restored::RestoredEnds;
 use crate::runtime::{Coordinator, Phase, Producer, Record, Timers, Waiter, WriteId, Writes, append_error};
 
 /// The coordinator of all groups of one partition of `__consumer_offsets`. See the [crate] for how it is
@@ -40,6 +41,7 @@ pub struct GroupCoordinator {
     pub(crate) member_ids: MemberIds,
     /// The newest epoch and connection of each producer that has committed offsets here.
     pub(crate) producers: BTreeMap<ProducerId, (ProducerEpoch, u64)>,
+    restored_ends: RestoredEnds,
 }
 
 /// Borrows everything except the groups and offsets, so that the caller can borrow those separately.
@@ -79,6 +81,7 @@ impl Coordinator for GroupCoordinator {
             writes: Writes::default(),
             member_ids: MemberIds::new(seed),
             producers: BTreeMap::new(),
+            restored_ends: RestoredEnds::default(),
         }
     }
 
@@ -92,6 +95,10 @@ impl Coordinator for GroupCoordinator {
         }
     }
 
+    fn set_restored_ends(&mut self, end_offsets: &[i64]) {
+        self.restored_ends = RestoredEnds(end_offsets.to_vec());
+    }
+
     /// Records of unsupported types are skipped.
     fn replay(
         &mut self,
@@ -101,6 +108,7 @@ impl Coordinator for GroupCoordinator {
     ) -> Result<(), ReplayError> {
         match read_record(&record.key, record.value.as_ref())? {
             Replayed::Offset(key, committed) => {
+                let committed = committed.and_then(|committed| self.limit_restored(offset, &key, committed));
                 if committed.is_some() {
                     self.ensure_group(&key.group);
                 }
@@ -250,6 +258,26 @@ impl Coordinator for GroupCoordinator {
 }
 
 impl GroupCoordinator {
+    /// Limits a replayed offset to the records that restores have kept. One of a topic that was not restored is dropped.
+    fn limit_restored(
+        &self,
+        at: Offset,
+        key: &OffsetKey,
+        committed: CommittedOffset,
+    ) -> Option<CommittedOffset> {
+        if !self.restored_ends.precedes_restore(at) {
+            return Some(committed);
+        }
+        let catalog = &self.config.catalog;
+        let (topic_id, _) = catalog.topic(&key.topic)?;
+        Some(match self.restored_ends.limit(catalog, at, topic_id, key.partition) {
+            Some(offset) if offset < committed.offset => {
+                CommittedOffset { offset, leader_epoch: -1, ..committed }
+            }
+            Some(_) | None => committed,
+        })
+    }
+
     /// Whether another coordinator can take over without disturbing any client: no group is rebalancing or about to.
     pub fn is_quiescent(&self, now: Now) -> bool {
         self.phase == Phase::Active

@@ -65,6 +65,10 @@ pub trait Coordinator: Send + Sized + 'static {
     /// Applies new settings.
     fn set_config(&mut self, now: Now, config: Self::Config);
 
+    /// Sets the end offsets that restores of the cluster gave this coordinator's log, the latest first. Call it before
+    /// the first record.
+    fn set_restored_ends(&mut self, _end_offsets: &[i64]) {}
+
     /// Applies one committed record. Records arrive in offset order. `producer` is set if the record belongs to a
     /// transaction, whose marker decides whether it takes effect. An unreadable record is skipped.
     fn replay(

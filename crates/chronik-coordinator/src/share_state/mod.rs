@@ -16,13 +16,14 @@ use chronik_share::{SharePartitionId, ShareState};
 use chronik_types::{ErrorCode, MonotonicMs, Now, Offset};
 
 use crate::group::SharedCatalog;
+use crate::restored::RestoredEnds;
 use crate::runtime::{
     Coordinator, CoordinatorTypes, Effects, Env, IntoError, Phase, Producer, Record, Timers, WriteId, Writes,
     append_error,
 };
 
 pub use records::ShareReplayError;
-use records::{Change, Stored};
+use records::{Change, Stored, Update};
 
 /// The `share.coordinator.*` broker configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +91,7 @@ pub struct ShareCoordinator {
     /// The number of snapshots that pruning renewed then. A log that has grown only by these is left alone.
     renewed_count: i64,
     prunes: Vec<Prune>,
+    restored_ends: RestoredEnds,
     timers: Timers<Timer>,
     writes: Writes<(SharePartitionId, Change), StateResult>,
 }
@@ -122,6 +124,7 @@ impl Coordinator for ShareCoordinator {
             end_offset_at_prune: Offset(0),
             renewed_count: 0,
             prunes: Vec::new(),
+            restored_ends: RestoredEnds::default(),
             timers: Timers::default(),
             writes: Writes::default(),
         }
@@ -131,13 +134,23 @@ impl Coordinator for ShareCoordinator {
         self.config = config;
     }
 
+    fn set_restored_ends(&mut self, end_offsets: &[i64]) {
+        self.restored_ends = RestoredEnds(end_offsets.to_vec());
+    }
+
     fn replay(
         &mut self,
         offset: Offset,
         _producer: Option<Producer>,
         record: &Record,
     ) -> Result<(), ShareReplayError> {
-        if let Some((id, change)) = records::read(record)? {
+        if let Some((id, mut change)) = records::read(record)? {
+            if let Change::Snapshot(Stored { state, .. }) | Change::Update(Update { state, .. }) = &mut change
+                && let Some(end) =
+                    self.restored_ends.limit(&self.config.catalog, offset, id.topic_id, id.index)
+            {
+                state.truncate_to(end);
+            }
             self.apply(offset, id, change);
         }
         Ok(())
