@@ -24,6 +24,8 @@ pub const PREFIX: &str = "checkpoints/";
 const HEADER_BYTES_MAX: u64 = 1 << 10;
 /// The largest snapshot that is decompressed. A million partitions need a quarter of it.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
+/// How often a checkpoint is downloaded before it counts as corrupt. The damage may have happened in transit.
+const READ_ATTEMPTS_MAX: u32 = 3;
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// Identifies a checkpoint. A greater one is newer.
@@ -156,8 +158,28 @@ pub async fn list(store: &Store) -> Result<Vec<CheckpointId>, RemoteError> {
 
 /// Downloads a checkpoint.
 pub async fn read(store: &Store, id: CheckpointId) -> Result<Checkpoint, RemoteError> {
-    let key = id.key();
-    Checkpoint::decode(&key, &store.get(&key, None).await?)
+    let (key, mut attempt) = (id.key(), 1);
+    loop {
+        match Checkpoint::decode(&key, &store.get(&key, None).await?) {
+            Err(RemoteError::Corrupt { .. }) if attempt < READ_ATTEMPTS_MAX => attempt += 1,
+            result => return result,
+        }
+    }
+}
+
+/// Downloads the newest of these checkpoints that is intact. Also returns why the newer ones were skipped.
+pub async fn read_newest(
+    store: &Store,
+    ids: &[CheckpointId],
+) -> Result<(Option<Checkpoint>, Vec<RemoteError>), RemoteError> {
+    let mut skipped = Vec::new();
+    for &id in ids.iter().rev() {
+        match read(store, id).await {
+            Err(error) if error.is_unusable() => skipped.push(error),
+            result => return Ok((Some(result?), skipped)),
+        }
+    }
+    Ok((None, skipped))
 }
 
 /// Downloads only a checkpoint's header.

@@ -36,6 +36,11 @@ impl RemoteError {
         Self::Corrupt { key: key.to_owned(), reason }
     }
 
+    /// Whether the object is missing or corrupt, as opposed to a failure of the bucket.
+    pub(crate) fn is_unusable(&self) -> bool {
+        self.is_not_found() || matches!(self, Self::Corrupt { .. })
+    }
+
     /// Whether the object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Bucket(error) if error.kind == BucketErrorKind::NotFound)

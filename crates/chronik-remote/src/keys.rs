@@ -3,8 +3,12 @@
 //! The topic id is in hexadecimal, because some directories ignore case. The generation and the version are those of
 //! the commit that the object was written for. The random part keeps the attempts at one commit apart.
 
+use std::collections::BTreeSet;
+
 use chronik_metadata::PartitionKey;
 use chronik_types::{PartitionIndex, TopicId};
+
+use crate::bucket::{BucketError, Store};
 
 /// The prefix of all partitions' objects.
 pub const DATA: &str = "data/";
@@ -58,6 +62,11 @@ pub fn commit_of(name: &str) -> Option<(u64, u64)> {
 pub fn topic_of(key: &str) -> Option<TopicId> {
     let (id, _) = key.strip_prefix(DATA)?.split_once('/').filter(|(id, _)| id.len() == 32)?;
     u128::from_str_radix(id, 16).ok().map(TopicId)
+}
+
+/// Lists the topics that have a prefix.
+pub(crate) async fn list_topics(store: &Store) -> Result<BTreeSet<TopicId>, BucketError> {
+    Ok(store.list_prefixes(DATA).await?.iter().filter_map(|prefix| topic_of(prefix)).collect())
 }
 
 /// The partition and the name of a key.

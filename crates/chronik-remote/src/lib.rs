@@ -7,15 +7,21 @@
 
 mod bucket;
 pub mod checkpoint;
+pub mod cleanup;
 mod envelope;
 mod error;
 mod executor;
+pub mod flush;
+pub mod inspect;
 pub mod keys;
 mod manifest;
 mod memory;
 mod object;
 pub mod owner;
 mod reader;
+pub mod restore;
+pub mod rollback;
+pub mod takeover;
 
 pub use bucket::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, Store};
 pub use error::RemoteError;

@@ -1,0 +1,180 @@
+//! Deletes expired checkpoints, and then the objects that no retained checkpoint can refer to.
+//!
+//! The oldest retained checkpoint is the newest one that is a whole retention period older than the newest of all. A
+//! checkpoint that lands late and precedes it has therefore expired too. Nothing but checkpoints is deleted until the
+//! oldest belongs to the current generation, because a restore or a rollback may return to earlier heads.
+//!
+//! A pass visits the partitions whose heads have changed since the previous oldest checkpoint. A sweep visits all.
+
+mod partition;
+mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_metadata::{MetadataImage, PartitionKey};
+use chronik_types::MonotonicMs;
+use futures_util::future::join_all;
+
+use crate::bucket::Store;
+use crate::checkpoint::{self, Checkpoint, CheckpointId};
+use crate::error::RemoteError;
+
+use topics::DeletedTopics;
+
+/// The number of retention periods between sweeps.
+const PERIODS_PER_SWEEP: u64 = 24;
+/// The maximum number of partitions that are visited at once. Each holds its listing in memory.
+const VISITS_MAX: usize = 8;
+
+/// The outcome of a pass.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// The number of deleted objects, without checkpoints.
+    pub deleted_count: usize,
+    /// The number of objects that a retained checkpoint refers to, but that do not exist.
+    pub missing_count: usize,
+    /// The key of one of them.
+    pub missing: Option<String>,
+    /// Why a partition or a topic was skipped. The next pass tries again.
+    pub failure: Option<RemoteError>,
+}
+
+impl Report {
+    fn add(&mut self, other: Result<Self, RemoteError>) {
+        let other = other.unwrap_or_else(|error| Self { failure: Some(error), ..Self::default() });
+        self.deleted_count += other.deleted_count;
+        self.missing_count += other.missing_count;
+        self.missing = self.missing.take().or(other.missing);
+        self.failure = self.failure.take().or(other.failure);
+    }
+}
+
+/// The cleanup of one controller in one generation. It begins with a sweep.
+pub struct Cleanup {
+    store: Store,
+    retention_ms: u64,
+    /// When the checkpoints whose headers were read were taken.
+    times_ms: BTreeMap<CheckpointId, i64>,
+    /// The oldest checkpoint of the last pass that visited partitions.
+    previous: Option<Checkpoint>,
+    /// The partitions that may have garbage even by that checkpoint.
+    unfinished: BTreeSet<PartitionKey>,
+    next_sweep: MonotonicMs,
+    topics: DeletedTopics,
+}
+
+impl Cleanup {
+    /// Creates a cleanup that retains checkpoints for `retention_ms`.
+    pub fn new(store: Store, retention_ms: u64) -> Self {
+        Self {
+            store,
+            retention_ms,
+            times_ms: BTreeMap::new(),
+            previous: None,
+            unfinished: BTreeSet::new(),
+            next_sweep: MonotonicMs(0),
+            topics: DeletedTopics::default(),
+        }
+    }
+
+    /// Runs one pass for the cluster of `image`. `barrier` gives an image with everything that was committed before it
+    /// is first polled, or `None` if it fails.
+    pub async fn pass(
+        &mut self,
+        now: MonotonicMs,
+        image: &MetadataImage,
+        barrier: impl Future<Output = Option<Arc<MetadataImage>>>,
+    ) -> Result<Report, RemoteError> {
+        let (generation, mut report) = (image.remote_generation(), Report::default());
+        let mut expired = checkpoint::list(&self.store).await?;
+        let Some(oldest_id) = self.find_oldest(&expired, generation).await? else { return Ok(report) };
+        let retained = expired.split_off(expired.partition_point(|id| *id < oldest_id));
+        let oldest = match self.previous.clone().filter(|previous| previous.id() == oldest_id) {
+            Some(previous) => previous,
+            None => checkpoint::read(&self.store, oldest_id).await?,
+        };
+        if !expired.is_empty() {
+            self.store.delete(expired.iter().map(|id| id.key()).collect()).await?;
+        }
+        self.times_ms = self.times_ms.split_off(&oldest_id);
+        if oldest_id.generation != generation {
+            return Ok(report);
+        }
+        let is_sweep = self.next_sweep <= now;
+        self.visit_partitions(oldest, is_sweep, &mut report).await;
+        if is_sweep {
+            self.next_sweep = now.plus_ms(self.retention_ms.saturating_mul(PERIODS_PER_SWEEP));
+        }
+        report.add(self.topics.clean(&self.store, &retained, image, barrier).await);
+        Ok(report)
+    }
+
+    /// The oldest checkpoint to retain, once one is old enough.
+    async fn find_oldest(
+        &mut self,
+        ids: &[CheckpointId],
+        generation: u64,
+    ) -> Result<Option<CheckpointId>, RemoteError> {
+        let Some(&newest) = ids.last().filter(|id| id.generation == generation) else { return Ok(None) };
+        let newest_ms = self.time_ms(newest).await?;
+        let (expiry_ms, plausible_ms) = (
+            newest_ms.saturating_sub_unsigned(self.retention_ms),
+            newest_ms.saturating_add_unsigned(self.retention_ms),
+        );
+        let mut oldest = self.previous.as_ref().map(Checkpoint::id);
+        for &id in ids {
+            match self.time_ms(id).await {
+                Ok(time_ms) if time_ms <= expiry_ms => oldest = oldest.max(Some(id)),
+                Ok(time_ms) if time_ms <= plausible_ms && oldest < Some(id) => break,
+                Err(error) if !error.is_unusable() => return Err(error),
+                // A checkpoint without a credible time expires with a later one.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(oldest)
+    }
+
+    async fn time_ms(&mut self, id: CheckpointId) -> Result<i64, RemoteError> {
+        if let Some(time_ms) = self.times_ms.get(&id) {
+            return Ok(*time_ms);
+        }
+        let time_ms = checkpoint::read_info(&self.store, id).await?.taken_at_ms;
+        self.times_ms.insert(id, time_ms);
+        Ok(time_ms)
+    }
+
+    async fn visit_partitions(&mut self, oldest: Checkpoint, is_sweep: bool, report: &mut Report) {
+        let previous = self.previous.as_ref().filter(|_| !is_sweep);
+        let mut due = Vec::new();
+        for (key, head) in oldest.image.remote_heads() {
+            let cleaned =
+                previous.filter(|_| !self.unfinished.contains(&key)).and_then(|it| it.image.remote_head(key));
+            if cleaned.is_none_or(|cleaned| !partition::has_same_objects(cleaned, head)) {
+                due.push((key, Arc::clone(head), cleaned.cloned()));
+            }
+        }
+        let mut unfinished = BTreeSet::new();
+        for chunk in due.chunks(VISITS_MAX) {
+            let mut visits = Vec::new();
+            for (key, head, cleaned) in chunk {
+                visits.push(partition::clean(&self.store, *key, head, cleaned.as_deref()));
+            }
+            for (result, (key, ..)) in join_all(visits).await.into_iter().zip(chunk) {
+                unfinished.extend(result.is_err().then_some(*key));
+                report.add(result);
+            }
+        }
+        (self.previous, self.unfinished) = (Some(oldest), unfinished);
+    }
+}
+
+/// Deletes objects, and reports their number.
+async fn delete(store: &Store, keys: Vec<String>) -> Result<Report, RemoteError> {
+    /// As many as S3 deletes in one request. Each call has one deadline.
+    const KEYS_MAX: usize = 1_000;
+    for chunk in keys.chunks(KEYS_MAX) {
+        store.delete(chunk.to_vec()).await?;
+    }
+    Ok(Report { deleted_count: keys.len(), ..Report::default() })
+}
