@@ -699,7 +699,7 @@ async fn enter_service(
                  disk space"
             );
         }
-        if !has_logged && WAITING_LOGGED_MS <= clock.monotonic().since_ms(started) {
+        if !has_logged && !node.is_restoring() && WAITING_LOGGED_MS <= clock.monotonic().since_ms(started) {
             has_logged = true;
             let missing = network.map(PeerNetwork::missing).unwrap_or_default();
             tracing::info!(

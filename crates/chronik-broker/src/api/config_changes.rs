@@ -9,7 +9,7 @@ use chronik_metadata::MetadataImage;
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
-use crate::config::{ConfigRequest, GroupCapacity, PlannedConfigs};
+use crate::config::{ConfigRequest, GroupCapacity, PlannedConfigs, are_flush_configs, resource_type};
 use crate::context::RequestContext;
 
 use super::config_audit::ConfigAudit;
@@ -98,9 +98,11 @@ fn run_on(
                     ErrorCode::InvalidRequest,
                     format!("A request may alter at most {RESOURCES_PER_REQUEST_MAX} resources."),
                 )),
-                Some(wanted) => authorize_resource(&permissions, Operation::AlterConfigs, kind, &name)
-                    .and_then(|()| broker.cluster.configs.plan(image, kind, &name, &wanted))
-                    .and_then(|plan| group_capacity.reserve(&plan).map(|()| (plan, wanted))),
+                Some(wanted) => {
+                    authorize_resource(&permissions, required_operation(kind, &wanted), kind, &name)
+                        .and_then(|()| broker.cluster.configs.plan(image, kind, &name, &wanted))
+                        .and_then(|plan| group_capacity.reserve(&plan).map(|()| (plan, wanted)))
+                }
             };
             let result = plan.map(|(plan, wanted)| match plan {
                 _ if validate_only => None,
@@ -134,6 +136,13 @@ fn run_on(
     );
     propose_all(broker, proposals, &outcomes, &audit);
     outcomes.wait(WAIT_MS_MAX);
+}
+
+/// A flush of remote storage is an operation on the cluster, although it is requested through a config.
+fn required_operation(kind: i8, wanted: &ConfigRequest) -> Operation {
+    let is_flush = kind == resource_type::BROKER
+        && matches!(wanted, ConfigRequest::Change(changes) if are_flush_configs(changes.iter().map(|it| &it.name)));
+    if is_flush { Operation::Alter } else { Operation::AlterConfigs }
 }
 
 fn to_result(planned: Planned, outcomes: &mut [Option<Result<(), ApiError>>]) -> ResourceResult {

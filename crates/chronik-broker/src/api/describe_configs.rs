@@ -22,7 +22,7 @@ use crate::authorization::{Permissions, rejection};
 use crate::broker::Broker;
 use crate::config::{
     BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, DescribedConfig, GROUP_CONFIGS, Loggers,
-    TOPIC_CONFIGS, TopicConfigDef, TopicOverrides, resource_type,
+    TOPIC_CONFIGS, TopicConfigDef, TopicOverrides, are_flush_configs, resource_type,
 };
 use crate::context::RequestContext;
 
@@ -94,7 +94,7 @@ impl Api for DescribeConfigs {
                     }
                     None => authorize_resource(
                         &permissions,
-                        Operation::DescribeConfigs,
+                        required_operation(&resource),
                         resource.resource_type,
                         &resource.resource_name,
                     )
@@ -139,6 +139,13 @@ pub(super) fn authorize_resource(
     }
     let (error, text) = rejection(resource.resource_type);
     Err(ApiError::new(error, text.to_owned()))
+}
+
+/// The ACL that allows a flush of remote storage also allows reading its result.
+fn required_operation(resource: &DescribeConfigsResource) -> Operation {
+    let is_flush = resource.resource_type == resource_type::BROKER
+        && are_flush_configs(resource.configuration_keys.iter().flatten());
+    if is_flush { Operation::Describe } else { Operation::DescribeConfigs }
 }
 
 fn is_known(kind: i8) -> bool {

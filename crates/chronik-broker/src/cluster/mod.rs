@@ -66,7 +66,7 @@ impl Cluster {
         clock: SharedClock,
         random: Random,
     ) -> Self {
-        let entries = config.entries.clone();
+        let entries = config.entries.iter().cloned().chain(config.remote.flush_entries()).collect();
         let given = config.topic_values.clone().with_remote_storage(config.remote.store.is_some());
         let configs = BrokerConfigs::new(config.node_id, entries, &given, &metadata.image());
         Self {

@@ -15,6 +15,7 @@ pub use chronik_coordinator::{
 };
 pub use log::{log_config, topic_log_config};
 pub use remote::RemoteConfig;
+pub(crate) use remote::are_flush_configs;
 pub use security::{Authorization, ListenerAuthentication, SecurityConfig};
 pub use shares::{Overridable, ShareConfig};
 
@@ -70,6 +71,8 @@ pub struct BrokerConfig {
     pub disk_id: DiskId,
     /// Whether this is a forced quorum recovery, in which the node applies entries that may never have been committed.
     pub recovers_quorum: bool,
+    /// `vote.after.loss`: whether the cluster may have lost committed metadata with this node's disk.
+    pub votes_after_loss: bool,
     /// The nodes known at startup, including this one, sorted by id. Empty for a standalone node.
     pub cluster_nodes: Vec<ClusterNode>,
     /// `cluster.id`: the id that the cluster reports if this node bootstraps it.
@@ -173,6 +176,7 @@ impl Default for BrokerConfig {
             node_id: NodeId(1),
             disk_id: DiskId::UNKNOWN,
             recovers_quorum: false,
+            votes_after_loss: false,
             cluster_nodes: Vec::new(),
             cluster_id: None,
             kraft: None,

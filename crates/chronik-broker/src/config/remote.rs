@@ -1,6 +1,9 @@
 //! The settings of remote storage.
 
 use chronik_remote::Store;
+use chronik_remote::flush::{REQUEST_CONFIG, RESULT_CONFIG};
+
+use super::{AllowedValues, BrokerConfigEntry, ConfigType};
 
 /// The settings of remote storage.
 #[derive(Clone, Debug)]
@@ -21,6 +24,29 @@ pub struct RemoteConfig {
     pub cache_bytes: u64,
     /// The size from which an object is complete. Uploads use at most four times this memory.
     pub object_bytes: u64,
+}
+
+impl RemoteConfig {
+    /// The dynamic configs through which `chronik remote flush` talks to a cluster with a bucket.
+    pub(crate) fn flush_entries(&self) -> impl Iterator<Item = BrokerConfigEntry> {
+        let names = self.store.iter().flat_map(|_| [REQUEST_CONFIG, RESULT_CONFIG]);
+        names.map(|name| BrokerConfigEntry {
+            name: name.to_owned(),
+            value: Some(String::new()),
+            default: Some(String::new()),
+            is_static: false,
+            is_sensitive: false,
+            config_type: ConfigType::String,
+            dynamic: Some(AllowedValues::Text),
+            documentation: "Used by the command 'chronik remote flush'. Do not set it.".to_owned(),
+        })
+    }
+}
+
+/// Whether there are config names, and all belong to `chronik remote flush`.
+pub(crate) fn are_flush_configs<'a>(names: impl Iterator<Item = &'a String>) -> bool {
+    let mut names = names.peekable();
+    names.peek().is_some() && names.all(|name| name == REQUEST_CONFIG || name == RESULT_CONFIG)
 }
 
 impl Default for RemoteConfig {

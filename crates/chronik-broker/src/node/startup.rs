@@ -4,7 +4,7 @@
 //! |---|---|
 //! | unregistered | the cluster has an id or this node can assign one, and the logs are recovered |
 //! | registering | the proposal completes; if it fails, the node retries |
-//! | registered | the broker is unfenced, the cluster is bootstrapped, and the local image is current |
+//! | registered | the broker is unfenced, the cluster is bootstrapped, the local image is current, and no restore is due |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,6 +52,7 @@ impl Node {
         if matches!(startup.stage, Stage::Unregistered)
             && are_roles_possible()
             && broker.controller.may_register()
+            && broker.remote_control.admits_registration()
         {
             let outcome = Arc::new(Mutex::new(None));
             let slot = Arc::clone(&outcome);
@@ -91,6 +92,11 @@ impl Node {
             startup.stage = Stage::Serving;
         }
         Ok(startup.is_serving())
+    }
+
+    /// Returns whether the startup waits for a restore from the bucket.
+    pub fn is_restoring(&self) -> bool {
+        self.broker.remote_control.is_restoring()
     }
 
     /// Returns why this node cannot start with its bucket, if so. The text gives the remedy.

@@ -162,7 +162,8 @@ impl Remote {
 
     /// The generation in which this node may write to the bucket, if it may.
     pub(crate) fn writable_generation(&self, image: &MetadataImage) -> Option<u64> {
-        let generation = image.remote_state().filter(|state| !state.is_rolled_back)?.generation;
+        let generation =
+            image.remote_state().filter(|state| !state.is_rolled_back && state.restore.is_none())?.generation;
         (generation == self.verified_generation.load(Ordering::Acquire)).then_some(generation)
     }
 

@@ -1,8 +1,10 @@
 //! Decides whether a starting node may serve clients with its bucket. A node of a cluster that has claimed a bucket does
 //! not wait for it.
 
+use chronik_metadata::{MetadataImage, Roles};
 use chronik_remote::Store;
 use chronik_remote::owner::{self, Owner};
+use chronik_remote::takeover::Activity;
 
 use super::{RemoteControl, own_claim};
 
@@ -15,16 +17,36 @@ pub(super) enum Admission {
     #[default]
     Pending,
     Admitted,
+    /// The bucket can be restored from, and has stayed in this state.
+    Restorable(Activity),
     /// The node must not start. The text gives the cause and the remedy.
     Refused(String),
 }
 
 impl RemoteControl {
+    /// Whether remote storage lets this node register. The first registration assigns the cluster id, which a restore
+    /// takes from its setting, so that is checked first.
+    pub(crate) fn admits_registration(&self) -> bool {
+        let image = self.image();
+        image.cluster_id().is_some() || !self.wants_restore(&image) || self.is_admitted()
+    }
+
     /// Whether remote storage lets this node serve clients. The image must be current.
     pub(crate) fn admits_clients(&self) -> bool {
-        self.remote.store().is_none()
-            || self.image().remote_state().is_some()
-            || *self.admission.lock() == Admission::Admitted
+        let image = self.image();
+        let needs_check = match image.remote_state() {
+            Some(_) => self.is_rollback_declared() || self.wants_restore(&image),
+            None => self.remote.store().is_some(),
+        };
+        // A controller-only node serves no clients, and the brokers may start only once it is ready.
+        (!needs_check || self.is_admitted())
+            && (!self.is_restoring() || self.cluster.roles() == Roles::Controller)
+    }
+
+    /// Whether a restore is due or in progress.
+    pub(crate) fn is_restoring(&self) -> bool {
+        let image = self.image();
+        self.wants_restore(&image) || image.remote_state().is_some_and(|state| state.restore.is_some())
     }
 
     /// Why this node must not start, if so.
@@ -32,23 +54,54 @@ impl RemoteControl {
         if let Admission::Refused(text) = &*self.admission.lock() { Some(text.clone()) } else { None }
     }
 
+    pub(super) fn is_admitted(&self) -> bool {
+        matches!(*self.admission.lock(), Admission::Admitted | Admission::Restorable(_))
+    }
+
     pub(super) async fn admit(&self) {
-        let admission = match self.remote.store() {
-            Some(store) if self.image().remote_state().is_none() => self.check_owner(store).await,
-            Some(_) | None => Admission::Admitted,
+        self.declare_rollback().await;
+        let (image, mut admission) = (self.image(), Admission::Admitted);
+        let is_undecided = |now: &MetadataImage| {
+            if self.wants_restore(&image) { self.wants_restore(now) } else { now.remote_state().is_none() }
         };
-        if matches!(admission, Admission::Refused(_)) && self.cluster.is_in_cluster() {
-            self.remote.sleep_ms(REFUSAL_DELAY_MS).await;
+        if let Some(store) = self.remote.store().filter(|_| is_undecided(&image)) {
+            let check = async {
+                let outcome = if self.wants_restore(&image) {
+                    self.survey(store).await
+                } else {
+                    self.check_owner(store).await
+                };
+                if matches!(outcome, Admission::Refused(_)) && self.cluster.is_in_cluster() {
+                    self.remote.sleep_ms(REFUSAL_DELAY_MS).await;
+                }
+                admission = outcome;
+            };
+            self.run_while(is_undecided, check).await;
+        }
+        if self.cluster.config.remote.restore.is_some()
+            && admission == Admission::Admitted
+            && !self.is_restoring()
+        {
+            tracing::info!(
+                "The setting restore has no effect: this cluster has topics, or owns the bucket already"
+            );
         }
         *self.admission.lock() = admission;
+        self.wake_waiters();
     }
 
     async fn check_owner(&self, store: &Store) -> Admission {
         match owner::newest(store).await {
-            Ok(Some(owner)) if owner.identity != own_claim(&self.image()).identity => {
-                Admission::Refused(owned_by_another(store, &owner))
+            Ok(None) => Admission::Admitted,
+            Ok(Some(owner)) => {
+                // The owner may be this cluster, whose identity was committed a moment ago.
+                let image = self.barrier().await.unwrap_or_else(|| self.image());
+                if owner.identity == own_claim(&image).identity {
+                    Admission::Admitted
+                } else {
+                    Admission::Refused(owned_by_another(store, &owner))
+                }
             }
-            Ok(_) => Admission::Admitted,
             Err(error) => {
                 // The controller checks the owner again before it claims the bucket.
                 self.remote.report_failure("read the bucket's owner", error);

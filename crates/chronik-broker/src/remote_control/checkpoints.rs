@@ -2,6 +2,7 @@
 
 use chronik_metadata::{Command, MarkCheckpointed, MetadataImage, NoteCheckpoint};
 use chronik_remote::checkpoint::{Checkpoint, CheckpointId, CheckpointInfo};
+use chronik_remote::flush::is_complete;
 use chronik_remote::{PutMode, Store};
 use chronik_types::Term;
 
@@ -24,7 +25,11 @@ impl RemoteControl {
     }
 
     /// Writes a checkpoint of the current image, and records it in the metadata.
-    pub(super) async fn write_checkpoint(&self, term: Term, store: &Store) -> Result<CheckpointId, Failure> {
+    pub(super) async fn write_checkpoint(
+        &self,
+        term: Term,
+        store: &Store,
+    ) -> Result<(CheckpointId, CheckpointInfo), Failure> {
         let own = own_claim(&self.image());
         self.check_successor(store, &own).await?;
         let (image, config) = (self.image(), &self.cluster.config.remote);
@@ -33,7 +38,7 @@ impl RemoteControl {
         }
         let info = CheckpointInfo {
             taken_at_ms: self.remote.now().wall.get(),
-            is_complete: false,
+            is_complete: is_complete(&image),
             interval_ms: config.task_interval_ms,
             upload_interval_ms: config.upload_interval_ms,
         };
@@ -51,6 +56,6 @@ impl RemoteControl {
         for batch in commands.chunks(COMMANDS_MAX) {
             self.propose_in(term, batch.to_vec()).await?;
         }
-        Ok(id)
+        Ok((id, info))
     }
 }

@@ -2,25 +2,32 @@
 //!
 //! | claim | the registered nodes report | step |
 //! |---|---|---|
-//! | none | one location | claim it |
+//! | none | one location | claim it, or restore from it |
+//! | restoring | anything | import the checkpoints |
+//! | rolled back | anything | adopt the newer heads |
 //! | some | no location | end the claim, unless a topic is tiered |
 //! | some | one other location | move the claim |
 //! | some | anything else | write checkpoints and clean up |
 
-use chronik_metadata::{MetadataImage, RemoteState, SetRemoteState};
+use chronik_metadata::{MetadataImage, RemoteState, RestoreSource, SetRemoteState};
+use chronik_remote::takeover::Activity;
 use chronik_remote::{Store, owner};
 use chronik_types::Term;
+use futures_util::future::join3;
 
-use super::admission::owned_by_another;
-use super::{RemoteControl, own_claim};
+use super::admission::{Admission, owned_by_another};
+use super::{RemoteControl, own_claim, replace_claim};
 use crate::remote::Failure;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     Wait,
     Claim,
     End,
     Move,
+    Restore(Activity),
+    Import(RestoreSource),
+    Recover,
     /// In this generation.
     Maintain(u64),
 }
@@ -31,7 +38,7 @@ impl RemoteControl {
         loop {
             let step = self.next_step(&self.image());
             let is_next = |image: &MetadataImage| self.next_step(image) == step;
-            let (work, result) = match (step, self.remote.store()) {
+            let (work, result) = match (&step, self.remote.store()) {
                 (Step::End, _) => ("end the use of remote storage", self.end_claim(term).await),
                 (Step::Wait, _) | (_, None) => {
                     self.wait_until(|image| !is_next(image)).await;
@@ -39,8 +46,13 @@ impl RemoteControl {
                 }
                 (Step::Claim, Some(store)) => ("claim the bucket", self.claim(term, store).await),
                 (Step::Move, Some(store)) => ("move to another bucket", self.move_claim(term, store).await),
+                (Step::Restore(silent), Some(store)) => {
+                    ("restore", self.begin_restore(term, store, silent).await)
+                }
+                (Step::Import(source), Some(store)) => ("restore", self.import(term, store, *source).await),
+                (Step::Recover, Some(store)) => ("resume uploads", self.recover(term, store).await),
                 (Step::Maintain(_), Some(store)) => {
-                    self.run_while(is_next, self.write_checkpoints(term, store)).await;
+                    self.run_while(is_next, self.maintain(term, store)).await;
                     continue;
                 }
             };
@@ -53,14 +65,40 @@ impl RemoteControl {
 
     fn next_step(&self, image: &MetadataImage) -> Step {
         let own = self.remote.store().map(Store::location);
-        let is_agreed = image.registration(self.cluster.node_id()).is_some()
-            && image.registrations().all(|node| image.remote_location_of(node.id) == own);
-        match (image.remote_state(), own) {
-            (None, Some(_)) if is_agreed => Step::Claim,
-            (Some(_), None) if is_agreed => Step::End,
-            (Some(state), Some(own)) if is_agreed && state.location != own => Step::Move,
-            _ => self.remote.writable_generation(image).map_or(Step::Wait, Step::Maintain),
+        let is_registered = image.registration(self.cluster.node_id()).is_some();
+        let is_agreed =
+            is_registered && image.registrations().all(|node| image.remote_location_of(node.id) == own);
+        let state = image.remote_state();
+        if let Some(state) = state.filter(|state| Some(&*state.location) == own) {
+            return match state.restore {
+                Some(source) => Step::Import(source),
+                None if state.is_rolled_back => Step::Recover,
+                None => self.remote.writable_generation(image).map_or(Step::Wait, Step::Maintain),
+            };
         }
+        match (&*self.admission.lock(), state, own) {
+            (Admission::Restorable(activity), ..) if is_registered && self.wants_restore(image) => {
+                Step::Restore(activity.clone())
+            }
+            (Admission::Pending | Admission::Refused(_), ..) => Step::Wait,
+            (_, None, Some(_)) if is_agreed => Step::Claim,
+            (_, Some(_), None) if is_agreed => Step::End,
+            (_, Some(_), Some(_)) if is_agreed => Step::Move,
+            _ => Step::Wait,
+        }
+    }
+
+    async fn maintain(&self, term: Term, store: &Store) {
+        loop {
+            match self.detect_rollback(term, store).await {
+                Ok(true) => return,
+                Ok(false) => break,
+                Err(cause) => self.remote.report_failure("read the latest checkpoint", cause),
+            }
+            self.pause().await;
+        }
+        join3(self.write_checkpoints(term, store), self.clean_up(store), self.complete_flushes(term, store))
+            .await;
     }
 
     /// Claims a bucket that has no other owner. An earlier claim ends, and its heads are removed.
@@ -72,10 +110,7 @@ impl RemoteControl {
         }
         let (location, generation) = (store.location(), owner.generation);
         let state = RemoteState { location: location.to_owned(), generation, ..RemoteState::default() };
-        let end = (own.generation != 0)
-            .then_some(SetRemoteState { expected_generation: own.generation, state: None });
-        let begin = SetRemoteState { expected_generation: 0, state: Some(state) };
-        self.propose_in(term, end.into_iter().chain([begin]).map(Into::into).collect()).await?;
+        self.propose_in(term, replace_claim(&self.image(), state)).await?;
         tracing::info!("This cluster owns {location} in generation {generation}");
         Ok(())
     }

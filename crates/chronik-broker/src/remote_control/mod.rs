@@ -1,22 +1,29 @@
 //! The cluster-wide side of remote storage: the claim on the bucket, checkpoints, cleanup, restore and flushes.
 //!
-//! Every node runs the tasks of `admission` and `verification`. The controller also runs `claim`, which leads to the
+//! Every node runs the tasks of `admission`, `verification` and `flush`. The controller also runs `claim`, which leads to the
 //! others. All are futures on the executor of [`Remote`], and `chronik-remote` has their algorithms.
 
 mod admission;
 mod checkpoints;
 mod claim;
+mod cleanup;
+mod flush;
+mod restore;
+mod rollback;
+mod silence;
 mod verification;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_metadata::{Command, CommandBatch, MetadataImage, ProposeError, REMOTE_FORMAT};
+use chronik_metadata::{
+    Command, CommandBatch, MetadataImage, ProposeError, REMOTE_FORMAT, RemoteState, SetRemoteState,
+};
 use chronik_remote::owner::Owner;
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use futures_channel::oneshot;
-use futures_util::future::select;
+use futures_util::future::{join3, select};
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
@@ -85,12 +92,14 @@ impl RemoteControl {
     }
 
     async fn run_node(self: Arc<Self>) {
-        while !self.is_image_current() {
+        // Until then, the image may lack entries that were committed before this node started.
+        while self.partitions.logs.are_deletions_paused() {
             self.wait_for_change(POLL_MS).await;
         }
         self.admit().await;
-        if self.refusal().is_none() {
-            futures_util::future::join(self.report_location(), self.verify_ownership()).await;
+        if self.is_admitted() {
+            self.wait_until(|image| image.cluster_identity().is_some()).await;
+            join3(self.report_location(), self.verify_ownership(), self.join_flushes()).await;
         }
     }
 
@@ -109,9 +118,11 @@ impl RemoteControl {
         self.cluster.metadata.image()
     }
 
-    /// Whether the image includes everything that was committed before this node started.
-    fn is_image_current(&self) -> bool {
-        !self.partitions.logs.are_deletions_paused() && self.image().cluster_identity().is_some()
+    /// An image with everything that was committed before this is first polled, unless there is no majority.
+    async fn barrier(&self) -> Option<Arc<MetadataImage>> {
+        let (sender, receiver) = oneshot::channel();
+        self.cluster.with_fresh_image(move |image| drop(sender.send(image.ok())));
+        receiver.await.ok()?
     }
 
     /// The term in which this node is the controller, once it has applied all entries of earlier terms.
@@ -170,6 +181,16 @@ impl RemoteControl {
         self.cluster.metadata.propose_as_leader(term, CommandBatch::new(commands), done);
         receiver.await.unwrap_or(Err(ProposeError::LeadershipLost))
     }
+}
+
+/// The commands that begin a claim. An earlier one ends first, which removes its heads.
+fn replace_claim(image: &MetadataImage, state: RemoteState) -> Vec<Command> {
+    let end =
+        image.remote_state().map(|old| SetRemoteState { expected_generation: old.generation, state: None });
+    end.into_iter()
+        .chain([SetRemoteState { expected_generation: 0, state: Some(state) }])
+        .map(Into::into)
+        .collect()
 }
 
 /// The owner object that an image expects in the bucket. Its generation is 0 if the cluster has no claim.

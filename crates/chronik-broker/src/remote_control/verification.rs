@@ -75,6 +75,7 @@ impl RemoteControl {
         );
         if self.remote.verified_generation() == own.generation {
             self.remote.set_verified_generation(0);
+            self.wake_waiters();
             tracing::error!("Remote storage has stopped: {text}");
         }
         Err(text.into())

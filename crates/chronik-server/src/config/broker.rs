@@ -46,6 +46,7 @@ impl Config {
             // The real id is read when the data directory is opened.
             disk_id: DiskId::UNKNOWN,
             recovers_quorum: self.quorum_recover.is_some(),
+            votes_after_loss: self.vote_after_loss,
             cluster_nodes: self.cluster_nodes(),
             cluster_id: self.cluster_id.clone().or_else(|| self.restore.clone()),
             kraft: self.kraft.as_ref().map(|kraft| KraftConfig {
