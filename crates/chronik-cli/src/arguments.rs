@@ -10,7 +10,7 @@ use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, 
 
 use crate::commands::{
     acl, clients, completions, config, console, consume, doctor, events, group, leader, log, moves, node,
-    produce, profile, quota, status, topic, transaction, user,
+    produce, profile, quota, remote, status, topic, transaction, user,
 };
 use crate::kafka_flags;
 
@@ -154,6 +154,8 @@ pub(crate) enum Command {
     Clients(clients::Arguments),
     #[command(subcommand)]
     Log(log::Command),
+    #[command(subcommand)]
+    Remote(remote::Command),
     Console(console::Arguments),
     #[command(subcommand, alias = "profiles")]
     Profile(profile::Command),

@@ -34,6 +34,9 @@ pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod quota;
 mod quota_entity;
+pub(crate) mod remote;
+mod remote_flush;
+mod remote_inspect;
 pub(crate) mod status;
 pub(crate) mod topic;
 pub(crate) mod topic_alter;
@@ -86,6 +89,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Node(command) => node::run(session, command),
         Command::Produce(arguments) => produce::run(session, &arguments),
         Command::Profile(command) => profile::run(session, command),
+        Command::Remote(command) => remote::run(session, command),
         Command::Version => {
             if session.is_json() {
                 session.output.json(&serde_json::json!({ "version": crate::version() }))?;

@@ -1,0 +1,21 @@
+//! `remote`: the commands for the bucket of remote storage.
+
+use clap::Subcommand;
+
+use super::{remote_flush, remote_inspect};
+use crate::error::{CliError, Exit};
+use crate::session::Session;
+
+/// Inspect and complete the backup in remote storage.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Inspect(remote_inspect::Arguments),
+    Flush(remote_flush::Arguments),
+}
+
+pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
+    match command {
+        Command::Inspect(arguments) => remote_inspect::run(session, &arguments),
+        Command::Flush(arguments) => remote_flush::run(session, &arguments),
+    }
+}
