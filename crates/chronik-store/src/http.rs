@@ -68,6 +68,10 @@ pub(crate) fn options(
     variables: &Variables,
 ) -> Result<ClientOptions, String> {
     let is_plain = endpoint.is_some_and(|endpoint| endpoint.is_plain);
+    let forbids_http = |(name, _): &(&str, &str)| name.ends_with("_ALLOW_HTTP") && !variables.is_true(name);
+    if let Some((name, _)) = variables.of(provider).find(forbids_http).filter(|_| is_plain) {
+        return Err(format!("{name} forbids an endpoint without TLS; remove it, or use https://"));
+    }
     let mut options = ClientOptions::new()
         // A deadline covers the whole operation, and depends on its size.
         .with_timeout_disabled()

@@ -30,8 +30,13 @@ impl Config {
     pub(super) fn check_remote_storage(&mut self) -> Result<(), ConfigError> {
         let Some(url) = &self.remote_storage_url else { return self.check_without_url() };
         let written = self.values.written(REMOTE_URL);
-        if let Err(error) = url.expose().parse::<Location>() {
-            return Err(ConfigError::Contradiction(format!("{written} {error}")));
+        let location: Location =
+            url.expose().parse().map_err(|error| ConfigError::Contradiction(format!("{written} {error}")))?;
+        let data_dir = std::path::absolute(&self.data_dir).ok();
+        if location.directory().zip(data_dir).is_some_and(|(bucket, data_dir)| bucket.starts_with(data_dir)) {
+            self.values.warn(format!(
+                "{written} is inside the data directory, and would be lost with it; use another file system"
+            ));
         }
         if self.values.is_set(SYSTEM_ENABLE) && !self.remote_log_storage_system_enable {
             let disabled = self.values.written(SYSTEM_ENABLE);

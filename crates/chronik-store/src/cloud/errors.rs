@@ -156,6 +156,7 @@ impl Explainer {
                 format!("check the certificate of {}, or name its CA's file in SSL_CERT_FILE", self.server),
                 false,
             ),
+            None if cause.contains("InvalidContentType") => (self.protocol_remedy(), false),
             None if is_connection_error(error) => (self.connection_remedy(), true),
             None => (self.protocol_remedy(), false),
         };
@@ -172,7 +173,7 @@ impl Explainer {
     }
 
     fn protocol_remedy(&self) -> String {
-        format!("check that {} is the API of the object store", self.server)
+        format!("check that {} is the API of the object store, with the right scheme and port", self.server)
     }
 
     fn remedy(&self, response: &Response) -> String {

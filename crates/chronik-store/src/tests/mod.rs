@@ -5,6 +5,7 @@ mod mock;
 mod s3;
 mod settings;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,8 +19,10 @@ const PATIENT: Duration = Duration::from_mins(2);
 /// The timeout of tests that wait for it.
 const SHORT: Duration = Duration::from_millis(200);
 
+/// A later pair replaces an earlier one.
 fn variables(pairs: &[(&str, &str)]) -> Variables {
-    Variables::new(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
+    let last: BTreeMap<_, _> = pairs.iter().copied().collect();
+    Variables::new(last.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
 }
 
 fn connect(url: &str, variables: &Variables, timeout: Duration) -> Result<Store, OpenError> {

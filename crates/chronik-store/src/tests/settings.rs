@@ -35,6 +35,7 @@ fn invalid_variable_is_named_without_its_value() {
         ("AWS_ENDPOINT_URL", "http://127.0.0.1:hunter2"),
         ("AWS_ACCESS_KEY_ID", "hunter2\nmore"),
         ("AWS_SECRET_ACCESS_KEY", ""),
+        ("AWS_ALLOW_HTTP", "false"),
     ] {
         let message =
             connect("s3://bucket", &mock.variables(&[(name, value)]), PATIENT).unwrap_err().to_string();

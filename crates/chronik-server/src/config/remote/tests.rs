@@ -69,6 +69,12 @@ fn kafkas_tiered_configuration_works_with_the_url() {
 }
 
 #[test]
+fn bucket_in_the_data_directory_causes_a_warning() {
+    let warnings = |data_dir: &str| with_url(&format!("log.dirs={data_dir}")).values.warnings().len();
+    assert_eq!([warnings("/"), warnings("/bucket/"), warnings("/buck")], [1, 1, 0]);
+}
+
+#[test]
 fn defaults_follow_the_interval_and_the_memory() {
     assert_eq!(with_url("remote.log.manager.task.interval.ms=10").remote().checkpoint_retention_ms, 1_200);
     let sizes = |properties: &str, memory_mib: u64| {
