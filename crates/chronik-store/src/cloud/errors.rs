@@ -103,7 +103,10 @@ impl Explainer {
 
     /// Explains why the client cannot be created.
     pub(super) fn setup(&self, error: &Error) -> String {
-        let cause = sanitize(&root_cause(error), &self.secrets);
+        // The outermost error only adds the library's name for the provider.
+        let (context, root) = (chain(error).nth(1).map(ToString::to_string), root_cause(error));
+        let text = context.filter(|context| context.contains(&root)).unwrap_or(root);
+        let cause = sanitize(text.trim_end_matches('.'), &self.secrets);
         if cause.contains("CA certificates") {
             format!("{cause}; install the package ca-certificates, or name a PEM file in SSL_CERT_FILE")
         } else {
