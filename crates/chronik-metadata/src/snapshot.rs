@@ -156,8 +156,9 @@ mod tests {
         encoded[11] = 9;
         let error = MetadataImage::decode_snapshot(&encoded).unwrap_err();
         assert!(error.to_string().contains("version 9") && error.to_string().contains("upgrade"), "{error}");
-        let image = MetadataImage::default().with_format_version(7);
+        let newer = crate::FORMAT_VERSION_MAX + 1;
+        let image = MetadataImage::default().with_format_version(newer);
         let error = MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap_err();
-        assert!(error.to_string().contains("format version 7"), "{error}");
+        assert!(error.to_string().contains(&format!("format version {newer}")), "{error}");
     }
 }

@@ -1,5 +1,7 @@
 //! Tests for the effects and rejections of each command.
 
+mod remote;
+
 use chronik_types::{DiskId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex};
 
 use super::*;
