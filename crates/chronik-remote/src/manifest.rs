@@ -168,3 +168,96 @@ fn check_entries<'a>(
     }
     (0 < end_offset).then_some(()).ok_or_else(|| RemoteError::corrupt(key, "it has no entries"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::envelope::tests::{assert_damage_is_detected, hex};
+
+    fn object(base_offset: i64) -> ObjectEntry {
+        let end_offset = base_offset + 10;
+        let span = Span {
+            base_offset,
+            end_offset,
+            size_bytes: 100,
+            max_timestamp: end_offset,
+            retention_ms: end_offset + 1,
+        };
+        ObjectEntry { name: format!("1-{base_offset}-0.data"), span, trailer_bytes: 30, last_epoch: 2 }
+    }
+
+    fn manifest() -> Manifest {
+        let pages = vec![PageEntry { name: "1-1-0.page".to_owned(), span: object(10).span }];
+        Manifest { pages, objects: vec![object(25)], producers: Bytes::from_static(b"ids") }
+    }
+
+    #[test]
+    fn manifest_has_stable_bytes_and_detects_damage() {
+        let bytes = manifest().encode();
+        assert_eq!(
+            hex(&bytes),
+            "43484b4d00000001c456c5010a180a0a312d312d302e70616765120a080a1014186420142815121d0a0b312d\
+             32352d302e64617461120a08191023186420232824181e20021a03696473"
+        );
+        assert_eq!(Manifest::decode("key", &bytes), Ok(manifest()));
+        assert_damage_is_detected(&bytes, |bytes| Manifest::decode("key", bytes));
+    }
+
+    #[test]
+    fn page_has_stable_bytes_and_detects_damage() {
+        let page = Page { objects: vec![object(10), object(25)] };
+        let bytes = page.encode();
+        assert_eq!(
+            hex(&bytes),
+            "43484b5000000001e3b2a96d0a1d0a0b312d31302d302e64617461120a080a1014186420142815181e20020a\
+             1d0a0b312d32352d302e64617461120a08191023186420232824181e2002"
+        );
+        assert_eq!(Page::decode("key", &bytes), Ok(page));
+        assert!(Manifest::decode("key", &bytes).is_err());
+        assert_damage_is_detected(&bytes, |bytes| Page::decode("key", bytes));
+    }
+
+    #[test]
+    fn invalid_entries_are_rejected() {
+        let foreign = ObjectEntry { name: "../0/1-1-0.data".to_owned(), ..object(0) };
+        let empty = ObjectEntry { span: Span { end_offset: 5, ..object(5).span }, ..object(5) };
+        for objects in
+            [vec![], vec![foreign], vec![empty], vec![object(0), object(9)], vec![object(20), object(0)]]
+        {
+            let manifest = Manifest { objects: objects.clone(), ..Manifest::default() };
+            assert!(Manifest::decode("key", &manifest.encode()).is_err(), "{objects:?}");
+            assert!(Page::decode("key", &Page { objects }.encode()).is_err());
+        }
+        let overlaps_page = Manifest { objects: vec![object(19)], ..manifest() };
+        assert!(Manifest::decode("key", &overlaps_page.encode()).is_err());
+    }
+
+    #[test]
+    fn spill_moves_a_full_page_and_keeps_the_last_object() {
+        let objects: Vec<_> = (0..).step_by(10).take(PAGE_ENTRIES + 1).map(object).collect();
+        let (full, last) = objects.split_at(PAGE_ENTRIES);
+        let mut manifest = Manifest { objects: full.to_vec(), ..Manifest::default() };
+        assert_eq!(manifest.spill(|| unreachable!()), None);
+        manifest.objects.extend_from_slice(last);
+        let (name, page) = manifest.spill(|| "1-1-0.page".to_owned()).unwrap();
+        assert_eq!((&*page.objects, &*manifest.objects), (full, last));
+        let span = Span {
+            base_offset: 0,
+            end_offset: 2560,
+            size_bytes: 25_600,
+            max_timestamp: 2560,
+            retention_ms: 2561,
+        };
+        assert_eq!(manifest.pages, [PageEntry { name, span }]);
+        assert_eq!(Manifest::decode("key", &manifest.encode()), Ok(manifest));
+    }
+
+    #[test]
+    fn only_entries_wholly_below_an_offset_are_removed() {
+        for (offset, counts) in [(19, (1, 1)), (20, (0, 1)), (34, (0, 1)), (35, (0, 0))] {
+            let mut manifest = manifest();
+            manifest.remove_below(offset);
+            assert_eq!((manifest.pages.len(), manifest.objects.len()), counts, "{offset}");
+        }
+    }
+}

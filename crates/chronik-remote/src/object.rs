@@ -147,3 +147,106 @@ impl ObjectBuilder {
         Some((entry, batches.into()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use chronik_protocol::records::{BatchBuilder, BatchOptions};
+    use chronik_types::{LeaderEpoch, Offset, TimestampMs};
+
+    use super::*;
+    use crate::envelope::tests::{assert_damage_is_detected, hex};
+
+    const ABORTED: Aborted = Aborted { marker_offset: 20, producer_id: 7, first_offset: 11 };
+
+    /// An object of batches with the given contents and timestamps. Each has two offsets, from 10 on.
+    fn build(batches: &[(&[u8], i64)], aborted: Vec<Aborted>) -> (ObjectEntry, Bytes) {
+        let mut template = BatchBuilder::new(BatchOptions::default());
+        template.append(TimestampMs(0), None, None, &[]).unwrap();
+        let template = BatchHeader::parse(&template.finish().unwrap()).unwrap();
+        let (mut builder, mut all) = (ObjectBuilder::default(), Vec::new());
+        for (index, &(bytes, timestamp)) in (0..).zip(batches) {
+            let offset = 10 + 2 * i64::from(index);
+            let header = BatchHeader {
+                base_offset: Offset(offset),
+                size_bytes: bytes.len(),
+                max_timestamp: TimestampMs(timestamp),
+                partition_leader_epoch: LeaderEpoch(index),
+                ..template
+            };
+            builder.add(&header, offset + 2);
+            all.extend_from_slice(bytes);
+        }
+        builder.finish("name".to_owned(), all, aborted, 777).unwrap()
+    }
+
+    fn part(bytes: &[u8], range: Range<u64>) -> &[u8] {
+        &bytes[usize::try_from(range.start).unwrap()..usize::try_from(range.end).unwrap()]
+    }
+
+    #[test]
+    fn object_has_stable_bytes_and_detects_damage() {
+        let (entry, bytes) = build(&[(b"abcd", -1)], vec![ABORTED]);
+        let (batches, trailer) = bytes.split_at(4);
+        assert_eq!((batches, trailer), (&b"abcd"[..], part(&bytes, entry.trailer_range())));
+        assert_eq!(
+            hex(trailer),
+            "43484b5400000001f1e7e29d0a14080c180420ffffffffffffffffff012d310ac892120608141007180b"
+        );
+        assert_damage_is_detected(trailer, |bytes| Trailer::decode("key", &entry, bytes));
+        let block = Trailer::decode("key", &entry, trailer).unwrap().blocks[0];
+        assert_damage_is_detected(batches, |bytes| block.verify("key", bytes));
+    }
+
+    #[test]
+    fn blocks_end_between_batches_and_a_large_batch_has_its_own() {
+        let (half, large) = (vec![1; 1 << 19], vec![2; 3 << 19]);
+        let earlier = Aborted { marker_offset: 13, ..ABORTED };
+        let batches: [(&[u8], i64); 5] = [(&half, 9), (&half, 4), (b"x", 3), (&large, 30), (b"y", 8)];
+        let (entry, bytes) = build(&batches, vec![ABORTED, earlier, ABORTED]);
+        let size_bytes = (5 << 19) + 2;
+        assert_eq!(
+            entry.span,
+            Span { base_offset: 10, end_offset: 20, size_bytes, max_timestamp: 30, retention_ms: 30 }
+        );
+        assert_eq!(entry.last_epoch, 4);
+        let trailer = Trailer::decode("key", &entry, part(&bytes, entry.trailer_range())).unwrap();
+        let blocks: Vec<_> =
+            trailer.blocks.iter().map(|it| (it.end_offset, it.size_bytes, it.max_timestamp)).collect();
+        assert_eq!(blocks, [(14, BLOCK_BYTES, 9), (16, 1, 3), (18, 3 << 19, 30), (20, 1, 8)]);
+        assert_eq!(trailer.aborted, [earlier, ABORTED]);
+        for block in trailer.blocks {
+            block.verify("key", part(&bytes, block.range())).unwrap();
+        }
+    }
+
+    #[test]
+    fn retention_counts_from_the_upload_if_there_is_no_timestamp() {
+        let span = build(&[(b"abcd", -1)], Vec::new()).0.span;
+        assert_eq!((span.max_timestamp, span.retention_ms), (-1, 777));
+    }
+
+    #[test]
+    fn no_object_is_built_without_batches() {
+        assert_eq!(ObjectBuilder::default().finish("name".to_owned(), Vec::new(), Vec::new(), 0), None);
+    }
+
+    #[test]
+    fn trailer_that_contradicts_its_entry_is_rejected() {
+        let entry = build(&[(b"abcd", 1)], Vec::new()).0;
+        let block =
+            |position, size_bytes, end_offset| Block { end_offset, position, size_bytes, ..Block::default() };
+        let decode =
+            |blocks| Trailer::decode("key", &entry, &seal(MAGIC, &Trailer { blocks, aborted: Vec::new() }));
+        assert!(decode(vec![block(0, 1, 11), block(1, 3, 12)]).is_ok());
+        for blocks in [
+            vec![],
+            vec![block(1, 3, 12)],
+            vec![block(0, 5, 12)],
+            vec![block(0, 4, 13)],
+            vec![block(0, 1, 11), block(2, 2, 12)],
+            vec![block(0, 1, 12), block(1, 3, 12)],
+        ] {
+            assert!(decode(blocks.clone()).is_err(), "{blocks:?}");
+        }
+    }
+}
