@@ -21,7 +21,7 @@ const GET_BYTES_MAX: u64 = 4 << 20;
 /// The maximum size of a window. With 50 ms for each GET, it sustains about 900 MB/s.
 const WINDOW_BYTES_MAX: u64 = 48 << 20;
 
-/// A window is at most this many times the bytes that its stream has read after its first read.
+/// A window is at most this many times the bytes that its stream has read.
 const RAMP_FACTOR: u64 = 8;
 
 /// A stream is forgotten if it is not continued for this long, and so gives up its share of the memory.
@@ -75,16 +75,6 @@ pub(super) struct Streams {
 impl Streams {
     pub(super) fn new(count_max: usize) -> Self {
         Self { count_max, ..Self::default() }
-    }
-
-    /// Halves the window of a stream whose prefetched block was evicted, or has failed.
-    pub(super) fn note_miss(&mut self, position: Position) {
-        if let Some(stream) = self.by_position.get_mut(&position)
-            && position.offset < stream.blocks.offset
-        {
-            stream.ramp_bytes = stream.ramp_bytes.div_ceil(2);
-            stream.blocks = Cursor { offset: position.offset, ahead_bytes: 0 };
-        }
     }
 
     pub(super) fn expire(&mut self, now: MonotonicMs) {
@@ -183,6 +173,22 @@ impl State {
         }
     }
 
+    /// Adjusts the window of a stream whose next read finds no chunk.
+    pub(super) fn note_miss(&mut self, position: Position) {
+        let Some(mut stream) = self.streams.take(position) else { return };
+        if stream.ramp_bytes == 0 {
+            // The prefetch begins with the second read, not after it, which saves a round trip or two.
+            stream.ramp_bytes = (stream.last_read.1 * RAMP_FACTOR).min(WINDOW_BYTES_MAX);
+        } else if position.offset < stream.blocks.offset {
+            // Its prefetched block was evicted, or has failed.
+            stream.ramp_bytes = stream.ramp_bytes.div_ceil(2);
+            stream.blocks = Cursor { offset: position.offset, ahead_bytes: 0 };
+        }
+        stream.used_at = self.cache.now();
+        self.streams.put(position, stream);
+        self.prefetch(position);
+    }
+
     fn mark_passed(&mut self, mut position: Position, next_offset: i64) {
         while let Some(item) = self.cache.chunk_after(position).cloned()
             && let Some(plan) = item.plan().filter(|plan| plan.offsets.end <= next_offset)
@@ -207,6 +213,8 @@ impl State {
         let share_bytes = self.cache.prefetch_bytes() / self.streams.sequential_count.max(1);
         let window_bytes = stream.ramp_bytes.min(share_bytes);
         stream.is_blocked = false;
+        // A prefetch yields to queued downloads, so start those that can start.
+        self.admit();
         while self.prefetch_blocks(position, &mut stream, window_bytes).is_some() {}
         while self.prefetch_trailer(position, &mut stream, 2 * window_bytes).is_some() {}
         self.streams.by_position.insert(position, stream);

@@ -68,13 +68,13 @@ impl State {
                 return Poll::Pending;
             }
             self.stats.miss_count += 1;
-            if found.is_none() {
-                self.streams.note_miss(position);
-            }
             let (version, wakers) = (Version::of(head), VecDeque::new());
             let wait = Wait { version, followed: None, is_repeated, progress: Progress::Planning, wakers };
             self.waits.insert(position, wait);
             self.plan(position);
+            if found.is_none() {
+                self.note_miss(position);
+            }
         }
         self.poll_wait(position, request, waker).map_ok(Some)
     }
