@@ -10,6 +10,8 @@ mod item;
 mod lookup;
 mod prefetch;
 mod state;
+#[cfg(test)]
+mod tests;
 mod waits;
 
 use std::sync::Arc;
