@@ -365,7 +365,9 @@ impl Cache {
             manifest.objects.contains(old.objects.last()?).then_some((lineage, offsets))
         });
         let item = Arc::new(Item::manifest(partition, name));
-        if !self.contains(&item.key) {
+        if let Some(known) = self.entries.get_mut(&item.key) {
+            known.coverage = known.coverage.take().or(coverage);
+        } else {
             let entry = Entry { coverage, ..self.new_entry(&item, Stage::Pinned) };
             self.keep(entry, Value::Manifest(manifest), 0, false);
         }

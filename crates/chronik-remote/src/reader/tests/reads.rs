@@ -198,17 +198,27 @@ fn uploads_faster_than_gets_do_not_starve_a_reader() {
 
 #[test]
 fn committed_manifest_serves_its_head_and_the_previous_one() {
-    let world = World::new(MIB);
-    let mut partition = world.partition(0, 3, 1, 100);
-    world.read(&partition, 4);
-    let previous = partition.clone();
-    partition.upload(2, 1, 100);
-    let (old_name, name) = (previous.manifest_name(), partition.manifest_name());
-    world.reader.replace_manifest(partition.key, Some(old_name), name, Arc::new(partition.manifest.clone()));
-    world.read(&previous, 0);
-    world.read(&partition, 8);
-    assert_eq!(*world.finish(world.reader.manifest(partition.key, name)).unwrap(), partition.manifest);
-    assert_eq!(world.history().iter().filter(|get| get.range.is_none()).count(), 1);
+    for is_cached_early in [false, true] {
+        let world = World::new(MIB);
+        let mut partition = world.partition(0, 3, 1, 100);
+        world.read(&partition, 4);
+        let previous = partition.clone();
+        partition.upload(2, 1, 100);
+        let (old_name, name) = (previous.manifest_name(), partition.manifest_name());
+        if is_cached_early {
+            world.reader.replace_manifest(partition.key, None, name, Arc::new(partition.manifest.clone()));
+        }
+        world.reader.replace_manifest(
+            partition.key,
+            Some(old_name),
+            name,
+            Arc::new(partition.manifest.clone()),
+        );
+        world.read(&previous, 0);
+        world.read(&partition, 8);
+        assert_eq!(*world.finish(world.reader.manifest(partition.key, name)).unwrap(), partition.manifest);
+        assert_eq!(world.history().iter().filter(|get| get.range.is_none()).count(), 1);
+    }
 }
 
 #[test]
