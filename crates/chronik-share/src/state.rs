@@ -220,6 +220,18 @@ mod tests {
     }
 
     #[test]
+    fn truncation_forgets_the_lost_offsets() {
+        let truncated = |end_offset| {
+            let mut state = state(5, &[(6, 9, 2, 1), (12, 14, 0, 1)]);
+            state.truncate_to(end_offset);
+            state
+        };
+        assert_eq!(truncated(3), state(3, &[]));
+        assert_eq!(truncated(8), ShareState { complete_count: -1, ..state(5, &[(6, 7, 2, 1)]) });
+        assert_eq!(truncated(15), state(5, &[(6, 9, 2, 1), (12, 14, 0, 1)]));
+    }
+
+    #[test]
     fn the_later_delivery_wins_in_either_order() {
         let (first, second) =
             (state(0, &[(0, 9, 0, 1), (12, 14, 2, 1)]), state(2, &[(4, 5, 2, 1), (9, 13, 0, 2)]));

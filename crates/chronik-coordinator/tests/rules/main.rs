@@ -13,6 +13,7 @@ mod limits;
 mod members;
 mod offsets;
 mod rebalance_counts;
+mod restored;
 mod share;
 mod static_members;
 mod streams;
