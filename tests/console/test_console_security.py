@@ -182,9 +182,10 @@ def certificate() -> Iterator[Certificate]:
 
 
 @pytest.fixture(scope="module")
-def secured(binary: Path, certificate: Certificate) -> Iterator[Secured]:
+def secured(binary: Path, certificate: Certificate, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
     secrets = {"CHRONIK_CLUSTER_SECRET": "s" * 32, "CHRONIK_ADMIN_PASSWORD": PASSWORD, "CHRONIK_METRICS_TOKEN": TOKEN}
-    with Cluster(binary, settings=certificate.node_settings | secrets) as cluster:
+    bucket = {"CHRONIK_REMOTE_STORAGE_URL": tmp_path_factory.mktemp("bucket").as_uri()}
+    with Cluster(binary, settings=certificate.node_settings | secrets | bucket) as cluster:
         yield Secured(cluster, certificate)
 
 
@@ -222,6 +223,26 @@ def test_login_leads_to_the_linked_page_and_logout_ends_the_session(secured: Sec
     alice = secured.client().authenticate("alice")
     alice.send("logout", {})
     expect("the cookie after logout", alice.send("topics").status, 401)
+
+
+def test_remote_storage_is_shown_only_to_users_who_see_all_events(secured: Secured, browser: Browser) -> None:
+    root, alice = secured.client().authenticate("admin"), secured.client().authenticate("alice")
+
+    def reporting_nodes() -> list[int]:
+        remote = json.loads(root.text("overview"))["overview"].get("remote_storage", {})
+        return [node["node"] for node in remote.get("nodes", [])]
+
+    eventually("all nodes report", lambda: reporting_nodes() == [1, 2, 3])
+    alice.await_text("topics/shop-a", "partitions")
+    expect("pages with remote storage", [it for it in ("overview", "topics/shop-a") if "remote" in alice.text(it)], [])
+    scraper = replace(secured.client(), headers={"authorization": f"Bearer {TOKEN}"})
+    statuses = [client.send("remote-storage?own=1").status for client in (root, scraper, alice, secured.client())]
+    expect("statuses of a node's report", statuses, [200, 200, 403, 401])
+    console = Console(browser, f"https://localhost:{secured.client().port}/")
+    with console.page() as page:
+        submit_login(page, "admin")
+        page.get_by_role("region", name="Remote storage").get_by_text("file://").wait_for()
+        check_accessibility(page, "the overview with remote storage")
 
 
 def test_user_sees_only_resources_that_acls_allow(secured: Secured) -> None:

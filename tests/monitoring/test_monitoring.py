@@ -82,11 +82,13 @@ class Prometheus:
 
 
 @pytest.fixture(scope="module")
-def cluster(binary: Path) -> Iterator[Cluster]:
-    """Three nodes with HTTP ports, under the demo workload."""
+def cluster(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Three nodes with HTTP ports and remote storage, under the demo workload."""
+    bucket = tmp_path_factory.mktemp("bucket")
     with Cluster(binary) as cluster:
         for node, port in zip(cluster.nodes, free_ports(3), strict=True):
             node.settings |= {"CHRONIK_HTTP_PORT": str(port), "CHRONIK_HTTP_BIND": "127.0.0.1"}
+            node.settings["CHRONIK_REMOTE_STORAGE_URL"] = bucket.as_uri()
         cluster.start()
         with Scene(cluster.bootstrap):
             yield cluster
@@ -149,7 +151,9 @@ def test_every_dashboard_panel_has_data(prometheus: Prometheus) -> None:
     dashboard = json.loads(DASHBOARD.read_text())
     queries = {
         f"{panel['title']} {target['refId']}": target["expr"]
-        for panel in dashboard["panels"]
+        for top in dashboard["panels"]
+        # A collapsed row contains its panels.
+        for panel in (top, *top.get("panels", []))
         for target in panel.get("targets", [])
     }
     for variable in ("job", "topic", "group"):

@@ -115,3 +115,46 @@ groups:
         annotations:
           summary: "{{ $value }} items of kind {{ $labels.kind }} are omitted from the metrics"
           runbook: docs/troubleshooting.md#metrics-omitted
+      - alert: RemoteUploadsOverdue
+        expr: chronik_remote_upload_overdue_seconds > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Uploads of {{ $labels.instance }} are {{ $value | humanizeDuration }} overdue"
+          runbook: docs/troubleshooting.md#remote
+      - alert: RemoteCheckpointOld
+        expr: >-
+          min by (job) (chronik_remote_checkpoint_age_seconds)
+          > 300 + 2 * max by (job) (chronik_remote_checkpoint_interval_seconds)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has written no checkpoint to its bucket for {{ $value | humanizeDuration }}"
+          runbook: docs/troubleshooting.md#remote
+      - alert: RemoteErrors
+        expr: rate(chronik_remote_errors_total[5m]) / rate(chronik_remote_requests_total[5m]) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the {{ $labels.operation }} requests of {{ $labels.instance }} to the bucket fail"
+          runbook: docs/troubleshooting.md#remote
+      - alert: RemoteCorrupt
+        expr: increase(chronik_remote_corrupt_reads_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has downloaded corrupt data from the bucket"
+          runbook: docs/troubleshooting.md#remote
+      - alert: RemoteNotWritable
+        expr: chronik_remote_writable == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} may not write to the bucket, and uploads nothing"
+          runbook: docs/troubleshooting.md#remote-not-writable
+      - alert: RemotePartitionsWaiting
+        expr: sum by (job) (chronik_remote_adopting_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions cannot be read or written until their leaders have read from the bucket"
+          runbook: docs/troubleshooting.md#remote-waiting

@@ -9,8 +9,8 @@ use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
 use crate::checks::{
-    Finding, Level, check_cluster_ids, is_rebalance_stalled, run_http_checks, run_protocol_checks,
-    run_sample_checks,
+    Finding, Level, REMOTE_CHECK, check_cluster_ids, is_rebalance_stalled, run_http_checks,
+    run_protocol_checks, run_sample_checks,
 };
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
@@ -18,6 +18,7 @@ use crate::events::{Event, events};
 use crate::groups::{Group, GroupList, add_members, fetch_groups};
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, Offsets, offsets_at};
+use crate::remote_status::RemoteStatus;
 use crate::snapshot::Snapshot;
 
 /// The interval between the two samples. It is slightly longer than a consumer's default auto-commit interval.
@@ -34,7 +35,7 @@ const REBALANCE_POLL: Duration = Duration::from_secs(1);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of all checks, as used in findings.
-pub const CHECKS: [&str; 15] = [
+pub const CHECKS: [&str; 16] = [
     "reach",
     "advertised",
     "quorum",
@@ -42,6 +43,7 @@ pub const CHECKS: [&str; 15] = [
     "partitions",
     "versions",
     "disks",
+    REMOTE_CHECK,
     "loss",
     "retention",
     "groups",
@@ -138,7 +140,16 @@ pub fn doctor(
 ) -> Result<DoctorReport, AdminError> {
     let is_wanted = |check: &str| only.is_empty() || only.iter().any(|wanted| wanted == check);
     let began = now();
-    let snapshot = Snapshot::take(client, Deadline::after(limit))?;
+    let mut snapshot = Snapshot::take(client, Deadline::after(limit))?;
+    if is_wanted(REMOTE_CHECK) {
+        snapshot.set_remote(RemoteStatus::fetch(
+            client,
+            snapshot.operations,
+            None,
+            None,
+            Deadline::after(limit),
+        ));
+    }
     // The other checks run during the pause.
     let pause = Deadline::after(SAMPLE_INTERVAL);
     let stall = Deadline::after(REBALANCE_STALL);
@@ -171,13 +182,23 @@ pub fn doctor(
     }
     findings.retain(|finding| is_wanted(finding.check));
     findings.sort_by_key(|finding| finding.level);
+    let (remote_gap, is_remote_checked) = match &snapshot.remote {
+        Some(remote) => (remote.missing.first().map(String::as_str), remote.missing.is_empty()),
+        // Unless the check is named, clusters without remote storage do not mention it.
+        None if only.is_empty() || !is_wanted(REMOTE_CHECK) => (None, false),
+        None if snapshot.operations.may_describe_events() => (None, true),
+        None => (Some("it requires DESCRIBE and DESCRIBE_CONFIGS on the cluster"), false),
+    };
     let passed = CHECKS
         .into_iter()
         .filter(|check| is_wanted(check) && findings.iter().all(|found| found.check != *check))
-        .filter(|check| skipped.is_empty() || !HTTP_CHECKS.contains(check));
+        .filter(|check| skipped.is_empty() || !HTTP_CHECKS.contains(check))
+        .filter(|check| is_remote_checked || *check != REMOTE_CHECK)
+        .collect();
+    skipped.extend(remote_gap.map(|reason| format!("{REMOTE_CHECK}: {reason}")));
     Ok(DoctorReport {
         is_well: findings.iter().all(|finding| finding.level != Level::Error),
-        passed: passed.collect(),
+        passed,
         findings,
         skipped,
     })

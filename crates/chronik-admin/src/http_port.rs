@@ -34,46 +34,61 @@ pub(crate) enum PortError {
     NoThread,
 }
 
-/// Looks up each node's HTTP address. Apache Kafka does not know the config, which yields [`PortError::NoPort`].
-fn http_addresses(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, PortError>> {
-    let nodes: BTreeMap<i32, Node> = client.nodes().into_iter().map(|node| (node.id, node)).collect();
+/// Looks up a config of each node. The value is `None` if the node does not know the config.
+pub(crate) fn broker_config(
+    client: &Client,
+    name: &str,
+    deadline: Deadline,
+) -> BTreeMap<i32, Result<Option<String>, PortError>> {
     let request = |id: i32| DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: BROKER_RESOURCE,
             resource_name: id.to_string(),
-            configuration_keys: Some(vec![HTTP_PORT.to_owned()]),
+            configuration_keys: Some(vec![name.to_owned()]),
         }],
         ..DescribeConfigsRequest::default()
     };
-    let requests = nodes.keys().map(|id| (*id, request(*id))).collect();
-    let addresses = client.each(requests, deadline).into_iter().map(|(id, response)| {
-        let address = response.map_err(PortError::Lookup).and_then(|response| {
+    let requests = client.nodes().into_iter().map(|node| (node.id, request(node.id))).collect();
+    let values = client.each(requests, deadline).into_iter().map(|(id, response)| {
+        let value = response.map_err(PortError::Lookup).and_then(|response| {
             if let Some(failed) = response.results.iter().find(|result| to_error(result.error_code).is_some())
             {
                 let reason = reason(failed.error_code, failed.error_message.as_deref());
                 return Err(PortError::LookupRejected { node: id, reason });
             }
             let configs = response.results.into_iter().flat_map(|result| result.configs);
-            let port = configs
-                .filter(|config| config.name == HTTP_PORT)
-                .find_map(|config| config.value?.parse().ok());
+            Ok(configs.filter(|config| config.name == name).find_map(|config| config.value))
+        });
+        (id, value)
+    });
+    values.collect()
+}
+
+/// Looks up each node's HTTP address. Apache Kafka does not know the config, which yields [`PortError::NoPort`].
+fn http_addresses(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, PortError>> {
+    let nodes: BTreeMap<i32, Node> = client.nodes().into_iter().map(|node| (node.id, node)).collect();
+    let addresses = broker_config(client, HTTP_PORT, deadline).into_iter().map(|(id, port)| {
+        let address = port.and_then(|port| {
+            let port = port.and_then(|port| port.parse().ok()).ok_or(PortError::NoPort(id))?;
             let host = nodes.get(&id).map(|node| node.address.host.clone()).unwrap_or_default();
-            port.map(|port| Address { host, port }).ok_or(PortError::NoPort(id))
+            Ok(Address { host, port })
         });
         (id, address)
     });
     addresses.collect()
 }
 
-/// Sends `GET path` to every node's HTTP port in parallel.
-pub(crate) fn get_from_all(
+/// Sends `GET path` in parallel to the HTTP port of every node but `own`.
+pub(crate) fn get_from_others(
     client: &Client,
+    own: Option<i32>,
     path: &str,
     deadline: Deadline,
 ) -> BTreeMap<i32, Result<HttpAnswer, PortError>> {
     let (sender, responses) = mpsc::channel();
     let mut results = BTreeMap::new();
-    for (node, address) in http_addresses(client, deadline) {
+    for (node, address) in http_addresses(client, deadline).into_iter().filter(|(node, _)| Some(*node) != own)
+    {
         let address = match address {
             Ok(address) => address,
             Err(error) => {
@@ -106,7 +121,18 @@ pub(crate) fn fetch_from_all<T: DeserializeOwned>(
     subject: &str,
     deadline: Deadline,
 ) -> Result<(Vec<T>, Vec<String>), AdminError> {
-    let responses = get_from_all(client, path, deadline);
+    fetch_from_others(client, None, path, subject, deadline)
+}
+
+/// Like [`fetch_from_all`], without the node `own`.
+pub(crate) fn fetch_from_others<T: DeserializeOwned>(
+    client: &Client,
+    own: Option<i32>,
+    path: &str,
+    subject: &str,
+    deadline: Deadline,
+) -> Result<(Vec<T>, Vec<String>), AdminError> {
+    let responses = get_from_others(client, own, path, deadline);
     if responses.values().all(|response| matches!(response, Err(PortError::NoPort(_)))) {
         let message =
             format!("listing {subject} requires Chronik's HTTP port, and no node of this cluster has one");

@@ -1,8 +1,8 @@
 //! Admin operations and health checks for the CLI and the console, with results that serialize to JSON.
 //!
-//! The crate works with Chronik and with Apache Kafka through the Kafka protocol. Only events, clients and a few checks
-//! use Chronik's HTTP ports. It prints nothing and never reads the wall clock: callers pass in the time. Scripts depend
-//! on the JSON fields, so fields may be added but never renamed or removed.
+//! The crate works with Chronik and with Apache Kafka through the Kafka protocol. Only events, clients, the state of
+//! remote storage and a few checks use Chronik's HTTP ports. It prints nothing and never reads the wall clock: callers
+//! pass in the time. Scripts depend on the JSON fields, so fields may be added but never renamed or removed.
 
 mod access;
 mod changes;
@@ -23,6 +23,7 @@ mod overview;
 mod probe;
 mod reassignments;
 mod records;
+mod remote_status;
 mod snapshot;
 mod text;
 mod time;
@@ -66,10 +67,14 @@ pub use records::{
     BATCH_BYTES_MAX, NewRecord, Producer, Range, Reader, Record, RecordHeader, RecordMetadata, hex,
     is_binary, last_records, schema_id,
 };
-pub use snapshot::{Snapshot, TopicSettings};
-pub use text::{counted, shell_quote, with_separators};
+pub use remote_status::{
+    BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteReport, RemoteStatus,
+    RemoteSummary,
+};
+pub use snapshot::{Retention, Snapshot, TopicSettings};
+pub use text::{counted, format_span, shell_quote, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
-pub use topics::{PartitionDetail, TopicDetail, TopicSummary, describe_topics, summarize_topics};
+pub use topics::{PartitionDetail, TopicDetail, TopicSummary, add_tiers, describe_topics, summarize_topics};
 pub use transactions::{
     ActiveProducer, Transaction, TransactionPartitions, abort_transaction, describe_producers,
     describe_transaction, find_hanging, list_transactions, owning_transaction, terminate_transaction,

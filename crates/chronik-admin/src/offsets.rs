@@ -20,6 +20,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 pub enum OffsetSpec {
     /// The log start offset.
     Start,
+    /// The first offset on the leader's disk. Earlier records of a tiered partition are in remote storage.
+    LocalStart,
     /// The high watermark.
     End,
     /// The last stable offset.
@@ -35,6 +37,7 @@ impl OffsetSpec {
     const fn to_wire(self) -> (i8, i64) {
         match self {
             Self::Start => (0, -2),
+            Self::LocalStart => (0, -4),
             Self::End => (0, -1),
             Self::StableEnd => (1, -1),
             Self::Time(time) => (1, time.0),
@@ -99,6 +102,19 @@ pub fn offsets_at(
     }
     // The responses form sorted runs, so collecting them is faster than inserting them one by one.
     Ok(found.into_iter().collect())
+}
+
+/// Looks up the local start offsets of topics. Errors are ignored, because brokers before Kafka 3.5 reject the query.
+pub(crate) fn local_starts<'a>(
+    client: &Client,
+    layout: &Layout,
+    topics: impl Iterator<Item = &'a str>,
+    deadline: Deadline,
+) -> Offsets {
+    let ids = topics.filter_map(|name| layout.topics.get_key_value(name)).flat_map(|(name, topic)| {
+        topic.partitions.iter().map(|partition| TopicPartition::new(Arc::clone(name), partition.index))
+    });
+    offsets_at(client, layout, ids, OffsetSpec::LocalStart, deadline).unwrap_or_default()
 }
 
 /// Iterates over one topic's entries in partition order.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::checks::{Finding, Level, check, check_without};
+use crate::remote_status::RemoteStatus;
 use crate::snapshot::Snapshot;
 use crate::text::{abbreviated_list, counted};
 
@@ -21,6 +22,9 @@ pub struct Overview {
     pub nodes: Vec<NodeSummary>,
     /// The errors and warnings, most severe first.
     pub findings: Vec<Finding>,
+    /// The state of remote storage, if the cluster uses it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remote_storage: Option<RemoteStatus>,
 }
 
 /// A summary of one node.
@@ -95,6 +99,7 @@ impl Overview {
             cluster_id: snapshot.layout.cluster_id.clone(),
             nodes,
             findings,
+            remote_storage: snapshot.remote.as_ref().map(RemoteStatus::without_partitions),
         }
     }
 
@@ -116,6 +121,7 @@ impl Overview {
             cluster_id: snapshot.layout.cluster_id.clone(),
             nodes: nodes(snapshot),
             findings,
+            remote_storage: None,
         }
     }
 }

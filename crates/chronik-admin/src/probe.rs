@@ -29,6 +29,11 @@ impl Operations {
     pub fn may_describe_configs(self) -> bool {
         self.0.is_none_or(|bits| bits & Self::DESCRIBE_CONFIGS != 0)
     }
+
+    /// Whether the user has both, which on the cluster allows seeing all events and errors of the nodes.
+    pub fn may_describe_events(self) -> bool {
+        self.may_describe() && self.may_describe_configs()
+    }
 }
 
 /// The relevant parts of a `DescribeCluster` response.

@@ -13,12 +13,18 @@ use crate::disks::{NodeDisks, disks};
 use crate::error::{AdminError, to_error};
 use crate::groups::{GroupList, fetch_groups};
 use crate::layout::Layout;
-use crate::offsets::{OffsetSpec, Offsets, offsets_at};
+use crate::offsets::{OffsetSpec, Offsets, local_starts, offsets_at};
 use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
+use crate::remote_status::RemoteStatus;
 
 /// A voter counts as inactive if the leader has had no contact with it for this many milliseconds. Active voters
 /// exchange several messages per second.
 const VOTER_INACTIVE_MS: i64 = 5_000;
+
+/// The topic config that turns tiering on.
+pub(crate) const TIERING: &str = "remote.storage.enable";
+/// The value of `local.retention.*` that means the total retention.
+const INHERITED_RETENTION: &str = "-2";
 
 /// The state of a cluster at one time. Data that cannot be fetched is omitted and does not fail the snapshot.
 #[derive(Clone, Debug, Default)]
@@ -43,11 +49,15 @@ pub struct Snapshot {
     pub groups: GroupList,
     /// The start offset of each partition.
     pub starts: Offsets,
+    /// The local start offset of each partition of a tiered topic.
+    pub local_starts: Offsets,
     /// The end offset of each partition.
     pub ends: Offsets,
     /// The user's authorized operations on the cluster. Without `DESCRIBE`, the quorum is unknown and `disks` shows
     /// only which nodes respond.
     pub operations: Operations,
+    /// The state of remote storage, if the caller has added it with [`Snapshot::set_remote`].
+    pub remote: Option<RemoteStatus>,
 }
 
 /// The settings of a topic that the checks need.
@@ -61,6 +71,17 @@ pub struct TopicSettings {
     pub retention_ms: Option<i64>,
     /// `retention.bytes`, if size-based retention applies.
     pub retention_bytes: Option<u64>,
+    /// The effective `local.retention.ms` and `local.retention.bytes`, if the topic is tiered.
+    pub local_retention: Option<Retention>,
+}
+
+/// The limits of a log. `None` means no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    /// The maximum age.
+    pub ms: Option<i64>,
+    /// The maximum size of a partition.
+    pub bytes: Option<u64>,
 }
 
 impl Snapshot {
@@ -92,7 +113,7 @@ impl Snapshot {
         let groups = fetch_groups(client, deadline);
         let dedicated_controllers =
             quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
-        Ok(Self {
+        let mut snapshot = Self {
             fenced,
             dedicated_controllers,
             settings: topic_settings(client, &readable, deadline),
@@ -105,7 +126,30 @@ impl Snapshot {
             disks,
             groups,
             operations,
-        })
+            ..Self::default()
+        };
+        snapshot.local_starts = snapshot.fetch_local_starts(client, snapshot.layout.topics.keys(), deadline);
+        Ok(snapshot)
+    }
+
+    /// Returns whether a topic has `remote.storage.enable`.
+    pub fn is_tiered(&self, topic: &str) -> bool {
+        self.settings.get(topic).is_some_and(|settings| settings.local_retention.is_some())
+    }
+
+    /// Fetches the local start offsets of the tiered topics among `topics`.
+    pub(crate) fn fetch_local_starts<'a>(
+        &self,
+        client: &Client,
+        topics: impl Iterator<Item = &'a Arc<str>>,
+        deadline: Deadline,
+    ) -> Offsets {
+        local_starts(
+            client,
+            &self.layout,
+            topics.map(|name| &**name).filter(|name| self.is_tiered(name)),
+            deadline,
+        )
     }
 
     /// Checks whether the same nodes are fenced and the same nodes respond. The cost does not depend on the number of
@@ -225,7 +269,15 @@ fn topic_settings(
     readable: &[Arc<str>],
     deadline: Deadline,
 ) -> BTreeMap<Arc<str>, TopicSettings> {
-    let names = ["min.insync.replicas", "cleanup.policy", "retention.ms", "retention.bytes"];
+    let names = [
+        "min.insync.replicas",
+        "cleanup.policy",
+        "retention.ms",
+        "retention.bytes",
+        TIERING,
+        "local.retention.ms",
+        "local.retention.bytes",
+    ];
     let topics: Vec<Resource> = readable.iter().map(|name| Resource::Topic(name.to_string())).collect();
     let described = describe_configs(client, &topics, Some(&names), deadline).unwrap_or_default();
     let settings = readable.iter().zip(described).filter_map(|(name, configs)| {
@@ -237,7 +289,17 @@ fn topic_settings(
         let limit = |name: &str| {
             value(name).and_then(|value| value.parse::<i64>().ok()).filter(|limit| deletes && *limit >= 0)
         };
+        let local_limit = |local: &str, total: &str| match value(local) {
+            None | Some(INHERITED_RETENTION) => limit(total),
+            Some(_) => limit(local),
+        };
+        let local_retention = (value(TIERING) == Some("true")).then(|| Retention {
+            ms: local_limit("local.retention.ms", "retention.ms"),
+            bytes: local_limit("local.retention.bytes", "retention.bytes")
+                .and_then(|bytes| u64::try_from(bytes).ok()),
+        });
         let settings = TopicSettings {
+            local_retention,
             min_in_sync,
             is_compacted: policy.contains("compact"),
             retention_ms: limit("retention.ms"),

@@ -20,6 +20,18 @@ pub fn counted(count: impl TryInto<u64>, noun: &str) -> String {
     format!("{} {noun}{plural}", with_separators(count))
 }
 
+/// Formats a duration, rounded to its largest unit: `12 days`.
+pub(crate) fn format_duration(ms: i64) -> String {
+    let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
+    let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= *unit_ms).unwrap_or((1, "millisecond"));
+    counted(ms.saturating_add(unit_ms / 2) / unit_ms, unit)
+}
+
+/// Formats a measured time, rounded to its largest unit and to at least `1 second`.
+pub fn format_span(ms: u64) -> String {
+    format_duration(i64::try_from(ms).unwrap_or(i64::MAX).max(1_000))
+}
+
 /// Quotes a name for use in a suggested shell command.
 pub fn shell_quote(word: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/:=@%+,".contains(char);

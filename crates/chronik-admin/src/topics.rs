@@ -11,8 +11,10 @@ use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::disks::{disks, replica_bytes};
 use crate::error::AdminError;
 use crate::layout::{Layout, Partition, Topic};
-use crate::offsets::{OffsetSpec, in_partition_order, offsets_at};
-use crate::snapshot::Snapshot;
+use crate::offsets::{OffsetSpec, in_partition_order, local_starts, offsets_at};
+use crate::probe::cluster_operations;
+use crate::remote_status::{RemoteReport, RemoteStatus};
+use crate::snapshot::{Snapshot, TIERING};
 
 /// A topic's entry in the topic list.
 #[derive(Clone, Debug, Serialize)]
@@ -33,7 +35,7 @@ pub struct TopicSummary {
     pub record_count: Option<u64>,
     /// Whether `record_count` is only an upper bound, because compaction leaves gaps.
     pub is_record_count_bound: bool,
-    /// The size, counting one replica per partition.
+    /// The size on disk, counting one replica per partition.
     pub size_bytes: Option<u64>,
     /// The groups that consume the topic.
     pub groups: Vec<String>,
@@ -101,14 +103,25 @@ pub struct PartitionDetail {
     pub start: Option<i64>,
     /// The high watermark.
     pub end: Option<i64>,
-    /// The size of one replica.
+    /// The size of one replica on its disk.
     pub size_bytes: Option<u64>,
+    /// The first offset on the leader's disk, if the topic is tiered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local_start: Option<i64>,
+    /// The uploaded bytes, if the topic is tiered. Records that are not evicted yet count in both sizes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remote_bytes: Option<u64>,
 }
 
 impl TopicDetail {
     /// Returns the value of a config.
     pub fn config(&self, name: &str) -> Option<&str> {
         self.configs.iter().find(|config| config.name == name)?.value.as_deref()
+    }
+
+    /// Returns whether the topic has `remote.storage.enable`.
+    pub fn is_tiered(&self) -> bool {
+        self.config(TIERING) == Some("true")
     }
 
     /// Returns the topic's config overrides.
@@ -140,6 +153,8 @@ pub fn describe_topics(
                 start: starts.get(&id).map(|found| found.offset),
                 end: ends.get(&id).map(|found| found.offset),
                 size_bytes: replica_bytes(&disks, &id, partition.leader),
+                local_start: None,
+                remote_bytes: None,
                 replicas: partition.replicas,
                 in_sync: partition.in_sync,
             }
@@ -152,4 +167,26 @@ pub fn describe_topics(
         }
     };
     Ok(names.iter().zip(configs).map(detail).collect())
+}
+
+/// Adds the local start offsets and the remote sizes of the tiered topics, as far as the cluster reports them.
+pub fn add_tiers(client: &Client, topics: &mut [TopicDetail], deadline: Deadline) -> Result<(), AdminError> {
+    let names: Vec<String> = topics.iter().filter(|it| it.is_tiered()).map(|it| it.topic.clone()).collect();
+    let wanted = match names.as_slice() {
+        [] => return Ok(()),
+        [name] => name.as_str(),
+        _ => RemoteReport::ALL_TOPICS,
+    };
+    let layout = Layout::fetch(client, &names, deadline)?;
+    let starts = local_starts(client, &layout, names.iter().map(String::as_str), deadline);
+    let operations = cluster_operations(client, deadline).unwrap_or_default();
+    let remote = RemoteStatus::fetch(client, operations, Some(wanted), None, deadline).unwrap_or_default();
+    for topic in topics.iter_mut().filter(|topic| topic.is_tiered()) {
+        for partition in &mut topic.partitions {
+            let id = TopicPartition::new(topic.topic.as_str(), partition.partition);
+            partition.local_start = starts.get(&id).map(|found| found.offset);
+            partition.remote_bytes = remote.uploaded_bytes(&topic.topic, partition.partition);
+        }
+    }
+    Ok(())
 }

@@ -24,6 +24,7 @@ pub struct UpdateScope {
 #[derive(Debug)]
 pub struct SnapshotUpdate {
     starts: Offsets,
+    local_starts: Offsets,
     ends: Offsets,
     groups: GroupList,
     is_complete: bool,
@@ -34,7 +35,7 @@ impl SnapshotUpdate {
     pub fn fetch_all(client: &Client, snapshot: &Snapshot, deadline: Deadline) -> Result<Self, AdminError> {
         let groups = fetch_groups(client, deadline);
         let ends = offsets_at(client, &snapshot.layout, snapshot.layout.ids(), OffsetSpec::End, deadline)?;
-        Ok(Self { starts: Offsets::new(), ends, groups, is_complete: true })
+        Ok(Self { starts: Offsets::new(), local_starts: Offsets::new(), ends, groups, is_complete: true })
     }
 
     /// Fetches the selected topics and groups of the snapshot.
@@ -61,6 +62,7 @@ impl SnapshotUpdate {
         let groups = GroupList { groups, missing: Vec::new() };
         Ok(Self {
             starts: find(OffsetSpec::Start)?,
+            local_starts: snapshot.fetch_local_starts(client, selection.topics.iter(), deadline),
             ends: find(OffsetSpec::End)?,
             groups,
             is_complete: false,
@@ -74,6 +76,7 @@ impl SnapshotUpdate {
             return;
         }
         snapshot.starts.extend(self.starts);
+        snapshot.local_starts.extend(self.local_starts);
         snapshot.ends.extend(self.ends);
         for group in self.groups.groups {
             let index = snapshot.groups.index(&group.id);

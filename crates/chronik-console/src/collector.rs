@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::{Overview, Reassignment, Snapshot, SnapshotUpdate, list_reassignments};
+use chronik_admin::{
+    Overview, Reassignment, RemoteReport, RemoteStatus, Snapshot, SnapshotUpdate, list_reassignments,
+};
 use chronik_client::{Bootstrap, Client, Deadline, Security};
 use chronik_types::TimestampMs;
 use parking_lot::{Condvar, Mutex};
@@ -324,7 +326,7 @@ impl Collector {
     fn fetch_snapshot(&self, deadline: Deadline) -> Result<(Snapshot, Vec<Reassignment>), String> {
         let known = self.state.lock().client.clone();
         let client = known.map_or_else(|| self.connect(deadline), Ok)?;
-        let snapshot = Snapshot::take(&client, deadline).map_err(|error| {
+        let mut snapshot = Snapshot::take(&client, deadline).map_err(|error| {
             // Reconnect on the next refresh.
             self.state.lock().client = None;
             self.unreachable_message(&error)
@@ -336,7 +338,20 @@ impl Collector {
                 .ok()
         };
         let moves = can_list.then(fetch).flatten().unwrap_or_default();
+        snapshot.set_remote(self.fetch_remote(&snapshot, &client, deadline.at_most(STRAGGLER_MAX)));
         Ok((snapshot, moves))
+    }
+
+    /// Fetches the state of remote storage, if the user's permissions allow it. The HTTP ports need the node's
+    /// credentials.
+    fn fetch_remote(&self, snapshot: &Snapshot, client: &Client, deadline: Deadline) -> Option<RemoteStatus> {
+        let topic = Some(RemoteReport::ALL_TOPICS);
+        let own = match self.entry.node {
+            Some(_) => Some(self.host.remote_report(topic)?),
+            None => None,
+        };
+        let client = self.root.as_ref().map_or_else(|| Ok(client.clone()), Self::client).ok()?;
+        RemoteStatus::fetch(&client, snapshot.operations, topic, own, deadline)
     }
 
     /// Builds the view from a snapshot and adds a sample to the history.

@@ -32,6 +32,7 @@ files! {
     "pages.js": "text/javascript",
     "parts.js": "text/javascript",
     "plot.js": "text/javascript",
+    "remote.js": "text/javascript",
     "vendor/lit-html.js": "text/javascript",
 }
 

@@ -31,7 +31,7 @@ mod view;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_admin::{ClientConnection, Event, Resource};
+use chronik_admin::{ClientConnection, Event, RemoteReport, Resource};
 use chronik_client::{Bootstrap, Security};
 use chronik_types::TimestampMs;
 
@@ -69,6 +69,12 @@ pub trait ConsoleHost: Send + Sync {
 
     /// Returns the node's client connections. `None` for a standalone console.
     fn clients(&self) -> Option<Vec<ClientConnection>> {
+        None
+    }
+
+    /// Returns the node's report on remote storage, with the partitions of `topic`. `None` for a standalone console, and
+    /// for a node that does not use remote storage.
+    fn remote_report(&self, _topic: Option<&str>) -> Option<RemoteReport> {
         None
     }
 
@@ -153,9 +159,9 @@ impl Console {
         }
     }
 
-    /// Returns whether a request is for this node's own events or clients, as sent by other nodes and the CLI.
+    /// Returns whether a request is for this node's own events, clients or uploads, as sent by other nodes and the CLI.
     pub fn is_report(request: Request<'_>) -> bool {
-        matches!(request.path.strip_prefix(Self::API), Some("events" | "clients"))
+        matches!(request.path.strip_prefix(Self::API), Some("events" | "clients" | "remote-storage"))
             && Query::parse(request.query).get("own").is_some()
     }
 
@@ -192,6 +198,7 @@ impl Console {
                 ),
             },
             ["clients"] => self.reports().clients(&query).unwrap_or_else(unavailable),
+            ["remote-storage"] => self.reports().remote_storage(&query),
             ["events"] => self.reports().events(&query).unwrap_or_else(unavailable),
             ["topics", topic, "configs"] => {
                 pages::configs(&self.collector, Resource::Topic((*topic).to_owned()))

@@ -125,7 +125,7 @@ fn topic(view: &ClusterView, name: &str) -> Option<Value> {
     let (name, topic) = snapshot.layout.topics.get_key_value(name)?;
     let partitions = topic.partitions.iter().map(|partition| {
         let id = TopicPartition::new(Arc::clone(name), partition.index);
-        json!({
+        let mut row = json!({
             "partition": partition.index,
             "leader": partition.leader,
             "replicas": partition.replicas,
@@ -133,16 +133,30 @@ fn topic(view: &ClusterView, name: &str) -> Option<Value> {
             "start": snapshot.starts.get(&id).map(|found| found.offset),
             "end": snapshot.ends.get(&id).map(|found| found.offset),
             "size_bytes": replica_bytes(&snapshot.disks, &id, partition.leader),
-        })
+        });
+        let local_start = snapshot.local_starts.get(&id).map(|found| json!(found.offset));
+        let remote_bytes = snapshot.remote.as_ref().and_then(|it| it.uploaded_bytes(name, partition.index));
+        insert_present(&mut row, "local_start", local_start);
+        insert_present(&mut row, "remote_bytes", remote_bytes.map(Value::from));
+        row
     });
-    Some(json!({
+    let mut data = json!({
         "topic": name,
         "is_internal": topic.is_internal,
         "is_compacted": snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
         "rate": view.rates.get(name),
         "partitions": partitions.collect::<Vec<_>>(),
         "groups": readers(view, name, snapshot.groups.consumers_of(name)),
-    }))
+    });
+    insert_present(&mut data, "is_tiered", snapshot.is_tiered(name).then_some(Value::Bool(true)));
+    Some(data)
+}
+
+/// Adds a field to an object, if there is a value.
+fn insert_present(object: &mut Value, name: &str, value: Option<Value>) {
+    if let (Some(object), Some(value)) = (object.as_object_mut(), value) {
+        object.insert(name.to_owned(), value);
+    }
 }
 
 /// Fetches the configs of a topic or node on demand, since the view does not include them.

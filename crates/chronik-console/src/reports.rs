@@ -1,6 +1,6 @@
-//! Serves the events and clients of all nodes, filtered by the console user's permissions.
+//! Serves the events, clients and uploads of the nodes, filtered by the console user's permissions.
 //!
-//! The Kafka protocol has no request for either, so brokers apply no ACLs to them. They are fetched from the nodes'
+//! The Kafka protocol has no request for these, so brokers apply no ACLs to them. They are fetched from the nodes'
 //! HTTP ports with the node's credentials, then filtered here by the operations that the brokers authorize for the
 //! user.
 
@@ -38,8 +38,7 @@ pub(crate) struct Reports<'a> {
 impl Reports<'_> {
     /// Returns events. `own` selects only this node's events, oldest first. `about` selects those that mention a name.
     pub(crate) fn events(&self, query: &Query) -> Result<ConsoleResponse, String> {
-        let limited =
-            self.restricted_user(|operations| operations.may_describe() && operations.may_describe_configs());
+        let limited = self.restricted_user(Operations::may_describe_events);
         let view = limited.map(|(_, collector)| collector.view(Interest::Nodes)).transpose()?;
         let (is_own, about) = (query.get("own").is_some(), query.get("about"));
         let mut all = Events { events: self.node.host().events().unwrap_or_default(), missing: Vec::new() };
@@ -95,6 +94,15 @@ impl Reports<'_> {
             .missing
             .extend(only.map(|_| "Viewing other users' clients requires DESCRIBE on the cluster".to_owned()));
         Ok(ConsoleResponse::json(&found))
+    }
+
+    /// Returns this node's report on remote storage. `topic` adds the partitions of a topic.
+    pub(crate) fn remote_storage(&self, query: &Query) -> ConsoleResponse {
+        if self.restricted_user(Operations::may_describe_events).is_some() {
+            let reason = "Viewing remote storage requires DESCRIBE and DESCRIBE_CONFIGS on the cluster.";
+            return ConsoleResponse::error(403, reason);
+        }
+        ConsoleResponse::json(&self.node.host().remote_report(query.get("topic")))
     }
 
     /// Returns the logged-in user, unless a broker confirms that the user has these permissions on the cluster.

@@ -7,6 +7,7 @@ import { button, deletion } from "./forms.js";
 import { ACCESS_PAGES } from "./access.js";
 import { messages } from "./browse.js";
 import { assignments, clientCell } from "./members.js";
+import { remoteStorage, uploadedBytes, uploadedTier } from "./remote.js";
 
 const state = (node) =>
   node.state === "ready" ? good("ready") : node.state === "silent" ? warned("unreachable") : failed(node.state === "away" ? "offline" : node.state);
@@ -56,7 +57,7 @@ const overview = {
         ...(lines.produce_p99_ms ? [{ title: "Produce latency", unit: `p99, node ${data.node}`, lines: [{ name: "p99", values: lines.produce_p99_ms }], show: duration, isLog: true }] : []),
         ...(lines.log_bytes.length ? [{ title: "Log size", unit: "by node", lines: lines.log_bytes, show: size }] : []),
       ])}
-      <h2>Nodes</h2>${table(NODE_HEADERS, nodeRows(health.nodes, data.node), "", "Nodes")}${command("chronik status")}`;
+      <h2>Nodes</h2>${table(NODE_HEADERS, nodeRows(health.nodes, data.node), "", "Nodes")}${remoteStorage(health.remote_storage)}${command("chronik status")}`;
   },
 };
 
@@ -95,7 +96,9 @@ const topic = {
   draw(data, app, [name, tab = "messages"], query) {
     const sum = (field) => data.partitions.reduce((all, partition) => all + (field(partition) ?? 0), 0);
     const records = sum(({ start, end }) => end - start);
-    return html`<h1>${name}</h1><p class="sub">${data.is_compacted ? "≤ " : ""}${counted(records, "record")}, ${data.partitions.some(({ size_bytes: bytes }) => bytes !== null) ? `${size(sum(({ size_bytes: bytes }) => bytes))},` : ""}
+    const tier = uploadedTier(data);
+    const uploaded = tier && uploadedBytes(data) !== null ? ` ${size(uploadedBytes(data))} ${tier},` : "";
+    return html`<h1>${name}</h1><p class="sub">${data.is_compacted ? "≤ " : ""}${counted(records, "record")}, ${data.partitions.some(({ size_bytes: bytes }) => bytes !== null) ? `${size(sum(({ size_bytes: bytes }) => bytes))}${tier ? " local" : ""},` : ""}${uploaded}
       ${counted(data.partitions.length, "partition")}, ${rate(data.rate)} per second</p>
       <div class="tabs" role="navigation" aria-label="Topic sections">${Object.entries(TABS).map(([key, text]) => html`<a href=${link("topics", name, key)} aria-current=${key === tab ? "page" : nothing}>${text}</a>`)}</div>
       ${(TOPIC_TABS[tab] ?? TOPIC_TABS.messages)(data, app, name, query)}`;
@@ -109,12 +112,14 @@ const SOURCES = { topic: "this topic", node: "node", cluster: "cluster", start: 
 
 const TOPIC_TABS = {
   messages: (data, app, name, query) => messages(app, name, data, query),
-  partitions: (data, app, name) => html`${table(
-    [["Partition"], ["Leader"], ["Replicas"], ["In sync"], ["Start offset", "n wide"], ["End offset", "n"], ["Size", "n"]],
+  partitions: (data, app, name, _, tier = uploadedTier(data)) => html`${table(
+    [["Partition"], ["Leader"], ["Replicas"], ["In sync"], ["Start offset", "n wide"], ...(data.is_tiered ? [["Local start", "n wide"]] : []), ["End offset", "n"],
+      ...(tier ? [["Local size", "n"], [data.is_tiered ? "Remote size" : "Backup size", "n"]] : [["Size", "n"]])],
     data.partitions.map((partition) => row([
       [partition.partition], [partition.leader === null ? failed("offline") : `node ${partition.leader}`], [partition.replicas.join(", ")],
       [partition.in_sync.length === partition.replicas.length ? good("all") : warned(partition.in_sync.join(", ") || "none")],
-      [count(partition.start), "n wide"], [count(partition.end), "n"], [size(partition.size_bytes), "n"],
+      [count(partition.start), "n wide"], ...(data.is_tiered ? [[count(partition.local_start), "n wide"]] : []), [count(partition.end), "n"],
+      [size(partition.size_bytes), "n"], ...(tier ? [[size(partition.remote_bytes), "n"]] : []),
     ])), "", "Partitions")}
     <p class="actions">${button(app, "Add partitions…", {
       title: `Partitions of ${name}`, path: `${path(name)}/partitions`, verb: "Add", text: "Adding partitions changes which partition a key maps to.",

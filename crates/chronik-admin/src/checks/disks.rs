@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Finding, Subject};
 use crate::doctor::SecondSample;
-use crate::snapshot::Snapshot;
+use crate::snapshot::{Retention, Snapshot};
 
 const CHECK: &str = "disks";
 /// A disk with a smaller percentage of free space gets a warning.
@@ -37,8 +37,8 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Reports disks that the logs will fill within a day. Only log growth counts, up to the retention limits. Other
-/// programs' files and replicas that are catching up are ignored, because their growth is temporary.
+/// Reports disks that the logs will fill within a day. Only log growth counts, up to the local retention limits.
+/// Other programs' files and replicas that are catching up are ignored, because their growth is temporary.
 pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let findings = second.disks.iter().filter_map(|(node, later)| {
         let (first, later) = (snapshot.disks.get(node)?.as_ref().ok()?, later.as_ref().ok()?);
@@ -47,8 +47,10 @@ pub(super) fn check_growth(snapshot: &Snapshot, second: &SecondSample) -> Vec<Fi
             snapshot.layout.partition(id).filter(|partition| partition.in_sync.contains(node))?;
             let grown = size.checked_sub(first.partitions.get(id).copied().unwrap_or(0))?;
             let rate = grown.saturating_mul(1_000).checked_div(second.elapsed_ms)?;
-            let by_age = settings.retention_ms.map(|ms| rate.saturating_mul(ms.unsigned_abs() / 1_000));
-            let size_max = by_age.into_iter().chain(settings.retention_bytes).min().unwrap_or(u64::MAX);
+            let total = Retention { ms: settings.retention_ms, bytes: settings.retention_bytes };
+            let retention = settings.local_retention.unwrap_or(total);
+            let by_age = retention.ms.map(|ms| rate.saturating_mul(ms.unsigned_abs() / 1_000));
+            let size_max = by_age.into_iter().chain(retention.bytes).min().unwrap_or(u64::MAX);
             Some((&*id.topic, rate, size_max.saturating_sub(*size)))
         });
         let growing: Vec<(&str, u64, u64)> = growing.collect();

@@ -15,6 +15,7 @@ mod partitions;
 mod quorum;
 mod racks;
 mod reach;
+mod remote;
 mod retention;
 mod scrape;
 mod streams;
@@ -27,11 +28,12 @@ use chronik_types::TimestampMs;
 use serde::Serialize;
 
 use crate::doctor::SecondSample;
-use crate::http_port::get_from_all;
+use crate::http_port::get_from_others;
 use crate::snapshot::Snapshot;
 
 pub(crate) use clusters::check as check_cluster_ids;
 pub(crate) use groups::is_rebalance_stalled;
+pub(crate) use remote::CHECK as REMOTE_CHECK;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -104,6 +106,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         partitions::check_writable,
         partitions::check_under_replicated,
         disks::check,
+        remote::check,
         loss::check,
         groups::check,
         streams::check,
@@ -150,7 +153,7 @@ pub(crate) fn run_http_checks(
     deadline: Deadline,
 ) -> (Vec<Finding>, Option<String>) {
     let sent_at = now();
-    let mut responses: BTreeMap<_, _> = get_from_all(client, "/metrics", deadline)
+    let mut responses: BTreeMap<_, _> = get_from_others(client, None, "/metrics", deadline)
         .into_iter()
         .map(|(node, result)| (node, result.map_err(|error| error.to_string())))
         .collect();

@@ -9,7 +9,7 @@ use super::Finding;
 use crate::disks::replica_bytes;
 use crate::offsets::Offsets;
 use crate::snapshot::Snapshot;
-use crate::text::counted;
+use crate::text::format_duration;
 
 const CHECK: &str = "retention";
 
@@ -51,13 +51,21 @@ pub(super) fn check_age(
     findings
 }
 
-/// Reports topics whose `retention.bytes`, which applies per partition, exceeds a node's free disk space.
+/// Reports topics whose `retention.bytes`, which applies per partition, exceeds a node's free disk space. For tiered
+/// topics, that is `local.retention.bytes`.
 pub(super) fn check_disk_space(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (name, topic) in &snapshot.layout.topics {
-        let Some(limit) = snapshot.settings.get(name).and_then(|settings| settings.retention_bytes) else {
-            continue;
+        let Some(settings) = snapshot.settings.get(name) else { continue };
+        // A local time limit usually ends the growth long before the total size limit does.
+        let (setting, limit) = match settings.local_retention {
+            Some(local) if local.ms != settings.retention_ms && local.bytes == settings.retention_bytes => {
+                continue;
+            }
+            Some(local) => ("local.retention.bytes", local.bytes),
+            None => ("retention.bytes", settings.retention_bytes),
         };
+        let Some(limit) = limit else { continue };
         for (node, disks) in &snapshot.disks {
             let Some(free) = disks.as_ref().ok().and_then(|disks| disks.free_bytes) else { continue };
             let hosted = topic.partitions.iter().filter(|partition| partition.replicas.contains(node));
@@ -68,22 +76,15 @@ pub(super) fn check_disk_space(snapshot: &Snapshot) -> Vec<Finding> {
             let growth: u64 = growth.fold(0, u64::saturating_add);
             if growth > free {
                 let sentence = format!(
-                    "{name}: retention.bytes applies per partition, so the topic can grow by {} GB on node \
+                    "{name}: {setting} applies per partition, so the topic can grow by {} GB on node \
                      {node}, which has {} GB free",
                     growth / 1_000_000_000,
                     free / 1_000_000_000
                 );
-                findings.push(Finding::warning(CHECK, sentence).advise("lower retention.bytes"));
+                findings.push(Finding::warning(CHECK, sentence).advise(format!("lower {setting}")));
                 break;
             }
         }
     }
     findings
-}
-
-/// Formats a duration, rounded to its largest unit: `12 days`.
-fn format_duration(ms: i64) -> String {
-    let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
-    let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= *unit_ms).unwrap_or((1, "millisecond"));
-    counted(ms.saturating_add(unit_ms / 2) / unit_ms, unit)
 }

@@ -13,7 +13,9 @@ use crate::groups::{Group, Member, Topology};
 use crate::layout::{Layout, Partition, Topic};
 use crate::offsets::{OffsetAndTimestamp, Offsets};
 use crate::overview::Overview;
-use crate::snapshot::{Snapshot, TopicSettings};
+use crate::snapshot::{Retention, Snapshot, TopicSettings};
+
+mod remote;
 
 /// Builds a cluster with three voters and the given active nodes. Each topic is `NAME MIN_ISR REPLICAS/ISR…`; the first
 /// in-sync replica is the leader.
@@ -42,6 +44,7 @@ fn cluster(active: &[i32], topics: &[&str]) -> Snapshot {
             is_compacted: false,
             retention_ms: None,
             retention_bytes: None,
+            local_retention: None,
         };
         snapshot.settings.insert(name.into(), settings);
     }
@@ -149,6 +152,9 @@ fn disk_forecast_counts_only_log_growth_within_retention() {
     assert_eq!(run(&snapshot, disk(1_000, &[100])), [""; 0], "another program used the space");
     snapshot.settings.get_mut("orders").unwrap().retention_ms = Some(3_600_000);
     assert_eq!(run(&snapshot, disk(90_000, &[115])), [""; 0], "retention limits the growth");
+    let settings = snapshot.settings.get_mut("orders").unwrap();
+    settings.local_retention = Some(Retention { ms: settings.retention_ms.take(), bytes: None });
+    assert_eq!(run(&snapshot, disk(90_000, &[115])), [""; 0], "local retention limits the growth");
 }
 
 #[test]
@@ -178,6 +184,22 @@ fn retention_bytes_applies_per_partition() {
         snapshot.settings.get_mut("orders").unwrap().retention_bytes = Some(limit);
         assert_eq!(retention::check_disk_space(&snapshot).len(), count);
     }
+}
+
+#[test]
+fn only_local_retention_of_a_tiered_topic_needs_disk_space() {
+    let mut snapshot = Snapshot { disks: disk(5_000, &[]), ..cluster(&[1], &["orders 1 1/1 1/1"]) };
+    let total = Some(900_000_000_000);
+    let mut run = |ms, bytes| {
+        let settings = snapshot.settings.get_mut("orders").unwrap();
+        (settings.retention_bytes, settings.local_retention) = (total, Some(Retention { ms, bytes }));
+        messages(retention::check_disk_space(&snapshot))
+    };
+    assert_eq!(run(None, Some(2_000_000_000)), [""; 0]);
+    assert_eq!(run(Some(3_600_000), total), [""; 0]);
+    let wanted = "orders: local.retention.bytes applies per partition, so the topic can grow by 6 GB on node 1, which \
+                  has 5 GB free";
+    assert_eq!(run(None, Some(3_000_000_000)), [wanted]);
 }
 
 #[test]

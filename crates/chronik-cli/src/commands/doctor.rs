@@ -18,8 +18,8 @@ use crate::session::Session;
  --format json"
 )]
 pub(crate) struct Arguments {
-    /// Run only these checks: reach, advertised, quorum, nodes, partitions, versions, disks, loss, retention, groups,
-    /// balance, limits, clocks, data, exposed.
+    /// Run only these checks: reach, advertised, quorum, nodes, partitions, versions, disks, remote, loss, retention,
+    /// groups, balance, limits, clocks, data, exposed.
     #[arg(value_name = "CHECK", value_parser = PossibleValuesParser::new(CHECKS), hide_possible_values = true)]
     checks: Vec<String>,
     /// Exit with code 10 on warnings (!) too; notes (i) never affect the exit code.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_admin::{NodeState, Overview, Snapshot};
+use chronik_admin::{NodeState, Overview, RemoteStatus, Snapshot, format_span, with_separators};
 use chronik_client::Deadline;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -46,8 +46,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 }
 
 fn fetch_overview(session: &mut Session, without: Option<i32>) -> Result<Overview, CliError> {
-    let snapshot = session.execute(Snapshot::take)?;
-    let Some(node) = without else { return Ok(Overview::new(&snapshot)) };
+    let mut snapshot = session.execute(Snapshot::take)?;
+    let Some(node) = without else {
+        let operations = snapshot.operations;
+        snapshot.set_remote(
+            session.execute(|client, deadline| {
+                Ok(RemoteStatus::fetch(client, operations, None, None, deadline))
+            })?,
+        );
+        return Ok(Overview::new(&snapshot));
+    };
     if !snapshot.layout.has_node(node)
         && !snapshot.dedicated_controllers.contains_key(&node)
         && !snapshot.offline_nodes().contains(&node)
@@ -115,6 +123,38 @@ fn print(session: &mut Session, overview: &Overview, is_stop_check: bool) -> Res
         }
         output.table(&table)?;
     }
+    for line in overview.remote_storage.iter().flat_map(remote_lines) {
+        output.line(&line)?;
+    }
     output.findings(&overview.findings, false)?;
     Ok(exit)
+}
+
+/// Summarizes remote storage: its location, sizes, upload lag, checkpoint age and last error.
+fn remote_lines(remote: &RemoteStatus) -> Vec<String> {
+    let Some(summary) = &remote.summary else {
+        let reason = remote.missing.first().map_or("no node has reported yet", String::as_str);
+        return vec![format!("Remote storage: unknown: {reason}")];
+    };
+    let seconds = |ms: u64| format!("{} s", with_separators(ms / 1_000));
+    let bucket = &summary.bucket;
+    let checkpoint = if bucket.has_checkpoint {
+        format!("checkpoint age {}", seconds(bucket.checkpoint_age_ms))
+    } else {
+        "no checkpoint yet".to_owned()
+    };
+    let mut lines = vec![format!(
+        "Remote storage{}: {} tiered, {} backup only; upload lag {}, {}; {checkpoint}",
+        bucket.location.as_ref().map(|location| format!(" {location}")).unwrap_or_default(),
+        bytes(bucket.remote_bytes),
+        bytes(bucket.backup_bytes),
+        bytes(summary.upload_lag_bytes),
+        seconds(summary.upload_lag_ms),
+    )];
+    lines.extend(summary.last_error.as_ref().map(|error| {
+        let message = error.message.as_deref().unwrap_or("see its log");
+        format!("  last error, {} ago on node {}: {message}", format_span(error.age_ms), error.node)
+    }));
+    lines.extend(remote.missing.iter().map(|reason| format!("  not included: {reason}")));
+    lines
 }

@@ -1,6 +1,6 @@
 //! `topic describe`: shows a topic's settings and partitions.
 
-use chronik_admin::{PartitionDetail, TopicDetail, counted, describe_topics, with_separators};
+use chronik_admin::{PartitionDetail, TopicDetail, add_tiers, counted, describe_topics, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -35,7 +35,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 }
 
 fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let topics = session.execute(|client, deadline| describe_topics(client, &arguments.topics, deadline))?;
+    let topics = session.execute(|client, deadline| {
+        let mut topics = describe_topics(client, &arguments.topics, deadline)?;
+        add_tiers(client, &mut topics, deadline)?;
+        Ok(topics)
+    })?;
     if session.is_json() {
         session.output.json(&DescribeOutput { topics: &topics })?;
         return Ok(Exit::Success);
@@ -45,19 +49,45 @@ fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> 
             session.output.line("")?;
         }
         session.output.line(&summary(topic))?;
-        let mut table =
-            Table::new(&["PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ">START", ">END", ">SIZE"]);
-        for partition in &topic.partitions {
-            table.row(row(partition));
-        }
-        session.output.table(&table)?;
+        session.output.table(&if topic.is_tiered() { tiered_table(topic) } else { table(topic) })?;
     }
     Ok(Exit::Success)
 }
 
+fn table(topic: &TopicDetail) -> Table {
+    let mut table = Table::new(&["PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ">START", ">END", ">SIZE"]);
+    for partition in &topic.partitions {
+        table.row(row(partition));
+    }
+    table
+}
+
+fn tiered_table(topic: &TopicDetail) -> Table {
+    let mut table = Table::new(&[
+        "PARTITION",
+        ">LEADER",
+        "REPLICAS",
+        "IN SYNC",
+        ">START",
+        ">LOCAL START",
+        ">END",
+        ">LOCAL SIZE",
+        ">REMOTE SIZE",
+    ]);
+    for partition in &topic.partitions {
+        let [index, leader, replicas, in_sync, start, end, size] = row(partition);
+        let (local_start, remote_size) =
+            (offset(partition.local_start), dash(partition.remote_bytes.map(bytes)));
+        table.row([index, leader, replicas, in_sync, start, local_start, end, size, remote_size]);
+    }
+    table
+}
+
+fn offset(offset: Option<i64>) -> String {
+    dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(with_separators))
+}
+
 fn row(partition: &PartitionDetail) -> [String; 7] {
-    let offset =
-        |offset: Option<i64>| dash(offset.and_then(|offset| u64::try_from(offset).ok()).map(with_separators));
     let is_fully_replicated = partition.in_sync.len() == partition.replicas.len();
     let in_sync = if is_fully_replicated {
         "all".to_owned()

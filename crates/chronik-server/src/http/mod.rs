@@ -12,6 +12,7 @@ mod cluster;
 mod console;
 mod key;
 mod login;
+mod remote_report;
 mod routes;
 mod site;
 mod transport;

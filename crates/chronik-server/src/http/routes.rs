@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_admin::RemoteReport;
 use chronik_console::Console;
 use chronik_disk::DiskState;
 use hyper::body::Incoming;
@@ -64,6 +65,7 @@ pub(super) async fn handle(site: &Site, request: Request<Incoming>, caller: Call
     if is_console_route && matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
         return match &site.console {
             Some(shared) => api::handle(site, shared, request, caller).await,
+            None if path == RemoteReport::PATH => (remote_figures(site, &request), false),
             None => (respond_json(StatusCode::FORBIDDEN, &json!({ "error": NO_CONSOLE.trim() })), false),
         };
     }
@@ -105,6 +107,15 @@ pub(super) async fn handle(site: &Site, request: Request<Incoming>, caller: Call
             false,
         ),
     }
+}
+
+/// The report on remote storage if the console is off. It then discloses no more than `/metrics` does.
+fn remote_figures(site: &Site, request: &Request<Incoming>) -> HttpResponse {
+    let mut parameters = request.uri().query().unwrap_or_default().split('&');
+    let topic = parameters.find_map(|parameter| parameter.strip_prefix("topic="));
+    let report =
+        site.telemetry.as_ref().and_then(|telemetry| super::remote_report::describe(telemetry, topic));
+    respond_json(StatusCode::OK, &json!(report.map(RemoteReport::without_details)))
 }
 
 /// Responds to a caller without the required token.

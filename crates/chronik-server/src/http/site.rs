@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
-use chronik_admin::{ClientConnection, Event};
+use chronik_admin::{ClientConnection, Event, RemoteReport};
 use chronik_broker::{ClientInfo, Connection};
 use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties};
 use chronik_console::{Access, ClusterTarget, Console, ConsoleHost, OriginGuard};
@@ -255,6 +255,10 @@ impl ConsoleHost for NodeEnvironment {
             }
         };
         Some(self.telemetry.requests.open().into_iter().map(connected).collect())
+    }
+
+    fn remote_report(&self, topic: Option<&str>) -> Option<RemoteReport> {
+        super::remote_report::describe(&self.telemetry, topic)
     }
 
     fn produce_p99_ms(&self) -> Option<f64> {

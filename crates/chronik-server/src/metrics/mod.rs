@@ -46,6 +46,7 @@ use crate::node_sources::NodeSources;
 
 pub use exposition::{OPENMETRICS, PLAIN};
 pub(crate) use host::Host;
+pub(crate) use remote::checkpoint_age_ms;
 pub use rows::SeriesLimits;
 
 use bounds::RemoteBounds;
