@@ -32,6 +32,11 @@ def responds(host: str, port: int, timeout_s: float = 2.0) -> bool:
         return False
 
 
+def settings_of(configs: dict[str, str]) -> dict[str, str]:
+    """Return Chronik's environment variables for broker configs."""
+    return {"CHRONIK_" + name.upper().replace(".", "_"): value for name, value in configs.items()}
+
+
 class Daemon:
     """One broker process with its own data directory."""
 
@@ -164,7 +169,7 @@ class Chronik(Daemon):
             **inherited,
             "CHRONIK_KAFKA_PORT": str(self.port),
             "CHRONIK_DATA_DIR": str(self.data_dir),
-            **{"CHRONIK_" + name.upper().replace(".", "_"): value for name, value in self.configs.items()},
+            **settings_of(self.configs),
             **self.settings,
         }
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from share_brokers import Brokers, Topic
+from brokers import Brokers, Topic
 from share_clusters import start_stopped_nodes, three_nodes
 from share_group import ShareGroup
 

@@ -7,10 +7,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import probes
-from share_brokers import Brokers
+from brokers import Brokers
 
 from cluster import Cluster
-from daemon import Daemon
+from daemon import Daemon, settings_of
 from kafka_cluster import KafkaCluster
 from schema_codec import Schemas
 
@@ -22,11 +22,6 @@ REPLICATION_CONFIGS = {
     "share.coordinator.state.topic.min.isr": "2",
     "min.insync.replicas": "2",
 }
-
-
-def settings_of(configs: dict[str, str]) -> dict[str, str]:
-    """Return Chronik's environment variables for broker configs."""
-    return {"CHRONIK_" + name.upper().replace(".", "_"): value for name, value in configs.items()}
 
 
 @contextmanager

@@ -26,8 +26,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from brokers import GROUP_KEY, LATEST, Brokers, Topic, error_code
 from confluent_kafka import Producer
-from share_brokers import GROUP_KEY, LATEST, Brokers, Topic, error_code
 from share_clusters import start_stopped_nodes, three_nodes
 from share_group import RESET, ShareGroup, partitions_of
 from share_load import CLIENTS, PROGRESS_TIMEOUT_S, Load

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 
-from share_brokers import (
+from brokers import (
     GROUP_KEY,
     GROUP_RESOURCE,
     SHARE_KEY,

@@ -23,8 +23,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from brokers import LATEST, await_value
 from confluent_kafka import Producer
-from share_brokers import LATEST, await_value
 from share_group import ShareGroup
 from share_history import Delivery
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from share_brokers import Brokers, Record, Topic, decode_records, error_code
+from brokers import Brokers, Record, Topic, decode_records, error_code
 
 from checks import expect
 from cluster import eventually

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from share_brokers import Brokers, Topic, await_value
+from brokers import Brokers, Topic, await_value
 from share_clusters import start_stopped_nodes
 from share_group import DELIVERY_LIMIT, DLQ_NAME, LOCK_DURATION, ShareGroup, context_of, new_dlq
 from share_history import violations

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from brokers import TOPIC_RESOURCE, Brokers, Error, Record, Topic, await_value
 from confluent_kafka import Producer
-from share_brokers import TOPIC_RESOURCE, Brokers, Error, Record, Topic, await_value
 from share_group import (
     ARCHIVED,
     ARCHIVING,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from share_brokers import Error, Topic, await_value
+from brokers import Error, Topic, await_value
 from share_group import DELIVERY_LIMIT, LOCK_DURATION, SHORT_LOCK_MS, ShareGroup
 from share_session import (
     ACCEPT,

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import pytest
-from share_brokers import (
+from brokers import (
     EARLIEST,
     STATE_TOPIC,
     TOPIC_RESOURCE,

@@ -6,8 +6,8 @@ import itertools
 import time
 
 import pytest
+from brokers import LATEST, Brokers, Error, Topic, await_value
 from confluent_kafka import Producer
-from share_brokers import LATEST, Brokers, Error, Topic, await_value
 from share_group import RESET, ShareGroup, dead_offsets, new_dlq
 from share_session import ACCEPT, GAP, REJECT, RELEASE, Session, deliveries
 

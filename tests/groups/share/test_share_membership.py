@@ -6,7 +6,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from share_brokers import GROUP_RESOURCE, Brokers, Error, Topic, await_value
+from brokers import GROUP_RESOURCE, Brokers, Error, Topic, await_value
 from share_group import LEAVE, RESET, ShareGroup, partitions_of
 from share_session import ACCEPT, deliveries
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import probes
 import pytest
+from brokers import TOPIC_RESOURCE, Brokers, Error, Topic, await_value
 from prometheus_client.parser import text_string_to_metric_families
-from share_brokers import TOPIC_RESOURCE, Brokers, Error, Topic, await_value
 from share_group import DLQ_NAME, LOCK_DURATION, SHORT_LOCK_MS, ShareGroup, new_dlq
 from share_session import ACCEPT, REJECT, RELEASE, RENEW, deliveries
 

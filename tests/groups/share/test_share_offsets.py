@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from share_brokers import Brokers, Error, Topic, await_value
+from brokers import Brokers, Error, Topic, await_value
 from share_group import ShareGroup
 from share_session import ACCEPT, REJECT, RELEASE, Session, deliveries
 

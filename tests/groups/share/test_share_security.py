@@ -6,14 +6,15 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from share_brokers import SHARE_KEY, Brokers, Error, Topic, await_value, error_code
-from share_clusters import REPLICATION_CONFIGS, settings_of
+from brokers import SHARE_KEY, Brokers, Error, Topic, await_value, error_code
+from share_clusters import REPLICATION_CONFIGS
 from share_group import DLQ_NAME, STATE_APIS, ShareGroup, dead_offsets, new_dlq
 from share_session import ACCEPT, REJECT, Deliveries, Session, deliveries
 
 import security
 import wire
 from cluster import Cluster
+from daemon import settings_of
 from data import topic_name
 from schema_codec import Message, Schemas
 

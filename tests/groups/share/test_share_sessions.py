@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from share_brokers import Error, Topic, await_value, error_code
+from brokers import Error, Topic, await_value, error_code
 from share_group import ShareGroup
 from share_session import ACCEPT, CLOSE, Deliveries, Fetched, Session, deliveries
 

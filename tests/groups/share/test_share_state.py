@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from share_brokers import SHARE_KEY, STATE_TOPIC, TOPIC_RESOURCE, Brokers, Error, Topic, error_code
+from brokers import SHARE_KEY, STATE_TOPIC, TOPIC_RESOURCE, Brokers, Error, Topic, error_code
 from share_group import ACKNOWLEDGED, ARCHIVED, AVAILABLE, STATE_APIS, ShareGroup, text_of
 from share_session import ACCEPT, REJECT, RELEASE, deliveries
 

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from share_brokers import STATE_TOPIC, Brokers, Error, Topic, await_value
+from brokers import STATE_TOPIC, Brokers, Error, Topic, await_value
 from share_group import ACKNOWLEDGED, ARCHIVED, AVAILABLE, RESET, ShareGroup, text_of
 from share_session import ACCEPT, REJECT, RELEASE, deliveries
 

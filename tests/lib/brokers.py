@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import TypeVar
+from typing import Self, TypeVar
 
 from kafka.record import MemoryRecords
 
@@ -274,7 +274,7 @@ class Topic:
         name: str = "",
         configs: dict[str, str] | None = None,
         replicas: list[int] | None = None,
-    ) -> Topic:
+    ) -> Self:
         """Create a topic. Each partition has these replicas, by default on all nodes."""
         topic: Message = {"Name": name or topic_name("queue")}
         topic["Configs"] = [{"Name": key, "Value": value} for key, value in (configs or {}).items()]
