@@ -18,7 +18,7 @@ install_prerequisites() {
             cargo-deny) install_cargo_deny ;;
             kafka) install_kafka ;;
             streams | connect | flink) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
-            streams-4.3.1) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
+            streams-4.3.1 | tiered-storage) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
             kafkajs) install_node_packages tests/clients/kafkajs ;;
             go) build_go_suite ;;
             rskafka) build_rskafka_suite ;;
@@ -28,6 +28,7 @@ install_prerequisites() {
             nginx) install_nginx ;;
             helm) install_conda helm helm kubernetes-helm=4.2 ;;
             kubernetes) install_conda kubernetes kube-apiserver kubernetes-server=1.34 kubernetes-client=1.34 etcd ;;
+            minio) install_conda minio minio minio-server=2025.01.20.14.49.07 ;;
             actionlint) install_conda actionlint actionlint actionlint=1.7 ;;
             rust-macos) install_conda rust-macos cargo rust=1.96 rust-std-aarch64-apple-darwin=1.96 ;;
             packaging)

@@ -40,6 +40,11 @@ pytest_suite transactions-connect "connect" 1 tests/transactions/test_connect.py
 pytest_suite transactions-flink "flink" 1 tests/transactions/test_flink.py
 pytest_suite transactions-failover "kafka" 1 tests/transactions/test_transaction_failover.py
 
+pytest_suite remote-topics "kafka $([ "$BROKER" = chronik ] || echo tiered-storage)" 1 \
+    tests/remote/test_remote_{configs,offsets}.py
+pytest_suite remote-cluster "kafka minio" 3 tests/remote/test_remote_{reads,replicas,cleanup,metrics}.py
+pytest_suite remote-lifecycle "kafka minio" 3 tests/remote/test_remote_{restore,startup,memory}.py
+
 pytest_suite security "openssl kcat kafka kafka-python-2.0.2 kafkajs go rskafka" 3 \
     tests/security/test_{secured_cluster,security_protocols,authentication,oauthbearer}.py
 pytest_suite sasl-listeners "openssl" 1 tests/security/test_{listener_security,built_in_users}.py
@@ -107,3 +112,6 @@ program_suite groups-consumer-protocol-figures "kafka go" consumer_protocol_figu
 
 share_figures() { limited "$PYTHON" tests/groups/share/share_figures.py --binary "$BINARY"; }
 program_suite groups-share-figures "kafka go" share_figures
+
+remote_figures() { limited "$PYTHON" tests/remote/remote_figures.py --binary "$BINARY"; }
+program_suite remote-figures "kafka minio tiered-storage" remote_figures

@@ -44,7 +44,7 @@ def kafka_libs() -> Path:
 
 
 def jars(name: str) -> Path:
-    """Return the directory of the jars of `streams`, `connect` or `flink`."""
+    """Return the directory of the jars of `streams`, `connect`, `flink` or `tiered-storage`."""
     program("java", "default-jdk-headless")
     return installed(CACHE / name / "libs", name)
 
@@ -58,6 +58,11 @@ def kafkajs() -> Path:
     """Return the directory of the KafkaJS test programs, which run with `node`."""
     program("node", "nodejs")
     return installed(ROOT / "tests/clients/kafkajs/node_modules", "kafkajs").parent
+
+
+def minio() -> Path:
+    """Return MinIO's server."""
+    return installed(CACHE / "minio/bin/minio", "minio")
 
 
 def go_suite() -> Path:
