@@ -1,11 +1,13 @@
 //! Reads evicted records. A read never waits: it is served from the cache, or starts a download that wakes its request.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Poll, Wake, Waker};
 
 use bytes::Bytes;
 use chronik_log::{AbortedTransaction, ReadData, ReadRequest, ReadResult};
+use chronik_metadata::PartitionKey;
 use chronik_protocol::records::BatchIter;
 use chronik_remote::{RemoteRead, RemoteRequest};
 use chronik_types::{ErrorCode, Offset, ProducerId};
@@ -27,6 +29,8 @@ pub(crate) struct DownloadWaker {
     is_awaited: AtomicBool,
     /// Whether one has ended, and the request once it is parked.
     state: Mutex<(bool, Option<Weak<dyn Watcher>>)>,
+    /// The partitions of the request for which a download has failed.
+    failed: Mutex<BTreeSet<PartitionKey>>,
 }
 
 impl DownloadWaker {
@@ -69,8 +73,12 @@ impl Remote {
     /// A waker for one request, if remote storage is in use.
     pub(crate) fn download_waker(&self) -> Option<Arc<DownloadWaker>> {
         self.access.as_ref().map(|_| {
-            let clock = Arc::clone(&self.cluster.clock);
-            Arc::new(DownloadWaker { clock, is_awaited: AtomicBool::new(false), state: Mutex::default() })
+            Arc::new(DownloadWaker {
+                clock: Arc::clone(&self.cluster.clock),
+                is_awaited: AtomicBool::new(false),
+                state: Mutex::default(),
+                failed: Mutex::default(),
+            })
         })
     }
 
@@ -122,8 +130,17 @@ impl Remote {
             prefetch_end_offset: local_start.get(),
         };
         let mut found = match reader.poll_read(partition.key(), head, wanted, &std_waker) {
+            // The request has waited to report a failure, and this read has only started the retry.
+            Poll::Pending if waker.is_some_and(|waker| waker.failed.lock().contains(&partition.key())) => {
+                return Err(ErrorCode::KafkaStorageError);
+            }
             Poll::Pending => return pending(),
-            Poll::Ready(Err(error)) => return Err(failed(&error)),
+            Poll::Ready(Err(error)) => {
+                if let Some(waker) = waker {
+                    waker.failed.lock().insert(partition.key());
+                }
+                return Err(failed(&error));
+            }
             Poll::Ready(Ok(found)) => found.ok_or_else(|| failed(&"the manifest ends before its head"))?,
         };
         if request.upper_bound_offset.get() < found.next_offset {
