@@ -60,6 +60,9 @@ struct Arguments {
     /// Add a share group and its consumers to each cluster.
     #[arg(long)]
     shares: bool,
+    /// Add a faulty bucket to each cluster, tier or back up its topics, and sometimes restore it.
+    #[arg(long)]
+    remote: bool,
     /// Kill cluster nodes and restart them at new addresses.
     #[arg(long)]
     new_addresses: bool,
@@ -144,10 +147,12 @@ impl Arguments {
                     compacted: self.compacted,
                     transactions: self.transactions,
                     shares: self.shares,
+                    remote: self.remote,
                     new_addresses: self.new_addresses,
                     cancels: self.cancels,
                     is_traced,
-                    ..Default::default()
+                    bug: cluster::PlantedBug::ALL.into_iter().find(|it| std::env::var("SIM_BUG") == Ok(format!("{it:?}"))),
+                    only: cluster::Rule::ALL.into_iter().find(|it| std::env::var("SIM_ONLY") == Ok(format!("{it:?}"))),
                 };
                 let outcome = cluster::run(seed, options);
                 let finding = outcome.finding.map(|finding| finding.to_string());
@@ -327,6 +332,8 @@ mod progress {
             } else {
                 format!("{report}\nshare group: {}", counts.shares)
             };
+            let report =
+                if counts.remote.puts == 0 { report } else { format!("{report}\nbucket: {}", counts.remote) };
             let idle = &state.idle_seeds;
             if idle.is_empty() {
                 report

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_sim::cluster::{Counts, Fault, MessageCounts, Options, PlantedBug, Rule, ShareCounts, run};
+use chronik_sim::cluster::{Counts, Fault, MessageCounts, Options, PlantedBug, RemoteCounts, Rule, ShareCounts, run};
 
 /// The number of seeds run here. `scripts/test simulation` continues with the following seeds.
 const SEEDS: u64 = 40;
@@ -11,6 +11,8 @@ const SEEDS: u64 = 40;
 const TRANSACTIONAL_SEEDS: u64 = 12;
 /// The number of seeds that also run with a share group.
 const SHARE_SEEDS: u64 = 8;
+/// The number of seeds that also run with remote storage.
+const REMOTE_SEEDS: u64 = 8;
 /// The number of seeds within which a planted bug must be detected.
 const SEARCH_SEEDS: u64 = 400;
 
@@ -88,6 +90,8 @@ fn assert_detected_with(
     // The same history must pass without the bug. Other tests already run the first seeds with default options.
     let covered_seeds = if options.shares {
         SHARE_SEEDS
+    } else if options.remote {
+        REMOTE_SEEDS
     } else if options.transactions {
         TRANSACTIONAL_SEEDS
     } else {
@@ -214,22 +218,23 @@ fn share_groups_finish_every_record() {
     assert!(seen.confirmed > 1_000 && seen.redeliveries > 100 && seen.dead_letters > 50, "{seen}");
 }
 
-/// Like `planted_bug_tests`, for histories with a share group.
-macro_rules! share_bug_tests {
-    ($($name:ident at $seed:literal: $bug:ident breaks $rule:ident $words:literal;)+) => {
+/// Like `planted_bug_tests`, for histories with one of the options. It also lists the bugs and their rules in a constant.
+macro_rules! option_bug_tests {
+    ($option:ident, $list:ident; $($name:ident at $seed:literal: $bug:ident breaks $rule:ident $words:literal;)+) => {
         $(
             #[test]
             fn $name() {
-                let options = Options { shares: true, ..Options::default() };
+                let options = Options { $option: true, ..Options::default() };
                 assert_detected_with(&options, $seed, PlantedBug::$bug, &[], Rule::$rule, $words);
             }
         )+
 
-        const SHARE_BUGS: &[(PlantedBug, Rule)] = &[$((PlantedBug::$bug, Rule::$rule),)+];
+        const $list: &[(PlantedBug, Rule)] = &[$((PlantedBug::$bug, Rule::$rule),)+];
     };
 }
 
-share_bug_tests! {
+option_bug_tests! {
+    shares, SHARE_BUGS;
     detects_locks_that_expire_early at 2: ExpireLocksEarly breaks ShareLocks "holds it until";
     detects_ignored_renewals at 0: ReleaseOnRenewal breaks ShareLocks "holds it until";
     detects_redelivery_by_the_same_leader at 0: ReleaseOnAccept breaks ShareRedelivery "in the same epoch";
@@ -239,6 +244,40 @@ share_bug_tests! {
     detects_deliveries_beyond_the_limit at 0: ExceedDeliveryLimit breaks ShareProgress "but the limit is";
     detects_missing_dead_letters at 0: AcceptOnReject breaks DeadLetters "is not in the dead-letter queue";
     detects_decreasing_share_member_epochs at 0: StaleMemberEpochs breaks ShareEpochs "decreased";
+}
+
+/// Checks TIER-1 to TIER-4, reads across both tiers, and restores.
+#[test]
+fn remote_storage_keeps_every_record() {
+    let mut seen = RemoteCounts::default();
+    for seed in 0..REMOTE_SEEDS {
+        let outcome = run(seed, Options { remote: true, ..Options::default() });
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --remote --seeds {seed} --trace");
+        seen += outcome.counts.remote;
+    }
+    let RemoteCounts { puts, gets, deleted, failures, late_writes, corrupt_reads, outages, restores } = seen;
+    assert!(500 < puts.min(gets).min(deleted), "{seen}");
+    assert!(![failures, late_writes, corrupt_reads, outages, restores].contains(&0), "{seen}");
+}
+
+option_bug_tests! {
+    remote, REMOTE_BUGS;
+    detects_evictions_without_a_checkpoint at 0: LoseCheckpoints breaks Reachable "the newest checkpoint ends at";
+    detects_evictions_before_the_upload at 0: EvictEarly breaks Reachable "the newest checkpoint ends at";
+    detects_altered_uploads at 0: AlterUploads breaks FinalOffsets "was uploaded as";
+    detects_lost_uploads at 0: LoseUploads breaks Checkpoints "is committed, but";
+    detects_deleted_objects_of_checkpoints at 0: DeleteManifestsEarly breaks Checkpoints "checkpoints/";
+    detects_uploads_that_never_catch_up at 0: RejectUploads breaks RemoteProgress "but uploaded up to";
+    detects_replicas_that_never_evict at 0: NeverEvict breaks RemoteProgress "has not evicted";
+    detects_garbage_that_remains at 0: IgnoreDeletions breaks RemoteProgress "is not deleted";
+    detects_start_offsets_without_evicted_records at 0: ForgetEvictedRecords breaks RemoteReads "no deletion or retention";
+    detects_consumer_resets_by_the_bucket at 0: ResetOnBucketErrors breaks RemoteReads "but out of range";
+    detects_skipped_uploaded_records at 0: SkipUploadedBatches breaks RemoteReads "skips to";
+    detects_visible_aborted_uploads at 0: HideUploadedAborts breaks RemoteReads "is_aborted: true";
+    detects_wrong_timestamp_lookups at 0: FindLaterOffsets breaks RemoteReads "is found at";
+    detects_producers_that_wait_for_the_bucket at 0: BlockOnBucket breaks Outage "is not acknowledged";
+    detects_backups_that_revive_deleted_keys at 0: DropTombstonesEarly breaks Restores "was deleted at";
+    detects_restores_of_older_checkpoints at 0: RestoreOlderCheckpoint breaks Restores "is restored as";
 }
 
 /// Compacted logs have separate checks for missing records.
@@ -275,10 +314,10 @@ macro_rules! planted_bug_tests {
         fn every_rule_and_every_planted_bug_has_a_test() {
             // `Nondeterminism` violates no broker invariant. It makes two runs of a seed differ.
             let bugs = [$(PlantedBug::$bug,)+ PlantedBug::Nondeterminism, PlantedBug::KeepOldAddresses];
-            let (share_bugs, share_rules): (Vec<_>, Vec<_>) = SHARE_BUGS.iter().copied().unzip();
-            let bugs = [&bugs[..], &TRANSACTIONAL_BUGS, &share_bugs].concat();
+            let (option_bugs, option_rules): (Vec<_>, Vec<_>) = SHARE_BUGS.iter().chain(REMOTE_BUGS).copied().unzip();
+            let bugs = [&bugs[..], &TRANSACTIONAL_BUGS, &option_bugs].concat();
             assert_eq!(PlantedBug::ALL.into_iter().find(|bug| !bugs.contains(bug)), None);
-            let rules = [&[$(Rule::$rule,)+ Rule::Defect, Rule::Transactions][..], &share_rules].concat();
+            let rules = [&[$(Rule::$rule,)+ Rule::Defect, Rule::Transactions][..], &option_rules].concat();
             assert_eq!(Rule::ALL.into_iter().find(|rule| !rules.contains(rule)), None);
         }
     };

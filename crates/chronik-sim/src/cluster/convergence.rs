@@ -13,10 +13,13 @@ use super::clients::{Client, GROUP, OUTPUT_TOPIC, OWNED_PARTITIONS, Producer};
 use super::effects::position;
 use super::node::Node;
 use super::planted_bugs::PlantedBug;
+use super::remote::Disaster;
 use super::world::World;
 
 /// The time limit for the cluster to start and create its topics.
 pub(super) const SET_UP_MS_MAX: u64 = 15_000;
+/// The time limit for a restore, during which the bucket has faults.
+const RESTORE_MS_MAX: u64 = 60_000;
 /// The time limit for convergence after the faults end. A broker that was offline for long regains its leaderships ten
 /// seconds after it returns.
 pub(super) const CONVERGENCE_MS_MAX: u64 = 15_000;
@@ -38,12 +41,15 @@ const SHARE_PROGRESS_MS: u64 = 2_000;
 impl World {
     /// Runs the whole history.
     pub(super) fn run(&mut self) {
-        if !self.wait_until(SET_UP_MS_MAX, "the cluster did not start", Self::not_started) {
+        let set_up_ms = if self.plan.start_ms() == 0 { SET_UP_MS_MAX } else { RESTORE_MS_MAX };
+        if !self.wait_until(set_up_ms, "the cluster did not start", Self::not_started) {
             return;
         }
+        self.checkers.check_restored();
         self.begin_faults();
         let load_ms = self.plan.load_ms;
-        if !self.run_until(self.now_ms + load_ms) {
+        let disaster = self.plan.remote.as_ref().and_then(|remote| remote.disaster);
+        if !self.run_until(self.now_ms + load_ms) || disaster == Some(Disaster::UnderLoad) {
             return;
         }
         self.heal();
@@ -51,7 +57,7 @@ impl World {
         if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
             return;
         }
-        if !self.run_while_share_group_advances() {
+        if !self.run_while_share_group_advances() || !self.run_while_consumers_advance() {
             return;
         }
         let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
@@ -101,6 +107,7 @@ impl World {
         if let Some(text) = images.first().and_then(|image| second_plan(image)) {
             self.checkers.report(Rule::Convergence, text);
         }
+        self.wait_for_remote_storage();
     }
 
     /// Runs until `missing` returns `None`, and reports a convergence violation if that takes too long. Returns whether
@@ -118,7 +125,11 @@ impl World {
     }
 
     /// Runs until `missing` returns `None`, the time is up or a rule is violated. Returns the last result of `missing`.
-    fn run_while(&mut self, within_ms: u64, missing: impl Fn(&Self) -> Option<String>) -> Option<String> {
+    pub(super) fn run_while(
+        &mut self,
+        within_ms: u64,
+        missing: impl Fn(&Self) -> Option<String>,
+    ) -> Option<String> {
         let end_ms = self.now_ms + within_ms;
         loop {
             let text = missing(self)?;
@@ -201,6 +212,11 @@ impl World {
                         state.isr,
                         state.elr
                     ));
+                    if let Some(head) =
+                        image.remote_head(chronik_metadata::PartitionKey { topic_id: topic.id, index })
+                    {
+                        self.trace.record(format_args!("END         {head:?}"));
+                    }
                 }
             }
         }
@@ -240,6 +256,7 @@ impl World {
                 Client::Committer(committer) => committer.is_idle(),
                 Client::Member(member) => member.has_converged(self.checkers.newest_generation(GROUP)),
                 Client::Transactor(transactor) => transactor.is_idle(),
+                Client::Scanner(scanner) => scanner.is_idle(),
                 Client::Admin(_)
                 | Client::Consumer(_)
                 | Client::ReadCommittedConsumer(_)
@@ -298,7 +315,10 @@ impl World {
                     ));
                 }
                 let positions = self.clients.iter().filter_map(|client| match client {
-                    Client::ReadCommittedConsumer(reader) if &*topic.name == OUTPUT_TOPIC => {
+                    // A lost marker may leave a transaction open.
+                    Client::ReadCommittedConsumer(reader)
+                        if &*topic.name == OUTPUT_TOPIC && !self.checkers.is_lossy() =>
+                    {
                         Some(reader.position(index.get()))
                     }
                     _ => None,

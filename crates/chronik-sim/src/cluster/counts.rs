@@ -34,6 +34,8 @@ pub struct Counts {
     pub exits: u64,
     /// The activity of the share group.
     pub shares: ShareCounts,
+    /// The use of remote storage.
+    pub remote: RemoteCounts,
 }
 
 impl AddAssign for Counts {
@@ -51,6 +53,52 @@ impl AddAssign for Counts {
         self.logs_cleaned += other.logs_cleaned;
         self.exits += other.exits;
         self.shares += other.shares;
+        self.remote += other.remote;
+    }
+}
+
+/// The use of the bucket, and its faults.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RemoteCounts {
+    /// Objects that were written.
+    pub puts: u64,
+    /// Reads of objects.
+    pub gets: u64,
+    /// Keys in deletions.
+    pub deleted: u64,
+    /// Operations that failed.
+    pub failures: u64,
+    /// Writes that took effect after their error, or after their process had exited.
+    pub late_writes: u64,
+    /// Reads that returned wrong or too few bytes.
+    pub corrupt_reads: u64,
+    /// Outages, for one node or for all.
+    pub outages: u64,
+    /// Clusters that were restored.
+    pub restores: u64,
+}
+
+impl AddAssign for RemoteCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.puts += other.puts;
+        self.gets += other.gets;
+        self.deleted += other.deleted;
+        self.failures += other.failures;
+        self.late_writes += other.late_writes;
+        self.corrupt_reads += other.corrupt_reads;
+        self.outages += other.outages;
+        self.restores += other.restores;
+    }
+}
+
+impl fmt::Display for RemoteCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { puts, gets, deleted, failures, late_writes, corrupt_reads, outages, restores } = self;
+        write!(
+            f,
+            "{puts} objects written, {gets} reads, {deleted} deleted, {failures} failed operations, {late_writes} \
+             late writes, {corrupt_reads} corrupt reads, {outages} outages, {restores} restores"
+        )
     }
 }
 
@@ -128,8 +176,8 @@ impl FaultCounts {
         self.0[fault as usize] += 1;
     }
 
-    pub(super) fn set(&mut self, fault: Fault, count: u64) {
-        self.0[fault as usize] = count;
+    pub(super) fn add_many(&mut self, fault: Fault, count: u64) {
+        self.0[fault as usize] += count;
     }
 
     /// The count for one kind of fault.

@@ -16,6 +16,8 @@ use chronik_raft::{Dropped, PeerMessage, RaftHandle, Transport};
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
 
+use super::remote::Call;
+
 /// A background task of a process. In the server, each runs on its own thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Task {
@@ -81,6 +83,8 @@ pub(super) enum Effect {
     Forward { incarnation: Incarnation, to: NodeId, frame: Bytes, done: ForwardCallback },
     /// Ends the process because a log directory went offline.
     Failed { incarnation: Incarnation },
+    /// Starts an operation on the bucket.
+    Bucket(Call),
     /// Responds to a request.
     Reply { request: u64, reply: Reply },
     /// Reports the node's new metadata image.

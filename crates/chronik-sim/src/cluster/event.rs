@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::effects::{Incarnation, Task};
 use super::network::{Endpoint, Network, Response};
+use super::remote::BucketEvent;
 
 /// An event in virtual time.
 pub(super) enum Event {
@@ -43,13 +44,17 @@ pub(super) enum Event {
     Check,
     /// A full disk has free space again.
     DiskEmptied { node: usize },
+    /// Something happens at the bucket.
+    Bucket(BucketEvent),
 }
 
 impl Event {
     /// The node that handles the event. The event is deferred while that node is paused.
     pub(super) fn node(&self, network: &Network) -> Option<usize> {
         match self {
-            Self::Task { incarnation, .. } => Some(incarnation.node),
+            Self::Task { incarnation, .. } | Self::Bucket(BucketEvent::Response { incarnation, .. }) => {
+                Some(incarnation.node)
+            }
             Self::Raft { to, .. } => Some(*to),
             Self::PeerLost { at, .. } | Self::PeerTried { at, .. } | Self::Campaign { at, .. } => Some(*at),
             Self::Request { stream, .. } | Self::Closed { stream } => {
@@ -67,6 +72,7 @@ impl Event {
             | Self::Wake { .. }
             | Self::Fault
             | Self::Check
+            | Self::Bucket(_)
             | Self::DiskEmptied { .. } => None,
         }
     }
@@ -92,6 +98,9 @@ impl Event {
             Self::Wake { client } => 10_000 + *client as u64,
             Self::Fault => 1,
             Self::Check => 2,
+            Self::Bucket(BucketEvent::Outage) => 3,
+            Self::Bucket(BucketEvent::Arrival { id }) => 11_000 + id,
+            Self::Bucket(BucketEvent::Response { id, .. }) => 12_000 + id,
             Self::DiskEmptied { node } => 20 + *node as u64,
         }
     }

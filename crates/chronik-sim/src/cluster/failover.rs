@@ -94,6 +94,7 @@ fn quiet() -> Plan {
         member_count: 0,
         transactor_count: 0,
         shares: None,
+        remote: None,
     }
 }
 

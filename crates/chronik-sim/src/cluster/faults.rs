@@ -29,12 +29,13 @@ const FULL_DISK_EXCUSES_MS: u64 = 1_000;
 /// The percentage of `PowerLossAndFile` faults that lose the whole disk.
 const NEW_DISK_PERCENT: u64 = 30;
 /// The largest wall clock jump.
-const HOUR_MS: i64 = 3_600_000;
+pub(super) const HOUR_MS: i64 = 3_600_000;
 
 impl World {
     /// Starts injecting faults.
     pub(super) fn begin_faults(&mut self) {
         self.network.is_faulty = true;
+        self.begin_outages();
         if let Some(removal) = self.plan.removal {
             self.clients.iter_mut().for_each(|client| client.remove(node_id(removal.node)));
         }
@@ -349,7 +350,7 @@ impl World {
     /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.network.heal();
-        self.is_healed = true;
+        (self.is_healed, self.healed_at_ms) = (true, self.now_ms);
         if self.bug == Some(PlantedBug::NeverHeal) {
             self.cut(Endpoint::Node(0), Endpoint::Node(1), FOREVER_MS);
         }

@@ -38,6 +38,7 @@ mod node;
 mod plan;
 mod planted_bugs;
 mod quorum;
+mod remote;
 mod removal;
 mod shares;
 mod watched_disk;
@@ -46,13 +47,14 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use checkers::{Finding, Rule};
-pub use counts::{Counts, FaultCounts, MessageCounts, ShareCounts};
+pub use counts::{Counts, FaultCounts, MessageCounts, RemoteCounts, ShareCounts};
 pub use plan::Fault;
 pub use planted_bugs::PlantedBug;
 
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
 use plan::Plan;
+use remote::RemotePlan;
 use shares::SharePlan;
 use world::World;
 
@@ -69,6 +71,8 @@ pub struct Options {
     pub transactions: bool,
     /// Whether to add a share group.
     pub shares: bool,
+    /// Whether to add a bucket, and to tier or back up the topics.
+    pub remote: bool,
     /// Whether nodes restart at new addresses.
     pub new_addresses: bool,
     /// Whether to reassign partitions in every history, and cancel many reassignments in progress.
@@ -103,6 +107,9 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         plan.transactor_count = 1 + usize::try_from(seed % 3).unwrap_or(0);
     }
     plan.shares = options.shares.then(|| SharePlan::draw(seed, &plan));
+    if options.remote {
+        plan.remote = Some(RemotePlan::draw(seed, &mut plan, options.faults.is_empty()));
+    }
     if options.new_addresses {
         plan.changes_addresses = true;
         plan.faults.push(Fault::Crash);
@@ -112,17 +119,16 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     let mut world = World::new(seed, plan, rng, options.bug, options.is_traced);
     world.trace.record(format_args!("{:?}", world.plan));
     world.checkers.only = options.only;
-    world.checkers.shares.plan = world.plan.shares;
-    world.checkers.strict_producer_count = u32::try_from(world.plan.producer_count).unwrap_or(0);
-    world.checkers.is_compacted = world.plan.is_compacted;
-    if !world.plan.admin.alters_min_insync {
-        world.checkers.min_insync = world.plan.min_insync.unsigned_abs().into();
-    }
+    world.configure_checkers();
     let logged = options.is_traced.then(LogLines::default);
     world.logged.clone_from(&logged);
+    let mut history = || {
+        world.run();
+        world.restore();
+    };
     let run = AssertUnwindSafe(|| match logged {
-        Some(logged) => tracing::subscriber::with_default(logged, || world.run()),
-        None => world.run(),
+        Some(logged) => tracing::subscriber::with_default(logged, history),
+        None => history(),
     });
     let result = catch_unwind(run);
     if let Err(panic) = result {
@@ -133,11 +139,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     if options.is_traced && !world.checkers.is_ok() {
         world.trace_state();
     }
-    let failed_sync_count = world.nodes.iter().map(|node| node.disk.failed_sync_count()).sum();
-    let flip_count = world.flip_count();
-    world.counts.faults.set(Fault::SyncError, failed_sync_count);
-    world.counts.faults.set(Fault::FlipRead, flip_count);
-    world.counts.shares.dead_letters = world.checkers.shares.dead_letter_count();
+    world.collect_counts();
     Outcome {
         finding: world.checkers.finding().cloned(),
         hash: world.hash,

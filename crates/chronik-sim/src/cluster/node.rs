@@ -12,19 +12,21 @@ use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions, ScrubberOptions};
 use chronik_metadata::MetadataLog as _;
 use chronik_raft::{RaftConfig, RaftDriver, RaftHandle};
+use chronik_remote::Store;
 use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
 
 use super::clients::SESSION_TIMEOUT_MS;
 use super::effects::{Effect, Effects, Incarnation, Links, Metadata, Outbox, PeersUp, Task, node_id};
 use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
+use super::remote::NodeBucket;
 use super::removal::Membership;
 use super::watched_disk::{DiskFaults, WatchedDisk};
 
 /// The data directory of every node.
 const DATA_DIR: &str = "/data";
 /// The wall clock time when the monotonic clock is 0, in November 2023.
-const START_MS: i64 = 1_700_000_000_000;
+pub(super) const START_MS: i64 = 1_700_000_000_000;
 
 /// The time shared by all nodes, and the skew of one node's wall clock.
 #[derive(Clone)]
@@ -243,6 +245,12 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     if let Some(shares) = &plan.shares {
         shares.configure(&mut config, plan, start.bug);
     }
+    if let Some(remote) = &plan.remote {
+        remote.configure(
+            &mut config,
+            Store::new(Arc::new(NodeBucket { incarnation, effects: effects.clone() })),
+        );
+    }
     if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {
         config.default_address.0.clone_from(&node.host);
         config.replication_address = Some(config.default_address.clone());
@@ -261,13 +269,16 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let opened = open_metadata(&disk, Path::new(DATA_DIR), raft, Box::new(outbox), now.monotonic);
     let OpenMetadata { driver, handle, replayed_to, lock } = opened.map_err(|error| describe(&error))?;
 
-    let options = ManagerOptions {
+    let mut options = ManagerOptions {
         boot_id: format!("boot-{}", node.boot),
         checkpoint_interval_ms: plan.checkpoint_ms,
         tail_ring_bytes_max: plan.tail_ring_bytes,
         open_files_max: 64,
         ..ManagerOptions::default()
     };
+    if let Some(remote) = &plan.remote {
+        options.retention_check_interval_ms = remote.retention_check_ms;
+    }
     let recovery = Recovery::begin(disk, PathBuf::from(DATA_DIR), options, &config, handle.image(), now);
     let failed = effects.clone();
     let mut recovered = recovery

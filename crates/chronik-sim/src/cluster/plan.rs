@@ -2,6 +2,7 @@
 //!
 //! Each history has a few kinds of fault, at its own rates, so that different seeds stress different code.
 
+use super::remote::RemotePlan;
 use super::removal::Removal;
 use super::shares::SharePlan;
 use crate::rng::Rng;
@@ -166,6 +167,8 @@ pub(super) struct Plan {
     pub(super) transactor_count: usize,
     /// The share group, if the history has one.
     pub(super) shares: Option<SharePlan>,
+    /// Remote storage, if the history has a bucket.
+    pub(super) remote: Option<RemotePlan>,
 }
 
 /// Short enough for the scrubber to find corruption before a history ends.
@@ -271,7 +274,23 @@ impl Plan {
             member_count: if rng.chance(40) { 1 + rng.index(3) } else { 0 },
             transactor_count: 0,
             shares: None,
+            remote: None,
         }
+    }
+
+    /// When the history starts. That of a restored cluster continues the time of the lost one.
+    pub(super) fn start_ms(&self) -> u64 {
+        self.remote.as_ref().and_then(|remote| remote.origin.as_ref()).map_or(0, |origin| origin.lost_at_ms)
+    }
+
+    /// Whether the cluster has the topic that transactions write to. A restored one has it without their producers.
+    pub(super) fn has_output_topic(&self) -> bool {
+        0 < self.transactor_count || self.remote.as_ref().is_some_and(|remote| remote.has_output_topic)
+    }
+
+    /// Whether the cluster has the topic with deleted keys.
+    pub(super) fn has_keys_topic(&self) -> bool {
+        self.is_compacted && self.remote.is_some()
     }
 }
 

@@ -150,6 +150,38 @@ pub enum PlantedBug {
     AcceptOnReject,
     /// Members of a share group see an earlier member epoch.
     StaleMemberEpochs,
+    /// The bucket acknowledges checkpoints without storing them.
+    LoseCheckpoints,
+    /// Replicas evict records that are not uploaded.
+    EvictEarly,
+    /// The bucket stores other records than those that were uploaded, with valid checksums.
+    AlterUploads,
+    /// The bucket acknowledges some data objects without storing them.
+    LoseUploads,
+    /// The cleanup deletes replaced manifests that the newest checkpoint still refers to.
+    DeleteManifestsEarly,
+    /// The bucket rejects all objects of partitions, even after the faults.
+    RejectUploads,
+    /// Replicas never evict records.
+    NeverEvict,
+    /// The bucket acknowledges the deletion of objects without deleting them.
+    IgnoreDeletions,
+    /// Leaders report their local start offset as that of the partition.
+    ForgetEvictedRecords,
+    /// Consumers receive `OFFSET_OUT_OF_RANGE` if the bucket fails.
+    ResetOnBucketErrors,
+    /// Consumers that read old records miss the first batch of each response.
+    SkipUploadedBatches,
+    /// `read_committed` consumers that read old records do not receive the list of aborted transactions.
+    HideUploadedAborts,
+    /// Lookups by timestamp return the offset after the right one.
+    FindLaterOffsets,
+    /// A node stalls while it waits for a bucket that is down.
+    BlockOnBucket,
+    /// Compaction removes tombstones that are not uploaded.
+    DropTombstonesEarly,
+    /// A restore ignores the newest checkpoint.
+    RestoreOlderCheckpoint,
     /// Followers report a fetch offset beyond their log end.
     AcknowledgeAhead,
     /// Followers report a fetch offset beyond their log end, but only after a restart.
@@ -217,7 +249,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 82] = [
+    pub const ALL: [Self; 98] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -270,6 +302,22 @@ impl PlantedBug {
         Self::ExceedDeliveryLimit,
         Self::AcceptOnReject,
         Self::StaleMemberEpochs,
+        Self::LoseCheckpoints,
+        Self::EvictEarly,
+        Self::AlterUploads,
+        Self::LoseUploads,
+        Self::DeleteManifestsEarly,
+        Self::RejectUploads,
+        Self::NeverEvict,
+        Self::IgnoreDeletions,
+        Self::ForgetEvictedRecords,
+        Self::ResetOnBucketErrors,
+        Self::SkipUploadedBatches,
+        Self::HideUploadedAborts,
+        Self::FindLaterOffsets,
+        Self::BlockOnBucket,
+        Self::DropTombstonesEarly,
+        Self::RestoreOlderCheckpoint,
         Self::AcknowledgeAhead,
         Self::AcknowledgeAheadAfterRestart,
         Self::StoreOtherBytes,
@@ -533,7 +581,7 @@ fn erase_open_transactions(records: &[u8]) -> Bytes {
 }
 
 /// Changes one byte in the last record of the first batch, and recomputes the checksum.
-fn alter_record(records: &[u8]) -> Bytes {
+pub(super) fn alter_record(records: &[u8]) -> Bytes {
     let mut bytes = records.to_vec();
     let size = BatchIter::new(records).next().and_then(Result::ok).map_or(0, |batch| batch.bytes.len());
     if CRC_FROM + 50 < size {

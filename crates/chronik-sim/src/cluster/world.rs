@@ -17,11 +17,13 @@ use super::clients::{Action, Client, Context};
 use super::counts::Counts;
 use super::effects::{Effect, Effects, Incarnation, PartitionUpdate, PeersUp, Task, node_id, position};
 use super::event::{Event, Scheduled};
+use super::faults::HOUR_MS;
 use super::messages::{LENGTH_BYTES, RECONNECT_MS};
 use super::network::{Endpoint, Network, Port, Requester};
 use super::node::{self, Node, Start};
 use super::plan::{Fault, Plan};
 use super::planted_bugs::{PlantedBug, strip_marker_numbers};
+use super::remote::SharedBucket;
 use super::shares::ObservedRequest;
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
@@ -61,6 +63,8 @@ pub(super) struct World {
     pub(super) counts: Counts,
     /// Whether the faults have ended.
     pub(super) is_healed: bool,
+    pub(super) healed_at_ms: u64,
+    pub(super) bucket: SharedBucket,
     pub(super) bug: Option<PlantedBug>,
     /// The last markers sent to each node. Only the planted bug `RepeatMarkers` uses them.
     earlier_markers: BTreeMap<usize, Bytes>,
@@ -91,7 +95,8 @@ impl Drop for World {
 
 impl World {
     pub(super) fn new(seed: u64, plan: Plan, rng: Rng, bug: Option<PlantedBug>, is_traced: bool) -> Self {
-        let shared_now_ms = Arc::new(AtomicU64::new(0));
+        let now_ms = plan.start_ms();
+        let shared_now_ms = Arc::new(AtomicU64::new(now_ms));
         let clients = Client::all(seed, &plan, bug);
         let network = Network::new(plan.network, plan.node_count, clients.len());
         let nodes: Vec<Node> =
@@ -109,7 +114,7 @@ impl World {
             network,
             plan,
             rng,
-            now_ms: 0,
+            now_ms,
             shared_now_ms,
             queue: BinaryHeap::new(),
             next_serial: 0,
@@ -121,12 +126,14 @@ impl World {
             hash: 0,
             counts: Counts::default(),
             is_healed: false,
+            healed_at_ms: 0,
+            bucket: SharedBucket::new(seed),
             bug,
             earlier_markers: BTreeMap::new(),
             share_requests: BTreeMap::new(),
             logged: None,
         };
-        world.at(CHECK_INTERVAL_MS, Event::Check);
+        world.at(now_ms + CHECK_INTERVAL_MS, Event::Check);
         for node in 0..world.plan.node_count {
             world.at(0, Event::Start { node });
         }
@@ -134,9 +141,31 @@ impl World {
             world.isolate_forever(0);
         }
         for client in 0..world.clients.len() {
-            world.at(100, Event::Wake { client });
+            world.at(now_ms + 100, Event::Wake { client });
         }
         world
+    }
+
+    /// Tells the checkers what the plan allows.
+    pub(super) fn configure_checkers(&mut self) {
+        let (checkers, plan) = (&mut self.checkers, &self.plan);
+        checkers.shares.plan = plan.shares;
+        checkers.remote.plan.clone_from(&plan.remote);
+        checkers.remote.skew_ms = if plan.faults.contains(&Fault::ClockJump) { HOUR_MS } else { 0 };
+        checkers.strict_producer_count = u32::try_from(plan.producer_count).unwrap_or(0);
+        checkers.is_compacted = plan.is_compacted;
+        if !plan.admin.alters_min_insync {
+            checkers.min_insync = plan.min_insync.unsigned_abs().into();
+        }
+    }
+
+    /// Adds what the disks and the checkers have counted. Call it once, when the history has ended.
+    pub(super) fn collect_counts(&mut self) {
+        let failed_sync_count = self.nodes.iter().map(|node| node.disk.failed_sync_count()).sum();
+        let flip_count = self.flip_count();
+        self.counts.faults.add_many(Fault::SyncError, failed_sync_count);
+        self.counts.faults.add_many(Fault::FlipRead, flip_count);
+        self.counts.shares.dead_letters += self.checkers.shares.dead_letter_count();
     }
 
     pub(super) fn at(&mut self, at_ms: u64, event: Event) {
@@ -232,10 +261,12 @@ impl World {
             }
             Event::Wake { client } => self.with_client(client, Client::wake),
             Event::Fault => self.inject_fault(),
+            Event::Bucket(event) => self.on_bucket_event(event),
             Event::Check => {
                 self.admit_joiners();
                 self.advance_removal();
                 self.checkers.check_nodes(&self.nodes);
+                self.check_remote();
                 if self.nodes.iter().any(|node| node.disk.has_reversible_corruption()) {
                     self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
                 }
@@ -327,6 +358,7 @@ impl World {
                     self.process_failed(incarnation.node, &text);
                 }
             }
+            Effect::Bucket(call) => self.call_bucket(call),
             Effect::Reply { request, reply } => self.on_reply(request, reply),
             Effect::Image { incarnation, image, mut changed, deleted } => {
                 self.checkers.deleted(incarnation, &deleted);
@@ -339,6 +371,8 @@ impl World {
                     }
                 }
                 self.checkers.image(incarnation, &image, &changed);
+                let wall_ms = node::START_MS.saturating_add_unsigned(self.now_ms);
+                self.checkers.remote_heads(self.bucket.store(), &image, wall_ms);
             }
         }
     }

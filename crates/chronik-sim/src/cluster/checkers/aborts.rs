@@ -3,23 +3,36 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_log::{Log, LogError, ReadRequest};
-use chronik_protocol::records::{BatchIter, ControlType, EndTxnMarker, RecordIter};
+use chronik_protocol::records::{BatchHeader, BatchIter};
 
-use super::replicas::{INFLATED_BYTES_MAX, Stored};
+use super::super::clients::is_abort_marker;
+use super::replicas::Stored;
 
 /// A producer id, the first offset of its transaction, and the offset of the abort marker.
 type Abort = (i64, i64, i64);
 
 /// Describes the first difference between the index and the log, if there is one.
 pub(super) fn find_mismatch(log: &Log, stored: &[Stored]) -> Option<String> {
-    let expected = in_batches(stored);
+    let start = log.log_start_offset().get();
+    let local = &stored[stored.partition_point(|batch| batch.end_offset <= start)..];
+    let expected = in_batches(local);
     let indexed = match indexed(log) {
-        Ok(indexed) => indexed,
+        Ok(indexed) => indexed.into_iter().filter_map(|abort| without_evicted(abort, start, local)).collect(),
         Err(error) => return Some(format!("the aborted transactions cannot be read: {error}")),
     };
     let different = expected.symmetric_difference(&indexed).next()?;
     let source = if indexed.contains(different) { "index" } else { "log" };
     Some(format!("the aborted transaction {different:?} is only in the {source}"))
+}
+
+/// The part of a transaction that is in the local batches, which begin at `start`, if it has any records there.
+fn without_evicted((producer, first, marker): Abort, start: i64, local: &[Stored]) -> Option<Abort> {
+    if start <= first {
+        return Some((producer, first, marker));
+    }
+    let mut headers = local.iter().filter_map(|batch| BatchHeader::parse(&batch.bytes).ok());
+    let first = headers.find(|header| header.producer_id.get() == producer)?.base_offset.get();
+    (first < marker).then_some((producer, first, marker))
 }
 
 fn indexed(log: &Log) -> Result<BTreeSet<Abort>, LogError> {
@@ -57,10 +70,7 @@ fn in_batches(stored: &[Stored]) -> BTreeSet<Abort> {
             continue;
         }
         let Some(first_offset) = open.remove(&producer) else { continue };
-        let record = RecordIter::new(batch.bytes, INFLATED_BYTES_MAX)
-            .ok()
-            .and_then(|mut records| EndTxnMarker::from_record(&records.next_record().ok()??).ok()?);
-        if record.is_some_and(|marker| marker.control_type == ControlType::Abort) {
+        if is_abort_marker(batch.bytes) {
             aborts.insert((producer, first_offset, base_offset));
         }
     }

@@ -7,6 +7,7 @@ mod groups;
 mod images;
 mod periodic;
 mod reassignments;
+mod remote;
 mod replicas;
 mod shares;
 mod transactions;
@@ -22,6 +23,7 @@ use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::effects::{Incarnation, node_id};
 pub(super) use reassignments::Target;
+pub(super) use remote::is_checkpoint;
 pub(super) use replicas::stored;
 pub(super) use shares::{Acknowledgement, Holder, ShareLeader};
 
@@ -68,6 +70,20 @@ pub enum Rule {
     DeadLetters,
     /// The epoch of a share group's member never decreases.
     ShareEpochs,
+    /// TIER-1: every retained record is local, or reachable from the newest checkpoint.
+    Reachable,
+    /// TIER-2: an uploaded offset never holds another record.
+    FinalOffsets,
+    /// TIER-3: the retained checkpoints and the current heads are fully readable.
+    Checkpoints,
+    /// TIER-4: after the faults, uploads catch up, replicas evict, and garbage disappears.
+    RemoteProgress,
+    /// A consumer can read every retained offset, in either tier, and skips no record.
+    RemoteReads,
+    /// Producers continue during an outage of the bucket.
+    Outage,
+    /// A restore returns the newest checkpoint, and revives no deleted key.
+    Restores,
     /// C11: the cluster recovers soon after the faults end.
     Convergence,
     /// C12: nothing panics, and no process exits unless a fault has hit it.
@@ -80,7 +96,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 31] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -101,6 +117,13 @@ impl Rule {
         Self::ShareProgress,
         Self::DeadLetters,
         Self::ShareEpochs,
+        Self::Reachable,
+        Self::FinalOffsets,
+        Self::Checkpoints,
+        Self::RemoteProgress,
+        Self::RemoteReads,
+        Self::Outage,
+        Self::Restores,
         Self::Convergence,
         Self::Panic,
         Self::Errors,
@@ -129,6 +152,13 @@ impl Rule {
             Self::ShareProgress => "SHARE-3",
             Self::DeadLetters => "SHARE-4",
             Self::ShareEpochs => "SHARE epochs",
+            Self::Reachable => "TIER-1",
+            Self::FinalOffsets => "TIER-2",
+            Self::Checkpoints => "TIER-3",
+            Self::RemoteProgress => "TIER-4",
+            Self::RemoteReads => "TIER reads",
+            Self::Outage => "TIER outage",
+            Self::Restores => "TIER restore",
             Self::Convergence => "C11",
             Self::Panic => "C12",
             Self::Errors => "ERRORS",
@@ -238,6 +268,8 @@ pub(super) struct Checkers {
     reassignments: reassignments::ReassignmentHistory,
     /// The observations of the share group.
     pub(super) shares: shares::ShareHistory,
+    /// The observations of remote storage.
+    pub(super) remote: remote::RemoteHistory,
     /// The nodes that have applied each topic's deletion.
     deleted: BTreeMap<TopicId, BTreeSet<NodeId>>,
     /// The number of bit flips in disk reads. Each can corrupt one consumer's read.
@@ -272,7 +304,8 @@ impl Checkers {
 
     /// Reports a violation. Only the first is kept, because later ones may be its consequences.
     pub(super) fn report(&mut self, rule: Rule, text: String) {
-        if self.finding.is_none() && self.only.is_none_or(|only| only == rule) {
+        if self.finding.is_none() && self.only.is_none_or(|only| only == rule) && !self.remote.suspends(rule)
+        {
             self.finding = Some(Finding { rule, text });
         }
     }

@@ -11,6 +11,7 @@ use chronik_types::{NodeId, PartitionIndex, TopicPartition};
 use super::super::clients::OUTPUT_TOPIC;
 use super::super::effects::position;
 use super::super::node::Node;
+use super::super::remote::KEYS_TOPIC;
 use super::super::shares::{DEAD_LETTER_TOPIC, STATE_TOPIC};
 use super::{Checkers, PartitionKey, Rule, Value, aborts, compaction};
 
@@ -19,7 +20,7 @@ pub(super) const INFLATED_BYTES_MAX: usize = 1 << 20;
 
 /// A batch as stored on disk.
 pub(in crate::cluster) struct Stored {
-    base_offset: i64,
+    pub(super) base_offset: i64,
     pub(super) end_offset: i64,
     pub(super) bytes: Vec<u8>,
 }
@@ -69,8 +70,11 @@ impl Checkers {
             {
                 self.report(Rule::Transactions, format!("{name} on node {id}: {text}"));
             }
-            let begin = log.map_or(0, |log| log.log_start_offset().get());
-            // Only the `t` topics receive `DeleteRecords` requests, and no record is old enough to expire.
+            let (begin, stored) = match log {
+                Some(log) => self.with_evicted(key, &log, stored),
+                None => (0, stored),
+            };
+            // Only the `t` topics receive `DeleteRecords` requests, and only their records expire.
             let is_due = if topic.name.starts_with('t') { self.may_start_at(key, begin) } else { begin == 0 };
             // The share coordinators prune their topic.
             if !is_due && &*topic.name != STATE_TOPIC {
@@ -83,7 +87,9 @@ impl Checkers {
             };
             let begin = begin.max(*other_begin);
             if self.is_compacted {
-                if let Some(text) = compaction::difference(&stored, batches, begin) {
+                if let Some(text) =
+                    compaction::difference(&stored, batches, begin, &*topic.name == KEYS_TOPIC)
+                {
                     self.report(Rule::SameBytes, format!("{name} on nodes {id} and {other}: {text}"));
                 }
                 continue;

@@ -82,10 +82,10 @@ impl Checkers {
         *before = offset.max(*before);
     }
 
-    fn deleted_before(&self, key: PartitionKey) -> i64 {
+    pub(super) fn deleted_before(&self, key: PartitionKey) -> i64 {
         let name = self.names.get(&key.topic);
         let before = name.and_then(|name| self.deleted_before.get(&(name.clone(), key.partition)));
-        before.copied().unwrap_or(0)
+        before.copied().unwrap_or(0).max(self.remote.expired_before(key))
     }
 
     /// Whether a value is known to have been deleted. A log that was reset to a later start offset has no state for it.
@@ -96,7 +96,7 @@ impl Checkers {
         known.take_while(|(offset, _)| **offset < deleted_before).any(|(_, known)| *known == value)
     }
 
-    /// Whether requested deletions explain this log start offset.
+    /// Whether requested deletions or retention explain this log start offset.
     pub(in crate::cluster) fn may_start_at(&self, key: PartitionKey, offset: i64) -> bool {
         offset <= self.deleted_before(key)
     }

@@ -28,6 +28,7 @@ use crate::cluster::effects::node_id;
 use crate::cluster::network::Response;
 use crate::cluster::plan::{AdminPlan, Plan};
 use crate::cluster::planted_bugs::PlantedBug;
+use crate::cluster::remote::{KEYS_TOPIC, RemotePlan, TopicConfigs};
 use crate::cluster::shares::{DEAD_LETTER_TOPIC, DeadLetterQueue, SHARE_GROUP, STATE_TOPIC};
 
 const CREATE_VERSION: i16 = 7;
@@ -64,6 +65,7 @@ pub(in crate::cluster) struct Admin {
     names: Vec<String>,
     routing: Routing,
     has_share_group: bool,
+    remote: Option<RemotePlan>,
     /// The share group's configs, until they are set. That happens first, so a broker that knows a topic knows them too.
     group_configs: Vec<(&'static str, String)>,
     /// The topics that still have to be created.
@@ -85,7 +87,8 @@ impl Admin {
         let mut missing = names.clone();
         // Offsets are committed for a separate topic, which is never deleted.
         missing.push("kept".to_owned());
-        if 0 < plan.transactor_count {
+        missing.extend(plan.has_keys_topic().then(|| KEYS_TOPIC.to_owned()));
+        if plan.has_output_topic() {
             missing.push(OUTPUT_TOPIC.to_owned());
         }
         if plan.shares.is_some_and(|shares| shares.queue == DeadLetterQueue::CreatedByAdmin) {
@@ -94,6 +97,7 @@ impl Admin {
         Self {
             plan: plan.admin,
             has_share_group: plan.shares.is_some(),
+            remote: plan.remote.clone(),
             group_configs: plan.shares.map(|shares| shares.group_configs()).unwrap_or_default(),
             node_count: plan.node_count,
             partition_count: plan.partition_count,
@@ -136,7 +140,7 @@ impl Admin {
                 self.set_node_config(context, NODES_LEAVING_CONFIG, node, RequestKind::Leave(node));
             } else if let Some(node) = self.joining.take() {
                 self.set_node_config(context, NODES_JOINING_CONFIG, node, RequestKind::Alter);
-            } else if !self.is_finishing {
+            } else if !self.is_finishing && !context.checkers.awaits_restore() {
                 self.routing.refresh(context, ROUTING);
                 self.random_operation(context);
             }
@@ -152,34 +156,49 @@ impl Admin {
     }
 
     fn configure_group(&mut self, context: &mut Context<'_>) {
-        let configs = self.group_configs.iter().map(|(name, value)| AlterableConfig {
-            name: (*name).to_owned(),
+        let resource = (GROUP_RESOURCE, SHARE_GROUP.to_owned());
+        self.set_configs(context, resource, self.group_configs.clone(), RequestKind::ConfigureGroup);
+    }
+
+    fn set_configs(
+        &mut self,
+        context: &mut Context<'_>,
+        (resource_type, resource_name): (i8, String),
+        configs: TopicConfigs,
+        kind: RequestKind,
+    ) {
+        let configs = configs.into_iter().map(|(name, value)| AlterableConfig {
+            name: name.to_owned(),
             config_operation: SET,
-            value: Some(value.clone()),
+            value: Some(value),
         });
         let request = IncrementalAlterConfigsRequest {
             resources: vec![AlterConfigsResource {
-                resource_type: GROUP_RESOURCE,
-                resource_name: SHARE_GROUP.to_owned(),
+                resource_type,
+                resource_name,
                 configs: configs.collect(),
             }],
             ..IncrementalAlterConfigsRequest::default()
         };
-        let (token, node) = (self.token(RequestKind::ConfigureGroup), context.any_node());
+        let (token, node) = (self.token(kind), context.any_node());
         context.call_with_timeout(node, ALTER_VERSION, &request, token, REQUEST_TIMEOUT_MS);
     }
 
     fn create(&mut self, context: &mut Context<'_>, name: String) {
         let partition_count = match name.as_str() {
             "kept" => i32::from(OWNED_PARTITIONS),
+            KEYS_TOPIC => 1,
             OUTPUT_TOPIC => OUTPUT_PARTITIONS,
             _ => self.partition_count,
         };
         // A compacted topic would refuse dead letters without a key.
         let queue_configs = [("errors.deadletterqueue.group.enable", "true"), ("cleanup.policy", "delete")];
-        let configs = queue_configs.into_iter().filter(|_| name == DEAD_LETTER_TOPIC).map(|(name, value)| {
-            CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_owned()) }
-        });
+        let configs = queue_configs
+            .into_iter()
+            .filter(|_| name == DEAD_LETTER_TOPIC)
+            .map(|(name, value)| (name, value.to_owned()))
+            .chain(self.remote.iter().flat_map(|remote| remote.topic_configs(&name)))
+            .map(|(name, value)| CreatableTopicConfig { name: name.to_owned(), value: Some(value) });
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
                 name: name.clone(),
@@ -198,6 +217,11 @@ impl Admin {
 
     fn random_operation(&mut self, context: &mut Context<'_>) {
         let name = self.names[context.rng.index(self.names.len())].clone();
+        if let Some(remote) = self.remote.as_ref().filter(|it| it.alters_tiering && context.rng.chance(50)) {
+            let configs = remote.random_change(context.rng);
+            context.trace.record(format_args!("{} setting {configs:?} on {name}", context.now_ms));
+            return self.set_configs(context, (TOPIC_RESOURCE, name), configs, RequestKind::Alter);
+        }
         let node = context.any_node();
         match context.rng.below(6) {
             3..=5 if self.plan.reassigns || context.bug == Some(PlantedBug::DeleteByReplay) => {

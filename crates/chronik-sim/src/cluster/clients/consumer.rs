@@ -375,7 +375,7 @@ impl Consumer {
             return;
         }
         let Some(position) = self.out_of_range.remove(&key) else { return };
-        if part.offset <= position {
+        if part.offset <= position && !context.checkers.is_lossy() {
             // As in Kafka, the log start offset is persisted only with the next checkpoint, so a power loss can bring
             // deleted records back.
             if !context.checkers.may_start_at(key, position + 1) {

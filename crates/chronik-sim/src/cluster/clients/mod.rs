@@ -7,6 +7,7 @@ mod member;
 mod producer;
 mod read_committed;
 mod routing;
+mod scanner;
 mod share;
 mod transactor;
 
@@ -29,6 +30,7 @@ pub(super) use consumer::Consumer;
 pub(super) use member::{GROUP, Member, OWNED_PARTITIONS, SESSION_TIMEOUT_MS};
 pub(super) use producer::Producer;
 pub(super) use read_committed::ReadCommittedConsumer;
+pub(super) use scanner::{Scanner, is_abort_marker};
 pub(super) use share::{ShareConsumer, ShareMonitor};
 pub(super) use transactor::{Attempt, OUTPUT_PARTITIONS, OUTPUT_TOPIC, TIMEOUT_MS, Transactor};
 
@@ -131,6 +133,7 @@ pub(super) enum Client {
     Member(Member),
     Transactor(Transactor),
     ReadCommittedConsumer(ReadCommittedConsumer),
+    Scanner(Scanner),
     ShareConsumer(ShareConsumer),
     ShareMonitor(ShareMonitor),
 }
@@ -166,6 +169,12 @@ impl Client {
             }
             clients.push(Self::ShareMonitor(ShareMonitor::default()));
         }
+        if plan.remote.is_some() {
+            clients.extend([(); 2].map(|()| Self::Scanner(Scanner::new(plan))));
+        }
+        if plan.has_keys_topic() {
+            clients.push(Self::Producer(Producer::of_keys(plan)));
+        }
         clients
     }
 
@@ -178,6 +187,7 @@ impl Client {
             Self::Member(member) => member.wake(context),
             Self::Transactor(transactor) => transactor.wake(context),
             Self::ReadCommittedConsumer(reader) => reader.wake(context),
+            Self::Scanner(scanner) => scanner.wake(context),
             Self::ShareConsumer(consumer) => consumer.wake(context),
             Self::ShareMonitor(monitor) => monitor.wake(context),
         }
@@ -194,6 +204,7 @@ impl Client {
             Self::Member(member) => member.on_response(context, token, received),
             Self::Transactor(transactor) => transactor.on_response(context, token, received),
             Self::ReadCommittedConsumer(reader) => reader.on_response(context, token, received),
+            Self::Scanner(scanner) => scanner.on_response(context, token, received),
             Self::ShareConsumer(consumer) => consumer.on_response(context, token, received),
             Self::ShareMonitor(monitor) => monitor.on_response(context, received),
         }
@@ -222,6 +233,7 @@ impl Client {
             Self::Committer(committer) => committer.finish(),
             Self::Member(member) => member.finish(),
             Self::Transactor(transactor) => transactor.finish(),
+            Self::Scanner(scanner) => scanner.finish(),
             Self::ShareConsumer(consumer) => consumer.finish(),
             Self::ReadCommittedConsumer(_) | Self::ShareMonitor(_) => {}
         }

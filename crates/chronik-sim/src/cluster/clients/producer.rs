@@ -17,6 +17,7 @@ use crate::cluster::checkers::{PartitionKey, Rule, Value};
 use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
 use crate::cluster::planted_bugs::PlantedBug;
+use crate::cluster::remote::{KEYS_TOPIC, key_of};
 
 /// This version identifies topics by id, so that a record never reaches a recreated topic with the same name.
 const VERSION: i16 = 13;
@@ -31,6 +32,7 @@ const START_MS: i64 = 1_700_000_000_000;
 struct Batch {
     values: Vec<Value>,
     base_sequence: i32,
+    created_at_ms: u64,
     /// The token of its request, if it is in flight.
     sent: Option<u64>,
 }
@@ -88,12 +90,29 @@ impl Producer {
             queues: BTreeMap::new(),
             sent: BTreeMap::new(),
             next_token: FIRST_BATCH,
-            next_value: 0,
+            // The values of a restored cluster follow those of the lost one.
+            next_value: plan.start_ms() * 1_000,
             next_at_ms: 0,
             retry_at_ms: 0,
             wakes_at_ms: 0,
             is_finishing: false,
         }
+    }
+
+    /// The idempotent producer that writes and deletes keys.
+    pub(super) fn of_keys(plan: &Plan) -> Self {
+        let names = vec![KEYS_TOPIC.to_owned()];
+        Self {
+            routing: Routing::new(names.clone()),
+            names,
+            partition_count: 1,
+            ..Self::new(0, plan, true, None)
+        }
+    }
+
+    /// When the oldest batch that is not acknowledged was created.
+    pub(in crate::cluster) fn waits_since_ms(&self) -> Option<u64> {
+        self.queues.values().filter_map(|queue| Some(queue.batches.front()?.created_at_ms)).min()
     }
 
     pub(super) fn finish(&mut self) {
@@ -168,7 +187,7 @@ impl Producer {
             .collect();
         let base_sequence = queue.next_sequence;
         queue.next_sequence += i32::try_from(count).unwrap_or(0);
-        queue.batches.push_back(Batch { values, base_sequence, sent: None });
+        queue.batches.push_back(Batch { values, base_sequence, created_at_ms: context.now_ms, sent: None });
     }
 
     /// Sends waiting batches in order. A batch is never sent while an earlier one is waiting for a retry.
@@ -206,7 +225,9 @@ impl Producer {
                 batch.sent = Some(token);
                 self.sent.insert(token, key);
                 let producer = self.id.filter(|_| self.is_idempotent);
-                let Some(records) = encode(context, batch, producer) else { return };
+                let Some(records) = encode(context, batch, producer, self.names == [KEYS_TOPIC]) else {
+                    return;
+                };
                 let is_misdirected = context.bug == Some(PlantedBug::WriteToAnotherTopic);
                 let mut others =
                     self.routing.topics.values().map(|topic| topic.id).filter(|id| *id != topic_id);
@@ -309,6 +330,11 @@ impl Producer {
                 }
                 return;
             }
+            // Earlier batches are lost. The application starts over with a new producer.
+            _ if is_rejected && context.checkers.is_lossy() => {
+                (self.id, self.queues, self.sent) = Default::default();
+                return;
+            }
             // The batch was appended earlier, and has since been deleted or compacted away.
             _ if was_deleted => {
                 queue.batches.remove(position);
@@ -353,7 +379,12 @@ impl Producer {
     }
 }
 
-fn encode(context: &mut Context<'_>, batch: &Batch, producer: Option<(i64, i16)>) -> Option<Bytes> {
+fn encode(
+    context: &mut Context<'_>,
+    batch: &Batch,
+    producer: Option<(i64, i16)>,
+    deletes_keys: bool,
+) -> Option<Bytes> {
     let (producer_id, producer_epoch, base_sequence) =
         producer.map_or((-1, -1, -1), |(id, epoch)| (id, epoch, batch.base_sequence));
     let mut builder = BatchBuilder::new(BatchOptions {
@@ -364,9 +395,10 @@ fn encode(context: &mut Context<'_>, batch: &Batch, producer: Option<(i64, i16)>
     });
     let time = START_MS.saturating_add_unsigned(context.now_ms);
     for value in &batch.values {
-        if let Err(error) =
-            builder.append(TimestampMs(time), Some(&[value.key()]), Some(&value.encode()), &[])
-        {
+        let (number, is_tombstone) = key_of(*value);
+        let key = if deletes_keys { &number.to_be_bytes()[..] } else { &[value.key()] };
+        let bytes = (!deletes_keys || !is_tombstone).then(|| value.encode());
+        if let Err(error) = builder.append(TimestampMs(time), Some(key), bytes.as_deref(), &[]) {
             context.checkers.defect(&format!("a record cannot be encoded: {error}"));
             return None;
         }

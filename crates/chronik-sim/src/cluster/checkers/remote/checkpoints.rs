@@ -1,0 +1,134 @@
+//! TIER-1, TIER-3 and TIER-4: the checkpoints in the bucket, and the objects that they need.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_metadata::{MetadataImage, PartitionKey};
+use chronik_remote::MemoryBucket;
+use chronik_remote::checkpoint::{Checkpoint, CheckpointId};
+use chronik_remote::keys::{commit_of, object_key, split_key};
+
+use crate::cluster::checkers::{Checkers, Rule};
+use crate::cluster::node::Node;
+
+/// Whether a key is that of a checkpoint.
+pub(in crate::cluster) fn is_checkpoint(key: &str) -> bool {
+    CheckpointId::parse(key).is_some()
+}
+
+impl Checkers {
+    /// The image in the newest checkpoint.
+    pub(in crate::cluster) fn newest_checkpoint(&self) -> Option<Arc<MetadataImage>> {
+        self.remote.checkpoints.values().next_back().cloned()
+    }
+
+    /// Checks that a new checkpoint is readable.
+    pub(in crate::cluster) fn object_written(&mut self, store: &MemoryBucket, key: &str) {
+        let Some(id) = CheckpointId::parse(key) else { return };
+        // A checkpoint that arrives after a newer one was never retained.
+        let is_newest = self.remote.checkpoints.keys().next_back().is_none_or(|newest| *newest <= id);
+        let Some(bytes) = store.objects().get(key).filter(|_| is_newest).cloned() else {
+            return;
+        };
+        match Checkpoint::decode(key, &bytes) {
+            Ok(Checkpoint { image, .. }) => {
+                self.check_readable(store, key, &image, image.remote_heads().map(|(key, _)| key));
+                self.remote.checkpoints.insert(id, Arc::new(image));
+            }
+            Err(error) => self.report(Rule::Checkpoints, error.to_string()),
+        }
+    }
+
+    /// Checks that neither a retained checkpoint nor a current head needed these objects.
+    pub(in crate::cluster) fn objects_deleted(&mut self, store: &MemoryBucket, keys: &[String]) {
+        let checkpoints = &mut self.remote.checkpoints;
+        if let Some(newest) = checkpoints.keys().next_back().filter(|newest| keys.contains(&newest.key())) {
+            let text = format!("the newest checkpoint, {newest}, was deleted");
+            return self.report(Rule::Checkpoints, text);
+        }
+        checkpoints.retain(|id, _| !keys.contains(&id.key()));
+        let partitions: BTreeSet<_> = keys.iter().filter_map(|key| Some(split_key(key)?.0)).collect();
+        let current = self.remote.image.clone().map(|image| ("the current metadata".to_owned(), image));
+        for (name, image) in
+            self.remote.checkpoints.clone().into_iter().map(|(id, image)| (id.key(), image)).chain(current)
+        {
+            self.check_readable(store, &name, &image, partitions.iter().copied());
+        }
+    }
+
+    fn check_readable(
+        &mut self,
+        store: &MemoryBucket,
+        source: &str,
+        image: &MetadataImage,
+        partitions: impl Iterator<Item = PartitionKey>,
+    ) {
+        for (key, head) in partitions.filter_map(|key| Some((key, image.remote_head(key)?))) {
+            if let Err(cause) = self.remote.catalog.read(store, key, head) {
+                let (name, start) = (self.name_of(key.into()), head.start_offset);
+                self.report(
+                    Rule::Checkpoints,
+                    format!("{source} has {name} from offset {start}, but {cause}"),
+                );
+            }
+        }
+    }
+
+    /// Checks that the newest checkpoint has every retained record that a replica has evicted.
+    pub(in crate::cluster) fn check_evictions(&mut self, nodes: &[Node]) {
+        let (Some(image), checkpoint) = (self.newest_image(), self.newest_checkpoint()) else { return };
+        for node in nodes {
+            for log in node.process.iter().flat_map(|process| process.logs.logs()) {
+                let key = PartitionKey { topic_id: log.topic_id(), index: log.topic_partition().partition };
+                let uploads = self.remote.uploads.entry(key.into()).or_default();
+                uploads.log_end_offset = uploads.log_end_offset.max(log.log_end_offset().get());
+                let local_start = log.log_start_offset().get();
+                let head = checkpoint.as_ref().and_then(|checkpoint| checkpoint.remote_head(key));
+                let end = head.map_or(0, |head| head.end_offset());
+                if log.config().is_tiered
+                    && end < local_start
+                    && image.topic_by_id(key.topic_id).is_some()
+                    && !self.may_start_at(key.into(), local_start)
+                {
+                    let text = format!(
+                        "node {} has evicted {} up to offset {local_start}, but the newest checkpoint ends at {end}",
+                        node.id,
+                        log.topic_partition()
+                    );
+                    self.report(Rule::Reachable, text);
+                }
+            }
+        }
+    }
+
+    /// The objects that the current heads do not need and that no later commit can refer to, and the checkpoints.
+    pub(in crate::cluster) fn garbage(&mut self, store: &MemoryBucket) -> Vec<String> {
+        let Some(image) = self.newest_image() else { return Vec::new() };
+        let mut needed = BTreeSet::new();
+        for (key, head) in image.remote_heads() {
+            let contents = self.remote.catalog.read(store, key, head).unwrap_or_default();
+            needed.extend(contents.keys(head.start_offset).cloned());
+        }
+        let is_garbage = |key: &&String| match split_key(key) {
+            Some((partition, _)) if image.topic_by_id(partition.topic_id).is_none() => true,
+            Some((partition, name)) => {
+                let version = image.remote_head(partition).map_or(0, |head| head.version);
+                !needed.contains(*key)
+                    && commit_of(name).is_none_or(|of| of <= (image.remote_generation(), version))
+            }
+            None => is_checkpoint(key),
+        };
+        store.objects().keys().filter(is_garbage).cloned().collect()
+    }
+
+    /// The manifests in the newest checkpoint that a later commit has replaced. Only a planted bug uses this.
+    pub(in crate::cluster) fn replaced_manifests(&self) -> Vec<String> {
+        let (Some(image), Some(checkpoint)) = (self.newest_image(), self.newest_checkpoint()) else {
+            return Vec::new();
+        };
+        let replaced = checkpoint.remote_heads().filter(|(key, head)| {
+            image.remote_head(*key).is_some_and(|current| head.version < current.version)
+        });
+        replaced.filter_map(|(key, head)| Some(object_key(key, &head.contents.as_ref()?.manifest))).collect()
+    }
+}

@@ -1,0 +1,97 @@
+//! The checkers of remote storage. They see every change of the bucket and of the remote heads when it happens, and
+//! decode each object once.
+
+mod checkpoints;
+mod reads;
+mod restores;
+mod uploads;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_metadata::MetadataImage;
+use chronik_remote::checkpoint::CheckpointId;
+use chronik_types::PartitionIndex;
+
+use super::super::remote::RemotePlan;
+use super::super::remote::contents::{Catalog, Contents, Record};
+use super::{Checkers, PartitionKey, Rule};
+
+pub(in crate::cluster) use checkpoints::is_checkpoint;
+
+/// The rules that do not hold if committed records may be lost.
+const LOSSY_RULES: [Rule; 6] =
+    [Rule::Acknowledged, Rule::OneValue, Rule::Order, Rule::Skips, Rule::InSync, Rule::Transactions];
+
+/// What was uploaded of one partition.
+#[derive(Default)]
+struct Uploads {
+    /// The contents of the current head.
+    contents: Arc<Contents>,
+    /// Every record that a head has referred to since the partition last had no objects.
+    records: BTreeMap<i64, Record>,
+    /// The objects that these records are from.
+    objects: BTreeSet<String>,
+    /// The start offset that retention, or the end of tiering, explains.
+    expired_before: i64,
+    /// The highest log end offset that a replica has had.
+    log_end_offset: i64,
+}
+
+/// The observations of remote storage.
+#[derive(Default)]
+pub(in crate::cluster) struct RemoteHistory {
+    pub(in crate::cluster) plan: Option<RemotePlan>,
+    /// How far a wall clock may be ahead.
+    pub(in crate::cluster) skew_ms: i64,
+    catalog: Catalog,
+    /// The newest image that any node has applied.
+    image: Option<Arc<MetadataImage>>,
+    uploads: BTreeMap<PartitionKey, Uploads>,
+    /// The retained checkpoints.
+    checkpoints: BTreeMap<CheckpointId, Arc<MetadataImage>>,
+    /// The checkpoint that this cluster was restored from, until it is compared with the cluster.
+    restored_from: Option<Arc<MetadataImage>>,
+}
+
+impl RemoteHistory {
+    pub(super) fn is_lossy(&self) -> bool {
+        self.plan.as_ref().is_some_and(|plan| plan.is_lossy)
+    }
+
+    pub(super) fn suspends(&self, rule: Rule) -> bool {
+        self.is_lossy() && LOSSY_RULES.contains(&rule)
+    }
+
+    pub(super) fn expired_before(&self, key: PartitionKey) -> i64 {
+        self.uploads.get(&key).map_or(0, |uploads| uploads.expired_before)
+    }
+}
+
+impl Checkers {
+    /// Whether committed records may be lost in this history.
+    pub(in crate::cluster) fn is_lossy(&self) -> bool {
+        self.remote.is_lossy()
+    }
+
+    /// The newest image that any node has applied, in a history with remote storage.
+    pub(in crate::cluster) fn newest_image(&self) -> Option<Arc<MetadataImage>> {
+        self.remote.image.clone()
+    }
+
+    fn name_of(&self, key: PartitionKey) -> String {
+        format!("{}-{}", self.names.get(&key.topic).map_or("?", String::as_str), key.partition)
+    }
+}
+
+impl From<chronik_metadata::PartitionKey> for PartitionKey {
+    fn from(key: chronik_metadata::PartitionKey) -> Self {
+        Self { topic: key.topic_id, partition: key.index.get() }
+    }
+}
+
+impl From<PartitionKey> for chronik_metadata::PartitionKey {
+    fn from(key: PartitionKey) -> Self {
+        Self { topic_id: key.topic, index: PartitionIndex(key.partition) }
+    }
+}

@@ -1,0 +1,122 @@
+//! Compares the uploaded records with those that leaders serve, and with the final logs.
+
+use std::collections::BTreeMap;
+
+use chronik_log::Log;
+use chronik_metadata::MetadataImage;
+use chronik_protocol::records::{BatchHeader, BatchIter};
+
+use crate::cluster::checkers::replicas::Stored;
+use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
+use crate::cluster::clients::is_abort_marker;
+use crate::cluster::remote::contents::{Record, records_of};
+
+impl Checkers {
+    /// Checks a record that a leader with this image has served. Only `read_committed` shows whether it is aborted.
+    pub(in crate::cluster) fn served(
+        &mut self,
+        image: &MetadataImage,
+        key: PartitionKey,
+        (offset, record): &(i64, Record),
+        is_read_committed: bool,
+    ) {
+        let is_final = image.remote_head(key.into()).is_some_and(|head| *offset < head.end_offset());
+        let uploaded = self.remote.uploads.get(&key).and_then(|uploads| uploads.records.get(offset));
+        let Some(uploaded) = uploaded.filter(|_| is_final) else { return };
+        let expected = Record { is_aborted: uploaded.is_aborted && is_read_committed, ..uploaded.clone() };
+        if expected != *record {
+            let rule = if expected.value == record.value { Rule::RemoteReads } else { Rule::FinalOffsets };
+            let name = self.name_of(key);
+            self.report(
+                rule,
+                format!("{name} offset {offset} was uploaded as {uploaded:?}, but is served as {record:?}"),
+            );
+        }
+    }
+
+    /// Checks the error `OFFSET_OUT_OF_RANGE` for an offset that a leader has returned before.
+    pub(in crate::cluster) fn out_of_range(&mut self, image: &MetadataImage, key: PartitionKey, offset: i64) {
+        let is_uploaded = image.remote_head(key.into()).is_some_and(|head| offset < head.end_offset());
+        if (is_uploaded || !self.is_lossy()) && !self.may_start_at(key, offset + 1) {
+            let text = format!("{} offset {offset} is retained, but out of range", self.name_of(key));
+            self.report(Rule::RemoteReads, text);
+        }
+    }
+
+    /// Checks that a lookup by timestamp has passed no uploaded record with that timestamp or a later one.
+    pub(in crate::cluster) fn found_by_time(&mut self, key: PartitionKey, timestamp: i64, found: i64) {
+        let Some(uploads) = self.remote.uploads.get(&key) else { return };
+        let passed =
+            uploads.records.range(..found).rfind(|(_, it)| !it.is_control && timestamp <= it.timestamp);
+        let is_disk_intact = self.flip_count == 0 && self.corrupt_until_ms == 0;
+        if let Some((offset, _)) =
+            passed.filter(|(offset, _)| is_disk_intact && !self.may_start_at(key, **offset + 1))
+        {
+            let text = format!(
+                "{}: timestamp {timestamp} is found at {found} instead of {offset}",
+                self.name_of(key)
+            );
+            self.report(Rule::RemoteReads, text);
+        }
+    }
+
+    /// Checks a replica's final batches against the uploaded records. Returns the partition's start offset and its
+    /// batches in both tiers.
+    pub(in crate::cluster::checkers) fn with_evicted(
+        &mut self,
+        key: PartitionKey,
+        log: &Log,
+        mut stored: Vec<Stored>,
+    ) -> (i64, Vec<Stored>) {
+        let (start, local_start) = (log.retained_start_offset().get(), log.log_start_offset().get());
+        let Some(uploads) = self.remote.uploads.get(&key) else { return (start, stored) };
+        if start < local_start {
+            let batches = uploads.contents.objects(start).flat_map(|object| BatchIter::new(&object.batches));
+            let evicted = batches.filter_map(|batch| {
+                let batch = batch.ok()?;
+                let (base_offset, end_offset) =
+                    (batch.header.base_offset.get(), batch.header.last_offset()?.get() + 1);
+                (end_offset <= local_start).then(|| Stored {
+                    base_offset,
+                    end_offset,
+                    bytes: batch.bytes.to_vec(),
+                })
+            });
+            stored =
+                evicted.chain(stored.into_iter().filter(|batch| local_start < batch.end_offset)).collect();
+        }
+        let mut records = decided_records(&stored);
+        records.retain(|(offset, _)| start <= *offset);
+        let differs = records.iter().find_map(|(offset, record)| {
+            let uploaded = uploads.records.get(offset).filter(|uploaded| *uploaded != record)?;
+            Some(format!("offset {offset} was uploaded as {uploaded:?}, but the log has {record:?}"))
+        });
+        let end = uploads.contents.objects(start).last().map_or(0, |last| last.span.end_offset);
+        let open = log.first_unstable_offset().filter(|first| first.get() < end);
+        let open =
+            open.map(|first| format!("is uploaded up to {end}, but has an open transaction at {first}"));
+        if let Some(text) = differs.or(open) {
+            self.report(Rule::FinalOffsets, format!("{} {text}", log.topic_partition()));
+        }
+        if self.is_compacted {
+            self.check_latest_values(key, "log", start..i64::MAX, records.iter());
+        }
+        (start, stored)
+    }
+}
+
+/// The records of a log, whose markers decide which of them are aborted.
+fn decided_records(stored: &[Stored]) -> Vec<(i64, Record)> {
+    let mut is_next_abort = BTreeMap::new();
+    let mut records = Vec::new();
+    for batch in stored.iter().rev() {
+        let Ok(header) = BatchHeader::parse(&batch.bytes) else { continue };
+        if header.attributes.is_control() {
+            is_next_abort.insert(header.producer_id, is_abort_marker(&batch.bytes));
+        }
+        let is_aborted = is_next_abort.get(&header.producer_id) == Some(&true);
+        records.extend(records_of(&header, &batch.bytes, is_aborted).unwrap_or_default().into_iter().rev());
+    }
+    records.reverse();
+    records
+}

@@ -1,0 +1,81 @@
+//! Compares a restored cluster with the newest checkpoint of the lost one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use chronik_metadata::ConfigResource;
+use chronik_remote::MemoryBucket;
+
+use super::Uploads;
+use crate::cluster::checkers::{Checkers, PartitionKey, Rule, Value};
+
+impl Checkers {
+    /// Takes over the observations of the lost cluster that its newest checkpoint covers.
+    pub(in crate::cluster) fn restored_from(&mut self, lost: &mut Self, store: &MemoryBucket) {
+        let Some(checkpoint) = lost.newest_checkpoint() else { return };
+        self.producer_ids = std::mem::take(&mut lost.producer_ids);
+        self.remote.catalog = std::mem::take(&mut lost.remote.catalog);
+        self.remote.checkpoints = std::mem::take(&mut lost.remote.checkpoints);
+        for (stored_key, head) in checkpoint.remote_heads() {
+            let (key, start) = (PartitionKey::from(stored_key), head.start_offset);
+            // The offsets of groups come from an older checkpoint.
+            let Some(topic) = checkpoint.topic_by_id(key.topic).filter(|it| !it.name.starts_with("__"))
+            else {
+                continue;
+            };
+            let contents = self.remote.catalog.read(store, stored_key, head).unwrap_or_default();
+            let records: BTreeMap<_, _> = contents.records(start).cloned().collect();
+            let mut known = lost.known.remove(&key).unwrap_or_default();
+            known.retain(|offset, _| *offset < head.end_offset() && !lost.is_lossy());
+            if topic.name.starts_with('t') {
+                let values =
+                    records.iter().filter_map(|(at, it)| Some((*at, Value::decode(it.value.as_ref()?)?)));
+                known.extend(values);
+                self.acknowledged.insert(key, known.clone());
+            }
+            self.known.insert(key, known);
+            // A deletion that the checkpoint lacks is undone, but the objects may have a gap where it was.
+            let expired_before = lost.deleted_before(key).min(head.end_offset()).max(start);
+            self.remote
+                .uploads
+                .insert(key, Uploads { contents, records, expired_before, ..Uploads::default() });
+        }
+        self.remote.restored_from = Some(checkpoint);
+    }
+
+    /// Whether this cluster is restored, and not compared with its checkpoint yet.
+    pub(in crate::cluster) fn awaits_restore(&self) -> bool {
+        self.remote.restored_from.is_some()
+    }
+
+    /// Checks that a restored cluster that has begun to serve has the topics of its checkpoint, with their configs and
+    /// their uploaded records. Its admin client has changed nothing yet.
+    pub(in crate::cluster) fn check_restored(&mut self) {
+        let (Some(checkpoint), Some(image)) = (self.remote.restored_from.take(), self.newest_image()) else {
+            return;
+        };
+        for topic in checkpoint.topics().filter(|topic| !topic.name.starts_with("__")) {
+            let resource = ConfigResource::Topic(Arc::clone(&topic.name));
+            if image.topic(&topic.name).is_none_or(|restored| restored.id != topic.id)
+                || image.configs(&resource) != checkpoint.configs(&resource)
+            {
+                self.report(
+                    Rule::Restores,
+                    format!("{} is not restored with its id and its configs", topic.name),
+                );
+            }
+            for (key, head) in checkpoint.remote_heads().filter(|(key, _)| key.topic_id == topic.id) {
+                let restored = image.remote_head(key).filter(|it| head.version <= it.version);
+                if restored
+                    .is_none_or(|it| it.version == head.version && it.end_offset() != head.end_offset())
+                {
+                    let text = format!(
+                        "{} is restored as {restored:?} instead of {head:?}",
+                        self.name_of(key.into())
+                    );
+                    self.report(Rule::Restores, text);
+                }
+            }
+        }
+    }
+}
