@@ -21,7 +21,7 @@ CRATES = [
     ["server", "sim"],
 ]
 BROKER = [
-    ["audit", "clock", "config", "connection", "deleted_topics", "registration_file", "sharded"],
+    ["audit", "clock", "config", "connection", "deleted_topics", "registration_file", "sharded", "source_client"],
     ["first_batches", "random", "reply", "stats", "timers"],
     ["cluster", "context", "partition"],
     ["authorization", "fetch_session", "partitions", "peer", "producer_ids", "waiting"],
@@ -31,7 +31,7 @@ BROKER = [
     ["groups", "quotas"],
     ["transactions"],
     ["controller"],
-    ["remote_control", "shares"],
+    ["link", "remote_control", "shares"],
 ]
 # These modules assemble the broker, and may use each other.
 COMPOSITION = {"assembly", "broker", "quorum_lease"}

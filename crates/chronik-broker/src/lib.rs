@@ -39,6 +39,7 @@ mod reply;
 mod sharded;
 mod share_state;
 mod shares;
+mod source_client;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -69,5 +70,6 @@ pub use replication::{BoundsCallback, IdleGauge, PartitionBounds, ReplicaFetcher
 pub use reply::{Reply, Responder, Response, ResponsePart};
 pub use share_state::ShareStates;
 pub use shares::{ShareStats, Shares};
+pub use source_client::{SourceCallback, SourceChannel, SourceClient, SourceConnector};
 pub use stats::{PartitionChanges, TopicTraffic, Traffic};
 pub use transactions::Transactions;

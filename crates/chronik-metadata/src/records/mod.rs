@@ -11,6 +11,7 @@ mod cluster;
 mod config;
 mod credential;
 mod feature;
+mod link;
 mod member;
 mod partition;
 mod producer_ids;
@@ -35,6 +36,10 @@ pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig, group_con
 pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};
 pub use feature::{
     GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature,
+};
+pub use link::{
+    BeginLeaderEpoch, LINK_FORMAT, LinkImage, LinkSettings, MirrorImage, MirrorState, RemoveLink, SetLink, SetMirror,
+    TopicIdMessage,
 };
 pub use member::{AdmitNode, ForgetNode, MemberImage, NODES_LEAVING_CONFIG, RemovedDisk};
 pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateIsr};
@@ -186,6 +191,12 @@ records! {
         34 ReportFlush,
         35 NoteFlush,
     }
+    format 8 {
+        40 SetLink,
+        41 RemoveLink,
+        42 SetMirror,
+        43 BeginLeaderEpoch,
+    }
 }
 
 macro_rules! sections {
@@ -224,6 +235,7 @@ sections! {
     credentials: credential::Credentials,
     quotas: quota::Quotas,
     remote: remote::Remote,
+    links: link::Links,
 }
 
 macro_rules! topic_id_field {

@@ -47,6 +47,12 @@ pub(crate) struct ProducerIds {
     pub(super) next: i64,
 }
 
+impl ProducerIds {
+    pub(super) fn raise_to(&mut self, floor: i64) {
+        self.next = self.next.max(floor);
+    }
+}
+
 impl MetadataImage {
     /// The first producer id of the next block.
     pub fn next_producer_id(&self) -> ProducerId {

@@ -119,6 +119,7 @@ impl Record for DeleteTopic {
         draft.names.insert(Arc::clone(&name), None);
         draft.topics.insert(topic_id, None);
         draft.touched.topics.insert(topic_id);
+        draft.forget_mirror_without_link(&name);
         draft.put_configs(ConfigResource::Topic(name), ConfigMap::new());
         draft.next.sections.remote.heads.remove_mut(&topic_id);
         draft.next.sections.remote.restored_ends.remove_mut(&topic_id);

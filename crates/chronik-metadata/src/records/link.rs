@@ -1,0 +1,408 @@
+//! Links to other clusters, and the topics that they mirror.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use chronik_types::{LeaderEpoch, LogIndex, PartitionIndex, TopicId};
+use prost::{Enumeration, Message};
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+
+use super::{PartitionKey, PartitionMessage, Record, Section, TopicImage, join, split};
+use crate::apply::{CommandOutput, Draft};
+use crate::error::CommandError;
+use crate::image::MetadataImage;
+use crate::snapshot::SnapshotError;
+
+/// The first format with links.
+pub const LINK_FORMAT: u32 = 8;
+
+/// The client properties and files with which a link connects. They contain credentials, so `Debug` omits them.
+#[derive(Clone, PartialEq, Eq, Message)]
+#[prost(skip_debug)]
+pub struct LinkSettings {
+    /// The values, by name.
+    #[prost(btree_map = "string, bytes", tag = "1")]
+    pub values: BTreeMap<String, Vec<u8>>,
+}
+
+impl fmt::Debug for LinkSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LinkSettings(hidden)")
+    }
+}
+
+/// A link to a source cluster.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LinkImage {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// A random number that changes with the settings, and is never 0.
+    #[prost(fixed64, tag = "2")]
+    pub revision: u64,
+    /// The source's bootstrap addresses, as `HOST:PORT`.
+    #[prost(string, repeated, tag = "3")]
+    pub sources: Vec<String>,
+    /// The source's cluster id.
+    #[prost(string, tag = "4")]
+    pub source_cluster_id: String,
+    /// How to connect.
+    #[prost(message, required, tag = "5")]
+    pub settings: LinkSettings,
+    /// Matches the whole names of the topics to mirror.
+    #[prost(string, tag = "6")]
+    pub topics_regex: String,
+    /// Matches the whole ids of the groups whose offsets are copied.
+    #[prost(string, tag = "7")]
+    pub groups_regex: String,
+    /// The limit on the records that all brokers copy together, or 0.
+    #[prost(uint64, tag = "8")]
+    pub bytes_per_second: u64,
+    /// The warnings from the last copy of ACLs and quotas.
+    #[prost(string, repeated, tag = "9")]
+    pub access_warnings: Vec<String>,
+    /// The warnings from the last copy of topics and configs.
+    #[prost(string, repeated, tag = "10")]
+    pub topic_warnings: Vec<String>,
+}
+
+/// The state of a mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Enumeration)]
+#[repr(i32)]
+pub enum MirrorState {
+    /// Its leaders copy the source's records.
+    Mirroring = 0,
+    /// They copy the last records before a promotion.
+    Promoting = 1,
+    /// It is an ordinary topic.
+    Promoted = 2,
+    /// It is neither copied nor writable.
+    Stopped = 3,
+}
+
+impl MirrorState {
+    /// All states.
+    pub const ALL: [Self; 4] = [Self::Mirroring, Self::Promoting, Self::Promoted, Self::Stopped];
+
+    /// The name in responses and metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Mirroring => "mirroring",
+            Self::Promoting => "promoting",
+            Self::Promoted => "promoted",
+            Self::Stopped => "stopped",
+        }
+    }
+
+    /// Whether records are copied.
+    pub const fn is_copying(self) -> bool {
+        matches!(self, Self::Mirroring | Self::Promoting)
+    }
+}
+
+/// The stored form of a topic id.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct TopicIdMessage {
+    #[prost(fixed64, tag = "1")]
+    high: u64,
+    #[prost(fixed64, tag = "2")]
+    low: u64,
+}
+
+impl From<TopicId> for TopicIdMessage {
+    fn from(id: TopicId) -> Self {
+        let (high, low) = split(id.0);
+        Self { high, low }
+    }
+}
+
+impl TopicIdMessage {
+    /// The id.
+    pub fn get(self) -> TopicId {
+        TopicId(join(self.high, self.low))
+    }
+}
+
+/// A topic that a link has created. It outlives the topic as long as the link exists, so that a deleted topic is not
+/// copied again. It outlives the link as long as the topic exists, because the logs still have the source's records.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MirrorImage {
+    /// The topic's name, which is the same in both clusters.
+    #[prost(string, tag = "1")]
+    pub topic: String,
+    /// The link's name, or empty once the link is deleted.
+    #[prost(string, tag = "2")]
+    pub link: String,
+    /// Increases with each change, from 1.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    /// The topic's id here.
+    #[prost(message, required, tag = "4")]
+    pub topic_id: TopicIdMessage,
+    /// Its id at the source, or zero if the source has no topic ids.
+    #[prost(message, required, tag = "5")]
+    pub source_topic_id: TopicIdMessage,
+    /// A [`MirrorState`].
+    #[prost(enumeration = "MirrorState", tag = "6")]
+    pub state: i32,
+    /// Why it is stopped, or what was written to the source after its promotion.
+    #[prost(string, tag = "7")]
+    pub reason: String,
+    /// The configs that were last copied. Only their changes are applied, so that local changes stay.
+    #[prost(btree_map = "string, string", tag = "8")]
+    pub copied_configs: BTreeMap<String, String>,
+    /// Whether the logs have offset gaps although the topic is not compacted.
+    #[prost(bool, tag = "9")]
+    pub has_gaps: bool,
+    /// When the controller ends an unfinished promotion or truncation, or stops looking for late records; else 0.
+    #[prost(int64, tag = "10")]
+    pub deadline_ms: i64,
+    /// Whether a promotion has added a DENY ACL at the source.
+    #[prost(bool, tag = "11")]
+    pub denies_writes: bool,
+    /// Whether the leaders may remove records that differ from the source's.
+    #[prost(bool, tag = "12")]
+    pub may_truncate: bool,
+    /// The first leader epoch of each partition in which it was writable.
+    #[prost(int32, repeated, tag = "13")]
+    pub promoted_epochs: Vec<i32>,
+    /// The source's end offset of each partition at the promotion. Empty after a failover.
+    #[prost(int64, repeated, tag = "14")]
+    pub promoted_offsets: Vec<i64>,
+}
+
+fn changed(resource: &str, name: &str) -> CommandError {
+    CommandError::ConfigChanged { resource: format!("{resource} '{name}'"), key: "state".to_owned() }
+}
+
+/// Creates or replaces a link, if it has the expected revision.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SetLink {
+    /// The link.
+    #[prost(message, required, tag = "1")]
+    pub link: LinkImage,
+    /// Its current revision, or 0 if it is new.
+    #[prost(fixed64, tag = "2")]
+    pub expected_revision: u64,
+    /// New producer ids are at least this, so that they differ from those in the source's records.
+    #[prost(int64, tag = "3")]
+    pub producer_id_floor: i64,
+}
+
+impl Record for SetLink {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let name = &self.link.name;
+        if draft.next.link(name).map_or(0, |link| link.revision) != self.expected_revision {
+            return Err(changed("link", name));
+        }
+        draft.next.sections.producer_ids.raise_to(self.producer_id_floor);
+        let links = draft.links_mut();
+        links.producer_id_floor = links.producer_id_floor.max(self.producer_id_floor);
+        links.links.insert_mut(name.clone(), Arc::new(self.link.clone()));
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// Removes a link, unless one of its topics exists and is not promoted.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RemoveLink {
+    /// The link's name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+}
+
+impl Record for RemoveLink {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let mirrors: Vec<_> = draft.next.mirrors_of(&self.name).cloned().collect();
+        for mirror in mirrors {
+            if draft.topic_id_of(&mirror.topic) != Some(mirror.topic_id.get()) {
+                draft.links_mut().mirrors.remove_mut(&mirror.topic);
+            } else if mirror.state() == MirrorState::Promoted {
+                let kept = MirrorImage { link: String::new(), version: mirror.version + 1, ..(*mirror).clone() };
+                draft.links_mut().mirrors.insert_mut(kept.topic.clone(), Arc::new(kept));
+            } else {
+                return Err(changed("mirror", &mirror.topic));
+            }
+        }
+        draft.links_mut().links.remove_mut(&self.name);
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// Creates, replaces or removes a mirror of an existing link, if it has the expected version.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SetMirror {
+    /// The mirror. Its version is the current one, or 0 if it is new, and is raised by this command.
+    #[prost(message, required, tag = "1")]
+    pub mirror: MirrorImage,
+    /// Whether to remove it instead.
+    #[prost(bool, tag = "2")]
+    pub removes: bool,
+}
+
+impl Record for SetMirror {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let mirror = &self.mirror;
+        let version = draft.next.mirror_named(&mirror.topic).map_or(0, |current| current.version);
+        if version != mirror.version || draft.next.link(&mirror.link).is_none() {
+            return Err(changed("mirror", &mirror.topic));
+        }
+        let links = draft.links_mut();
+        if self.removes {
+            links.mirrors.remove_mut(&mirror.topic);
+        } else {
+            let next = MirrorImage { version: version.saturating_add(1), ..mirror.clone() };
+            links.mirrors.insert_mut(mirror.topic.clone(), Arc::new(next));
+            links.used_topic_ids.insert_mut(mirror.topic_id.get());
+        }
+        Ok(CommandOutput::Done)
+    }
+}
+
+/// Begins a leader epoch with the same leader. It is rejected unless that epoch is later than the current one.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct BeginLeaderEpoch {
+    /// The partition.
+    #[prost(message, required, tag = "1")]
+    pub partition: PartitionMessage,
+    /// The new epoch.
+    #[prost(int32, tag = "2")]
+    pub leader_epoch: i32,
+}
+
+impl Record for BeginLeaderEpoch {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let (PartitionKey { topic_id, index }, proposed) = (self.partition.key(), self.leader_epoch);
+        draft.change_partition(topic_id, index, None, |topic, partition| {
+            let current = partition.leader_epoch.get();
+            if proposed <= current {
+                let topic = topic.to_owned();
+                return Err(CommandError::StaleLeaderEpoch { topic, partition: index, proposed, current });
+            }
+            (partition.leader_epoch, partition.dropped) = (LeaderEpoch(proposed), Arc::default());
+            Ok(true)
+        })
+    }
+}
+
+/// The section of the image with links and mirrors.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Links {
+    links: RedBlackTreeMapSync<String, Arc<LinkImage>>,
+    mirrors: RedBlackTreeMapSync<String, Arc<MirrorImage>>,
+    /// The ids of all mirrors so far. Logs and objects of a deleted topic may still have its id.
+    used_topic_ids: RedBlackTreeSetSync<TopicId>,
+    producer_id_floor: i64,
+    changed_at: LogIndex,
+}
+
+impl Draft<'_> {
+    fn links_mut(&mut self) -> &mut Links {
+        self.next.sections.links.changed_at = self.next.applied_index;
+        &mut self.next.sections.links
+    }
+
+    /// Updates the mirror of a deleted topic, if it has one.
+    pub(super) fn forget_mirror_without_link(&mut self, topic: &str) {
+        if let Some(is_unlinked) = self.next.mirror_named(topic).map(|mirror| mirror.link.is_empty()) {
+            let links = self.links_mut();
+            if is_unlinked {
+                links.mirrors.remove_mut(topic);
+            }
+        }
+    }
+}
+
+impl MirrorImage {
+    /// The leader epoch from which a partition's records were written here, if the topic is promoted.
+    pub fn promoted_epoch(&self, index: PartitionIndex) -> Option<LeaderEpoch> {
+        self.promoted_epochs.get(usize::try_from(index.get()).ok()?).copied().map(LeaderEpoch)
+    }
+}
+
+impl MetadataImage {
+    /// The link of this name.
+    pub fn link(&self, name: &str) -> Option<&Arc<LinkImage>> {
+        self.sections.links.links.get(name)
+    }
+
+    /// All links, by name.
+    pub fn links(&self) -> impl Iterator<Item = &Arc<LinkImage>> {
+        self.sections.links.links.values()
+    }
+
+    /// The mirror that has or had this topic name. Its topic may be deleted.
+    pub fn mirror_named(&self, topic: &str) -> Option<&Arc<MirrorImage>> {
+        self.sections.links.mirrors.get(topic)
+    }
+
+    /// The mirror of a topic, if a link has created the topic.
+    pub fn mirror(&self, topic: &TopicImage) -> Option<&Arc<MirrorImage>> {
+        self.mirror_named(&topic.name).filter(|mirror| mirror.topic_id.get() == topic.id)
+    }
+
+    /// The mirror of a topic, if it is not promoted, so that nothing else may change its records or partitions.
+    pub fn read_only_mirror(&self, topic: &TopicImage) -> Option<&Arc<MirrorImage>> {
+        self.mirror(topic).filter(|mirror| mirror.state() != MirrorState::Promoted)
+    }
+
+    /// The mirrors of a link, by topic name. Their topics may be deleted.
+    pub fn mirrors_of<'a>(&'a self, link: &'a str) -> impl Iterator<Item = &'a Arc<MirrorImage>> {
+        self.sections.links.mirrors.values().filter(move |mirror| mirror.link == link)
+    }
+
+    /// Whether a mirror has ever had this topic id.
+    pub fn was_mirror_id(&self, topic_id: TopicId) -> bool {
+        self.sections.links.used_topic_ids.contains(&topic_id)
+    }
+
+    /// Producer ids below this one must no longer be issued, because mirrored records may have them.
+    pub fn producer_id_floor(&self) -> i64 {
+        self.sections.links.producer_id_floor
+    }
+
+    /// The index of the last entry that has changed a link or a mirror, or has deleted a mirror's topic.
+    pub fn links_changed_at(&self) -> LogIndex {
+        self.sections.links.changed_at
+    }
+}
+
+/// This section's fields in a snapshot.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LinksMessage {
+    #[prost(message, repeated, tag = "30")]
+    links: Vec<LinkImage>,
+    #[prost(message, repeated, tag = "31")]
+    mirrors: Vec<MirrorImage>,
+    #[prost(message, repeated, tag = "32")]
+    used_topic_ids: Vec<TopicIdMessage>,
+    #[prost(int64, tag = "33")]
+    producer_id_floor: i64,
+    #[prost(uint64, tag = "34")]
+    changed_at: u64,
+}
+
+impl Section for Links {
+    type Message = LinksMessage;
+
+    fn to_message(&self) -> LinksMessage {
+        LinksMessage {
+            links: self.links.values().map(|link| LinkImage::clone(link)).collect(),
+            mirrors: self.mirrors.values().map(|mirror| MirrorImage::clone(mirror)).collect(),
+            used_topic_ids: self.used_topic_ids.iter().copied().map(Into::into).collect(),
+            producer_id_floor: self.producer_id_floor,
+            changed_at: self.changed_at.get(),
+        }
+    }
+
+    fn from_message(message: LinksMessage) -> Result<Self, SnapshotError> {
+        Ok(Self {
+            links: message.links.into_iter().map(|link| (link.name.clone(), Arc::new(link))).collect(),
+            mirrors: message.mirrors.into_iter().map(|mirror| (mirror.topic.clone(), Arc::new(mirror))).collect(),
+            used_topic_ids: message.used_topic_ids.into_iter().map(TopicIdMessage::get).collect(),
+            producer_id_floor: message.producer_id_floor,
+            changed_at: LogIndex(message.changed_at),
+        })
+    }
+}
