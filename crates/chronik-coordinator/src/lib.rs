@@ -50,9 +50,9 @@ mod share_state;
 mod transactions;
 
 pub use group::{
-    Assignor, Catalog, ConsumerGroupConfig, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides,
-    GroupStats, GroupType, InternalTopic, MigrationPolicy, RebalanceCounts, ReplayError, ResolvedRegex,
-    Response, ShareGroupConfig, SharedCatalog, StateChange, StateChangeId, StreamsGroupConfig,
+    Assignor, Catalog, ConsumerGroupConfig, CopiedOffset, GroupConfig, GroupCoordinator, GroupLimits,
+    GroupOverrides, GroupStats, GroupType, InternalTopic, MigrationPolicy, RebalanceCounts, ReplayError,
+    ResolvedRegex, Response, ShareGroupConfig, SharedCatalog, StateChange, StateChangeId, StreamsGroupConfig,
     StreamsOverrides, StreamsStatus, Timing, Topics, offset_fetch_error, offset_fetch_groups,
     offset_fetch_response,
 };

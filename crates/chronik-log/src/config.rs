@@ -26,6 +26,7 @@ impl CleanupPolicy {
 
 /// The topic settings that affect a log.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct LogConfig {
     /// `segment.bytes`: a segment does not grow beyond this.
     pub segment_bytes: u64,
@@ -77,6 +78,8 @@ pub struct LogConfig {
     /// Not a setting: whether the topic is missing from the metadata, so that the log may be compacted regardless of
     /// `cleanup_policy`. Recovery then accepts offset gaps, and keeps data that it would remove from other logs.
     pub is_topic_unknown: bool,
+    /// Not a setting: whether a link has copied offset gaps into the log. Recovery then accepts them.
+    pub has_gaps: bool,
     /// `remote.storage.enable`. The retention limits are then the local ones, and apply only to segments that
     /// [`RemoteBounds`](crate::RemoteBounds) allows to evict.
     pub is_tiered: bool,
@@ -114,6 +117,7 @@ impl Default for LogConfig {
             flush_ms: None,
             file_delete_delay_ms: 60_000,
             is_topic_unknown: false,
+            has_gaps: false,
             is_tiered: false,
             skips_tiered_records: false,
         }

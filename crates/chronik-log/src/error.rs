@@ -14,6 +14,9 @@ use chronik_types::{
 /// Why a batch was not appended.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
+    /// Only a link may write to the log.
+    #[error("the topic is a read-only mirror; promote it with `chronik link promote` first")]
+    Mirror,
     /// The batch is malformed, corrupt or not allowed.
     #[error("invalid record batch: {0}")]
     Batch(#[source] BatchError),
@@ -143,6 +146,7 @@ impl AppendError {
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::Batch(error) => error.error_code(),
+            Self::Mirror => ErrorCode::PolicyViolation,
             Self::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
             Self::Records(rejected) => rejected.error_code(),
             Self::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,

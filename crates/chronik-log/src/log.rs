@@ -523,6 +523,11 @@ impl Log {
         self.writer.lock().producers.summaries()
     }
 
+    /// The wall-clock time of the last append, or of recovery if that is unknown.
+    pub fn last_append_ms(&self) -> Option<i64> {
+        self.view.lock().segments.iter().rfind(|segment| 0 < segment.size_bytes).map(|it| it.last_append_ms)
+    }
+
     /// How many segments the log has.
     pub fn segment_count(&self) -> usize {
         self.view.lock().segments.len()

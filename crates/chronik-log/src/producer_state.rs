@@ -14,6 +14,7 @@
 //! | same epoch | last sequence `s` | sequence must be `s + 1`, or 0 after 2147483647 |
 
 mod delta;
+mod foreign;
 mod idle;
 pub(crate) mod limits;
 

@@ -26,7 +26,7 @@ mod streams;
 mod timers;
 mod topics;
 
-pub use api::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};
+pub use api::{CopiedOffset, offset_fetch_error, offset_fetch_groups, offset_fetch_response};
 pub use assignor::Assignor;
 pub use catalog::{Catalog, SharedCatalog};
 pub use config::GroupConfig;

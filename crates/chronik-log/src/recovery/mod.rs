@@ -353,9 +353,9 @@ impl Recovery<'_> {
             && known.next().is_some_and(|known| known.next_offset <= before.next_offset)
     }
 
-    /// Whether the topic is compacted or its settings are unknown.
+    /// Whether the topic or the source of its mirror is compacted, or its settings are unknown.
     fn may_be_compacted(&self) -> bool {
-        self.config.cleanup_policy.compact || self.config.is_topic_unknown
+        self.config.cleanup_policy.compact || self.config.has_gaps || self.config.is_topic_unknown
     }
 
     /// Whether compaction may have emptied a segment, possibly under an earlier `cleanup.policy`.

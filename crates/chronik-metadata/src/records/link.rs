@@ -199,7 +199,7 @@ impl Record for SetLink {
         draft.next.sections.producer_ids.raise_to(self.producer_id_floor);
         let links = draft.links_mut();
         links.producer_id_floor = links.producer_id_floor.max(self.producer_id_floor);
-        links.links.insert_mut(name.clone(), Arc::new(self.link.clone()));
+        links.by_name.insert_mut(name.clone(), Arc::new(self.link.clone()));
         Ok(CommandOutput::Done)
     }
 }
@@ -219,13 +219,14 @@ impl Record for RemoveLink {
             if draft.topic_id_of(&mirror.topic) != Some(mirror.topic_id.get()) {
                 draft.links_mut().mirrors.remove_mut(&mirror.topic);
             } else if mirror.state() == MirrorState::Promoted {
-                let kept = MirrorImage { link: String::new(), version: mirror.version + 1, ..(*mirror).clone() };
+                let kept =
+                    MirrorImage { link: String::new(), version: mirror.version + 1, ..(*mirror).clone() };
                 draft.links_mut().mirrors.insert_mut(kept.topic.clone(), Arc::new(kept));
             } else {
                 return Err(changed("mirror", &mirror.topic));
             }
         }
-        draft.links_mut().links.remove_mut(&self.name);
+        draft.links_mut().by_name.remove_mut(&self.name);
         Ok(CommandOutput::Done)
     }
 }
@@ -289,7 +290,7 @@ impl Record for BeginLeaderEpoch {
 /// The section of the image with links and mirrors.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Links {
-    links: RedBlackTreeMapSync<String, Arc<LinkImage>>,
+    by_name: RedBlackTreeMapSync<String, Arc<LinkImage>>,
     mirrors: RedBlackTreeMapSync<String, Arc<MirrorImage>>,
     /// The ids of all mirrors so far. Logs and objects of a deleted topic may still have its id.
     used_topic_ids: RedBlackTreeSetSync<TopicId>,
@@ -324,12 +325,12 @@ impl MirrorImage {
 impl MetadataImage {
     /// The link of this name.
     pub fn link(&self, name: &str) -> Option<&Arc<LinkImage>> {
-        self.sections.links.links.get(name)
+        self.sections.links.by_name.get(name)
     }
 
     /// All links, by name.
     pub fn links(&self) -> impl Iterator<Item = &Arc<LinkImage>> {
-        self.sections.links.links.values()
+        self.sections.links.by_name.values()
     }
 
     /// The mirror that has or had this topic name. Its topic may be deleted.
@@ -388,7 +389,7 @@ impl Section for Links {
 
     fn to_message(&self) -> LinksMessage {
         LinksMessage {
-            links: self.links.values().map(|link| LinkImage::clone(link)).collect(),
+            links: self.by_name.values().map(|link| LinkImage::clone(link)).collect(),
             mirrors: self.mirrors.values().map(|mirror| MirrorImage::clone(mirror)).collect(),
             used_topic_ids: self.used_topic_ids.iter().copied().map(Into::into).collect(),
             producer_id_floor: self.producer_id_floor,
@@ -398,8 +399,12 @@ impl Section for Links {
 
     fn from_message(message: LinksMessage) -> Result<Self, SnapshotError> {
         Ok(Self {
-            links: message.links.into_iter().map(|link| (link.name.clone(), Arc::new(link))).collect(),
-            mirrors: message.mirrors.into_iter().map(|mirror| (mirror.topic.clone(), Arc::new(mirror))).collect(),
+            by_name: message.links.into_iter().map(|link| (link.name.clone(), Arc::new(link))).collect(),
+            mirrors: message
+                .mirrors
+                .into_iter()
+                .map(|mirror| (mirror.topic.clone(), Arc::new(mirror)))
+                .collect(),
             used_topic_ids: message.used_topic_ids.into_iter().map(TopicIdMessage::get).collect(),
             producer_id_floor: message.producer_id_floor,
             changed_at: LogIndex(message.changed_at),

@@ -9,6 +9,7 @@ mod join_group;
 mod leave_group;
 mod list_groups;
 mod offset_commit;
+mod offset_copy;
 mod offset_delete;
 mod offset_expiry;
 mod offset_fetch;
@@ -20,4 +21,5 @@ mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 
+pub use offset_copy::CopiedOffset;
 pub use offset_fetch::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};

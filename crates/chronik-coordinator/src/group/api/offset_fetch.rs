@@ -186,7 +186,7 @@ fn found(partition_index: i32, committed: &CommittedOffset) -> OffsetFetchRespon
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: committed.offset,
-        committed_leader_epoch: committed.leader_epoch,
+        committed_leader_epoch: committed.leader_epoch.max(-1),
         metadata: Some(committed.metadata.to_string()),
         error_code: 0,
     }
