@@ -18,6 +18,7 @@ use crate::connection::Connection;
 use crate::controller::{BalanceStatus, Controller, RestartState};
 use crate::fetch_session::FetchSessions;
 use crate::groups::Groups;
+use crate::link::Links;
 use crate::partitions::{MetadataQueue, Partitions};
 use crate::peer::PeerClient;
 use crate::peer::requests::Peers;
@@ -83,6 +84,8 @@ pub struct Broker {
     pub shares: Arc<Shares>,
     /// The claim on the bucket, checkpoints, cleanup and restore.
     pub(crate) remote_control: Arc<RemoteControl>,
+    /// The links to other clusters.
+    pub links: Arc<Links>,
     /// SASL authentication.
     pub(crate) authenticator: Arc<Authenticator>,
     /// ACL authorization.
@@ -136,6 +139,7 @@ impl Broker {
         Arc::new(Self {
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
             remote_control: RemoteControl::new(&partitions, &remote),
+            links: Links::new(&partitions, &groups, &controller, &requests),
             share_states,
             controller,
             fetchers,
@@ -247,6 +251,7 @@ impl Broker {
         self.controller.log_changes(image, delta, is_replayed);
         self.changes.record(delta);
         self.quotas.follow_image(image);
+        self.links.wake_if_in_use(image);
         self.cluster.lost_brokers.record(image, delta, self.cluster.clock.now().monotonic);
         let broker_configs_changed = self.cluster.configs.apply(image, delta);
         self.partitions.record_removals(delta);
@@ -268,6 +273,7 @@ impl Broker {
             }
             self.fetchers.follow_image(&changes.image, delta);
             self.share_states.apply(delta);
+            self.links.apply(&changes.image, delta);
             self.groups.apply(delta);
             self.transactions.apply(delta);
             self.remote.apply(&changes.image, delta);

@@ -23,6 +23,7 @@ mod deleted_topics;
 mod fetch_session;
 mod first_batches;
 mod groups;
+mod link;
 pub mod node;
 mod partition;
 mod partitions;
@@ -62,6 +63,7 @@ pub use connection::{
 };
 pub use controller::{BalanceStatus, Controller, HandoverCallback};
 pub use groups::Groups;
+pub use link::{LinkStats, Links};
 pub use partitions::{MetadataQueue, Partitions};
 pub use peer::{NoPeerClient, PeerCallback, PeerChannel, PeerClient, PeerError, REPLICA_FETCHERS_MAX};
 pub use registration_file::{PreviousRegistration, RegistrationFile};

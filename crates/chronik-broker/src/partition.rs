@@ -11,6 +11,7 @@ mod follower_sync;
 mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
+mod mirror;
 mod readers;
 mod recent_reads;
 mod remote;
@@ -39,6 +40,7 @@ use crate::stats::TrafficCounters;
 
 pub(crate) use follower::{Applied, LeaderResponse, position_in};
 pub(crate) use isr_batcher::IsrBatcher;
+pub(crate) use mirror::MirrorReset;
 pub(crate) use remote::{AdoptionError, remote_bounds};
 pub(crate) use replication::LeaderContext;
 pub(crate) use role::RoleChangeError;
@@ -49,6 +51,7 @@ pub(crate) use worklist::{Check, Worklists};
 use follower_sync::FollowerSyncs;
 use initial_sync::InitialSyncFlush;
 use lifecycle::{AtomicLifecycle, Lifecycle};
+use mirror::MirrorFlags;
 pub(crate) use readers::Isolation;
 use readers::{Redirects, StableBytes};
 use recent_reads::RecentReads;
@@ -130,6 +133,7 @@ pub(crate) struct Partition {
     subscribers: Arc<Subscribers>,
     scheduled: Scheduled,
     remote: RemoteFlags,
+    mirror: MirrorFlags,
 }
 
 /// The appends that are written together, usually just one.
@@ -202,6 +206,7 @@ impl Partition {
             subscribers,
             scheduled: Scheduled::default(),
             remote: RemoteFlags::default(),
+            mirror: MirrorFlags::default(),
         }
     }
 
@@ -305,6 +310,9 @@ impl Partition {
         only_in: Option<LeaderEpoch>,
         done: AppendDone,
     ) {
+        if self.is_mirror() {
+            return done(now, Err(AppendError::Mirror));
+        }
         match self.log.validate(now, pending) {
             Ok(batch) => {
                 let (size_bytes, batch) = (batch.size_bytes() as u64, Some(batch));

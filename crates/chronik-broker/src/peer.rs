@@ -44,6 +44,10 @@ pub enum PeerChannel {
     ShareLag,
     /// Writes to dead-letter queues.
     DeadLetters,
+    /// Requests for the state of the mirrors that the other broker leads.
+    LinkReports,
+    /// Requests that make the other broker copy the offsets of its groups from the source of a link.
+    LinkRefresh,
 }
 
 /// The number of requests that one broker may have in flight to the share coordinators of another.

@@ -40,7 +40,8 @@ impl ProducerIds {
     /// Calls `done` with an unused producer id, at once or after the next block is reserved.
     pub(crate) fn allocate(self: &Arc<Self>, done: IdDone) {
         let mut state = self.state.lock();
-        if state.next < state.end {
+        // Mirrored records may have the ids of a block from before the first link.
+        if self.cluster.metadata.image().producer_id_floor() <= state.next && state.next < state.end {
             let id = ProducerId(state.next);
             state.next += 1;
             drop(state);

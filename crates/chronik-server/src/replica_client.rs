@@ -127,9 +127,14 @@ pub(crate) struct Timeouts {
 impl Timeouts {
     /// How long a connection of this channel may be silent before it is closed.
     fn silence_max(self, channel: PeerChannel) -> Duration {
-        let is_replica_fetch =
-            matches!(channel, PeerChannel::Main(_) | PeerChannel::CatchUp(_) | PeerChannel::InitialSync);
-        let extra = if is_replica_fetch { self.socket } else { self.socket.min(SILENCE_EXTRA) };
+        let may_be_slow = matches!(
+            channel,
+            PeerChannel::Main(_)
+                | PeerChannel::CatchUp(_)
+                | PeerChannel::InitialSync
+                | PeerChannel::LinkRefresh
+        );
+        let extra = if may_be_slow { self.socket } else { self.socket.min(SILENCE_EXTRA) };
         self.fetch_wait.saturating_add(extra)
     }
 }

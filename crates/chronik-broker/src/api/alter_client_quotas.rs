@@ -124,7 +124,7 @@ fn invalid(message: String) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn read(entry: &EntryData) -> Result<QuotaChange, ApiError> {
+pub(super) fn read(entry: &EntryData) -> Result<QuotaChange, ApiError> {
     if entry.entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity".to_owned()));
     }

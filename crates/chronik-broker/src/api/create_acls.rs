@@ -88,7 +88,7 @@ fn plan(image: &MetadataImage, wanted: &[Result<Acl, ApiError>]) -> Planned<Outc
 }
 
 /// Validates a creation and returns its ACL. The errors are Kafka's.
-fn wanted(creation: &AclCreation) -> Result<Acl, ApiError> {
+pub(super) fn wanted(creation: &AclCreation) -> Result<Acl, ApiError> {
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidRequest, message);
     let code = |part: &str, code: i8| {
         let name = if code == 1 { "ANY".to_owned() } else { code.to_string() };

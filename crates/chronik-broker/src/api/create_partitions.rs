@@ -167,6 +167,9 @@ fn plan(
             "This server does not host this topic-partition.",
         ));
     };
+    if image.read_only_mirror(topic).is_some() {
+        return Err(crate::link::mirror_rejection(image, topic, false));
+    }
     if wanted.name == OFFSETS_TOPIC {
         return Err(ApiError::new(
             ErrorCode::InvalidPartitions,

@@ -117,9 +117,9 @@ fn delete(
     };
     partition.check_leader()?;
     let log = partition.log();
-    // A compact-only topic always retains the last record of every key.
+    // A compact-only topic always retains the last record of every key, and a mirror follows its source.
     let policy = log.config().cleanup_policy;
-    if policy.compact && !policy.delete {
+    if policy.compact && !policy.delete || partition.is_mirror() {
         return Err(ErrorCode::PolicyViolation);
     }
     let high_watermark = partition.high_watermark();

@@ -53,6 +53,7 @@ mod join_group;
 mod leader_hints;
 mod leave_group;
 mod limits;
+mod links;
 mod list_config_resources;
 mod list_groups;
 mod list_offsets;
@@ -179,6 +180,9 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdate>(),
 ];
 
+/// Chronik's own APIs. They are not advertised, because clients and tools list the keys that they do not know.
+const OWN_APIS: &[ApiEntry] = &[ApiEntry::of::<links::AlterLink>(), ApiEntry::of::<links::DescribeLinks>()];
+
 /// The APIs and versions that this broker advertises, in key order.
 pub const API_SPECS: [ApiSpec; APIS.len()] = {
     let mut specs = [APIS[0].spec; APIS.len()];
@@ -191,7 +195,7 @@ pub const API_SPECS: [ApiSpec; APIS.len()] = {
 };
 
 fn entry(api_key: ApiKey) -> Option<&'static ApiEntry> {
-    APIS.iter().find(|entry| entry.spec.api_key == api_key)
+    APIS.iter().chain(OWN_APIS).find(|entry| entry.spec.api_key == api_key)
 }
 
 /// The APIs that a client may use before it authenticates.

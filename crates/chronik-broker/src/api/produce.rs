@@ -32,6 +32,7 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::controller::CreationTrigger;
 use crate::first_batches::Sequence;
+use crate::link::mirror_rejection;
 use crate::partition::{Confirmation, Partition};
 use crate::reply::Response;
 use crate::shares::accepts_dead_letters;
@@ -424,6 +425,9 @@ fn check(
     }
     let partition = broker.partitions.partition_of(topic, wanted.index).map_err(without_message)?;
     partition.check_leader().map_err(without_message)?;
+    if partition.is_mirror() {
+        return Err(mirror_rejection(image, topic, true));
+    }
     if wanted.acks == ACKS_ALL {
         // If the topic has fewer replicas than `min.insync.replicas`, all of them are required.
         let min = broker.cluster.min_insync_replicas(image, &topic.name).min(state.settled_count());

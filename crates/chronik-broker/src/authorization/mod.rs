@@ -29,7 +29,7 @@ pub(crate) use topics::TopicPermissions;
 const ALWAYS_ENFORCED: [ApiKey; 4] =
     [ApiKey::CreateAcls, ApiKey::DeleteAcls, ApiKey::AlterUserScramCredentials, ApiKey::AlterClientQuotas];
 /// The inter-node APIs. An authenticated cluster node may use these and no others.
-const NODE_APIS: [ApiKey; 15] = [
+const NODE_APIS: [ApiKey; 16] = [
     ApiKey::ApiVersions,
     ApiKey::Fetch,
     ApiKey::ListOffsets,
@@ -46,6 +46,7 @@ const NODE_APIS: [ApiKey; 15] = [
     ApiKey::WriteShareGroupState,
     ApiKey::DeleteShareGroupState,
     ApiKey::ReadShareGroupStateSummary,
+    ApiKey::DescribeLinks,
 ];
 /// An upper bound on the operation codes.
 const OPERATION_CODES: usize = 16;

@@ -2,6 +2,7 @@
 //! also proposes metadata changes. All other components depend on this one.
 
 mod endpoints;
+mod futures;
 mod link;
 mod lost_brokers;
 mod proposals;
@@ -28,6 +29,7 @@ use crate::random::Random;
 use crate::timers::Timers;
 
 pub(crate) use endpoints::is_reachable;
+pub(crate) use futures::callback;
 pub use link::{ControllerLink, ForwardCallback};
 pub(crate) use lost_brokers::LostBrokers;
 pub(crate) use proposals::Planned;

@@ -25,8 +25,9 @@ pub fn log_config(overrides: &TopicOverrides, broker: &BrokerValues) -> Arc<LogC
 pub fn topic_log_config(image: &MetadataImage, values: &BrokerValues, topic: &str) -> Arc<LogConfig> {
     let overrides = image.configs(&ConfigResource::Topic(topic.into()));
     let config = log_config(overrides.map_or(&TopicOverrides::new(), |set| set), values);
-    if image.topic(topic).is_some() {
-        return config;
+    if let Some(topic) = image.topic(topic) {
+        let has_gaps = image.mirror(topic).is_some_and(|mirror| mirror.has_gaps);
+        return if has_gaps { Arc::new(LogConfig { has_gaps, ..LogConfig::clone(&config) }) } else { config };
     }
     Arc::new(LogConfig { is_topic_unknown: true, ..LogConfig::clone(&config) })
 }
@@ -89,6 +90,7 @@ fn to_log_config(settings: &TopicSettings) -> LogConfig {
         flush_ms: limit(settings.flush_ms),
         file_delete_delay_ms: unsigned(settings.file_delete_delay_ms),
         is_topic_unknown: false,
+        has_gaps: false,
         is_tiered: false,
         skips_tiered_records: false,
     }

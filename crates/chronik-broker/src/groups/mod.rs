@@ -172,6 +172,32 @@ impl Groups {
         self.shards.coordinating(&self.partitions, now, group_id)
     }
 
+    /// Returns whether this broker coordinates a group, as far as it knows. `None` if no broker does.
+    pub(crate) fn coordinates(&self, group_id: &str) -> Option<bool> {
+        let leader = Shards::<GroupCoordinator>::leader(&self.partitions, group_id)?;
+        Some(leader == self.partitions.cluster.node_id())
+    }
+
+    /// Passes a request of this broker itself to a group's shard.
+    pub(crate) fn run_own(
+        &self,
+        group_id: &str,
+        respond: ResponseCallback<Response>,
+        run: impl FnOnce(&mut GroupCoordinator, Now, &GroupContext) -> Effects<Response>,
+    ) {
+        let (cluster, none) = (&self.partitions.cluster, String::new);
+        let (now, request_id) = (cluster.clock.now(), RequestId(cluster.next_parked_id()));
+        let caller = GroupContext {
+            request_id,
+            api_version: 0,
+            client_id: none(),
+            client_host: none(),
+            connection: 0,
+        };
+        self.shard_of(now, group_id)
+            .submit(now, request_id, None, respond, |coordinator| run(coordinator, now, &caller));
+    }
+
     /// Returns all group shards that this broker leads, loaded or not.
     pub(crate) fn shards_led(&self, now: Now) -> Vec<Arc<GroupShard>> {
         self.shards.all_led(&self.partitions, now)

@@ -65,6 +65,7 @@ pub enum ShutDownError {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        self.broker.links.close();
         self.metadata.close();
         self.broker.remote.executor.cancel_all();
     }
@@ -105,6 +106,7 @@ impl Node {
                 broker.controller.liveness_changed(term, changes);
             }
         }));
+        broker.links.set_waker(Arc::new(waker(Task::Link)));
         let timers = Arc::clone(&wake);
         broker.set_timer_waker(Box::new(move |deadline| timers(Task::Timers, deadline)));
         broker.start_replica_checks(clock.now());

@@ -19,6 +19,8 @@ pub enum Task {
     Timers,
     /// Runs the controller's work, such as elections and balancing.
     Controller,
+    /// Copies records and group offsets from the sources of links.
+    Link,
     /// Checkpoints, retention, removal of deleted files.
     Maintenance,
     /// Scans the logs for corruption.
@@ -33,9 +35,10 @@ pub enum Task {
 
 impl Task {
     /// All tasks, in the order in which the server stops them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Timers,
         Self::Controller,
+        Self::Link,
         Self::Maintenance,
         Self::Scrub,
         Self::Remote,
@@ -48,6 +51,7 @@ impl Task {
         match self {
             Self::Timers => "timers",
             Self::Controller => "controller",
+            Self::Link => "links",
             Self::Maintenance => "maintenance",
             Self::Scrub => "scrubber",
             Self::Remote => "remote-storage",
@@ -74,6 +78,7 @@ impl Node {
                     wanted.clamp(ended.plus_ms(MAINTENANCE_PAUSE_MS), ended.plus_ms(MAINTENANCE_INTERVAL_MS)),
                 )
             }
+            Task::Link => self.broker.links.run(now),
             Task::Apply => self.broker.apply_metadata(),
             Task::Scrub => Some(self.broker.fetchers.scrub(now)),
             Task::Remote => self.broker.remote_control.run(now),

@@ -191,6 +191,7 @@ impl Partition {
         if self.is_syncing_fetched() {
             return Err(RoleChangeError::Postponed);
         }
+        self.apply_mirror_reset(now, state.leader_epoch)?;
         if self.begin_adoption_if_behind(leader_context.image, state.leader_epoch) {
             drop(appending);
             return self.follow(now, None, state.leader_epoch, false, completions);
@@ -198,6 +199,7 @@ impl Partition {
         // This log is now authoritative, so any records missing from it are lost.
         self.log.clear_holes()?;
         self.log.begin_epoch(state.leader_epoch)?;
+        self.follow_mirror_state(now, leader_context.image, state.leader_epoch)?;
         if LeaderEpoch(0) < state.leader_epoch && state.replicas.len() > 1 {
             self.log.record_election(now);
         }

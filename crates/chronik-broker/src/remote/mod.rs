@@ -21,12 +21,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{META_TOPIC, TRANSACTIONS_TOPIC};
-use chronik_metadata::{
-    Command, CommandBatch, ConfigResource, MetadataImage, PartitionKey, ProposeError, RemoteHead,
-};
+use chronik_metadata::{Command, ConfigResource, MetadataImage, PartitionKey, ProposeError, RemoteHead};
 use chronik_remote::{Executor, Reader, Store};
 use chronik_types::{MonotonicMs, Now};
-use futures_channel::oneshot;
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
@@ -184,20 +181,12 @@ impl Remote {
 
     /// Proposes commands, and completes once this node has applied them.
     pub(crate) async fn propose(&self, commands: Vec<Command>) -> Result<(), ProposeError> {
-        let (sender, receiver) = oneshot::channel();
-        let done = Box::new(move |applied: Result<_, _>| drop(sender.send(applied.map(drop))));
-        self.cluster.metadata.propose(CommandBatch::new(commands), done);
-        receiver.await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
+        self.cluster.propose(commands).await
     }
 
     /// Completes after a delay. It never completes once the broker is stopping.
     pub(crate) async fn sleep_ms(&self, delay_ms: u64) {
-        if self.cluster.is_stopping() {
-            return std::future::pending().await;
-        }
-        let (sender, receiver) = oneshot::channel::<()>();
-        self.cluster.timers.run_at(self.now().monotonic.plus_ms(delay_ms), move |_| drop(sender));
-        let _cancelled = receiver.await;
+        self.cluster.sleep_ms(delay_ms).await;
     }
 
     pub(crate) fn now(&self) -> Now {

@@ -81,7 +81,8 @@ impl HangingTransactions {
         let mut open = BTreeMap::new();
         let mut overdue = Vec::new();
         for partition in self.partitions.take_scheduled(Check::Transactions) {
-            if partition.check_role().is_err() {
+            // The source of a mirror ends its transactions.
+            if partition.check_role().is_err() || partition.is_mirror() {
                 continue;
             }
             let producers = partition.log().open_transactions();

@@ -196,8 +196,9 @@ impl MarkerSender {
         let mut postponed = Vec::new();
         for (marker, code) in outcomes {
             // A newer producer epoch exists only after this transaction has ended in all partitions, so
-            // `INVALID_PRODUCER_EPOCH` means success.
-            if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch) {
+            // `INVALID_PRODUCER_EPOCH` means success. A mirror has rejected the transaction's records too.
+            if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch | ErrorCode::PolicyViolation)
+            {
                 self.slow.lock().remove(&marker.key());
                 let key = Arc::as_ptr(&marker.end).addr();
                 let (_, partitions) =

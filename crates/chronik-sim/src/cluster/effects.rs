@@ -34,7 +34,7 @@ pub(super) enum Task {
 }
 
 impl Task {
-    pub(super) const COUNT: usize = 11;
+    pub(super) const COUNT: usize = 12;
 
     /// The task's index, below [`Self::COUNT`].
     pub(super) const fn number(self) -> usize {
@@ -50,6 +50,7 @@ impl Task {
             Self::Leave => 8,
             Self::Node(NodeTask::Apply) => 9,
             Self::Node(NodeTask::Remote) => 10,
+            Self::Node(NodeTask::Link) => 11,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A new leader that lacks uploaded records.
 
-use chronik_log::{AppendError, AppendOrigin, TransactionNumber};
 use chronik_coordinator::Producer;
+use chronik_log::{AppendError, AppendOrigin, TransactionNumber};
 use chronik_protocol::records::{BatchBuilder, BatchOptions, ControlType, EndTxnMarker};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
@@ -37,7 +37,8 @@ fn other_records_at_uploaded_offsets_are_replaced() -> Result<(), AppendError> {
     let setup = Setup::new(&[]);
     setup.append(4);
     setup.pass(2 * UPLOAD_INTERVAL_MS);
-    let (partition, now, uploaded) = (setup.fixture.partition(TOPIC, 0), setup.fixture.clock.now(), setup.fetch(0).records);
+    let (partition, now, uploaded) =
+        (setup.fixture.partition(TOPIC, 0), setup.fixture.clock.now(), setup.fetch(0).records);
     setup.set_leader(false);
     partition.log().truncate_to(now, Offset(2))?;
     for _ in 0..4 {
@@ -68,11 +69,13 @@ fn lost_markers_are_written_again_with_their_outcomes() {
     let setup = Setup::new(&[]);
     let write = |id| {
         let (producer_id, producer_epoch) = (ProducerId(id), ProducerEpoch(0));
-        let options = BatchOptions { producer_id, producer_epoch, is_transactional: true, ..BatchOptions::default() };
+        let options =
+            BatchOptions { producer_id, producer_epoch, is_transactional: true, ..BatchOptions::default() };
         setup.fixture.append(TOPIC, 0, &[setup.now_ms()], options);
     };
     let end = |id, control_type| {
-        let (now, producer) = (setup.fixture.clock.now(), Producer { id: ProducerId(id), epoch: ProducerEpoch(0) });
+        let (now, producer) =
+            (setup.fixture.clock.now(), Producer { id: ProducerId(id), epoch: ProducerEpoch(0) });
         let batch = marker_batch(now, producer, EndTxnMarker { control_type, coordinator_epoch: 0 }).unwrap();
         let origin = AppendOrigin::EndOfTransaction(TransactionNumber { number: 0, raises_epoch: false });
         setup.fixture.partition(TOPIC, 0).append(now, batch, origin, Box::new(|_, it| assert!(it.is_ok())));

@@ -16,7 +16,9 @@ use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
 use chronik_protocol::records::{BatchIter, BatchOptions};
-use chronik_remote::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, MemoryBucket, PutMode, Store};
+use chronik_remote::{
+    Bucket, BucketDone, BucketError, BucketErrorKind, Listed, MemoryBucket, PutMode, Store,
+};
 use chronik_types::{ErrorCode, PartitionIndex};
 
 use super::leadership::apply;
@@ -29,7 +31,8 @@ const TOPIC: &str = "a";
 const UPLOAD_INTERVAL_MS: u64 = 10_000;
 /// Long enough for an upload, a checkpoint and the log's retention check.
 const EVICTION_MS: u64 = 320_000;
-const TIERED: [(&str, &str); 3] = [("remote.storage.enable", "true"), ("local.retention.ms", "1000"), ("retention.ms", "-1")];
+const TIERED: [(&str, &str); 3] =
+    [("remote.storage.enable", "true"), ("local.retention.ms", "1000"), ("retention.ms", "-1")];
 
 /// A bucket that can be made to fail.
 #[derive(Default)]
@@ -91,7 +94,10 @@ impl Setup {
             object_bytes: 8_000,
             ..RemoteConfig::default()
         };
-        let setup = Self { fixture: Fixture::with_config(BrokerConfig { remote, ..BrokerConfig::default() }), bucket };
+        let setup = Self {
+            fixture: Fixture::with_config(BrokerConfig { remote, ..BrokerConfig::default() }),
+            bucket,
+        };
         setup.pass(1_000);
         setup.fixture.create_topic(TOPIC, 1, configs);
         setup
@@ -140,7 +146,10 @@ impl Setup {
 
     fn set_leader(&self, leads: bool) {
         let id = self.fixture.partition(TOPIC, 0).topic_id;
-        apply(&self.fixture, vec![SetPartitionLeader::new(id, PartitionIndex(0), leads.then_some(NODE)).into()]);
+        apply(
+            &self.fixture,
+            vec![SetPartitionLeader::new(id, PartitionIndex(0), leads.then_some(NODE)).into()],
+        );
     }
 
     /// Lets time pass until a request is complete.
@@ -156,7 +165,8 @@ impl Setup {
     /// A `read_committed` fetch that does not wait for new records.
     fn fetch(&self, fetch_offset: i64) -> PartitionData {
         let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
-        let topics = vec![FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..Default::default() }];
+        let topics =
+            vec![FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..Default::default() }];
         let request = FetchRequest { replica_id: -1, isolation_level: 1, topics, ..Default::default() };
         let pending = self.fixture.send(12, &request);
         self.await_reply(&pending);
@@ -184,9 +194,14 @@ impl Setup {
     fn list_offset(&self, timestamp: i64) -> Result<(i64, i32), ErrorCode> {
         let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
         let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions }];
-        let pending = self.fixture.send(11, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
+        let pending =
+            self.fixture.send(11, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
         self.await_reply(&pending);
         let found = take_response::<ListOffsetsResponse>(&pending, 11).topics.remove(0).partitions.remove(0);
-        if found.error_code == 0 { Ok((found.offset, found.leader_epoch)) } else { Err(code(found.error_code)) }
+        if found.error_code == 0 {
+            Ok((found.offset, found.leader_epoch))
+        } else {
+            Err(code(found.error_code))
+        }
     }
 }

@@ -1,7 +1,9 @@
 //! Fetches and offset lookups across both tiers.
 
 use chronik_disk::Crash;
-use chronik_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use chronik_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use chronik_protocol::records::BatchOptions;
 use chronik_types::ErrorCode;

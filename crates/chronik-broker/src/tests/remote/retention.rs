@@ -8,7 +8,8 @@ use chronik_types::ErrorCode;
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS, apply, code};
 
 fn set_config(setup: &Setup, name: &str, value: &str) {
-    let command = SetConfig::new(&ConfigResource::Topic(TOPIC.into()), name.to_owned(), Some(value.to_owned()));
+    let command =
+        SetConfig::new(&ConfigResource::Topic(TOPIC.into()), name.to_owned(), Some(value.to_owned()));
     apply(&setup.fixture, vec![command.into()]);
 }
 
@@ -27,7 +28,8 @@ fn evicted() -> Setup {
 fn delete_records(setup: &Setup, offset: i64) -> i64 {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
-    let response: DeleteRecordsResponse = setup.fixture.call(2, &DeleteRecordsRequest { topics, timeout_ms: 1_000 });
+    let response: DeleteRecordsResponse =
+        setup.fixture.call(2, &DeleteRecordsRequest { topics, timeout_ms: 1_000 });
     response.topics[0].partitions[0].low_watermark
 }
 

@@ -106,7 +106,10 @@ fn lost_manifest_is_replaced_while_the_log_has_all_records() {
     setup.append(2);
     setup.pass(60_000);
     let size_bytes = setup.fixture.partition(TOPIC, 0).log().size_bytes();
-    assert_eq!(setup.head().contents.as_ref().map(|it| (it.end_offset, it.size.bytes)), Some((5, size_bytes)));
+    assert_eq!(
+        setup.head().contents.as_ref().map(|it| (it.end_offset, it.size.bytes)),
+        Some((5, size_bytes))
+    );
 }
 
 fn put(setup: &Setup, key: &str, value: Option<&[u8]>) {
@@ -114,7 +117,12 @@ fn put(setup: &Setup, key: &str, value: Option<&[u8]>) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(TimestampMs(setup.now_ms()), Some(key.as_bytes()), value, &[]).unwrap();
     let (partition, now) = (setup.fixture.partition(TOPIC, 0), setup.fixture.clock.now());
-    partition.append(now, builder.finish().unwrap(), AppendOrigin::Client, Box::new(|_, it| assert!(it.is_ok())));
+    partition.append(
+        now,
+        builder.finish().unwrap(),
+        AppendOrigin::Client,
+        Box::new(|_, it| assert!(it.is_ok())),
+    );
 }
 
 const COMPACTED: [(&str, &str); 4] = [

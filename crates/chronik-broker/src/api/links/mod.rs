@@ -1,0 +1,211 @@
+//! `AlterLink` (key 32000) and `DescribeLinks` (key 32001), Chronik's own APIs for links. `ApiVersions` announces them as
+//! the feature `chronik.link.version`.
+
+mod access;
+mod settings;
+
+use std::sync::Arc;
+
+use chronik_metadata::{LINK_FORMAT, MirrorState, RemoveLink};
+use chronik_protocol::messages::{
+    AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
+};
+use chronik_types::ErrorCode;
+use futures_util::future::join_all;
+
+use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
+use crate::api::requester::Requester;
+use crate::broker::Broker;
+use crate::context::RequestContext;
+use crate::link::{Changed, Links, Promotion, mirrors};
+
+/// The longest time that a promotion may wait.
+const TIMEOUT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+
+/// The changes of a link, by their codes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Create,
+    Alter,
+    Promote,
+    Resume,
+    Delete,
+}
+
+impl Action {
+    const ALL: [Self; 5] = [Self::Create, Self::Alter, Self::Promote, Self::Resume, Self::Delete];
+
+    /// The verb in an error, and in the audit log.
+    const fn verbs(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Create => ("create", "Created"),
+            Self::Alter => ("alter", "Altered"),
+            Self::Promote => ("promote the topics of", "Promoted topics of"),
+            Self::Resume => ("resume the topics of", "Resumed topics of"),
+            Self::Delete => ("delete", "Deleted"),
+        }
+    }
+}
+
+/// The handler of `AlterLink`.
+pub(super) struct AlterLink;
+
+impl Api for AlterLink {
+    type Request = AlterLinkRequest;
+    type Response = AlterLinkResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
+
+    fn rejected(_request: AlterLinkRequest, error: ErrorCode, text: &str) -> Option<AlterLinkResponse> {
+        Some(AlterLinkResponse {
+            error_code: error.code(),
+            error_message: Some(text.to_owned()),
+            ..Default::default()
+        })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterLinkRequest) {
+        let refusal = |error: ErrorCode, text| AlterLinkResponse {
+            error_code: error.code(),
+            error_message: Some(text),
+            ..Default::default()
+        };
+        let Some(&action) = usize::try_from(request.action).ok().and_then(|code| Action::ALL.get(code))
+        else {
+            return context
+                .reply(&refusal(ErrorCode::InvalidRequest, format!("Unknown action {}.", request.action)));
+        };
+        if let Err(cause) = settings::check_name(&request.name) {
+            return context.reply(&refusal(ErrorCode::InvalidRequest, cause));
+        }
+        let (broker, requester) = (Arc::clone(broker), Requester::of(&context));
+        Arc::clone(&broker.links.executor).spawn(async move {
+            let ((verb, past), name) = (action.verbs(), &request.name);
+            context.reply(&match Box::pin(alter(&broker, action, &request)).await {
+                Ok(Changed { topics, warnings }) => {
+                    if !request.validate_only {
+                        tracing::info!(target: "audit::topics", "{past} link '{name}' ({} topics) for {requester}", topics.len());
+                    }
+                    AlterLinkResponse { topics, warnings, ..Default::default() }
+                }
+                Err(cause) => refusal(ErrorCode::PolicyViolation, format!("Cannot {verb} link '{name}': {cause}.")),
+            });
+        });
+    }
+}
+
+async fn alter(broker: &Broker, action: Action, request: &AlterLinkRequest) -> Result<Changed, String> {
+    let links = &broker.links;
+    if links.cluster.current_image().await.map_err(|error| error.to_string())?.format_version() < LINK_FORMAT
+    {
+        return Err("not all nodes support links yet; finish the upgrade".to_owned());
+    }
+    match action {
+        Action::Create | Action::Alter => settings::set(broker, request, action == Action::Create).await,
+        Action::Promote if request.denies_writes && request.is_failover => {
+            Err("--deny-writes needs the source, which --failover does without".to_owned())
+        }
+        Action::Promote => {
+            let promotion = Promotion {
+                topics: request.topics.clone(),
+                timeout_ms: u64::try_from(request.timeout_ms).unwrap_or(0).min(TIMEOUT_MS_MAX),
+                denies_writes: request.denies_writes,
+                is_failover: request.is_failover,
+                validate_only: request.validate_only,
+            };
+            links.promote(&*links.session(&request.name)?, &promotion).await
+        }
+        Action::Resume => {
+            let session = links.session(&request.name)?;
+            links.resume(&session, &request.topics, (request.truncates, request.validate_only)).await
+        }
+        Action::Delete => delete(links, request).await,
+    }
+}
+
+async fn delete(links: &Links, request: &AlterLinkRequest) -> Result<Changed, String> {
+    let (name, mut changed) = (&request.name, Changed::default());
+    links
+        .change(|image| {
+            image.link(name).ok_or("it does not exist; see `chronik link list`")?;
+            let left = mirrors(image, name).filter(|(mirror, _)| mirror.state() != MirrorState::Promoted);
+            let left: Vec<_> = left.map(|(mirror, _)| &*mirror.topic).take(10).collect();
+            if !left.is_empty() {
+                return Err(format!(
+                    "some topics are not promoted, such as {}; promote or delete them first",
+                    left.join(", ")
+                ));
+            }
+            changed.topics = mirrors(image, name).map(|(mirror, _)| mirror.topic.clone()).collect();
+            Ok((!request.validate_only)
+                .then(|| RemoveLink { name: name.clone() }.into())
+                .into_iter()
+                .collect())
+        })
+        .await?;
+    Ok(changed)
+}
+
+/// The handler of `DescribeLinks`.
+pub(super) struct DescribeLinks;
+
+impl Api for DescribeLinks {
+    type Request = DescribeLinksRequest;
+    type Response = DescribeLinksResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Cluster });
+
+    fn rejected(
+        _request: DescribeLinksRequest,
+        error: ErrorCode,
+        text: &str,
+    ) -> Option<DescribeLinksResponse> {
+        Some(DescribeLinksResponse {
+            error_code: error.code(),
+            error_message: Some(text.to_owned()),
+            ..Default::default()
+        })
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeLinksRequest) {
+        let links = Arc::clone(&broker.links);
+        broker.links.executor.spawn(async move {
+            context.reply(&Box::pin(describe(&links, request)).await.unwrap_or_else(|cause| {
+                DescribeLinksResponse {
+                    error_code: ErrorCode::ResourceNotFound.code(),
+                    error_message: Some(format!("Cannot describe the link: {cause}.")),
+                    ..Default::default()
+                }
+            }));
+        });
+    }
+}
+
+async fn describe(
+    links: &Arc<Links>,
+    mut request: DescribeLinksRequest,
+) -> Result<DescribeLinksResponse, String> {
+    if !request.is_local || request.refreshes {
+        // Without a quorum, this node's image is the best there is.
+        links.cluster.current_image().await.ok();
+    }
+    let all = || links.cluster.metadata.image().links().map(|link| link.name.clone()).collect();
+    let names: Vec<String> = request.name.take().map_or_else(all, |name| vec![name]);
+    let sessions = names.iter().map(|name| links.session(name)).collect::<Result<Vec<_>, _>>()?;
+    request.topics.sort_unstable();
+    let (request, mut described) = (&request, Vec::new());
+    for session in &sessions {
+        described.push(async move {
+            if request.is_local {
+                links.local_report(session, request.refreshes.then_some(&request.topics[..])).await
+            } else {
+                links.describe(session, request.refreshes).await
+            }
+        });
+    }
+    Ok(DescribeLinksResponse { links: join_all(described).await, ..Default::default() })
+}

@@ -1,0 +1,121 @@
+//! Creates a link or changes its settings, after reaching the source with them.
+
+use std::sync::Arc;
+
+use chronik_metadata::{Command, LinkImage, LinkSettings, MetadataImage, SetLink};
+use chronik_protocol::messages::AlterLinkRequest;
+
+use super::access;
+use crate::broker::Broker;
+use crate::link::{Changed, Scope, bounded};
+
+/// The maximum number of links. Each has connections to every broker of its source.
+const LINKS_MAX: usize = 32;
+/// The maximum size of a link's addresses, filters, properties and files together. A trust store may have 300 kB.
+const SETTINGS_BYTES_MAX: usize = 1 << 20;
+const NAME_BYTES_MAX: usize = 100;
+/// How long the source may take to respond for the first time.
+const SOURCE_WAIT_MS: u64 = 15_000;
+/// The range of the first producer id after a link is created. Kafka counts from 0, and JavaScript has 53 bits.
+const PRODUCER_ID_FLOOR_BITS: (u32, u32) = (32, 52);
+/// The default of both filters.
+const EVERYTHING: &str = ".*";
+
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    if name.is_empty() || NAME_BYTES_MAX < name.len() || !name.chars().all(is_legal) {
+        return Err(format!(
+            "The name of a link has 1 to {NAME_BYTES_MAX} ASCII letters, digits, '.', '_' and '-'."
+        ));
+    }
+    Ok(())
+}
+
+/// The link with the requested changes.
+fn requested_link(
+    image: &MetadataImage,
+    request: &AlterLinkRequest,
+    is_new: bool,
+) -> Result<LinkImage, String> {
+    let mut link = match image.link(&request.name) {
+        Some(_) if is_new => return Err("it already exists; change it with `chronik link alter`".to_owned()),
+        Some(link) => LinkImage::clone(link),
+        None if !is_new => return Err("it does not exist; see `chronik link list`".to_owned()),
+        None if LINKS_MAX <= image.links().count() => {
+            return Err(format!("a cluster can have {LINKS_MAX} links"));
+        }
+        None => {
+            let (topics_regex, groups_regex) = (EVERYTHING.to_owned(), EVERYTHING.to_owned());
+            LinkImage { name: request.name.clone(), topics_regex, groups_regex, ..LinkImage::default() }
+        }
+    };
+    link.sources = request.sources.clone().unwrap_or(link.sources);
+    link.topics_regex = request.topics_regex.clone().unwrap_or(link.topics_regex);
+    link.groups_regex = request.groups_regex.clone().unwrap_or(link.groups_regex);
+    link.bytes_per_second = u64::try_from(request.bytes_per_second).unwrap_or(link.bytes_per_second);
+    if let Some(settings) = &request.settings {
+        link.settings =
+            LinkSettings { values: settings.iter().map(|it| (it.name.clone(), it.value.to_vec())).collect() };
+    }
+    let texts = link
+        .sources
+        .iter()
+        .chain([&link.topics_regex, &link.groups_regex])
+        .chain(link.settings.values.keys());
+    let size_bytes = texts.map(String::len).chain(link.settings.values.values().map(Vec::len)).sum::<usize>();
+    if SETTINGS_BYTES_MAX < size_bytes {
+        return Err(format!(
+            "its settings have {size_bytes} bytes, but {SETTINGS_BYTES_MAX} are possible; use a smaller trust store"
+        ));
+    }
+    Ok(link)
+}
+
+pub(super) async fn set(
+    broker: &Broker,
+    request: &AlterLinkRequest,
+    is_new: bool,
+) -> Result<Changed, String> {
+    let (links, image) = (&broker.links, broker.cluster.metadata.image());
+    let mut link = requested_link(&image, request, is_new)?;
+    let trial = links.open(Arc::new(link.clone()))?;
+    let view = links.within(SOURCE_WAIT_MS, trial.source.view(None)).await?;
+    if image.cluster_id() == Some(&view.cluster_id) {
+        return Err(format!("the source is this cluster itself, or has its id {}", view.cluster_id));
+    } else if !is_new && view.cluster_id != link.source_cluster_id {
+        let (found, known) = (&view.cluster_id, &link.source_cluster_id);
+        return Err(format!(
+            "the source is another cluster, with the id {found} instead of {known}; create a new link for it"
+        ));
+    }
+    link.source_cluster_id.clone_from(&view.cluster_id);
+    let mut commands: Vec<Command> = Vec::new();
+    if request.copies_acls || request.copies_quotas {
+        let warnings;
+        (commands, warnings) = access::copy(broker, &trial.source, &view, request).await?;
+        link.access_warnings = bounded(warnings);
+    }
+    let mut changed = if request.validate_only {
+        links.plan_topics(&*links.open(Arc::new(link.clone()))?, &view, Scope::AllTopics).await?.changed
+    } else {
+        let random = || {
+            u64::from(broker.cluster.random.next_u32()) << 32 | u64::from(broker.cluster.random.next_u32())
+        };
+        let (low, high) = PRODUCER_ID_FLOOR_BITS;
+        let floor = (random() >> (u64::BITS - high) | 1 << low).cast_signed();
+        let expected_revision = std::mem::replace(&mut link.revision, random().max(1));
+        let producer_id_floor = if image.producer_id_floor() == 0 { floor } else { 0 };
+        commands.push(SetLink { link: link.clone(), expected_revision, producer_id_floor }.into());
+        broker.cluster.propose(commands).await.map_err(|error| error.to_string())?;
+        // The controller repeats this if it fails.
+        let refreshed = links.refresh_topics(&*links.session(&link.name)?, Scope::AllTopics).await;
+        refreshed.unwrap_or_else(|cause| Changed { topics: Vec::new(), warnings: vec![cause] })
+    };
+    if is_new && changed.topics.is_empty() && changed.warnings.is_empty() {
+        changed
+            .warnings
+            .push("No topic of the source matches --topics, or the link's user may describe none".to_owned());
+    }
+    changed.warnings.extend(link.access_warnings);
+    Ok(changed)
+}

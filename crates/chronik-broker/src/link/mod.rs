@@ -1,0 +1,328 @@
+//! Links, which copy the topics and group offsets of a source cluster with identical offsets (ADR 52).
+//!
+//! | Who | Does | Module |
+//! |---|---|---|
+//! | the leader of a mirror's partition | fetches its records as a consumer | `copy` |
+//! | the coordinator of a group | copies its offsets | `offsets` |
+//! | the controller | follows topics, partitions and configs; ends unfinished promotions; looks for late records | `topics`, `upkeep` |
+//! | the broker that receives a request | collects the state of all brokers; drives a promotion | `report`, `promotion` |
+//!
+//! All of it runs as futures on one thread, which a broker without links never wakes.
+
+mod copy;
+mod deny;
+mod offsets;
+mod promotion;
+mod report;
+mod resume;
+mod source;
+mod topics;
+mod upkeep;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use chronik_controller::ApiError;
+use chronik_metadata::{
+    Command, Delta, LinkImage, MetadataImage, MirrorImage, MirrorState, ProposeError, SetMirror, TopicImage,
+};
+use chronik_remote::Executor;
+use chronik_types::{ErrorCode, MonotonicMs, Now};
+use parking_lot::Mutex;
+use regex::{Regex, RegexBuilder};
+
+use crate::cluster::Cluster;
+use crate::controller::Controller;
+use crate::groups::Groups;
+use crate::partitions::Partitions;
+use crate::peer::PeerChannel;
+use crate::peer::requests::{Peers, SerialChannel};
+use crate::source_client::SourceConnector;
+
+use copy::Copier;
+pub(crate) use deny::is_promotion_deny;
+pub(crate) use promotion::Promotion;
+pub(crate) use source::{Source, View, describe_error};
+pub(crate) use topics::Scope;
+
+/// How often a change of mirrors is planned again after a concurrent one.
+const PLANS_MAX: usize = 10;
+/// The maximum size of a compiled filter.
+const REGEX_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of warnings in one list.
+const WARNINGS_MAX: usize = 50;
+
+/// The result of a change of a link.
+#[derive(Default)]
+pub(crate) struct Changed {
+    pub(crate) topics: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// One link, as far as this broker leads its partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkStats {
+    /// Its name.
+    pub name: String,
+    /// The bytes that this broker has copied since it started, or since the link was last altered.
+    pub copied_bytes: u64,
+    /// The partitions that cannot be copied now.
+    pub problem_count: usize,
+    /// For each topic, the records that the source had at the last fetch, and that are not committed here.
+    pub lag_records: Vec<(Arc<str>, u64)>,
+}
+
+/// The links of this broker.
+pub struct Links {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) executor: Arc<Executor>,
+    partitions: Arc<Partitions>,
+    groups: Arc<Groups>,
+    controller: Arc<Controller>,
+    reports: Arc<SerialChannel>,
+    refreshes: Arc<SerialChannel>,
+    connector: OnceLock<Arc<dyn SourceConnector>>,
+    wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
+    /// One for each link in the image.
+    sessions: Mutex<BTreeMap<String, Arc<Session>>>,
+    /// The number of metadata changes that have concerned mirrors' partitions.
+    partition_change_count: AtomicU64,
+}
+
+/// One revision of a link, on this broker.
+pub(crate) struct Session {
+    pub(crate) link: Arc<LinkImage>,
+    pub(crate) source: Source,
+    topic_filter: Regex,
+    group_filter: Regex,
+    copier: Copier,
+    /// Whether the link was altered or deleted, so that the session's tasks end.
+    is_over: AtomicBool,
+    offset_copy: offsets::State,
+}
+
+/// Compiles a filter that matches whole names.
+fn filter(flag: &str, regex: &str) -> Result<Regex, String> {
+    let build = |regex: &str| RegexBuilder::new(regex).size_limit(REGEX_BYTES_MAX).build();
+    build(regex).and_then(|_| build(&format!("^(?:{regex})$"))).map_err(|error| {
+        let cause = error.to_string();
+        format!("{flag} is not a valid regular expression: {}", cause.lines().last().unwrap_or_default())
+    })
+}
+
+/// Shortens a list of warnings to its limit.
+pub(crate) fn bounded(mut warnings: Vec<String>) -> Vec<String> {
+    if WARNINGS_MAX < warnings.len() {
+        let count = warnings.len() - WARNINGS_MAX;
+        warnings.truncate(WARNINGS_MAX);
+        warnings.push(format!("{count} more warnings are not shown"));
+    }
+    warnings
+}
+
+/// The error for a change of a mirror's records or partitions. During a promotion, it makes producers retry.
+pub(crate) fn mirror_rejection(image: &MetadataImage, topic: &TopicImage, is_produce: bool) -> ApiError {
+    let name = &topic.name;
+    match image.read_only_mirror(topic) {
+        Some(mirror) if !is_produce || mirror.state() != MirrorState::Promoting => ApiError::new(
+            ErrorCode::PolicyViolation,
+            format!(
+                "Topic '{name}' is a read-only mirror. Run `chronik link promote {} {name}` first.",
+                mirror.link
+            ),
+        ),
+        Some(_) | None => {
+            ApiError::new(ErrorCode::NotEnoughReplicas, format!("Topic '{name}' is being promoted."))
+        }
+    }
+}
+
+/// A link's mirrors whose topics exist.
+pub(crate) fn mirrors<'a>(
+    image: &'a MetadataImage,
+    link: &'a str,
+) -> impl Iterator<Item = (&'a Arc<MirrorImage>, &'a Arc<TopicImage>)> {
+    image.mirrors_of(link).filter_map(|mirror| Some((mirror, image.topic_by_id(mirror.topic_id.get())?)))
+}
+
+impl Links {
+    pub(crate) fn new(
+        partitions: &Arc<Partitions>,
+        groups: &Arc<Groups>,
+        controller: &Arc<Controller>,
+        peers: &Arc<Peers>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: Arc::clone(&partitions.cluster),
+            executor: Arc::default(),
+            partitions: Arc::clone(partitions),
+            groups: Arc::clone(groups),
+            controller: Arc::clone(controller),
+            reports: SerialChannel::new(peers, PeerChannel::LinkReports),
+            refreshes: SerialChannel::new(peers, PeerChannel::LinkRefresh),
+            connector: OnceLock::new(),
+            wake: OnceLock::new(),
+            sessions: Mutex::default(),
+            partition_change_count: AtomicU64::new(0),
+        })
+    }
+
+    /// Sets how sources are reached. Only the first call has an effect.
+    pub fn set_connector(&self, connector: Arc<dyn SourceConnector>) {
+        self.connector.get_or_init(|| connector);
+        self.wake_if_in_use(&self.image());
+    }
+
+    /// Sets the callback that schedules [`run`](Self::run). Call it once.
+    pub(crate) fn set_waker(&self, wake: Arc<dyn Fn() + Send + Sync>) {
+        let for_tasks = Arc::clone(self.wake.get_or_init(|| wake));
+        self.executor.set_waker(Box::new(move || for_tasks()));
+        self.wake_if_in_use(&self.image());
+    }
+
+    /// Schedules [`run`](Self::run) if an entry has changed a link or a mirror, or if one exists at startup.
+    pub(crate) fn wake_if_in_use(&self, image: &MetadataImage) {
+        let is_in_use = image.links().next().is_some() || image.links_changed_at() == image.applied_index();
+        if let Some(wake) = self.wake.get().filter(|_| is_in_use && 0 < image.links_changed_at().get()) {
+            wake();
+        }
+    }
+
+    /// Records changes of mirrors' partitions. Called on the apply thread, after the partitions have their new roles.
+    pub(crate) fn apply(&self, image: &MetadataImage, delta: &Delta) {
+        if delta.partitions_changed.iter().any(|change| image.mirror_named(&change.topic).is_some()) {
+            self.partition_change_count.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
+    /// Starts and ends sessions to match the image, and runs their tasks. Returns when to run again.
+    pub(crate) fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        let image = self.image();
+        self.sessions.lock().retain(|name, session| {
+            let is_current = image.link(name).is_some_and(|link| link.revision == session.link.revision);
+            session.is_over.store(!is_current, Ordering::Release);
+            is_current
+        });
+        for link in image.links() {
+            self.session(&link.name).ok();
+        }
+        self.executor.run().then_some(now.monotonic)
+    }
+
+    /// Ends all tasks, which refer to the broker's components.
+    pub(crate) fn close(&self) {
+        self.executor.cancel_all();
+        self.sessions.lock().clear();
+    }
+
+    /// The session of an existing link. The first call starts its tasks.
+    pub(crate) fn session(self: &Arc<Self>, name: &str) -> Result<Arc<Session>, String> {
+        let image = self.image();
+        let link =
+            image.link(name).ok_or_else(|| format!("there is no link '{name}'; see `chronik link list`"))?;
+        let mut sessions = self.sessions.lock();
+        if let Some(session) = sessions.get(name).filter(|session| session.link.revision == link.revision) {
+            return Ok(Arc::clone(session));
+        }
+        let session = self.open(Arc::clone(link))?;
+        if let Some(replaced) = sessions.insert(name.to_owned(), Arc::clone(&session)) {
+            replaced.is_over.store(true, Ordering::Release);
+        }
+        drop(sessions);
+        self.executor.spawn(Arc::clone(self).copy_records(Arc::clone(&session)));
+        self.executor.spawn(Arc::clone(self).keep_copying_offsets(Arc::clone(&session)));
+        self.executor.spawn(Arc::clone(self).keep_up(Arc::clone(&session)));
+        Ok(session)
+    }
+
+    /// Creates a session without tasks, which also validates a link.
+    pub(crate) fn open(&self, link: Arc<LinkImage>) -> Result<Arc<Session>, String> {
+        let connector = self.connector.get().ok_or("this node is still starting")?;
+        Ok(Arc::new(Session {
+            topic_filter: filter("--topics", &link.topics_regex)?,
+            group_filter: filter("--groups", &link.groups_regex)?,
+            source: Source::new(connector.open(&link.settings.values)?, &link)?,
+            copier: Copier::default(),
+            is_over: AtomicBool::new(false),
+            offset_copy: offsets::State::default(),
+            link,
+        }))
+    }
+
+    /// The figures of all links.
+    pub fn stats(&self) -> Vec<LinkStats> {
+        let sessions: Vec<_> = self.sessions.lock().values().cloned().collect();
+        sessions.iter().map(|session| session.copier.stats(&session.link.name)).collect()
+    }
+
+    fn image(&self) -> Arc<MetadataImage> {
+        self.cluster.metadata.image()
+    }
+
+    fn now(&self) -> Now {
+        self.cluster.clock.now()
+    }
+
+    /// Waits, and returns whether the session goes on.
+    async fn pause(&self, session: &Session, delay_ms: u64) -> bool {
+        self.cluster.sleep_ms(delay_ms).await;
+        !session.is_over.load(Ordering::Acquire)
+    }
+
+    /// Whether this broker's image is current, and it may act on it.
+    fn is_active(&self) -> bool {
+        !self.partitions.logs.are_deletions_paused() && self.cluster.has_quorum_lease(self.now().monotonic)
+    }
+
+    /// Proposes the commands that `plan` returns for the current image, and plans again after a concurrent change.
+    pub(crate) async fn change(
+        &self,
+        mut plan: impl FnMut(&MetadataImage) -> Result<Vec<Command>, String>,
+    ) -> Result<(), String> {
+        let mut plan_count = 1;
+        loop {
+            let commands = plan(&self.image())?;
+            if commands.is_empty() {
+                return Ok(());
+            }
+            match self.cluster.propose(commands).await {
+                Err(ProposeError::Refused { .. }) if plan_count < PLANS_MAX => plan_count += 1,
+                result => return result.map_err(|error| error.to_string()),
+            }
+        }
+    }
+
+    /// Changes the mirrors of a link in one batch. `change` gets a copy of each.
+    async fn update_mirrors(
+        &self,
+        link: &str,
+        mut change: impl FnMut(&mut MirrorImage),
+    ) -> Result<(), String> {
+        self.change(|image| {
+            let changed = image.mirrors_of(link).filter_map(|before| {
+                let mut mirror = MirrorImage::clone(before);
+                change(&mut mirror);
+                (mirror != **before).then(|| SetMirror { mirror, removes: false }.into())
+            });
+            Ok(changed.collect())
+        })
+        .await
+    }
+
+    /// Stops the mirrors of some topics, each for its reason.
+    async fn stop(&self, link: &str, reasons: &BTreeMap<Arc<str>, String>) {
+        let stop = |mirror: &mut MirrorImage| {
+            if let Some(reason) = reasons.get(&*mirror.topic).filter(|_| mirror.state().is_copying()) {
+                mirror.set_state(MirrorState::Stopped);
+                mirror.reason.clone_from(reason);
+            }
+        };
+        if !reasons.is_empty() && self.update_mirrors(link, stop).await.is_ok() {
+            for line in bounded(reasons.iter().map(|(topic, reason)| format!("{topic}: {reason}")).collect())
+            {
+                tracing::warn!("Link '{link}' has stopped copying {line}");
+            }
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The leader of a mirror, to which only its link appends.
+//!
+//! The source's batches get this leader's epoch, so the followers replicate a mirror like any other partition.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::BytesMut;
+use chronik_coordinator::Producer;
+use chronik_log::{AppendError, AppendOrigin, LogError, TransactionNumber};
+use chronik_metadata::MetadataImage;
+use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, patch_append};
+use chronik_types::{LeaderEpoch, Now, Offset};
+use parking_lot::Mutex;
+
+use super::replicas::deposed;
+use super::{Change, Check, Partition, Queued, marker_batch};
+
+/// A change of a mirror's log that its followers only notice in a new leader epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MirrorReset {
+    TruncateTo(Offset),
+    /// Empties the log.
+    StartAt(Offset),
+}
+
+#[derive(Default)]
+pub(super) struct MirrorFlags {
+    /// Whether the topic was a mirror and not promoted when this broker last became the leader.
+    is_mirror: AtomicBool,
+    /// A reset, and the leader epoch at whose beginning it is to be made.
+    reset: Mutex<Option<(LeaderEpoch, MirrorReset)>>,
+}
+
+impl Partition {
+    /// On the leader, whether only a link may append.
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.mirror.is_mirror.load(Ordering::Acquire) && self.check_role().is_ok()
+    }
+
+    /// Plans a reset, in case that this broker leads in `epoch`.
+    pub(crate) fn plan_mirror_reset(&self, epoch: LeaderEpoch, reset: MirrorReset) {
+        *self.mirror.reset.lock() = Some((epoch, reset));
+    }
+
+    /// Makes the planned reset of a new leader epoch.
+    pub(super) fn apply_mirror_reset(&self, now: Now, epoch: LeaderEpoch) -> Result<(), LogError> {
+        let planned = self.mirror.reset.lock().take();
+        // A promotion may have begun that epoch instead.
+        let image = self.services.metadata.image();
+        let is_mirror =
+            || image.topic_by_id(self.topic_id).is_some_and(|it| image.read_only_mirror(it).is_some());
+        match planned.filter(|(planned_for, _)| *planned_for == epoch && is_mirror()) {
+            None => return Ok(()),
+            Some((_, MirrorReset::TruncateTo(offset))) => self.log.truncate_to(now, offset).map(drop)?,
+            Some((_, MirrorReset::StartAt(offset))) => self.log.truncate_fully_and_start_at(now, offset)?,
+        }
+        self.set_follower_high_watermark(self.log.high_watermark());
+        Ok(())
+    }
+
+    /// Makes a new leader read-only if its topic is a mirror. If it is promoted, ends what the source's producers have
+    /// left: no coordinator here knows their transactions, and local producers may have their ids.
+    pub(super) fn follow_mirror_state(
+        &self,
+        now: Now,
+        image: &MetadataImage,
+        epoch: LeaderEpoch,
+    ) -> Result<(), LogError> {
+        let topic = image.topic_by_id(self.topic_id);
+        let is_mirror = topic.is_some_and(|topic| image.read_only_mirror(topic).is_some());
+        if let Some(first_epoch) = topic.and_then(|topic| image.mirror(topic)?.promoted_epoch(self.index)) {
+            let copied = self.log.end_offset_for_epoch(LeaderEpoch(first_epoch.get() - 1));
+            let copied_end = copied.map_or(Offset::ZERO, |end| end.end_offset);
+            let is_copied = |first: Offset| first < copied_end;
+            for open in self.log.open_transactions() {
+                if open.current_txn_start_offset.is_some_and(is_copied) {
+                    let producer = Producer { id: open.producer_id, epoch: open.producer_epoch };
+                    self.abort_copied(now, epoch, producer, open.coordinator_epoch.max(0))?;
+                }
+            }
+            // The markers of those aborts belong to the source's producers too.
+            if epoch == first_epoch {
+                self.log.forget_producers_below(self.log.log_end_offset());
+            } else if self.log.log_start_offset() < copied_end {
+                self.log.forget_producers_below(copied_end);
+            }
+        }
+        self.mirror.is_mirror.store(is_mirror, Ordering::Release);
+        Ok(())
+    }
+
+    fn abort_copied(
+        &self,
+        now: Now,
+        epoch: LeaderEpoch,
+        producer: Producer,
+        coordinator_epoch: i32,
+    ) -> Result<(), LogError> {
+        let marker = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch };
+        let origin = AppendOrigin::EndOfTransaction(TransactionNumber { number: 0, raises_epoch: false });
+        let batch = marker_batch(now, producer, marker).ok();
+        if let Some(Err(AppendError::Log(error))) =
+            batch.map(|batch| self.log.append(now, batch, origin, epoch))
+        {
+            return Err(error);
+        }
+        tracing::warn!(
+            "Aborted the transaction of producer {} in {}-{}, which was open when the mirror was promoted",
+            producer.id,
+            self.topic,
+            self.index
+        );
+        Ok(())
+    }
+
+    /// Appends the source's batches, if this broker still leads the mirror in `epoch`. A partial batch at the end is
+    /// ignored.
+    pub(crate) fn append_mirrored(
+        self: &Arc<Self>,
+        now: Now,
+        epoch: LeaderEpoch,
+        mut batches: BytesMut,
+    ) -> Result<(), AppendError> {
+        let mut position = 0;
+        while let Some(rest) = batches.get_mut(position..)
+            && let Ok(header) = BatchHeader::parse(rest)
+        {
+            patch_append(rest, header.base_offset, epoch);
+            position += header.size_bytes;
+        }
+        let size_bytes = batches.len() as u64;
+        let append = || {
+            if !self.is_mirror() || self.leader_epoch() != epoch {
+                return (None, Err(deposed(epoch, self.leader_epoch())));
+            }
+            let (before, appended) =
+                (self.log.log_end_offset(), self.append_from_batch_start(now, epoch, batches));
+            let (end, sync_up_to) = (self.log.log_end_offset(), *appended.as_ref().unwrap_or(&None));
+            // The batches before a failed one are written.
+            if before < end {
+                self.replicas.lock().wrote(end, size_bytes, sync_up_to.map(|_| before));
+            }
+            ((before < end).then_some((before, end, sync_up_to)), appended.map(drop))
+        };
+        self.without_appends(now, append, |(written, result)| {
+            if let Some((first, end, sync_up_to)) = written {
+                self.traffic.produced(1, 0, end.get() - first.get(), size_bytes);
+                self.notify(now, Change::Appended(size_bytes));
+                self.schedule(Check::Remote);
+                self.commit_mirrored(now, epoch, first, sync_up_to);
+            }
+            result
+        })
+    }
+
+    /// Returns the offset up to which `flush.messages` requires a sync.
+    fn append_from_batch_start(
+        &self,
+        now: Now,
+        epoch: LeaderEpoch,
+        batches: BytesMut,
+    ) -> Result<Option<Offset>, AppendError> {
+        let start = self.log.log_start_offset();
+        let first = BatchHeader::parse(&batches).map_or(start, |first| first.base_offset);
+        // An empty log may start inside the first batch.
+        let starts_inside = first < start && start == self.log.log_end_offset();
+        if starts_inside {
+            self.log.truncate_fully_and_start_at(now, first)?;
+            self.log.begin_epoch(epoch)?;
+        }
+        let appended = self.log.append_as_follower(now, batches.freeze(), epoch);
+        if starts_inside && self.log.log_end_offset() < start {
+            self.log.truncate_fully_and_start_at(now, start)?;
+            self.log.begin_epoch(epoch)?;
+        } else if starts_inside {
+            self.log.set_high_watermark(start);
+            self.log.delete_records(start)?;
+        }
+        Ok(appended?.sync_up_to)
+    }
+
+    /// Lets the appended records count toward the high watermark, at once or after their sync.
+    fn commit_mirrored(
+        self: &Arc<Self>,
+        now: Now,
+        epoch: LeaderEpoch,
+        first: Offset,
+        sync_up_to: Option<Offset>,
+    ) {
+        let Some(up_to) = sync_up_to else { return self.confirm(now, epoch, Vec::new(), Queued::new()) };
+        let partition = Arc::clone(self);
+        let synced = Box::new(move |result: Result<Offset, LogError>| {
+            let mut replicas = partition.replicas.lock();
+            if result.is_ok() && replicas.leads_in(epoch) {
+                replicas.synced(first);
+                drop(replicas);
+                partition.confirm(partition.services.clock.now(), epoch, Vec::new(), Queued::new());
+            }
+        });
+        self.services.flush_queue.request(&self.log, up_to, Some(synced));
+    }
+}
