@@ -181,6 +181,20 @@ impl Client {
         responses.into_iter().find_map(Result::ok).ok_or(failure)
     }
 
+    /// Like [`Client::any`], for a request that may be slow or must not be sent twice. It goes to the first node that
+    /// responds to a metadata request, and only to that node.
+    pub fn any_once<Q: Ask>(&self, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {
+        let entry = &self.shared.entry;
+        let others = self.nodes().into_iter().filter(|node| self.shared.bootstrap_node != Some(node.id));
+        let others: Vec<Address> =
+            others.map(|node| node.address).filter(|address| address != entry).collect();
+        let probe = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
+        let responds =
+            |address: &&Address| self.send_to(address, &probe, deadline.at_most(CONNECT_MAX)).is_ok();
+        let chosen = if others.is_empty() { None } else { [entry].into_iter().chain(&others).find(responds) };
+        self.send_to(chosen.unwrap_or(entry), request, deadline)
+    }
+
     /// Sends a request to one node. If the node already failed to respond under the same deadline, returns that error
     /// immediately, so that an operation with several requests waits for the node only once.
     pub fn node<Q: Ask>(&self, id: i32, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {

@@ -1,7 +1,10 @@
 //! A connection to one node, with one request in flight at a time.
 
-use std::collections::BTreeMap;
+mod relay;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write as _};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_protocol::api::ApiKey;
@@ -30,6 +33,10 @@ pub struct Connection {
     address: Address,
     /// The node's minimum and maximum version, by API key.
     versions: BTreeMap<i16, (i16, i16)>,
+    /// The names of the cluster's finalized features.
+    features: BTreeSet<String>,
+    /// When to authenticate again, if the SASL session expires.
+    session_renewal: Option<Deadline>,
     correlation_id: i32,
 }
 
@@ -37,15 +44,34 @@ impl Connection {
     /// Connects, negotiates API versions, and authenticates if SASL is configured.
     pub fn open(address: &Address, security: &Security, deadline: Deadline) -> Result<Self, ClientError> {
         let stream = Stream::open(address, security, deadline)?;
-        let mut connection =
-            Self { stream, address: address.clone(), versions: BTreeMap::new(), correlation_id: 0 };
-        let response = connection.api_versions(deadline)?;
-        let ranges = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
-        connection.versions = ranges.collect();
-        if let Some(user) = &security.sasl {
-            authenticate(&mut connection, user, deadline)?;
-        }
+        let mut connection = Self {
+            stream,
+            address: address.clone(),
+            versions: BTreeMap::new(),
+            features: BTreeSet::new(),
+            session_renewal: None,
+            correlation_id: 0,
+        };
+        connection.negotiate(deadline)?;
+        connection.start_session(security, deadline)?;
         Ok(connection)
+    }
+
+    fn negotiate(&mut self, deadline: Deadline) -> Result<(), ClientError> {
+        let response = self.api_versions(deadline)?;
+        let ranges = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
+        self.versions = ranges.collect();
+        let features = response.finalized_features.into_iter().filter(|it| it.max_version_level > 0);
+        self.features = features.map(|feature| feature.name).collect();
+        Ok(())
+    }
+
+    fn start_session(&mut self, security: &Security, deadline: Deadline) -> Result<(), ClientError> {
+        if let Some(user) = &security.sasl {
+            let lifetime = authenticate(self, user, deadline)?;
+            self.session_renewal = lifetime.map(|lifetime| Deadline::after(lifetime / 4 * 3));
+        }
+        Ok(())
     }
 
     /// Returns the TLS session and its socket, for a caller that continues with its own framing. Returns `None` without
@@ -66,6 +92,9 @@ impl Connection {
 
     /// Returns the version used for `Q`, or `None` if the client and the node have none in common.
     pub fn version_of<Q: Ask>(&self) -> Option<i16> {
+        if let Some(feature) = Q::FEATURE {
+            return self.features.contains(feature).then_some(Q::VERSION_MAX);
+        }
         let (first, last) = self.versions.get(&Q::API_KEY)?;
         let version = (*last).min(Q::VERSION_MAX);
         (Q::MIN_VERSION.max(*first) <= version).then_some(version)
@@ -74,6 +103,10 @@ impl Connection {
     /// Sends a request and waits for the response. After any error except [`ClientError::Unsupported`], the connection
     /// must be discarded.
     pub fn ask<Q: Ask>(&mut self, request: &Q, deadline: Deadline) -> Result<Q::Answer, ClientError> {
+        // The cluster may have finalized the feature since the connection was opened.
+        if Q::FEATURE.is_some() && self.version_of::<Q>().is_none() {
+            self.negotiate(deadline)?;
+        }
         let version = self.version_of::<Q>().ok_or_else(|| ClientError::Unsupported {
             address: self.address.clone(),
             api_key: ApiKey::from_key(Q::API_KEY).unwrap_or(ApiKey::ApiVersions),
@@ -138,19 +171,23 @@ impl Connection {
             .map_err(|source| self.protocol_error::<Q>(source))?;
         let mut length = [0; frame::FRAME_LENGTH_BYTES];
         let begun = self.write_frame(&frame, deadline).and_then(|()| self.read_fully(&mut length, deadline));
-        begun.map_err(|source| self.io_error::<Q>(source, deadline))?;
-        if let Some(protocol) = other_protocol(length) {
+        begun.map_err(|source| self.io_error(short_name::<Q>(), source, deadline.limit()))?;
+        let length = self.response_length(short_name::<Q>(), length)?;
+        let response = self.read_response(length, deadline);
+        response.map(Bytes::from).map_err(|source| self.io_error(short_name::<Q>(), source, deadline.limit()))
+    }
+
+    fn response_length(&self, request: &'static str, prefix: [u8; 4]) -> Result<usize, ClientError> {
+        if let Some(protocol) = other_protocol(prefix) {
             return Err(ClientError::Speaks { address: self.address.clone(), protocol });
         }
-        let announced = i32::from_be_bytes(length);
+        let announced = i32::from_be_bytes(prefix);
         let length = usize::try_from(announced).ok().filter(|length| *length <= ANSWER_BYTES_MAX);
-        let length = length.ok_or_else(|| ClientError::Length {
+        length.ok_or_else(|| ClientError::Length {
             address: self.address.clone(),
-            request: short_name::<Q>(),
+            request,
             length: announced,
-        })?;
-        let response = self.read_response(length, deadline);
-        response.map(Bytes::from).map_err(|source| self.io_error::<Q>(source, deadline))
+        })
     }
 
     fn write_frame(&mut self, frame: &[u8], deadline: Deadline) -> io::Result<()> {
@@ -185,10 +222,10 @@ impl Connection {
         Ok(())
     }
 
-    fn io_error<Q: Message>(&self, source: io::Error, deadline: Deadline) -> ClientError {
-        let (address, request) = (self.address.clone(), short_name::<Q>());
+    fn io_error(&self, request: &'static str, source: io::Error, limit: Duration) -> ClientError {
+        let address = self.address.clone();
         if matches!(source.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) {
-            ClientError::Timeout { address, request, limit: deadline.limit() }
+            ClientError::Timeout { address, request, limit }
         } else if matches!(source.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
             ClientError::Closed { address, request }
         } else {

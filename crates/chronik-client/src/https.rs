@@ -86,7 +86,7 @@ pub fn fetch_document<'a>(
     let (mut url, mut address) = parse(url).ok_or_else(|| FetchError::Url(url.to_owned()))?;
     for _ in 0..=REDIRECTS_MAX {
         let stream = if is_https(&url) {
-            let tls = Tls::from_settings(tls, true)?;
+            let tls = Tls::from_settings(tls, &chronik_tls::Source::file, true)?;
             Stream::encrypted(dial(&address, deadline)?, &address, &tls)?
         } else {
             Stream::Plain(dial(&address, deadline)?)

@@ -14,6 +14,7 @@ mod error;
 mod http;
 mod http_transport;
 mod https;
+mod link_settings;
 mod partitioner;
 mod properties;
 mod providers;
@@ -33,6 +34,7 @@ pub use dial::survey;
 pub use error::ClientError;
 pub use http::{HttpAnswer, http_get};
 pub use https::{FetchError, fetch_document, https_get, is_document_url};
+pub use link_settings::link_settings;
 pub use partitioner::{murmur2, partition_of_key};
 pub use properties::parse_properties;
 pub use providers::{

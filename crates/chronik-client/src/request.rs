@@ -32,6 +32,8 @@ pub trait Ask: Message {
     /// Whether the request transfers records, or waits for records or other nodes, and may be slow. For other requests,
     /// [`Client::each`](crate::Client::each) gives up on a node that lags far behind the others.
     const IS_LONG: bool = false;
+    /// For one of Chronik's own APIs, which ApiVersions does not list: the finalized feature that announces it.
+    const FEATURE: Option<&'static str> = None;
 
     /// Converts the request to the form that an older version requires.
     #[must_use]
@@ -134,6 +136,32 @@ mod groups {
         DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse, long = true;
         ShareGroupDescribeRequest => ShareGroupDescribeResponse;
         StreamsGroupDescribeRequestV1 => StreamsGroupDescribeResponseV1;
+    }
+}
+
+/// The requests that manage links.
+mod links {
+    use chronik_protocol::messages::{
+        AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
+    };
+
+    use super::Ask;
+
+    const LINK_FEATURE: &str = "chronik.link.version";
+
+    impl Ask for AlterLinkRequest {
+        type Answer = AlterLinkResponse;
+        const VERSION_MAX: i16 = 0;
+        const IS_CHANGE: bool = true;
+        const IS_LONG: bool = true;
+        const FEATURE: Option<&'static str> = Some(LINK_FEATURE);
+    }
+
+    impl Ask for DescribeLinksRequest {
+        type Answer = DescribeLinksResponse;
+        const VERSION_MAX: i16 = 0;
+        const IS_LONG: bool = true;
+        const FEATURE: Option<&'static str> = Some(LINK_FEATURE);
     }
 }
 

@@ -1,5 +1,7 @@
 //! SASL authentication of a new connection.
 
+use std::time::Duration;
+
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::{AuthenticationFailure, Mechanism, ScramClient, base36_string};
 
@@ -11,12 +13,13 @@ use crate::security::SaslCredentials;
 /// The number of random bytes in a SCRAM nonce.
 const NONCE_BYTES: usize = 32;
 
-/// Authenticates the client. With SCRAM, this also authenticates the server.
+/// Authenticates the client. With SCRAM, this also authenticates the server. Returns the session's lifetime, if it has
+/// one (KIP-368).
 pub(crate) fn authenticate(
     connection: &mut Connection,
     user: &SaslCredentials,
     deadline: Deadline,
-) -> Result<(), ClientError> {
+) -> Result<Option<Duration>, ClientError> {
     let address = connection.address().clone();
     let auth_error = |reason: String| ClientError::NotLetIn { address: address.clone(), reason };
     let failed = |failure: AuthenticationFailure| auth_error(failure.to_string());
@@ -30,10 +33,12 @@ pub(crate) fn authenticate(
             format!("the listener does not support {}; it supports {others}", user.mechanism)
         }));
     }
+    let mut lifetime_ms = 0;
     let mut send = |message: Vec<u8>| {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
         let response = connection.ask(&request, deadline)?;
         if response.error_code == 0 {
+            lifetime_ms = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
             return Ok(response.auth_bytes);
         }
         Err(auth_error(response.error_message.unwrap_or_else(|| "the server gave no reason".to_owned())))
@@ -45,23 +50,23 @@ pub(crate) fn authenticate(
             let (client, first) =
                 ScramClient::begin(scram, &user.user, user.password.clone(), &base36_string(&random));
             let (proof, second) = client.prove(&send(first)?).map_err(failed)?;
-            proof.check(&send(second)?).map_err(failed)
+            proof.check(&send(second)?).map_err(failed)?;
         }
         Mechanism::Plain => {
-            send(format!("\0{}\0{}", user.user, user.password.expose()).into_bytes()).map(drop)
+            send(format!("\0{}\0{}", user.user, user.password.expose()).into_bytes())?;
         }
         Mechanism::OAuthBearer => {
             let challenge = send(
                 format!("n,,\u{1}auth=Bearer {}\u{1}{}\u{1}", user.password.expose(), user.extensions)
                     .into_bytes(),
             )?;
-            if challenge.is_empty() {
-                return Ok(());
+            if !challenge.is_empty() {
+                // The server sent an error challenge. RFC 7628 requires a one-byte reply, after which the server
+                // returns the error.
+                send(vec![1])?;
+                return Err(auth_error("the token was rejected".to_owned()));
             }
-            // The server sent an error challenge. RFC 7628 requires a one-byte reply, after which the server returns
-            // the error.
-            send(vec![1])?;
-            Err(auth_error("the token was rejected".to_owned()))
         }
     }
+    Ok((lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms)))
 }

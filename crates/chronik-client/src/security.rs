@@ -9,7 +9,7 @@ use chronik_security::{JaasEntry, Mechanism, Secret};
 use thiserror::Error;
 
 use crate::console_handshake::Visitor;
-use crate::tls::Tls;
+use crate::tls::{OpenFile, Tls};
 
 /// The TLS and SASL settings of a client. The default is plaintext without authentication, as in Kafka.
 #[derive(Clone, Debug, Default)]
@@ -66,6 +66,14 @@ pub enum SecurityError {
 impl Security {
     /// Builds the settings from Kafka client properties.
     pub fn of_properties(properties: &BTreeMap<String, String>) -> Result<Self, SecurityError> {
+        Self::with_files(properties, &chronik_tls::Source::file)
+    }
+
+    /// Like [`Security::of_properties`], but `open` supplies the files that the properties name.
+    pub(crate) fn with_files(
+        properties: &BTreeMap<String, String>,
+        open: OpenFile<'_>,
+    ) -> Result<Self, SecurityError> {
         let get = |names: &[&str]| {
             let mut found = names.iter().filter_map(|name| properties.get(*name));
             found.next().map(|value| value.trim()).filter(|value| !value.is_empty())
@@ -89,7 +97,7 @@ impl Security {
         let algorithm = properties.get("ssl.endpoint.identification.algorithm").map(|value| value.trim());
         let checks_names = !matches!(algorithm, Some("" | "none"));
         Ok(Self {
-            tls: is_encrypted.then(|| Tls::from_settings(&get, checks_names)).transpose()?,
+            tls: is_encrypted.then(|| Tls::from_settings(&get, open, checks_names)).transpose()?,
             sasl: uses_sasl.then(|| SaslCredentials::from_settings(&get)).transpose()?,
             http_token: None,
             console_user: None,

@@ -67,7 +67,7 @@ impl Stream {
         Ok(Self::Encrypted(Box::new(StreamOwned::new(session, socket))))
     }
 
-    fn socket(&self) -> &TcpStream {
+    pub(crate) fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
             Self::Encrypted(stream) => &stream.sock,

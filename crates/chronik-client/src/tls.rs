@@ -11,6 +11,9 @@ use crate::security::SecurityError;
 /// Returns the value of the first of these properties that is set.
 type Get<'f, 'a> = &'f dyn Fn(&[&str]) -> Option<&'a str>;
 
+/// Returns the content of a file, given the name and the value of its setting.
+pub(crate) type OpenFile<'f> = &'f dyn Fn(&str, &str) -> Result<Source, StoreError>;
+
 /// The client's TLS configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Tls {
@@ -19,13 +22,17 @@ pub(crate) struct Tls {
 
 impl Tls {
     /// Builds the configuration from client properties. `checks_names` enables host name verification.
-    pub(crate) fn from_settings(get: Get<'_, '_>, checks_names: bool) -> Result<Self, SecurityError> {
+    pub(crate) fn from_settings(
+        get: Get<'_, '_>,
+        open: OpenFile<'_>,
+        checks_names: bool,
+    ) -> Result<Self, SecurityError> {
         for (name, choices) in chronik_tls::CHOICES {
             if let Some(value) = get(&[name]).filter(|value| !choices.contains(value)) {
                 return Err(SecurityError::Value { name, value: value.to_owned(), form: choices.0 });
             }
         }
-        let trust_store = trust_store(get)?;
+        let trust_store = trust_store(get, open)?;
         let verifier = trust_store.source.read().and_then(|content| trust_store.parse(&content));
         let mut verifier = verifier.map_err(failed("the trust store"))?;
         verifier.verifies_host_names = checks_names;
@@ -36,7 +43,7 @@ impl Tls {
             })?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        let config = match key_store(get)? {
+        let config = match key_store(get, open)? {
             Some(store) => {
                 let identities = store.chain.read().and_then(|chain| store.parse(&chain, &store.key.read()?));
                 builder.with_client_cert_resolver(Arc::new(identities.map_err(failed("the key store"))?))
@@ -52,17 +59,22 @@ fn failed(name: &'static str) -> impl Fn(StoreError) -> SecurityError {
 }
 
 /// The first of the `inline` properties that is set, or else the first of the `files`.
-fn source(get: Get<'_, '_>, inline: &[&str], files: &[&str]) -> Result<Option<Source>, SecurityError> {
+fn source(
+    get: Get<'_, '_>,
+    open: OpenFile<'_>,
+    inline: &[&str],
+    files: &[&str],
+) -> Result<Option<Source>, SecurityError> {
     let setting = |name: &&str| Some(Source::Setting((*name).to_owned(), get(&[name])?.into()));
-    let file = || files.iter().find_map(|name| Some(Source::file(name, get(&[name])?)));
+    let file = || files.iter().find_map(|name| Some(open(name, get(&[name])?)));
     inline.iter().find_map(setting).map(Ok).or_else(file).transpose().map_err(failed("a file"))
 }
 
-fn trust_store(get: Get<'_, '_>) -> Result<TrustStore, SecurityError> {
+fn trust_store(get: Get<'_, '_>, open: OpenFile<'_>) -> Result<TrustStore, SecurityError> {
     // With `probe`, librdkafka looks for the system's CAs.
     let is_probed = get(&["ssl.ca.location"]) == Some("probe");
     let files = &["ssl.truststore.location", "ssl.ca.location"][..if is_probed { 1 } else { 2 }];
-    match source(get, &["ssl.truststore.certificates", "ssl.ca.pem"], files)? {
+    match source(get, open, &["ssl.truststore.certificates", "ssl.ca.pem"], files)? {
         Some(source) => {
             Ok(TrustStore { source, password: get(&["ssl.truststore.password"]).map(Secret::from) })
         }
@@ -71,11 +83,15 @@ fn trust_store(get: Get<'_, '_>) -> Result<TrustStore, SecurityError> {
     }
 }
 
-fn key_store(get: Get<'_, '_>) -> Result<Option<KeyStore>, SecurityError> {
+fn key_store(get: Get<'_, '_>, open: OpenFile<'_>) -> Result<Option<KeyStore>, SecurityError> {
     let inline = ["ssl.keystore.certificate.chain", "ssl.certificate.pem"];
-    let chain = source(get, &inline, &["ssl.certificate.location", "ssl.keystore.location"])?;
-    let key =
-        source(get, &["ssl.keystore.key", "ssl.key.pem"], &["ssl.key.location", "ssl.keystore.location"])?;
+    let chain = source(get, open, &inline, &["ssl.certificate.location", "ssl.keystore.location"])?;
+    let key = source(
+        get,
+        open,
+        &["ssl.keystore.key", "ssl.key.pem"],
+        &["ssl.key.location", "ssl.keystore.location"],
+    )?;
     match (chain, key) {
         (Some(chain), Some(key)) => Ok(Some(KeyStore {
             chain,
@@ -143,7 +159,8 @@ mod tests {
             assert!(output.contains("1 passed"), "{output}");
             return;
         }
-        let system = trust_store(&|_| None).map(|store| store.source.to_string()).unwrap_or_default();
+        let system =
+            trust_store(&|_| None, &Source::file).map(|store| store.source.to_string()).unwrap_or_default();
         assert_ne!(system, CA, "the CA from SSL_CERT_FILE is trusted");
     }
 
@@ -153,7 +170,9 @@ mod tests {
             let get = |names: &[&str]| {
                 names.contains(&name).then_some(value).or(names.contains(&"ssl.ca.location").then_some(CA))
             };
-            Tls::from_settings(&get, true).map(|tls| tls.config.crypto_provider().cipher_suites.len()).ok()
+            Tls::from_settings(&get, &Source::file, true)
+                .map(|tls| tls.config.crypto_provider().cipher_suites.len())
+                .ok()
         };
         assert_eq!(read("ssl.enabled.protocols", "TLSv1.1"), None);
         assert_eq!(read("ssl.enabled.protocols", "TLSv1.2, TLSv1.1"), Some(9));

@@ -31,7 +31,7 @@ const PROTECTIONS: [&str; 5] = [
 const TYPO_DISTANCE_MAX: usize = 2;
 
 /// Returns whether the protocol uses a setting.
-fn applies(properties: &BTreeMap<String, String>, name: &str) -> bool {
+pub(crate) fn applies(properties: &BTreeMap<String, String>, name: &str) -> bool {
     let protocol =
         properties.get(PROTOCOL).map(|value| value.trim().to_ascii_uppercase()).unwrap_or_default();
     let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));

@@ -21,6 +21,8 @@ pub enum Source {
     File(PathBuf),
     /// The value of the setting with this name.
     Setting(String, Secret),
+    /// Bytes that were read earlier, or on another machine.
+    Loaded(Content),
 }
 
 /// The bytes of a [`Source`].
@@ -52,6 +54,7 @@ impl Source {
         let mut content = Content { origin: self.to_string(), bytes: Zeroizing::default() };
         match self {
             Self::Setting(_, text) => content.bytes.extend(text.expose().as_bytes()),
+            Self::Loaded(loaded) => return Ok(loaded.clone()),
             Self::File(path) => {
                 #[expect(clippy::disallowed_methods, reason = "key stores are not in the data directory")]
                 let file = std::fs::File::open(path);
@@ -67,6 +70,16 @@ impl Source {
 }
 
 impl Content {
+    /// Wraps bytes. Errors call them `origin`.
+    pub fn new(origin: &str, bytes: Vec<u8>) -> Self {
+        Self { origin: origin.to_owned(), bytes: Zeroizing::new(bytes) }
+    }
+
+    /// The bytes, which may contain a private key.
+    pub fn expose(&self) -> &[u8] {
+        &self.bytes
+    }
+
     pub(crate) fn error(&self, problem: Problem) -> StoreError {
         StoreError { origin: self.origin.clone(), problem }
     }
@@ -77,6 +90,7 @@ impl fmt::Display for Source {
         match self {
             Self::File(path) => path.display().fmt(f),
             Self::Setting(name, _) => f.write_str(name),
+            Self::Loaded(content) => f.write_str(&content.origin),
         }
     }
 }
