@@ -8,6 +8,7 @@ pub mod config;
 pub mod health;
 pub mod http;
 pub mod http_client;
+mod link_client;
 pub mod logging;
 pub mod memory;
 pub mod metrics;
