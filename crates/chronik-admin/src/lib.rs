@@ -17,6 +17,7 @@ mod events;
 mod groups;
 mod http_port;
 mod layout;
+mod links;
 mod nodes;
 mod offsets;
 mod overview;
@@ -58,6 +59,10 @@ pub use groups::{
     fetch_selected_groups, list_groups,
 };
 pub use layout::{Layout, Partition, Topic};
+pub use links::{
+    CatchUp, Link, LinkChange, LinkOptions, LinkOutcome, Mirror, Promotion, alter_link, describe_link,
+    list_links,
+};
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
 pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error, offsets_at};
 pub use overview::{NodeState, NodeSummary, Overview};

@@ -9,8 +9,8 @@ use clap::error::ErrorKind;
 use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
-    acl, clients, completions, config, console, consume, doctor, events, group, leader, log, moves, node,
-    produce, profile, quota, remote, status, topic, transaction, user,
+    acl, clients, completions, config, console, consume, doctor, events, group, leader, link, log, moves,
+    node, produce, profile, quota, remote, status, topic, transaction, user,
 };
 use crate::kafka_flags;
 
@@ -135,6 +135,8 @@ pub(crate) enum Command {
     Node(node::Command),
     #[command(subcommand, visible_alias = "moves")]
     Move(moves::Command),
+    #[command(subcommand, alias = "links")]
+    Link(link::Command),
     #[command(subcommand, visible_alias = "acls")]
     Acl(acl::Command),
     #[command(subcommand, visible_alias = "users")]

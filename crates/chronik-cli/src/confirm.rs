@@ -60,7 +60,7 @@ impl Confirmation {
             session.output.table(&plan.table)?;
             session.output.flush()?;
         }
-        let is_confirmed = !self.dry_run && self.confirm(session, &cluster, &plan.deletes)?;
+        let is_confirmed = self.confirm(session, &cluster, &plan.deletes)?;
         if is_confirmed {
             apply(session)?;
         }
@@ -72,9 +72,22 @@ impl Confirmation {
         Ok(Exit::Success)
     }
 
+    /// Returns whether the change is applied without a prompt.
+    pub(crate) const fn is_given(self, session: &Session, deletes: &[String]) -> bool {
+        self.yes && (!session.target.is_production || deletes.is_empty())
+    }
+
     /// Returns whether the user confirms. With a production profile, a deletion requires typing the names, even with
     /// `--yes`.
-    fn confirm(self, session: &Session, cluster: &str, deletes: &[String]) -> Result<bool, CliError> {
+    pub(crate) fn confirm(
+        self,
+        session: &Session,
+        cluster: &str,
+        deletes: &[String],
+    ) -> Result<bool, CliError> {
+        if self.dry_run {
+            return Ok(false);
+        }
         if session.target.is_production && !deletes.is_empty() {
             let expected = deletes.join(" ");
             let typed =

@@ -84,7 +84,7 @@ pub(crate) fn format_value(name: &str, value: &str) -> String {
 }
 
 /// Parses a size such as `10GB` or `512 MiB`.
-fn parse_size(text: &str) -> Option<u64> {
+pub(crate) fn parse_size(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic() || char == ' ');
     let factor = match text.get(digits.len()..)?.trim() {
         "kB" | "KB" => 1_000,

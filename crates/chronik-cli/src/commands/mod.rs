@@ -21,6 +21,11 @@ pub(crate) mod group_reset;
 mod immediate;
 pub(crate) mod leader;
 mod lines;
+pub(crate) mod link;
+mod link_change;
+mod link_options;
+mod link_progress;
+mod link_status;
 mod listing;
 pub(crate) mod log;
 pub(crate) mod moves;
@@ -84,6 +89,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Consume(arguments) => consume::run(session, &arguments),
         Command::Doctor(arguments) => doctor::run(session, &arguments),
         Command::Events(arguments) => events::run(session, &arguments),
+        Command::Link(command) => link::run(session, command),
         Command::Log(command) => log::run(session, command),
         Command::Move(command) => moves::run(session, command),
         Command::Node(command) => node::run(session, command),
