@@ -30,6 +30,7 @@ use tokio::time::sleep;
 use crate::client_limits::ClientLimits;
 use crate::config::{Config, Directory, ExpectedClusterId, ExternalListeners};
 use crate::health::{Health, Phase};
+use crate::link_client::LinkConnector;
 use crate::memory::MemoryLimits;
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
@@ -169,6 +170,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         wake: wake_callback(Arc::clone(&wakers), links.clone()),
     }));
     let broker = Arc::clone(&node.broker);
+    broker.links.set_connector(Arc::new(LinkConnector::default()));
     if let Some(loggers) = loggers {
         broker.set_loggers(Box::new(loggers));
     }
