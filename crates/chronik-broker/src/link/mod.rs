@@ -20,7 +20,7 @@ mod topics;
 mod upkeep;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::ApiError;
@@ -77,6 +77,8 @@ pub struct LinkStats {
 pub struct Links {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) executor: Arc<Executor>,
+    /// The number of `AlterLink` and `DescribeLinks` requests in progress.
+    pub(crate) request_count: AtomicUsize,
     partitions: Arc<Partitions>,
     groups: Arc<Groups>,
     controller: Arc<Controller>,
@@ -156,6 +158,7 @@ impl Links {
         Arc::new(Self {
             cluster: Arc::clone(&partitions.cluster),
             executor: Arc::default(),
+            request_count: AtomicUsize::new(0),
             partitions: Arc::clone(partitions),
             groups: Arc::clone(groups),
             controller: Arc::clone(controller),

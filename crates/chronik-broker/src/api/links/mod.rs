@@ -5,6 +5,7 @@ mod access;
 mod settings;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use chronik_metadata::{LINK_FORMAT, MirrorState, RemoveLink};
 use chronik_protocol::messages::{
@@ -21,6 +22,28 @@ use crate::link::{Changed, Links, Promotion, mirrors};
 
 /// The longest time that a promotion may wait.
 const TIMEOUT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+/// The maximum number of requests in progress. Each may wait for a source, also after its client has disconnected.
+const REQUESTS_MAX: usize = 256;
+
+/// Counts a request for as long as it is in progress.
+struct InFlight(Arc<Links>);
+
+impl InFlight {
+    fn count(links: &Arc<Links>) -> Option<Self> {
+        let (count, counted) = (links.request_count.fetch_add(1, Ordering::Relaxed), Self(Arc::clone(links)));
+        (count < REQUESTS_MAX).then_some(counted)
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.0.request_count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn too_many_requests() -> String {
+    format!("This broker has {REQUESTS_MAX} link requests in progress; try again later.")
+}
 
 /// The changes of a link, by their codes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,8 +103,12 @@ impl Api for AlterLink {
         if let Err(cause) = settings::check_name(&request.name) {
             return context.reply(&refusal(ErrorCode::InvalidRequest, cause));
         }
+        let Some(in_flight) = InFlight::count(&broker.links) else {
+            return context.reply(&refusal(ErrorCode::ThrottlingQuotaExceeded, too_many_requests()));
+        };
         let (broker, requester) = (Arc::clone(broker), Requester::of(&context));
         Arc::clone(&broker.links.executor).spawn(async move {
+            let _in_flight = in_flight;
             let ((verb, past), name) = (action.verbs(), &request.name);
             context.reply(&match Box::pin(alter(&broker, action, &request)).await {
                 Ok(Changed { topics, warnings }) => {
@@ -172,8 +199,18 @@ impl Api for DescribeLinks {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeLinksRequest) {
+        // A plain report for another broker does not wait, and a promotion depends on it.
+        let in_flight = InFlight::count(&broker.links);
+        if in_flight.is_none() && (!request.is_local || request.refreshes) {
+            return context.reply(&DescribeLinksResponse {
+                error_code: ErrorCode::ThrottlingQuotaExceeded.code(),
+                error_message: Some(too_many_requests()),
+                ..Default::default()
+            });
+        }
         let links = Arc::clone(&broker.links);
         broker.links.executor.spawn(async move {
+            let _in_flight = in_flight;
             context.reply(&Box::pin(describe(&links, request)).await.unwrap_or_else(|cause| {
                 DescribeLinksResponse {
                     error_code: ErrorCode::ResourceNotFound.code(),
