@@ -123,7 +123,7 @@ impl Checkpoint {
 
     /// Encodes the checkpoint.
     pub fn encode(&self) -> std::io::Result<Bytes> {
-        let snapshot = self.image.encode_snapshot();
+        let snapshot = self.image.without_link_settings().encode_snapshot();
         let header = Header { id: self.id(), info: self.info, snapshot_bytes: snapshot.len() as u64 };
         let header = seal(MAGIC, &header);
         let size = u32::try_from(header.len()).map_err(std::io::Error::other)?.to_be_bytes();

@@ -353,6 +353,17 @@ impl MetadataImage {
         self.sections.links.mirrors.values().filter(move |mirror| mirror.link == link)
     }
 
+    /// This image without the links' settings, for a copy that leaves the cluster. They contain credentials.
+    #[must_use]
+    pub fn without_link_settings(&self) -> Self {
+        let mut image = self.clone();
+        for link in self.links() {
+            let link = LinkImage { settings: LinkSettings::default(), ..LinkImage::clone(link) };
+            image.sections.links.by_name.insert_mut(link.name.clone(), Arc::new(link));
+        }
+        image
+    }
+
     /// Whether a mirror has ever had this topic id.
     pub fn was_mirror_id(&self, topic_id: TopicId) -> bool {
         self.sections.links.used_topic_ids.contains(&topic_id)
