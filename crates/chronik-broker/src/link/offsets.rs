@@ -177,7 +177,7 @@ impl Links {
     /// Stores a group's offsets in mirrors, at most at their high watermarks.
     async fn store(&self, session: &Session, group: Group, reports: &Reports, promoted: &[String]) -> Copied {
         let (image, id, mut copied) = (self.image(), &group.id, Copied::default());
-        let (mut copies, mut left_behind, mut is_promoted) = (Vec::new(), BTreeSet::new(), false);
+        let (mut offsets, mut left_behind, mut is_promoted) = (Vec::new(), BTreeSet::new(), false);
         let mut failure = (group.error_code != 0).then(|| describe_error(group.error_code));
         for (name, partition, offset, metadata) in group.offsets {
             let topic = image.topic(&name);
@@ -196,7 +196,7 @@ impl Links {
                 (Ok(..0), _) => {}
                 (Ok(offset), Some(report)) => {
                     let (topic_id, offset) = (topic.id, offset.min(report.high_watermark));
-                    copies.push(CopiedOffset {
+                    offsets.push(CopiedOffset {
                         topic: Arc::clone(&topic.name),
                         topic_id,
                         partition,
@@ -214,9 +214,9 @@ impl Links {
             copied.notes.push(format!("Group '{id}' also reads topics that are not promoted: {names}"));
         }
         let code = if group.is_share {
-            self.store_start_offsets(session, id, copies).await
+            self.store_start_offsets(session, id, offsets).await
         } else {
-            self.commit(id, copies).await
+            self.commit(id, offsets).await
         };
         if code == ErrorCode::NonEmptyGroup.code() {
             copied.notes.extend(is_promoted.then(|| {
