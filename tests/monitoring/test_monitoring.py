@@ -127,6 +127,8 @@ def test_every_metric_in_the_dashboard_alerts_and_manual_is_served(cluster: Clus
         for page in (DASHBOARD, ALERTS, MANUAL, DOCS / "troubleshooting.md"):
             # The manual also mentions prefixes, and the program kafka_exporter.
             named = {it for it in NAME.findall(page.read_text()) if not it.endswith("_")} - {"kafka_exporter"}
+            # test_link_alerts.py covers the metrics that only a cluster with a link has.
+            named = {it for it in named if not it.startswith("chronik_link_")}
             expect(f"metrics in {page.name} that no node serves", sorted(named - served), [])
         return True
 

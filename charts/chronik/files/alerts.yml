@@ -93,6 +93,29 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is stuck on {{ $labels.topic }} with a lag of {{ $value }} records"
           runbook: docs/troubleshooting.md#groups
+      - alert: LinkLagGrowing
+        expr: >-
+          sum by (job, link) (chronik_link_total_lag_records)
+          > 1000 + sum by (job, link) (chronik_link_total_lag_records offset 10m)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Link {{ $labels.link }} is {{ $value }} records behind its source, and the lag is growing"
+          runbook: docs/troubleshooting.md#links
+      - alert: LinkCopyingFails
+        expr: sum by (job, link) (chronik_link_failing_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Link {{ $labels.link }} cannot copy {{ $value }} partitions"
+          runbook: docs/troubleshooting.md#links
+      - alert: LinkTopicStopped
+        expr: max by (job, link) (chronik_link_topics{state="stopped"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Link {{ $labels.link }} has stopped copying {{ $value }} topics"
+          runbook: docs/troubleshooting.md#links
       - alert: ProduceSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, le) (rate(chronik_request_duration_seconds_bucket{request="Produce"}[5m]))) > 0.5

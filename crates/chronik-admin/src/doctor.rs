@@ -8,6 +8,7 @@ use chronik_client::{Bootstrap, Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
+use crate::checks::links;
 use crate::checks::{
     Finding, Level, REMOTE_CHECK, check_cluster_ids, is_rebalance_stalled, run_http_checks,
     run_protocol_checks, run_sample_checks,
@@ -35,7 +36,7 @@ const REBALANCE_POLL: Duration = Duration::from_secs(1);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of all checks, as used in findings.
-pub const CHECKS: [&str; 16] = [
+pub const CHECKS: [&str; 17] = [
     "reach",
     "advertised",
     "quorum",
@@ -48,6 +49,7 @@ pub const CHECKS: [&str; 16] = [
     "retention",
     "groups",
     "balance",
+    links::CHECK,
     "limits",
     "clocks",
     "data",
@@ -173,6 +175,10 @@ pub fn doctor(
         findings.splice(..0, clusters.into_iter().flat_map(join_thread).chain(join_thread(protocol_checks)));
         (findings, join_thread(event_fetch).unwrap_or_default().events)
     });
+    let check_links = || links::check(client, snapshot.operations, !only.is_empty(), Deadline::after(limit));
+    let link_findings = is_wanted(links::CHECK).then(check_links).flatten();
+    let is_wanted = |check: &str| is_wanted(check) && (check != links::CHECK || link_findings.is_some());
+    findings.extend(link_findings.iter().flatten().cloned());
     if SAMPLED_CHECKS.iter().any(|check| is_wanted(check)) {
         Deadline::after(Duration::MAX).pause(pause.remaining().unwrap_or_default());
         let second = SecondSample::take(client, &snapshot, began, now(), Deadline::after(limit))?;

@@ -27,6 +27,7 @@ files! {
     "bytes.js": "text/javascript",
     "format.js": "text/javascript",
     "forms.js": "text/javascript",
+    "links.js": "text/javascript",
     "login.js": "text/javascript",
     "members.js": "text/javascript",
     "pages.js": "text/javascript",

@@ -18,6 +18,7 @@ mod files;
 mod filter;
 mod guard;
 mod history;
+mod links;
 mod pages;
 mod query;
 mod readers;
@@ -207,6 +208,7 @@ impl Console {
                 Ok(id) => pages::configs(&self.collector, Resource::Node(id)),
                 Err(_) => ConsoleResponse::error(404, &format!("Node {id} does not exist.")),
             },
+            ["links"] => links::handle(&self.collector),
             [list @ ("acls" | "users" | "quotas")] => access::handle(&self.collector, list, &query),
             segments => match self.collector.view(Interest::of(segments)) {
                 Ok(view) => pages::handle(&view, segments, &query),

@@ -4,6 +4,7 @@ import { bar, clipped, command, failed, good, html, link, nothing, row, searchFi
 import { count, counted, duration, rate, size, time, zone } from "./format.js";
 import { plots } from "./plot.js";
 import { button, deletion } from "./forms.js";
+import { links } from "./links.js";
 import { ACCESS_PAGES } from "./access.js";
 import { messages } from "./browse.js";
 import { assignments, clientCell } from "./members.js";
@@ -309,6 +310,6 @@ const events = {
 /** Returns the page for a route, and the route's remaining segments. */
 export function findPage([name = "", ...rest]) {
   if (name === "") return [overview, []];
-  const [list, one] = { topics: [topics, topic], groups: [groups, group], nodes: [nodes, node], events: [events], ...ACCESS_PAGES }[name] ?? [];
+  const [list, one] = { topics: [topics, topic], groups: [groups, group], nodes: [nodes, node], events: [events], links: [links], ...ACCESS_PAGES }[name] ?? [];
   return rest.length && one ? [one, rest] : [list, rest];
 }

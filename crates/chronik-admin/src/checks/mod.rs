@@ -9,6 +9,7 @@ mod disks;
 mod exposed;
 mod groups;
 mod host;
+pub(crate) mod links;
 mod loss;
 mod nodes;
 mod partitions;

@@ -7,7 +7,7 @@ use chronik_client::{Address, Client, Deadline};
 use chronik_protocol::messages::AlterLinkRequest;
 use chronik_protocol::messages::alter_link_request::LinkSetting;
 
-use super::send;
+use super::{cause, send};
 use crate::error::AdminError;
 
 /// The options of a link. `None` leaves one unchanged, or at its default. It holds credentials, so it has no `Debug`.
@@ -138,7 +138,14 @@ pub fn alter_link(
     deadline: Deadline,
 ) -> Result<LinkOutcome, AdminError> {
     let request = AlterLinkRequest { name: name.to_owned(), validate_only, ..change.request(deadline) };
-    let operation = format!("cannot {} link {name}", change.action());
+    let operation = match change {
+        LinkChange::Promote { .. } | LinkChange::Resume { .. } => {
+            format!("cannot {} the topics of link {name}", change.action())
+        }
+        LinkChange::Create(_) | LinkChange::Alter(_) | LinkChange::Delete => {
+            format!("cannot {} link {name}", change.action())
+        }
+    };
     let response = match send(client, &request, &operation, deadline) {
         Err(AdminError::Client(error)) if !validate_only && error.is_silence() && !error.is_unsent() => {
             return Err(AdminError::Unavailable {
@@ -149,7 +156,8 @@ pub fn alter_link(
         response => response?,
     };
     if response.error_code != 0 {
-        return Err(AdminError::rejected(operation, response.error_code, response.error_message.as_deref()));
+        let reason = cause(response.error_code, response.error_message.as_deref());
+        return Err(AdminError::Rejected { operation, reason });
     }
     Ok(LinkOutcome { topics: response.topics, warnings: response.warnings })
 }

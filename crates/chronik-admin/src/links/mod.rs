@@ -118,7 +118,7 @@ fn describe(
         return Ok(response.links.into_iter().map(Link::from).collect());
     };
     let operation = operation.to_owned();
-    let reason = reason(response.error_code, response.error_message.as_deref());
+    let reason = cause(response.error_code, response.error_message.as_deref());
     Err(if error == ErrorCode::ClusterAuthorizationFailed {
         AdminError::NotPermitted { operation, reason }
     } else if matches!(
@@ -129,6 +129,15 @@ fn describe(
     } else {
         AdminError::Rejected { operation, reason }
     })
+}
+
+/// Formats an error's cause. A message such as `Cannot create link 'old': …` repeats the operation, and its code adds
+/// nothing.
+fn cause(code: i16, message: Option<&str>) -> String {
+    match message.filter(|text| text.starts_with("Cannot ")).and_then(|text| text.split_once(": ")) {
+        Some((_, cause)) => cause.trim_end_matches('.').to_owned(),
+        None => reason(code, message),
+    }
 }
 
 fn send<Q: Ask>(

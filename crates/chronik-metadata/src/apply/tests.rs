@@ -1,7 +1,7 @@
 //! Tests for the effects and rejections of each command.
 
-mod remote;
 mod links;
+mod remote;
 
 use chronik_types::{DiskId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex};
 

@@ -17,6 +17,7 @@ mod exposition;
 mod groups;
 mod host;
 mod idle;
+mod links;
 mod partitions;
 mod process;
 mod rebalances;
@@ -213,6 +214,7 @@ impl Collector for NodeCollector {
         remote::collect(&mut into, node, telemetry.clock.now(), &telemetry.limits, &mut omitted)?;
         groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
         share_groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
+        links::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
         omitted.collect(&mut into)
     }
 }
