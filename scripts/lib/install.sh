@@ -18,7 +18,7 @@ install_prerequisites() {
             cargo-deny) install_cargo_deny ;;
             kafka) install_kafka ;;
             streams | connect | flink) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
-            streams-4.3.1 | tiered-storage) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
+            streams-4.3.1 | tiered-storage | kafka-3.9) install_jars "$name" "tests/clients/java/$name/pom.xml" ;;
             kafkajs) install_node_packages tests/clients/kafkajs ;;
             go) build_go_suite ;;
             rskafka) build_rskafka_suite ;;

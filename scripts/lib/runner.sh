@@ -36,7 +36,7 @@ run_suites() {
             # These run one at a time, which benchmarks require.
             clippy | macos | cargo-test | simulation | *-figures) cpu_bound+=("$suite") ;;
             dump-log) last+=("$suite") ;;
-            chaos | cluster-* | chart-cluster | console | monitoring | security | rights | transactions-failover | groups-consumer-protocol | groups-share | groups-streams | remote-cluster | remote-lifecycle | cli-nodes) clusters+=("$suite") ;;
+            chaos | cluster-* | link-* | chart-cluster | console | monitoring | security | rights | transactions-failover | groups-consumer-protocol | groups-share | groups-streams | remote-cluster | remote-lifecycle | cli-nodes) clusters+=("$suite") ;;
             *) others+=("$suite") ;;
         esac
     done
@@ -114,7 +114,7 @@ record_figures() {
 is_chronik_only() {
     case $1 in
         crash | stored | chaos | cluster-* | cli-nodes | docs | console-proxy | foreign-directories | config | chart-cluster | packages | metrics | docker) ;;
-        docker-figures | testcontainers | kafka-scripts | compare | remote-cluster | remote-lifecycle) ;;
+        docker-figures | testcontainers | kafka-scripts | compare | link-* | remote-cluster | remote-lifecycle) ;;
         *) return 1 ;;
     esac
 }

@@ -51,6 +51,12 @@ pytest_suite sasl-listeners "openssl" 1 tests/security/test_{listener_security,b
 pytest_suite tls "openssl kafka" 1 tests/tls
 pytest_suite rights "openssl kafka" 1 tests/security/test_authorization{,_matches_kafka}.py
 
+pytest_suite link-behavior "kafka openssl" 4 tests/link/test_link_{commands,copying,faults,promotion,security}.py
+pytest_suite link-sources "kafka streams ${is_long:+kafka-3.9 connect}" 1 tests/link/test_link_{kafka,proof,way_back}.py
+pytest_suite link-load "kafka" 1 tests/link/test_link_load.py
+link_figures() { PYTHONPATH=$PYTHONPATH:$PWD/tests/cli limited "$PYTHON" tests/link/link_figures.py --binary "$BINARY"; }
+program_suite link-figures "kafka connect" link_figures
+
 pytest_suite crash-checker "" 1 tests/crash/test_crash_history.py
 pytest_suite crash "kafka" 1 tests/crash/test_crash_recovery.py
 pytest_suite stored "" 1 tests/stored/test_stored_data.py

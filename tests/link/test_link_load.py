@@ -1,0 +1,94 @@
+"""A link's memory with many partitions, and its effect on local producers."""
+
+from __future__ import annotations
+
+import statistics
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count, islice
+
+from link_site import Site
+from link_source import Source
+from link_tool import Link
+
+import wire
+from checks import expect
+
+NewLink, NewSite = Callable[..., Link], Callable[..., Site]
+MIB = 1 << 20
+PARTITIONS_PER_TOPIC = 250
+
+
+def write_all_partitions(source: Source, topic: str, batch: bytes) -> None:
+    """Append a batch to every partition of a topic, with one request."""
+    data = [{"Index": index, "Records": batch} for index in range(len(source.partitions(topic)))]
+    source.demand(
+        "Produce", 9, {"Acks": -1, "TimeoutMs": 60_000, "TopicData": [{"Name": topic, "PartitionData": data}]}
+    )
+
+
+def test_many_mirrored_partitions_stay_within_the_memory_setting(
+    new_link: NewLink, source: Source, new_site: NewSite, is_long: bool
+) -> None:
+    memory_bytes, partitions = (256 * MIB, 5_000) if is_long else (128 * MIB, 500)
+    # The backlog is twice the setting.
+    batch = wire.batch(bytes(2 * memory_bytes // partitions // 4)).encode()
+    topics = [f"wide-{number}" for number in range(partitions // PARTITIONS_PER_TOPIC)]
+    for topic in topics:
+        source.create_topic(topic, PARTITIONS_PER_TOPIC)
+        for _ in range(4):
+            write_all_partitions(source, topic, batch)
+    destination = new_site({"memory.bytes": str(memory_bytes)})
+    link = new_link(source, destination)
+    link.mirror()
+    for topic in topics:
+        write_all_partitions(source, topic, wire.batch(b"last").encode())
+    link.promote()
+
+    peaks = [node.memory_bytes() for node in destination.nodes]
+    print(f"# peak RSS {[peak // MIB for peak in peaks]} MiB of {memory_bytes // MIB}, with {partitions} partitions")
+    assert max(peaks) <= memory_bytes
+    listed = link.tool.json("topic", "list", "--timeout", "60s")["topics"]
+    expect(
+        "records",
+        {topic["topic"]: topic["record_count"] for topic in listed},
+        dict.fromkeys(topics, 5 * PARTITIONS_PER_TOPIC),
+    )
+    for topic, index in ((topics[0], 0), (topics[-1], PARTITIONS_PER_TOPIC - 1)):
+        copies = [[it.without_epoch() for it in site.batches(topic, index)] for site in (destination, source)]
+        expect(f"batches of {topic}-{index}", *copies)
+
+
+def test_local_producers_are_served_during_catch_up(
+    link: Link, source: Source, destination: Site, is_long: bool
+) -> None:
+    """Reports the ratio of the p99 latencies, which only an idle machine with a release build can judge."""
+    batch, rounds = wire.batch(bytes(250_000)).encode(), 600 if is_long else 100
+    source.create_topic("backlog", 3)
+    for _ in range(rounds):
+        write_all_partitions(source, "backlog", batch)
+    destination.create_topic("local")
+    record, offsets = wire.batch(bytes(100)).encode(), count()
+
+    with wire.Connection(destination.leader("local").bootstrap) as connection:
+
+        def latency_ms() -> float:
+            time.sleep(0.002)
+            began = time.monotonic()
+            expect("error and offset of Produce", wire.produce(connection, "local", record), (0, next(offsets)))
+            return (time.monotonic() - began) * 1000
+
+        idle = list(islice(iter(latency_ms, None), 300))
+        link.create()
+        with ThreadPoolExecutor() as pool:
+            catch_up = pool.submit(link.sync)
+            busy = [latency_ms(), latency_ms()]
+            while not catch_up.done():
+                busy.append(latency_ms())
+    expect("the lag", catch_up.result()["topics"][0]["lag_records"], 0)
+    expect("the ends", destination.ends("backlog"), [rounds] * 3)
+    before, during = (statistics.quantiles(it, n=100, method="inclusive")[-1] for it in (idle, busy))
+    print(
+        f"# p99 {before:.1f} ms idle, {during:.1f} ms for {len(busy)} records during catch-up: {during / before:.1f}x"
+    )
