@@ -103,23 +103,13 @@ def group_offsets_follow(link: Link, topic: str, protocol: str) -> None:
 def share_start_offsets_follow(link: Link, topic: str) -> None:
     source, destination, group = link.source, link.destination, f"{topic}-workers"
 
-    def start_at(offsets: list[int]) -> None:
-        partitions = [{"PartitionIndex": index, "StartOffset": offset} for index, offset in enumerate(offsets)]
-        request = {"GroupId": group, "Topics": [{"TopicName": topic, "Partitions": partitions}]}
-        source.coordinate(group, "AlterShareGroupOffsets", 0, request)
-
-    def start_offsets() -> list[int]:
-        request = {"Groups": [{"GroupId": group, "Topics": [{"TopicName": topic, "Partitions": [0, 1]}]}]}
-        (described,) = destination.coordinate(group, "DescribeShareGroupOffsets", 0, request)["Groups"][0]["Topics"]
-        return [it["StartOffset"] for it in sorted(described["Partitions"], key=lambda it: it["PartitionIndex"])]
-
     source.fill(topic, 2)
-    start_at([3, 4])
+    source.set_start_offsets(group, topic, [3, 4])
     link.mirror("--topics", topic, "--groups", group)
-    expect("start offsets", start_offsets(), [3, 4])
-    start_at([6, 10])
+    expect("start offsets", destination.start_offsets(group, topic), [3, 4])
+    source.set_start_offsets(group, topic, [6, 10])
     link.promote()
-    expect("start offsets", start_offsets(), [6, 10])
+    expect("start offsets", destination.start_offsets(group, topic), [6, 10])
 
 
 def compacted_topic_is_copied(link: Link, topic: str, policy: str) -> None:

@@ -341,6 +341,21 @@ class Site:
         """Return a group's committed offsets, with -1 for none."""
         return [entry["CommittedOffset"] for entry in self.commits(group, topic)]
 
+    def set_start_offsets(self, group: str, topic: str, offsets: list[int]) -> None:
+        """Set a share group's start offset in each partition."""
+        partitions = [{"PartitionIndex": index, "StartOffset": offset} for index, offset in enumerate(offsets)]
+        request = {"GroupId": group, "Topics": [{"TopicName": topic, "Partitions": partitions}]}
+        self.coordinate(group, "AlterShareGroupOffsets", 0, request)
+
+    def start_offsets(self, group: str, topic: str) -> list[int]:
+        """Return a share group's start offsets."""
+        wanted = {"TopicName": topic, "Partitions": list(range(len(self.partitions(topic))))}
+        response = self.coordinate(
+            group, "DescribeShareGroupOffsets", 0, {"Groups": [{"GroupId": group, "Topics": [wanted]}]}
+        )
+        partitions = response["Groups"][0]["Topics"][0]["Partitions"]
+        return [it["StartOffset"] for it in sorted(partitions, key=lambda it: it["PartitionIndex"])]
+
     def new_producer_id(self, address: str = "") -> int:
         request = {"TransactionalId": None, "TransactionTimeoutMs": 60_000}
         return until_successful(lambda: self.demand("InitProducerId", 4, request, address))["ProducerId"]
@@ -352,11 +367,11 @@ class Transaction:
     def __init__(self, site: Site, *topics: str, name: str = "payments") -> None:
         self.site, self.name = site, name
         producer = self._call("InitProducerId", 4, {"TransactionalId": name, "TransactionTimeoutMs": 900_000})
-        self.producer_id, epoch = producer["ProducerId"], producer["ProducerEpoch"]
-        self.fields = {"TransactionalId": name, "ProducerId": self.producer_id, "ProducerEpoch": epoch}
+        producer_id, epoch = producer["ProducerId"], producer["ProducerEpoch"]
+        self.fields = {"TransactionalId": name, "ProducerId": producer_id, "ProducerEpoch": epoch}
         added = {**self.fields, "Topics": [{"Name": topic, "Partitions": [0]} for topic in topics]}
         self._call("AddPartitionsToTxn", 3, {f"V3AndBelow{field}": value for field, value in added.items()})
-        header = {"producer_id": self.producer_id, "producer_epoch": epoch, "base_sequence": 0}
+        header = {"producer_id": producer_id, "producer_epoch": epoch, "base_sequence": 0}
         batch = wire.batch(name.encode(), attributes=TRANSACTIONAL, **header).encode()
         self.offsets = {topic: site.append(topic, batch, transactional_id=name) for topic in topics}
 

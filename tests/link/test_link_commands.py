@@ -223,8 +223,9 @@ def test_lag_and_stopped_topics_show_in_metrics_doctor_and_console(
     await_value("topics by state", topic_counts, [2, 0, 0])
     link.tool.text("doctor", "links", "--strict")
 
-    source.proxy.passes_fetches.clear()
-    source.write("orders", 5)
+    # The link cannot copy these batches.
+    source.proxy.rewrite = lambda response: response.replace(b"intact", b"broken")
+    source.write("orders", 5, "intact")
     await_value("the lag in the metrics", lag, 15)
 
     def console_topics() -> dict[str, tuple[str, int]]:
@@ -232,7 +233,7 @@ def test_lag_and_stopped_topics_show_in_metrics_doctor_and_console(
         return {topic["name"]: (topic["state"], topic["lag_records"]) for topic in listed["topics"]}
 
     await_value("the console", console_topics, {"clicks": ("mirroring", 0), "orders": ("mirroring", 15)})
-    source.proxy.passes_fetches.set()
+    source.proxy.rewrite = lambda response: response
     await_value("the lag in the metrics", lag, 0)
 
     link.promote("orders")

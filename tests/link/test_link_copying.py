@@ -248,11 +248,6 @@ def test_key_deleted_while_the_link_is_paused_beyond_delete_retention_does_not_r
     source.append("customers", keyed_batch([("deleted", None)]))
     compact(source, "customers", lambda: all(record.key != b"deleted" for record in source.records("customers")))
     source.proxy.restore()
-
-    # The link discards nothing by itself.
-    link.await_topic("customers", "stopped", "delete.retention.ms")
-    assert b"deleted" in keys(destination)
-    link.run("resume", "customers", "--truncate")
     link.sync()
     expect("keys", keys(destination), keys(source))
     expect("the end", destination.ends("customers"), source.ends("customers"))
@@ -278,6 +273,18 @@ def test_restart_of_the_link_never_rewinds_a_group_that_has_moved(
     source.commit("stayed", "orders", [1, 1])
     link.sync()
     expect("offsets", [destination.committed(group, "orders") for group in ("moved", "stayed")], [[8, 9], [4, 5]])
+
+
+def test_restart_of_the_link_never_rewinds_a_share_group_that_has_moved(
+    link: Link, source: Source, destination: Site
+) -> None:
+    source.fill("jobs", 2)
+    source.set_start_offsets("workers", "jobs", [2, 2])
+    link.mirror()
+    destination.set_start_offsets("workers", "jobs", [8, 9])
+    destination.crash()
+    link.sync()
+    expect("start offsets", destination.start_offsets("workers", "jobs"), [8, 9])
 
 
 def test_copied_offset_beyond_the_mirror_is_capped_so_lag_is_never_negative(

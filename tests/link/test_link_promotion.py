@@ -94,7 +94,7 @@ def test_open_transaction_blocks_promotion_and_only_failover_aborts_it(
     destination = new_site({"transaction.max.timeout.ms": "1000"})
     link = new_link(source, destination)
     source.fill("orders")
-    transaction = Transaction(source, "orders")
+    Transaction(source, "orders")
     source.append("orders", wire.batch(b"plain").encode())
     link.mirror()
     expect_match("the refusal", link.run("promote", *SHORT_WAIT, code=REFUSED), "orders", "transaction")
@@ -106,7 +106,7 @@ def test_open_transaction_blocks_promotion_and_only_failover_aborts_it(
     offsets = destination.offset("orders", is_committed=True), destination.offset("orders")
     expect("the last stable offset and the end", offsets, (10, 12))
 
-    expect_match("the report", link.promote("--failover"), "orders", "abort", rf"\b{transaction.producer_id}\b")
+    expect_match("the report", link.promote("--failover"), "orders-0 has an open transaction at offset 10", "abort")
     expect("the offset after the marker", destination.append("orders"), 13)
     late = {offset: value for (_, offset), value in read_committed(destination, "orders").items() if offset >= 10}
     expect("committed records", late, {11: b"plain", 13: b"local"})
@@ -127,7 +127,7 @@ def test_failover_promotes_what_is_here_and_reports_what_may_be_missing(
         source.node.pause()
     else:
         source.close()
-    expect_match("the report", link.promote("--failover"), "orders", "missing", r"\b10\b")
+    expect_match("the report", link.promote("--failover"), "orders-0 .*lack.* offset 10", "orders-1 .*lack.* offset 10")
     # Fetch responses that arrive late must not be appended.
     source.proxy.passes_fetches.set()
     topic = link.topic("orders")
