@@ -3,7 +3,7 @@
 #
 # clippy-driver is rustc with Clippy's lints, so one build serves both linting and testing. The libraries in which nodes
 # and the simulator spend their time get light optimization. Tests and tools get none.
-HOT_CRATES="broker|controller|coordinator|log|metadata|net|protocol|raft|replication|server|sim|types"
+HOT_CRATES="broker|controller|coordinator|log|metadata|net|protocol|raft|remote|replication|server|sim|types"
 if [[ " $* " =~ \ --crate-name\ chronik_($HOT_CRATES)\ .*\ --crate-type\ lib\  ]]; then
     # Any level above 0 disables debug assertions and overflow checks by default.
     exec clippy-driver "$@" -C opt-level=1 -C debug-assertions=on -C overflow-checks=on
