@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use chronik_sim::cluster::{Counts, Fault, MessageCounts, Options, PlantedBug, RemoteCounts, Rule, ShareCounts, run};
+use chronik_sim::cluster::{
+    Counts, Fault, MessageCounts, Options, PlantedBug, RemoteCounts, Rule, ShareCounts, run,
+};
 
 /// The number of seeds run here. `scripts/test simulation` continues with the following seeds.
 const SEEDS: u64 = 40;

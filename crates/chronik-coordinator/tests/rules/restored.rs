@@ -38,8 +38,13 @@ impl Catalog for Restored {
 fn offset_is_limited_by_every_restore_after_its_commit() {
     let mut harness = Harness::new();
     let mut ends = Vec::new();
-    for (topic, partition, offset) in [("t0", 0, 150), ("t0", 1, 150), ("t0", 2, 70), ("t1", 0, 5), ("t0", 3, 150)] {
-        assert_eq!(harness.commit(&Commit { topic, partition, offset, ..Commit::default() }), ErrorCode::None);
+    for (topic, partition, offset) in
+        [("t0", 0, 150), ("t0", 1, 150), ("t0", 2, 70), ("t1", 0, 5), ("t0", 3, 150)]
+    {
+        assert_eq!(
+            harness.commit(&Commit { topic, partition, offset, ..Commit::default() }),
+            ErrorCode::None
+        );
         ends.push(i64::try_from(harness.log.len()).unwrap());
     }
     let config = GroupConfig { catalog: SharedCatalog::new(Arc::new(Restored)), ..GroupConfig::default() };

@@ -86,7 +86,9 @@ fn upload_of_a_deposed_leader_is_deleted_even_if_it_lands_after_the_pass() {
     let mut controller = Controller::new();
     let commit = controller.cluster.write_objects(ORDERS, 1, false);
     let late = controller.garbage().pop_first().unwrap();
-    controller.cluster.apply(vec![RaiseLeaderEpoch { partition: ORDERS.into(), leader_epoch: 0 }.into(), commit]);
+    controller
+        .cluster
+        .apply(vec![RaiseLeaderEpoch { partition: ORDERS.into(), leader_epoch: 0 }.into(), commit]);
     controller.cluster.upload(ORDERS, 1);
     controller.settle();
     assert_eq!(controller.garbage(), BTreeSet::new());

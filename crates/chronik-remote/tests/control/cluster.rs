@@ -7,14 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_metadata::{
     AssignPartition, Command, CommandBatch, CommitRemote, CreateTopic, InMemoryMetadata, MetadataImage,
-    MetadataLog as _, NoteCheckpoint, PartitionKey, REMOTE_FORMAT, RegisterBroker, RemoteContents, RemoteHead,
-    RemoteState, SetClusterId, SetFormatVersion, SetLogStart, SetPartitionLeader, SetRemoteState,
+    MetadataLog as _, NoteCheckpoint, PartitionKey, REMOTE_FORMAT, RegisterBroker, RemoteContents,
+    RemoteHead, RemoteState, SetClusterId, SetFormatVersion, SetLogStart, SetPartitionLeader, SetRemoteState,
 };
 use chronik_remote::checkpoint::{Checkpoint, CheckpointId, CheckpointInfo};
 use chronik_remote::keys::{Kind, object_key, object_name};
 use chronik_remote::{
-    Bucket, BucketDone, BucketError, BucketErrorKind, Listed, Manifest, MemoryBucket, ObjectEntry, Page, PutMode, Span,
-    Store, flush,
+    Bucket, BucketDone, BucketError, BucketErrorKind, Listed, Manifest, MemoryBucket, ObjectEntry, Page,
+    PutMode, Span, Store, flush,
 };
 use chronik_types::{NodeId, PartitionIndex, TopicId};
 use futures_util::FutureExt as _;
@@ -42,7 +42,11 @@ impl TestBucket {
     fn check<T: 'static>(&self, request: String, done: BucketDone<T>) -> BucketDone<T> {
         let fails = self.failing.lock().as_ref().is_some_and(|start| request.starts_with(start));
         self.requests.lock().push(request);
-        if fails { Box::new(|_| done(Err(BucketError::new(BucketErrorKind::Failed, "injected")))) } else { done }
+        if fails {
+            Box::new(|_| done(Err(BucketError::new(BucketErrorKind::Failed, "injected"))))
+        } else {
+            done
+        }
     }
 
     pub(crate) fn store(self: &Arc<Self>) -> Store {
@@ -75,7 +79,8 @@ impl TestBucket {
             for page in &manifest.pages {
                 manifest.objects.extend(Page::decode("", &read(&page.name)).unwrap().objects);
             }
-            for object in manifest.objects.iter().filter(|object| head.start_offset < object.span.end_offset) {
+            for object in manifest.objects.iter().filter(|object| head.start_offset < object.span.end_offset)
+            {
                 read(&object.name);
             }
         }
@@ -183,7 +188,8 @@ impl Cluster {
             object_name(generation, version, self.name_count, kind)
         };
         let base = head.contents.clone().filter(|_| !replaces);
-        let read = |base: &RemoteContents| Manifest::decode("", &self.bucket.read(&object_key(key, &base.manifest)));
+        let read =
+            |base: &RemoteContents| Manifest::decode("", &self.bucket.read(&object_key(key, &base.manifest)));
         let mut manifest = base.as_ref().map(read).transpose().unwrap().unwrap_or_default();
         manifest.remove_below(head.start_offset);
         let mut end_offset = head.end_offset();
@@ -200,7 +206,8 @@ impl Cluster {
         let name = new_name(Kind::Manifest);
         self.bucket.write(&object_key(key, &name), manifest.encode());
         let full_upload_ms = base.map_or(version.cast_signed(), |base| base.full_upload_ms);
-        let contents = Some(RemoteContents { manifest: name, end_offset, full_upload_ms, ..RemoteContents::default() });
+        let contents =
+            Some(RemoteContents { manifest: name, end_offset, full_upload_ms, ..RemoteContents::default() });
         let (partition, leader_epoch) = (key.into(), self.leader_epoch(key));
         CommitRemote { partition, leader_epoch, generation, version, start_offset: 0, contents }.into()
     }
@@ -212,7 +219,14 @@ impl Cluster {
 
     pub(crate) fn set_start(&self, key: PartitionKey, start_offset: i64) {
         let (partition, leader_epoch) = (key.into(), self.leader_epoch(key));
-        let command = SetLogStart { partition, leader_epoch, start_offset, is_tiered: true, size: None, size_version: 0 };
+        let command = SetLogStart {
+            partition,
+            leader_epoch,
+            start_offset,
+            is_tiered: true,
+            size: None,
+            size_version: 0,
+        };
         self.apply(vec![command.into()]);
     }
 

@@ -66,6 +66,7 @@ fn wait_for_the_owner_shrinks_once_its_checkpoint_is_older_than_any_clock_skew()
     cluster.checkpoint(0);
     let store = cluster.store();
     let activity = run(Activity::read(&store)).unwrap();
-    let waits_ms = [-99_000, 0, 30_000, 60_000, 70_000].map(|now_ms| run(activity.silence_ms(&store, now_ms)).unwrap());
+    let waits_ms =
+        [-99_000, 0, 30_000, 60_000, 70_000].map(|now_ms| run(activity.silence_ms(&store, now_ms)).unwrap());
     assert_eq!(waits_ms, [40_000, 40_000, 40_000, 10_000, 0]);
 }

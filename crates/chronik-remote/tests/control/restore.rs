@@ -63,7 +63,9 @@ fn restore(old: &Cluster) -> Cluster {
 /// The number of objects of the two topics after a restore.
 fn restored_counts(old: &Cluster) -> [i64; 2] {
     let topics = inspect::topics(&run(Source::choose(&old.store())).unwrap());
-    [1, 2].map(|id| topics.iter().find(|topic| topic.id == TopicId(id)).unwrap().partitions[0].end_offset / RECORDS)
+    [1, 2].map(|id| {
+        topics.iter().find(|topic| topic.id == TopicId(id)).unwrap().partitions[0].end_offset / RECORDS
+    })
 }
 
 #[test]
@@ -98,11 +100,15 @@ fn settings_return_unless_they_name_the_lost_nodes() {
         (&ConfigResource::Broker(NodeId(1)), "log.retention.ms", false),
         (&ConfigResource::Group("g".into()), "consumer.session.timeout.ms", true),
     ];
-    old.apply(configs.map(|(resource, name, _)| SetConfig::new(resource, name, Some("7".to_owned())).into()).into());
+    old.apply(
+        configs.map(|(resource, name, _)| SetConfig::new(resource, name, Some("7".to_owned())).into()).into(),
+    );
     let (name, principal, host) = ("orders".to_owned(), "User:alice".to_owned(), "*".to_owned());
-    let acl = AclMessage { resource_type: 2, pattern_type: 3, name, principal, host, operation: 3, permission: 3 };
+    let acl =
+        AclMessage { resource_type: 2, pattern_type: 3, name, principal, host, operation: 3, permission: 3 };
     let (user, salt, stored_key, server_key) = ("alice".to_owned(), vec![1], vec![2], vec![3]);
-    let entity = Some(QuotaEntityMessage { user: Some(QuotaNameMessage { name: None }), client_id: None, ip: None });
+    let entity =
+        Some(QuotaEntityMessage { user: Some(QuotaNameMessage { name: None }), client_id: None, ip: None });
     old.apply(vec![
         AddAcl { acl: Some(acl) }.into(),
         SetScramCredential { user, mechanism: 1, salt, iterations: 4_096, stored_key, server_key }.into(),

@@ -61,7 +61,9 @@ impl World {
 
     /// Checks TIER-4 for the records and the objects that exist now. Groups may keep committing meanwhile.
     pub(in crate::cluster) fn wait_for_remote_storage(&mut self) {
-        let Some(retention_ms) = self.plan.remote.as_ref().map(|it| it.checkpoint_retention_ms) else { return };
+        let Some(retention_ms) = self.plan.remote.as_ref().map(|it| it.checkpoint_retention_ms) else {
+            return;
+        };
         if !self.run_until(self.healed_at_ms + 2 * LATE_MS_MAX) {
             return;
         }
