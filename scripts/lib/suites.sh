@@ -139,9 +139,11 @@ run_simulation() {
     # cargo-test runs the first 8 seeds of these two.
     limited "$TARGET/chronik-sim" cluster --shares --seeds 8..16
     limited "$TARGET/chronik-sim" cluster --remote --seeds 8..20
+    limited "$TARGET/chronik-sim" cluster --link --seeds 6..12
     if [ "$PROFILE" = release ]; then
         limited "$TARGET/chronik-sim" cluster --shares --seeds 16..1000
         limited "$TARGET/chronik-sim" cluster --remote --seeds 20..1000
+        limited "$TARGET/chronik-sim" cluster --link --seeds 12..1000
         limited "$TARGET/chronik-sim" cluster --new-addresses --cancels --seeds 0..300
         limited "$TARGET/chronik-sim" identity --seeds 0..10000
         limited "$TARGET/chronik-sim" groups --seeds 0..10000

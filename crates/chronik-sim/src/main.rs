@@ -63,6 +63,9 @@ struct Arguments {
     /// Add a faulty bucket to each cluster, tier or back up its topics, and sometimes restore it.
     #[arg(long)]
     remote: bool,
+    /// Link each cluster to a second one, and promote its topics there.
+    #[arg(long, conflicts_with_all = ["remote", "new_addresses"])]
+    link: bool,
     /// Kill cluster nodes and restart them at new addresses.
     #[arg(long)]
     new_addresses: bool,
@@ -148,6 +151,7 @@ impl Arguments {
                     transactions: self.transactions,
                     shares: self.shares,
                     remote: self.remote,
+                    link: self.link,
                     new_addresses: self.new_addresses,
                     cancels: self.cancels,
                     is_traced,

@@ -15,6 +15,8 @@ const TRANSACTIONAL_SEEDS: u64 = 12;
 const SHARE_SEEDS: u64 = 8;
 /// The number of seeds that also run with remote storage.
 const REMOTE_SEEDS: u64 = 8;
+/// The number of seeds that also run with a link.
+const LINK_SEEDS: u64 = 6;
 /// The number of seeds within which a planted bug must be detected.
 const SEARCH_SEEDS: u64 = 400;
 
@@ -94,6 +96,8 @@ fn assert_detected_with(
         SHARE_SEEDS
     } else if options.remote {
         REMOTE_SEEDS
+    } else if options.link {
+        LINK_SEEDS
     } else if options.transactions {
         TRANSACTIONAL_SEEDS
     } else {
@@ -282,6 +286,26 @@ option_bug_tests! {
     detects_restores_of_older_checkpoints at 0: RestoreOlderCheckpoint breaks Restores "is restored as";
 }
 
+/// Checks LINK-1 and LINK-2.
+#[test]
+fn promoted_topics_equal_their_source() {
+    let mut promoted = 0;
+    for seed in 0..LINK_SEEDS {
+        let outcome = run(seed, Options { link: true, ..Options::default() });
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --link --seeds {seed} --trace");
+        promoted += outcome.counts.promoted;
+    }
+    assert!(3_000 < promoted, "{promoted}");
+}
+
+option_bug_tests! {
+    link, LINK_BUGS;
+    detects_batches_that_a_link_skips at 0: SkipSourceBatches breaks Mirrors "differs";
+    detects_writes_to_mirrors at 0: PromoteUnderLoad breaks Mirrors "has accepted a record";
+    detects_lossy_promotions at 0: PromoteUnderLoad breaks Promotions "but continues at";
+    detects_rewound_group_offsets at 0: RewindCopiedOffsets breaks Promotions "but continues at";
+}
+
 /// Compacted logs have separate checks for missing records.
 #[test]
 fn detects_missing_records_in_compacted_logs() {
@@ -316,7 +340,7 @@ macro_rules! planted_bug_tests {
         fn every_rule_and_every_planted_bug_has_a_test() {
             // `Nondeterminism` violates no broker invariant. It makes two runs of a seed differ.
             let bugs = [$(PlantedBug::$bug,)+ PlantedBug::Nondeterminism, PlantedBug::KeepOldAddresses];
-            let (option_bugs, option_rules): (Vec<_>, Vec<_>) = SHARE_BUGS.iter().chain(REMOTE_BUGS).copied().unzip();
+            let (option_bugs, option_rules): (Vec<_>, Vec<_>) = SHARE_BUGS.iter().chain(REMOTE_BUGS).chain(LINK_BUGS).copied().unzip();
             let bugs = [&bugs[..], &TRANSACTIONAL_BUGS, &option_bugs].concat();
             assert_eq!(PlantedBug::ALL.into_iter().find(|bug| !bugs.contains(bug)), None);
             let rules = [&[$(Rule::$rule,)+ Rule::Defect, Rule::Transactions][..], &option_rules].concat();

@@ -237,7 +237,7 @@ impl World {
         (!is_set_up).then(|| "topics are missing".to_owned())
     }
 
-    fn not_converged(&self, is_done: impl Fn(&Producer) -> bool) -> Option<String> {
+    pub(super) fn not_converged(&self, is_done: impl Fn(&Producer) -> bool) -> Option<String> {
         if let Some(text) = self.not_started().or_else(|| self.stale_address()) {
             return Some(text);
         }

@@ -32,6 +32,8 @@ pub struct Counts {
     pub logs_cleaned: u64,
     /// Process exits, for any reason.
     pub exits: u64,
+    /// Batches in the replicas of promoted topics.
+    pub promoted: u64,
     /// The activity of the share group.
     pub shares: ShareCounts,
     /// The use of remote storage.
@@ -52,6 +54,7 @@ impl AddAssign for Counts {
         self.nodes_removed += other.nodes_removed;
         self.logs_cleaned += other.logs_cleaned;
         self.exits += other.exits;
+        self.promoted += other.promoted;
         self.shares += other.shares;
         self.remote += other.remote;
     }

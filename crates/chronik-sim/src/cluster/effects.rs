@@ -16,6 +16,7 @@ use chronik_raft::{Dropped, PeerMessage, RaftHandle, Transport};
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
 
+use super::link::SourceCall;
 use super::remote::Call;
 
 /// A background task of a process. In the server, each runs on its own thread.
@@ -86,6 +87,8 @@ pub(super) enum Effect {
     Failed { incarnation: Incarnation },
     /// Starts an operation on the bucket.
     Bucket(Call),
+    /// Sends a request to the source of a link.
+    Source(SourceCall),
     /// Responds to a request.
     Reply { request: u64, reply: Reply },
     /// Reports the node's new metadata image.

@@ -1,6 +1,7 @@
 //! Scheduled events. Events with the same time run in the order in which they were scheduled.
 
 use bytes::Bytes;
+use chronik_broker::SourceCallback;
 
 use super::effects::{Incarnation, Task};
 use super::network::{Endpoint, Network, Response};
@@ -46,15 +47,19 @@ pub(super) enum Event {
     DiskEmptied { node: usize },
     /// Something happens at the bucket.
     Bucket(BucketEvent),
+    /// The destination of the link advances.
+    Link,
+    /// A process receives a response from the source of its link, or learns that the request has failed.
+    SourceResponse { incarnation: Incarnation, response: Option<Bytes>, done: SourceCallback },
 }
 
 impl Event {
     /// The node that handles the event. The event is deferred while that node is paused.
     pub(super) fn node(&self, network: &Network) -> Option<usize> {
         match self {
-            Self::Task { incarnation, .. } | Self::Bucket(BucketEvent::Response { incarnation, .. }) => {
-                Some(incarnation.node)
-            }
+            Self::Task { incarnation, .. }
+            | Self::SourceResponse { incarnation, .. }
+            | Self::Bucket(BucketEvent::Response { incarnation, .. }) => Some(incarnation.node),
             Self::Raft { to, .. } => Some(*to),
             Self::PeerLost { at, .. } | Self::PeerTried { at, .. } | Self::Campaign { at, .. } => Some(*at),
             Self::Request { stream, .. } | Self::Closed { stream } => {
@@ -72,6 +77,7 @@ impl Event {
             | Self::Wake { .. }
             | Self::Fault
             | Self::Check
+            | Self::Link
             | Self::Bucket(_)
             | Self::DiskEmptied { .. } => None,
         }
@@ -99,6 +105,8 @@ impl Event {
             Self::Fault => 1,
             Self::Check => 2,
             Self::Bucket(BucketEvent::Outage) => 3,
+            Self::Link => 4,
+            Self::SourceResponse { response, .. } => response.as_deref().map_or(5, crc32c::crc32c).into(),
             Self::Bucket(BucketEvent::Arrival { id }) => 11_000 + id,
             Self::Bucket(BucketEvent::Response { id, .. }) => 12_000 + id,
             Self::DiskEmptied { node } => 20 + *node as u64,

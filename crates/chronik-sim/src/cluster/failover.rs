@@ -95,6 +95,7 @@ fn quiet() -> Plan {
         transactor_count: 0,
         shares: None,
         remote: None,
+        is_link_destination: false,
     }
 }
 

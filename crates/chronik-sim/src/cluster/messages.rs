@@ -269,6 +269,7 @@ impl World {
                 };
                 done(frame.ok_or_else(|| PeerError("the connection is closed".to_owned())));
             }
+            Requester::Link(done) => done(response.map(|response| response.frame)),
             Requester::Node { incarnation, done } => {
                 if self.process(Some(incarnation)).is_some() {
                     done(response.map(|response| response.frame));

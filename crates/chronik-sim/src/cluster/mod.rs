@@ -31,6 +31,7 @@ mod event;
 #[cfg(test)]
 mod failover;
 mod faults;
+mod link;
 mod messages;
 mod network;
 mod network_partitions;
@@ -73,6 +74,8 @@ pub struct Options {
     pub shares: bool,
     /// Whether to add a bucket, and to tier or back up the topics.
     pub remote: bool,
+    /// Whether to link the cluster to a second one, and to promote its topics there.
+    pub link: bool,
     /// Whether nodes restart at new addresses.
     pub new_addresses: bool,
     /// Whether to reassign partitions in every history, and cancel many reassignments in progress.
@@ -102,7 +105,7 @@ pub struct Outcome {
 pub fn run(seed: u64, options: Options) -> Outcome {
     let mut rng = Rng::new(seed ^ 0x5eed_c1a5);
     let mut plan = Plan::draw(&mut rng, options.nodes, &options.faults, options.compacted);
-    if options.transactions {
+    if options.transactions || options.link {
         // This draws no random number, so histories without transactions are unaffected.
         plan.transactor_count = 1 + usize::try_from(seed % 3).unwrap_or(0);
     }
@@ -114,16 +117,23 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         plan.changes_addresses = true;
         plan.faults.push(Fault::Crash);
     }
+    if options.link {
+        link::restrict(&mut plan);
+    }
     plan.admin.reassigns |= options.cancels;
     plan.admin.cancels_at_once = options.cancels;
     let mut world = World::new(seed, plan, rng, options.bug, options.is_traced);
     world.trace.record(format_args!("{:?}", world.plan));
     world.checkers.only = options.only;
     world.configure_checkers();
+    if options.link {
+        world.add_link(options.is_traced);
+    }
     let logged = options.is_traced.then(LogLines::default);
     world.logged.clone_from(&logged);
     let mut history = || {
         world.run();
+        world.finish_link();
         world.restore();
     };
     let run = AssertUnwindSafe(|| match logged {

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_broker::{Connection, ConnectionId, ForwardCallback, PeerCallback, PeerChannel};
+use chronik_broker::{Connection, ConnectionId, ForwardCallback, PeerCallback, PeerChannel, SourceChannel};
 use chronik_metadata::MetadataImage;
 
 use super::effects::Incarnation;
@@ -37,6 +37,7 @@ pub(super) enum Requester {
     Client { client: usize, token: u64 },
     Follower { incarnation: Incarnation, to: usize, channel: PeerChannel, done: PeerCallback },
     Node { incarnation: Incarnation, done: ForwardCallback },
+    Link(Box<dyn FnOnce(Option<Bytes>)>),
 }
 
 /// A request whose sender is waiting for the response.
@@ -83,6 +84,8 @@ pub(super) struct Network {
     pub(super) served: BTreeMap<u64, u64>,
     pub(super) client_streams: BTreeMap<(usize, usize), u64>,
     pub(super) follower_streams: BTreeMap<(usize, usize, PeerChannel), u64>,
+    /// By process of the destination, channel and node.
+    pub(super) link_streams: BTreeMap<(Incarnation, SourceChannel, usize), u64>,
     next_id: u64,
 }
 
@@ -102,6 +105,7 @@ impl Network {
             served: BTreeMap::new(),
             client_streams: BTreeMap::new(),
             follower_streams: BTreeMap::new(),
+            link_streams: BTreeMap::new(),
             next_id: 1,
         }
     }
@@ -191,6 +195,7 @@ impl Network {
             self.pending.iter().filter(|(_, pending)| pending.stream == stream).map(|(id, _)| *id).collect();
         self.client_streams.retain(|_, known| *known != stream);
         self.follower_streams.retain(|_, known| *known != stream);
+        self.link_streams.retain(|_, known| *known != stream);
         ids.into_iter().filter_map(|id| Some(self.pending.remove(&id)?.requester)).collect()
     }
 

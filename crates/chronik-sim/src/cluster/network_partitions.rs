@@ -58,7 +58,7 @@ impl World {
                 }
             }
             Fault::CutClient => {
-                let client = self.rng.index(self.clients.len());
+                let client = self.rng.index(self.clients.len().max(1));
                 self.cut(Endpoint::Node(node), Endpoint::Client(client), until_ms);
             }
             _ => {}

@@ -17,6 +17,7 @@ use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartitio
 
 use super::clients::SESSION_TIMEOUT_MS;
 use super::effects::{Effect, Effects, Incarnation, Links, Metadata, Outbox, PeersUp, Task, node_id};
+use super::link::NodeConnector;
 use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
 use super::remote::NodeBucket;
@@ -305,6 +306,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         wake: Arc::new(move |task, at| wakes.due(incarnation, Task::Node(task), at.0)),
     }));
     running.broker.cluster.set_controller_link(links);
+    running.broker.links.set_connector(Arc::new(NodeConnector { incarnation, effects: effects.clone() }));
     let cleaner_options = CleanerOptions {
         dedupe_buffer_bytes: 1 << 20,
         io_buffer_bytes: CLEANER_READS_BYTES,

@@ -169,6 +169,8 @@ pub(super) struct Plan {
     pub(super) shares: Option<SharePlan>,
     /// Remote storage, if the history has a bucket.
     pub(super) remote: Option<RemotePlan>,
+    /// Whether the cluster has no clients, and only mirrors another one.
+    pub(super) is_link_destination: bool,
 }
 
 /// Short enough for the scrubber to find corruption before a history ends.
@@ -275,6 +277,7 @@ impl Plan {
             transactor_count: 0,
             shares: None,
             remote: None,
+            is_link_destination: false,
         }
     }
 

@@ -182,6 +182,12 @@ pub enum PlantedBug {
     DropTombstonesEarly,
     /// A restore ignores the newest checkpoint.
     RestoreOlderCheckpoint,
+    /// A link skips some batches of its source.
+    SkipSourceBatches,
+    /// A link copies group offsets that are one record too low.
+    RewindCopiedOffsets,
+    /// A promotion does not wait for the source to be quiet.
+    PromoteUnderLoad,
     /// Followers report a fetch offset beyond their log end.
     AcknowledgeAhead,
     /// Followers report a fetch offset beyond their log end, but only after a restart.
@@ -249,7 +255,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 98] = [
+    pub const ALL: [Self; 101] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -318,6 +324,9 @@ impl PlantedBug {
         Self::BlockOnBucket,
         Self::DropTombstonesEarly,
         Self::RestoreOlderCheckpoint,
+        Self::SkipSourceBatches,
+        Self::RewindCopiedOffsets,
+        Self::PromoteUnderLoad,
         Self::AcknowledgeAhead,
         Self::AcknowledgeAheadAfterRestart,
         Self::StoreOtherBytes,

@@ -18,6 +18,7 @@ use super::counts::Counts;
 use super::effects::{Effect, Effects, Incarnation, PartitionUpdate, PeersUp, Task, node_id, position};
 use super::event::{Event, Scheduled};
 use super::faults::HOUR_MS;
+use super::link::{Link, SourceCall};
 use super::messages::{LENGTH_BYTES, RECONNECT_MS};
 use super::network::{Endpoint, Network, Port, Requester};
 use super::node::{self, Node, Start};
@@ -65,6 +66,10 @@ pub(super) struct World {
     pub(super) is_healed: bool,
     pub(super) healed_at_ms: u64,
     pub(super) bucket: SharedBucket,
+    /// The link from this cluster, if the history has one.
+    pub(super) link: Option<Box<Link>>,
+    /// The requests to the source of a link that are not sent yet.
+    pub(super) source_calls: Vec<SourceCall>,
     pub(super) bug: Option<PlantedBug>,
     /// The last markers sent to each node. Only the planted bug `RepeatMarkers` uses them.
     earlier_markers: BTreeMap<usize, Bytes>,
@@ -98,7 +103,7 @@ impl World {
         let now_ms = plan.start_ms();
         let shared_now_ms = Arc::new(AtomicU64::new(now_ms));
         let clients = Client::all(seed, &plan, bug);
-        let network = Network::new(plan.network, plan.node_count, clients.len());
+        let network = Network::new(plan.network, plan.node_count, clients.len().max(1));
         let nodes: Vec<Node> =
             (0..plan.node_count).map(|position| Node::new(position, &shared_now_ms)).collect();
         // A full disk stops the metadata log immediately only if no space is reserved for it.
@@ -128,6 +133,8 @@ impl World {
             is_healed: false,
             healed_at_ms: 0,
             bucket: SharedBucket::new(seed),
+            link: None,
+            source_calls: Vec::new(),
             bug,
             earlier_markers: BTreeMap::new(),
             share_requests: BTreeMap::new(),
@@ -262,6 +269,12 @@ impl World {
             Event::Wake { client } => self.with_client(client, Client::wake),
             Event::Fault => self.inject_fault(),
             Event::Bucket(event) => self.on_bucket_event(event),
+            Event::Link => self.step_link(),
+            Event::SourceResponse { incarnation, response, done } => {
+                if self.process(Some(incarnation)).is_some() {
+                    done(response.ok_or_else(|| "the connection is closed".to_owned()));
+                }
+            }
             Event::Check => {
                 self.admit_joiners();
                 self.advance_removal();
@@ -359,6 +372,7 @@ impl World {
                 }
             }
             Effect::Bucket(call) => self.call_bucket(call),
+            Effect::Source(call) => self.source_calls.push(call),
             Effect::Reply { request, reply } => self.on_reply(request, reply),
             Effect::Image { incarnation, image, mut changed, deleted } => {
                 self.checkers.deleted(incarnation, &deleted);

@@ -5,6 +5,7 @@ mod aborts;
 mod compaction;
 mod groups;
 mod images;
+mod mirrors;
 mod periodic;
 mod reassignments;
 mod remote;
@@ -84,6 +85,10 @@ pub enum Rule {
     Outage,
     /// A restore returns the newest checkpoint, and revives no deleted key.
     Restores,
+    /// LINK-1: a mirror has the source's batches at the same offsets, and accepts no others.
+    Mirrors,
+    /// LINK-2: a promotion succeeds for all its topics at once, with all records and group offsets.
+    Promotions,
     /// C11: the cluster recovers soon after the faults end.
     Convergence,
     /// C12: nothing panics, and no process exits unless a fault has hit it.
@@ -96,7 +101,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 33] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -124,6 +129,8 @@ impl Rule {
         Self::RemoteReads,
         Self::Outage,
         Self::Restores,
+        Self::Mirrors,
+        Self::Promotions,
         Self::Convergence,
         Self::Panic,
         Self::Errors,
@@ -159,6 +166,8 @@ impl Rule {
             Self::RemoteReads => "TIER reads",
             Self::Outage => "TIER outage",
             Self::Restores => "TIER restore",
+            Self::Mirrors => "LINK-1",
+            Self::Promotions => "LINK-2",
             Self::Convergence => "C11",
             Self::Panic => "C12",
             Self::Errors => "ERRORS",

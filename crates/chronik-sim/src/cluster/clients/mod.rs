@@ -141,6 +141,9 @@ pub(super) enum Client {
 impl Client {
     /// Creates the clients of a history, starting with the admin client.
     pub(super) fn all(seed: u64, plan: &Plan, bug: Option<PlantedBug>) -> Vec<Self> {
+        if plan.is_link_destination {
+            return Vec::new();
+        }
         let mut clients = vec![Self::Admin(Admin::new(plan))];
         for number in 0..plan.producer_count {
             clients.push(Self::Producer(Producer::new(number, plan, true, bug)));
