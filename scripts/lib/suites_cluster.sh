@@ -42,7 +42,7 @@ pytest_suite transactions-failover "kafka" 1 tests/transactions/test_transaction
 
 pytest_suite remote-topics "kafka $([ "$BROKER" = chronik ] || echo tiered-storage)" 1 \
     tests/remote/test_remote_{configs,offsets}.py
-pytest_suite remote-cluster "kafka minio" 3 tests/remote/test_remote_{reads,replicas,cleanup,metrics}.py
+pytest_suite remote-cluster "kafka minio" 3 tests/remote/test_remote_{reads,replicas,cleanup,metrics,observability}.py
 pytest_suite remote-lifecycle "kafka minio" 3 tests/remote/test_remote_{restore,startup,memory}.py
 
 pytest_suite security "openssl kcat kafka kafka-python-2.0.2 kafkajs go rskafka" 3 \

@@ -11,6 +11,7 @@ import re
 import signal
 import socket
 import ssl
+import struct
 import tempfile
 import threading
 import time
@@ -358,10 +359,21 @@ def test_one_fetch_reads_thousands_of_partitions_under_20000_files(binary: Path)
         fetch_old_records(binary, partitions, 20_000)
 
 
-@pytest.mark.parametrize("limit", ["--as", "--data"], ids=["address_space", "data_size"])
-def test_process_memory_limit_sizes_the_caches(binary: Path, limit: str) -> None:
-    """Produce 200 MB to 64 partitions under a process limit of 128 MB, and read them back."""
-    with single_node(binary, f"{limit}={128 * MB}") as node, wire.Connection(node.bootstrap) as client:
+def address_space_limit(binary: Path) -> str:
+    """Return a limit that leaves 64 MB beside the program, whose size depends on how it was built."""
+    loadable = 1
+    with binary.open("rb") as file:
+        position, entry_bytes, count = struct.unpack("<32xQ14xHH", file.read(58))
+        file.seek(position)
+        segments = [struct.unpack_from("<I36xQ", file.read(entry_bytes)) for _ in range(count)]
+    return f"--as={sum(size for kind, size in segments if kind == loadable) + 64 * MB}"
+
+
+@pytest.mark.parametrize("resource", ["address_space", "data_size"])
+def test_process_memory_limit_sizes_the_caches(binary: Path, resource: str) -> None:
+    """Produce 200 MB to 64 partitions under a process limit of at most 128 MB, and read them back."""
+    limit = address_space_limit(binary) if resource == "address_space" else f"--data={128 * MB}"
+    with single_node(binary, limit) as node, wire.Connection(node.bootstrap) as client:
         create_topic(client, "large", 64, [1])
         expect("produce errors", burst(node, "large", 64, (40, 1, MB)), Counter())
         for offset in range(3):
@@ -380,7 +392,7 @@ def test_highly_compressed_batch_is_compacted_under_a_memory_limit(binary: Path)
         "CHRONIK_LOG_CLEANER_BACKOFF_MS": "100",
         "CHRONIK_LOG_ROLL_MS": "100",
     }
-    with single_node(binary, f"--as={128 * MB}", settings) as node, wire.Connection(node.bootstrap) as client:
+    with single_node(binary, address_space_limit(binary), settings) as node, wire.Connection(node.bootstrap) as client:
         create_topic(client, "compacted", 1, [1])
         records = b"".join(wire.record(delta, bytes(MB // 2), b"%d" % max(delta, 1)) for delta in range(200))
         batch = replace(wire.batch(), records=gzip.compress(records), count=200, attributes=GZIP)

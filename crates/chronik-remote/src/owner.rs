@@ -85,6 +85,20 @@ pub async fn create(store: &Store, generation: u64, identity: &str) -> Result<Ow
     }
 }
 
+/// Reads the owner of a cluster's generation. If that object is missing, but the newest checkpoint is the cluster's own,
+/// it is written again.
+pub async fn read_or_repair(store: &Store, own: &Owner) -> Result<Option<Owner>, RemoteError> {
+    if let Some(found) = read(store, own.generation).await? {
+        return Ok(Some(found));
+    }
+    let newest = checkpoint::list(store).await?.pop().filter(|id| id.generation == own.generation);
+    let Some(id) = newest else { return Ok(None) };
+    if checkpoint::read(store, id).await?.image.cluster_identity() != Some(&own.identity) {
+        return Ok(None);
+    }
+    create(store, own.generation, &own.identity).await.map(Some)
+}
+
 /// Claims a generation above `above` for a cluster, unless the bucket belongs to another one. Returns the newest owner.
 pub async fn claim(store: &Store, identity: &str, above: u64) -> Result<Owner, RemoteError> {
     let mut last = above;

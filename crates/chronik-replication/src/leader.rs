@@ -318,6 +318,12 @@ impl Leader {
         u64::try_from(self.log_end_offset.get().saturating_sub(furthest.get())).unwrap_or(0)
     }
 
+    /// The largest log start offset that any replica has reported in this epoch, up to the high watermark.
+    pub fn highest_log_start_offset(&self, own_log_start_offset: Offset) -> Offset {
+        let reported = self.followers.values().filter_map(|progress| progress.log_start_offset);
+        reported.map(|start| start.min(self.high_watermark)).fold(own_log_start_offset, Offset::max)
+    }
+
     /// The smallest log start offset of all live replicas, which shows the progress of `DeleteRecords` (KIP-107). A
     /// replica that has not fetched yet counts as 0. Replicas in their initial sync are ignored, because they start at
     /// the leader's log start offset.

@@ -22,6 +22,8 @@ use crate::variables::Variables;
 const WORKER_THREADS: usize = 2;
 /// How many writes may be in flight.
 pub(crate) const WRITES_MAX: usize = 8;
+/// How many writes of checkpoints and owner objects may be in flight, in addition.
+const CONTROL_WRITES_MAX: usize = 2;
 /// How many listings and deletions may be in flight.
 const MAINTENANCE_MAX: usize = 4;
 /// The threads for name lookups and credential files, beyond one for each operation in flight.
@@ -53,6 +55,7 @@ struct Client<B> {
     // in order, and only until their deadline.
     reads: Arc<Semaphore>,
     writes: Arc<Semaphore>,
+    control_writes: Arc<Semaphore>,
     maintenance: Arc<Semaphore>,
 }
 
@@ -60,7 +63,9 @@ impl<B: Backend> Client<B> {
     fn start(backend: B, location: &Location, timeout: Duration) -> Result<Store, String> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(WORKER_THREADS)
-            .max_blocking_threads(B::READS_MAX + WRITES_MAX + MAINTENANCE_MAX + SPARE_BLOCKING_THREADS)
+            .max_blocking_threads(
+                B::READS_MAX + WRITES_MAX + CONTROL_WRITES_MAX + MAINTENANCE_MAX + SPARE_BLOCKING_THREADS,
+            )
             .thread_name("bucket")
             .enable_all()
             .build()
@@ -72,6 +77,7 @@ impl<B: Backend> Client<B> {
             runtime: Some(runtime),
             reads: Arc::new(Semaphore::new(B::READS_MAX)),
             writes: Arc::new(Semaphore::new(WRITES_MAX)),
+            control_writes: Arc::new(Semaphore::new(CONTROL_WRITES_MAX)),
             maintenance: Arc::new(Semaphore::new(MAINTENANCE_MAX)),
         })))
     }
@@ -156,7 +162,10 @@ impl<B: Backend> Bucket for Client<B> {
             PutMode::Create => ("create", &[][..]),
         };
         let work = async move { retry(pauses, || backend.put(&name, bytes.clone(), mode)).await };
-        self.spawn((verb, key), &self.writes, deadline, work, done);
+        // Eviction waits for checkpoints, so they must not wait behind uploads.
+        let is_control = key.starts_with("checkpoints/") || key.starts_with("owner/");
+        let permits = if is_control { &self.control_writes } else { &self.writes };
+        self.spawn((verb, key), permits, deadline, work, done);
     }
 
     fn get(&self, key: &str, range: Option<Range<u64>>, done: BucketDone<Bytes>) {

@@ -57,6 +57,12 @@ impl Partition {
         PartitionKey { topic_id: self.topic_id, index: self.index }
     }
 
+    /// On the leader, the first offset that all replicas have locally, as far as they have reported it.
+    pub(crate) fn common_start_offset(&self) -> Offset {
+        let own = self.log.log_start_offset();
+        self.replicas.lock().leader().map_or(own, |leader| leader.highest_log_start_offset(own))
+    }
+
     /// Decides whether a new leader must adopt records before it leads. The image includes every commit that earlier
     /// leaders can make, because it includes the election.
     pub(super) fn begin_adoption_if_behind(&self, image: &MetadataImage, epoch: LeaderEpoch) -> bool {

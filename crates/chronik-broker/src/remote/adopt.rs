@@ -6,6 +6,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 
+use chronik_controller::is_internal_topic;
 use chronik_log::ProducerSummary;
 use chronik_metadata::RemoteHead;
 use chronik_protocol::records::ControlType;
@@ -31,7 +32,6 @@ impl Remote {
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
     ) -> Result<(), Failure> {
-        let _permit = self.adoptions.acquire(1).await;
         let (image, head) = (self.cluster.metadata.image(), self.head(partition.key()));
         if partition.adopts_in() != Some(epoch) {
             return Ok(());
@@ -54,6 +54,9 @@ impl Remote {
                 partition.index,
                 head.end_offset(),
             );
+            // Tiered partitions and the groups' offsets do not wait for the downloads of other topics.
+            let is_bulk = from.get() < head.end_offset() && !is_internal_topic(&partition.topic);
+            let _permit = if is_bulk { Some(self.adoptions.acquire(1).await) } else { None };
             self.download(&partition, epoch, &head, from).await?;
         }
         let open = partition.unfinished_transactions(&head);

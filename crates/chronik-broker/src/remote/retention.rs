@@ -84,8 +84,12 @@ pub(super) fn plan_start(
         )))
     };
     let local_start = partition.log().log_start_offset().get();
-    let is_claimed = image.remote_state().is_some();
-    if head.is_tiered != settings.is_tiered
+    // Metadata that was rolled back may not know that the partition is tiered.
+    let is_claimed = image.remote_state().is_some_and(|state| !state.is_rolled_back);
+    if head.is_tiered && !settings.is_tiered {
+        // Otherwise the election of a replica that has evicted more would delete records later.
+        return propose(partition.common_start_offset().get());
+    } else if head.is_tiered != settings.is_tiered
         || is_claimed && !head.is_tiered && head.start_offset < local_start
     {
         return propose(local_start);

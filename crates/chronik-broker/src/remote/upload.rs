@@ -30,6 +30,8 @@ const PUT_ATTEMPTS_MAX: u64 = 3;
 const PUT_RETRY_MS: u64 = 100;
 /// After this many failed uploads in a row, an unreadable manifest is replaced if the log still has all records.
 const MANIFEST_FAILURES_MAX: u32 = 5;
+/// How often failed uploads halve the size of the next objects.
+const HALVINGS_MAX: u32 = 4;
 /// The age at which the backup of a compacted log is replaced, so that deleted keys leave the bucket too.
 const FULL_UPLOAD_AGE_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
@@ -76,6 +78,8 @@ impl Remote {
         let expected_bytes = if is_compacted { log.size_bytes() } else { size_bytes.saturating_mul(2) };
         let limit_bytes = expected_bytes.clamp(object_bytes / 8, object_bytes);
         let _memory = self.upload_memory.acquire(limit_bytes).await;
+        // On a slow network, smaller objects arrive before their deadline.
+        let limit_bytes = (limit_bytes >> failure_count.min(HALVINGS_MAX)).max(1);
         let _pause = is_compacted.then(|| log.pause_cleaning());
         let (began, head) = (self.now(), self.head(key));
         let Some(generation) = self.writable_generation(&self.cluster.metadata.image()) else {
@@ -87,6 +91,10 @@ impl Remote {
             self.base_manifest(&partition, &head, failure_count).await?
         };
         let (stable, local_start) = (partition.last_stable_offset(), log.log_start_offset());
+        // If the topic has become tiered meanwhile, the records below the local start may be evicted, not deleted.
+        if self.head(key).is_tiered != head.is_tiered {
+            return Err("its tiering has changed".into());
+        }
         // A compacted log is consistent only beyond its cleaned part, and a replacement must not end earlier.
         let is_indivisible = is_compacted || base.is_none() && head.contents.is_some();
         if is_indivisible {
@@ -129,7 +137,7 @@ impl Remote {
         }
         let is_caught_up = stable <= upload.next;
         upload.commit(&head, start_offset).await?;
-        if is_caught_up {
+        if is_caught_up && stable.get() <= self.head(key).end_offset() {
             self.caught_up(key, began.monotonic);
         }
         Ok(())

@@ -45,6 +45,8 @@ impl RemoteControl {
         let checkpoint = Checkpoint { info, image: MetadataImage::clone(&image) };
         let id @ CheckpointId { generation, index } = checkpoint.id();
         store.put(&id.key(), checkpoint.encode()?, PutMode::Overwrite).await?;
+        // A restore needs the owner object, which is the first that a lifecycle rule expires.
+        owner::read_or_repair(store, &own).await?;
         let advanced = image.remote_heads().filter_map(|(key, head)| {
             let end_offset = head.contents.as_ref()?.end_offset;
             let mark =

@@ -27,7 +27,8 @@ impl RemoteControl {
         }
         if let Some(key) = report.missing {
             let cause = format!(
-                "{} are missing, such as {key}; copy them from a backup of the bucket, and check its lifecycle rules",
+                "{} are missing, such as {key}; copy them from a backup of the bucket, and check its lifecycle rules; until \
+                 then, remote.log.copy.disable=true stops the eviction of a tiered topic",
                 report.missing_count
             );
             self.remote.report_failure("find all uploaded objects", cause);

@@ -90,7 +90,7 @@ async fn find_claim(store: &Store, location: &str, own: &Owner) -> Result<(), Fa
         );
     }
     let key = owner::key(own.generation);
-    match owner::read(store, own.generation).await? {
+    match owner::read_or_repair(store, own).await? {
         Some(found) if found == *own => Ok(()),
         Some(found) => {
             Err(format!("{key} names another cluster, {}; all nodes must reach the same bucket", found.cluster_id()).into())

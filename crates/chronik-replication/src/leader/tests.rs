@@ -307,6 +307,7 @@ fn kip_107_the_low_watermark_is_that_of_the_live_replicas() {
     leader.on_membership_change(at(2), &without(3));
     assert_eq!(leader.low_watermark(Offset(5)), Offset(4));
     assert_eq!(leader.replica(NodeId(2)).and_then(|state| state.log_start_offset), Some(Offset(4)));
+    assert!(Offset(4) <= leader.highest_log_start_offset(Offset::ZERO));
 }
 
 #[test]

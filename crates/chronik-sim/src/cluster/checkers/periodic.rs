@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_metadata::MetadataLog as _;
+use chronik_metadata::{MetadataLog as _, PartitionKey};
 use chronik_types::TopicPartition;
 
 use super::super::effects::position;
@@ -33,6 +33,11 @@ impl Checkers {
                     let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
                     let Some(high_watermark) = log.map(|log| log.high_watermark().get()) else { continue };
                     self.check_new_replicas(nodes, (topic, index), state, high_watermark);
+                    // A new leader adopts the uploaded records that it lacks (TIER-2).
+                    let head = image.remote_head(PartitionKey { topic_id: topic.id, index });
+                    if head.is_some_and(|head| high_watermark <= head.end_offset()) {
+                        continue;
+                    }
                     let missing = state.isr.iter().find_map(|member| {
                         let other = nodes.get(position(*member))?;
                         let process = other.process.as_ref()?;
