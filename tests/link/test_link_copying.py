@@ -32,7 +32,9 @@ from link_tool import REFUSED, Link, expect_match
 import wire
 from checks import expect
 
-NewLink, NewSite, NewSource = Callable[..., Link], Callable[..., Site], Callable[..., Source]
+NewLink = Callable[..., Link]
+NewSite = Callable[..., Site]
+NewSource = Callable[..., Source]
 # The APIs that read: Fetch, ListOffsets, Metadata, OffsetFetch, FindCoordinator, DescribeGroups, ListGroups,
 # ApiVersions, OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeClientQuotas, DescribeUserScramCredentials,
 # DescribeCluster, DescribeProducers and DescribeShareGroupOffsets.

@@ -23,7 +23,8 @@ from link_tool import REFUSED, SHORT_WAIT, UNHEALTHY, WAIT, Link, expect_match
 import wire
 from checks import expect
 
-NewLink, NewSite = Callable[..., Link], Callable[..., Site]
+NewLink = Callable[..., Link]
+NewSite = Callable[..., Site]
 
 
 def expect_stopped(link: Link, topic: str, kept: list[list[bytes]], *reason: str) -> None:

@@ -15,7 +15,8 @@ from link_tool import Link
 import prerequisites
 from schema_codec import Schemas
 
-NewLink, NewSite = Callable[..., Link], Callable[..., Site]
+NewLink = Callable[..., Link]
+NewSite = Callable[..., Site]
 
 
 @pytest.fixture(scope="module", params=["4.4", pytest.param("3.9", marks=pytest.mark.long)])

@@ -15,7 +15,8 @@ from link_tool import Link
 import wire
 from checks import expect
 
-NewLink, NewSite = Callable[..., Link], Callable[..., Site]
+NewLink = Callable[..., Link]
+NewSite = Callable[..., Site]
 MIB = 1 << 20
 PARTITIONS_PER_TOPIC = 250
 

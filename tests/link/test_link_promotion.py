@@ -24,7 +24,8 @@ import wire
 from checks import expect
 from daemon import Daemon
 
-NewLink, NewSite = Callable[..., Link], Callable[..., Site]
+NewLink = Callable[..., Link]
+NewSite = Callable[..., Site]
 QUIET_PERIOD_S = 3.0
 
 

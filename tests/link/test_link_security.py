@@ -31,7 +31,9 @@ from daemon import Chronik
 from schema_codec import Schemas
 from security import PASSWORD, java_sasl_properties
 
-NewLink, NewSite, NewSource = Callable[..., Link], Callable[..., Site], Callable[..., Source]
+NewLink = Callable[..., Link]
+NewSite = Callable[..., Site]
+NewSource = Callable[..., Source]
 DESCRIBE_LINKS = 32001
 wire.FIRST_FLEXIBLE[DESCRIBE_LINKS] = 0
 

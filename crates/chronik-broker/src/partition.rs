@@ -381,11 +381,11 @@ impl Partition {
             let stale = take_stale(&mut jobs, epoch);
             let results = match self.lifecycle.get() {
                 Lifecycle::Deleted => jobs.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect(),
-                Lifecycle::Leading => {
+                Lifecycle::Leading if !self.was_elected_as_mirror() => {
                     self.log.append_validated(now, jobs.iter_mut().filter_map(|job| job.batch.take()), epoch)
                 }
-                // This broker was deposed while the batches were queued.
-                Lifecycle::NotLeading | Lifecycle::Reassigned => {
+                // This broker was deposed while the batches were queued, or they were queued before it led a mirror.
+                Lifecycle::Leading | Lifecycle::NotLeading | Lifecycle::Reassigned => {
                     jobs.iter().map(|_| Err(deposed(epoch, epoch))).collect()
                 }
             };

@@ -523,7 +523,7 @@ impl Log {
         self.writer.lock().producers.summaries()
     }
 
-    /// The wall-clock time of the last append, or of recovery if that is unknown.
+    /// The wall-clock time of the last append, or an estimate after a crash.
     pub fn last_append_ms(&self) -> Option<i64> {
         self.view.lock().segments.iter().rfind(|segment| 0 < segment.size_bytes).map(|it| it.last_append_ms)
     }

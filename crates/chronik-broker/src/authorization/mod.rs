@@ -26,8 +26,13 @@ pub(crate) use topics::TopicPermissions;
 
 /// The APIs that are enforced even in audit-only mode. Otherwise an unauthenticated client could grant itself lasting
 /// access.
-const ALWAYS_ENFORCED: [ApiKey; 4] =
-    [ApiKey::CreateAcls, ApiKey::DeleteAcls, ApiKey::AlterUserScramCredentials, ApiKey::AlterClientQuotas];
+const ALWAYS_ENFORCED: [ApiKey; 5] = [
+    ApiKey::AlterLink,
+    ApiKey::CreateAcls,
+    ApiKey::DeleteAcls,
+    ApiKey::AlterUserScramCredentials,
+    ApiKey::AlterClientQuotas,
+];
 /// The inter-node APIs. An authenticated cluster node may use these and no others.
 const NODE_APIS: [ApiKey; 16] = [
     ApiKey::ApiVersions,

@@ -58,6 +58,8 @@ const WARNINGS_MAX: usize = 50;
 pub(crate) struct Changed {
     pub(crate) topics: Vec<String>,
     pub(crate) warnings: Vec<String>,
+    /// The warning about a topic that should have become a mirror, if there is one.
+    pub(crate) uncopied: Option<String>,
 }
 
 /// One link, as far as this broker leads its partitions.

@@ -37,6 +37,9 @@ const BATCH_VERSION: i16 = 8;
 /// The first version of `OffsetFetch` that can wait for transactions.
 const STABLE_VERSION: i16 = 7;
 
+/// A group whose offsets are requested only to learn whether that is allowed.
+const PROBE_GROUP: &str = "chronik-link";
+
 /// The state of the copies of one link.
 #[derive(Default)]
 pub(super) struct State {
@@ -55,6 +58,17 @@ pub(super) struct Copied {
     pub(super) failures: Vec<String>,
     /// What the operator should know before a promotion.
     pub(super) notes: Vec<String>,
+    /// Whether the source has listed any group.
+    has_seen_groups: bool,
+}
+
+/// Lets the next copy begin when it is dropped, even if this one is cancelled.
+struct Turn<'a>(&'a AtomicBool);
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
 }
 
 /// A group of the source.
@@ -95,6 +109,8 @@ impl Links {
         while state.is_running.swap(true, Ordering::AcqRel) {
             self.cluster.sleep_ms(TURN_MS).await;
         }
+        let _turn = Turn(&state.is_running);
+        let mut denial = None;
         if mirrors(&self.image(), &session.link.name).any(|(mirror, _)| mirror.state().is_copying()) {
             match session.source.view(Some(Vec::new())).await {
                 Ok(view) if view.cluster_id == session.link.source_cluster_id => {
@@ -104,6 +120,9 @@ impl Links {
                             .failures
                             .extend(result.err().map(|cause| format!("Cannot copy group offsets: {cause}")));
                     }
+                    if !copied.has_seen_groups {
+                        denial = find_denial(session, &view.origin).await;
+                    }
                 }
                 Ok(_) => copied
                     .failures
@@ -112,8 +131,8 @@ impl Links {
             }
         }
         copied.failures = bounded(copied.failures);
-        state.warnings.lock().clone_from(&copied.failures);
-        state.is_running.store(false, Ordering::Release);
+        *state.warnings.lock() = copied.failures.iter().chain(&denial).cloned().collect();
+        copied.notes.extend(denial);
         copied
     }
 
@@ -132,6 +151,7 @@ impl Links {
         if listed.error_code != 0 {
             return Err(describe_error(listed.error_code));
         }
+        copied.has_seen_groups |= !listed.groups.is_empty();
         listed.groups.retain(|group| session.group_filter.is_match(&group.group_id));
         if !listed.groups.is_empty() {
             let (done, created) = callback();
@@ -166,7 +186,7 @@ impl Links {
             let Some(reports) = &reports else { continue };
             let writes: Vec<_> =
                 groups.into_iter().map(|group| self.store(session, group, reports, promoted)).collect();
-            for Copied { failures, notes } in join_all(writes).await {
+            for Copied { failures, notes, .. } in join_all(writes).await {
                 copied.failures.extend(failures);
                 copied.notes.extend(notes);
             }
@@ -290,6 +310,14 @@ impl Links {
         }
         code
     }
+}
+
+/// Returns a warning if the link may not describe groups. The source then lists none, without an error.
+async fn find_denial(session: &Session, address: &Address) -> Option<String> {
+    let code =
+        committed_offsets(session, address, &[PROBE_GROUP.to_owned()], false).await.ok()?.pop()?.error_code;
+    (code == ErrorCode::GroupAuthorizationFailed.code())
+        .then(|| format!("No group offsets are copied, because {}", describe_error(code)))
 }
 
 async fn committed_offsets(

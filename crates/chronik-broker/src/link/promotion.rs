@@ -8,6 +8,7 @@
 //! Any failure before that batch returns them to `mirroring`. If this broker dies, the controller does that.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 
 use chronik_metadata::{
@@ -15,7 +16,7 @@ use chronik_metadata::{
     SetMirror,
 };
 use chronik_types::MonotonicMs;
-use futures_util::future::join3;
+use futures_util::future::{Either, join3, select};
 
 use super::copy::mismatch;
 use super::report::Reports;
@@ -37,6 +38,9 @@ const LEASE_MS: i64 = 12_000;
 const WRITABLE_WAIT_MS: u64 = 5_000;
 /// How long the source is watched for records that arrive after the promotion.
 const WATCH_MS: i64 = 10 * 60 * 1000;
+
+/// How far the leader epochs are raised if the source's are unknown.
+const UNKNOWN_EPOCHS_MARGIN: i32 = 10_000;
 
 /// A requested promotion.
 pub(crate) struct Promotion {
@@ -110,7 +114,15 @@ impl Links {
         let (link, deadline) = (&session.link.name, self.now().monotonic.plus_ms(request.timeout_ms));
         if !request.is_failover && !request.validate_only {
             // The source may have a new topic. If it is unreachable, the first look reports that.
-            self.within(SOURCE_WAIT_MS, self.refresh_topics(session, Scope::NewTopics)).await.ok();
+            let refreshed = self.within(SOURCE_WAIT_MS, self.refresh_topics(session, Scope::NewTopics)).await;
+            if let Some(warning) =
+                refreshed.ok().and_then(|it| it.uncopied).filter(|_| request.topics.is_empty())
+            {
+                return Err(format!(
+                    "not all topics are mirrored. {warning}; correct that, exclude it with --topics, or name the topics \
+                     to promote"
+                ));
+            }
         }
         let image = self.image();
         let named = select_topics(&image, link, &request.topics)?;
@@ -126,7 +138,7 @@ impl Links {
         }
         let mut driver =
             Driver { links: self, session, request, topics, lease_ms: None, quiet: None, goal: None };
-        let warnings = if driver.topics.is_empty() {
+        let mut warnings = if driver.topics.is_empty() {
             Vec::new()
         } else if request.is_failover {
             driver.fail_over().await?
@@ -143,10 +155,10 @@ impl Links {
             }
             result?
         };
-        if !request.validate_only {
-            self.await_writable(session, &named).await;
+        if !request.validate_only && !self.await_writable(session, &named).await {
+            warnings.insert(0, "Some partitions do not accept records yet; see `chronik status`".to_owned());
         }
-        Ok(Changed { topics: named, warnings: bounded(warnings) })
+        Ok(Changed { topics: named, warnings: bounded(warnings), uncopied: None })
     }
 
     /// Returns the mirrors of failed promotions to `mirroring`, and removes their DENY from the source.
@@ -188,7 +200,8 @@ impl Links {
         self.update_mirrors(link, clear).await
     }
 
-    async fn await_writable(self: &Arc<Self>, session: &Session, topics: &[String]) {
+    /// Returns whether all leaders accept records in time.
+    async fn await_writable(self: &Arc<Self>, session: &Session, topics: &[String]) -> bool {
         let deadline = self.now().monotonic.plus_ms(WRITABLE_WAIT_MS);
         while self.now().monotonic < deadline {
             let (reports, image) = (self.reports(session, None).await, self.image());
@@ -198,10 +211,11 @@ impl Links {
                     .all(|(index, _)| reports.partition(name, index.get()).is_some_and(|it| it.is_writable))
             };
             if topics.iter().all(is_writable) {
-                return;
+                return true;
             }
             self.cluster.sleep_ms(POLL_MS / 3).await;
         }
+        false
     }
 }
 
@@ -234,9 +248,7 @@ impl Driver<'_> {
 
     /// Takes the promotion as far as it can go now.
     async fn step(&mut self) -> Result<Vec<String>, Obstacle> {
-        if self.lease_ms.is_some_and(|lease_ms| lease_ms - self.links.now().wall.get() < LEASE_MS * 2 / 3) {
-            self.hold(&[]).await?;
-        }
+        self.renew_lease().await?;
         let look = self.look().await.inspect_err(|_| self.quiet = None)?;
         let now = self.links.now().monotonic;
         if self.lease_ms.is_none() {
@@ -275,6 +287,28 @@ impl Driver<'_> {
             return Err(Temporary(cause));
         }
         self.finish(&look.ends).await
+    }
+
+    async fn renew_lease(&mut self) -> Result<(), Obstacle> {
+        if self.lease_ms.is_some_and(|lease_ms| lease_ms - self.links.now().wall.get() < LEASE_MS * 2 / 3) {
+            self.hold(&[]).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for work that may take longer than the lease.
+    async fn while_renewing<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Obstacle> {
+        let (links, mut work) = (self.links, pin!(work));
+        loop {
+            let outcome = match select(work.as_mut(), pin!(links.cluster.sleep_ms(POLL_MS))).await {
+                Either::Left((outcome, _)) => Some(outcome),
+                Either::Right(_) => None,
+            };
+            self.renew_lease().await?;
+            if let Some(outcome) = outcome {
+                return Ok(outcome);
+            }
+        }
     }
 
     /// Makes the mirrors `promoting`, and denies writes to the source if that is requested.
@@ -389,12 +423,10 @@ impl Driver<'_> {
 
     /// Copies the configs and offsets, and promotes the mirrors if the source is still unchanged.
     async fn finish(&mut self, ends: &Ends) -> Result<Vec<String>, Obstacle> {
-        let (links, session) = (self.links, self.session);
-        links
-            .within(SOURCE_WAIT_MS, links.refresh_topics(session, Scope::AllTopics))
-            .await
-            .map_err(Temporary)?;
-        let copied = links.reports(session, Some(&self.topics)).await;
+        let (links, session, topics) = (self.links, self.session, self.topics.clone());
+        let refresh = links.within(SOURCE_WAIT_MS, links.refresh_topics(session, Scope::AllTopics));
+        self.while_renewing(refresh).await?.map_err(Temporary)?;
+        let copied = self.while_renewing(links.reports(session, Some(&topics))).await?;
         if !copied.is_complete {
             let cause = copied.warnings.into_iter().next().unwrap_or_default();
             return Err(Temporary(format!("the group offsets are not copied. {cause}")));
@@ -416,6 +448,7 @@ impl Driver<'_> {
     async fn fail_over(&self) -> Result<Vec<String>, String> {
         let (reports, image, mut warnings) =
             (self.links.reports(self.session, None).await, self.links.image(), Vec::new());
+        let mut caught_up = Vec::new();
         for topic in self.topics.iter().filter_map(|name| image.topic(name)) {
             for (index, _) in topic.partitions() {
                 let name = format!("{}-{index}", topic.name);
@@ -431,13 +464,18 @@ impl Driver<'_> {
                     );
                     warnings.insert(0, text);
                 }
-                warnings.push(if end < source_end {
-                    format!("{name} lacks at least the {} records from offset {end}", source_end - end)
+                if end < source_end {
+                    warnings.push(format!(
+                        "{name} lacks at least the {} records from offset {end}",
+                        source_end - end
+                    ));
                 } else {
-                    format!("{name} may lack records from offset {end} on")
-                });
+                    caught_up.push(format!("{name} may lack records from offset {end} on"));
+                }
             }
         }
+        // The list may be cut off, so the known losses come first.
+        warnings.append(&mut caught_up);
         if !self.request.validate_only {
             self.commit(None).await?;
         }
@@ -453,8 +491,10 @@ impl Driver<'_> {
                 let Some(topic) = image.topic(&mirror.topic) else { continue };
                 for (index, state) in topic.partitions() {
                     let at_source = source.and_then(|(view, _)| view.leader(&topic.name, index.get()));
-                    let leader_epoch =
-                        state.leader_epoch.get().max(at_source.map_or(0, |it| it.1)).saturating_add(1);
+                    let own = state.leader_epoch.get();
+                    let highest =
+                        at_source.map_or(own.saturating_add(UNKNOWN_EPOCHS_MARGIN), |it| own.max(it.1));
+                    let leader_epoch = highest.saturating_add(1);
                     commands.push(
                         BeginLeaderEpoch {
                             partition: PartitionKey { topic_id: topic.id, index }.into(),

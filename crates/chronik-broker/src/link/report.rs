@@ -171,11 +171,12 @@ impl Links {
 
     /// Describes a link. With `refreshes`, its topics, configs and group offsets are copied first.
     pub(crate) async fn describe(self: &Arc<Self>, session: &Session, refreshes: bool) -> DescribedLink {
-        let mut warnings = Vec::new();
+        let (mut warnings, mut has_all_topics) = (Vec::new(), true);
         if refreshes {
-            warnings.extend(
-                self.within(REFRESH_WAIT_MS, self.refresh_topics(session, Scope::AllTopics)).await.err(),
-            );
+            match self.within(REFRESH_WAIT_MS, self.refresh_topics(session, Scope::AllTopics)).await {
+                Ok(changed) => has_all_topics = changed.uncopied.is_none(),
+                Err(cause) => warnings.push(cause),
+            }
         }
         let refresh = (refreshes && warnings.is_empty()).then_some(&[][..]);
         let (ends, mut reports) =
@@ -183,7 +184,8 @@ impl Links {
                 .await;
         let image = self.image();
         let link = image.link(&session.link.name).unwrap_or(&session.link);
-        let mut is_current = warnings.is_empty() && ends.is_ok() && (reports.is_complete || !refreshes);
+        let mut is_current =
+            has_all_topics && warnings.is_empty() && ends.is_ok() && (reports.is_complete || !refreshes);
         let mut topics = Vec::new();
         for (mirror, topic) in mirrors(&image, &link.name) {
             let mut described = DescribedMirror {

@@ -80,7 +80,7 @@ impl Links {
             Ok(commands)
         };
         if validate_only {
-            return plan(&image).map(|_| Changed { topics, warnings: Vec::new() });
+            return plan(&image).map(|_| Changed { topics, ..Changed::default() });
         }
         self.change(plan).await?;
         self.refresh_topics(session, Scope::AllTopics).await?;
@@ -89,7 +89,7 @@ impl Links {
             let is_own = |mirror: &MirrorImage| mirror.may_truncate && mirror.deadline_ms == deadline_ms;
             self.end_promotions(session, &is_own).await.ok();
         }
-        Ok(Changed { topics, warnings })
+        Ok(Changed { topics, warnings, uncopied: None })
     }
 
     /// Waits until the leaders have found their last batches at the source. Fails if a mirror stops again.

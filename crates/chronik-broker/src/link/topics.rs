@@ -150,8 +150,14 @@ impl Links {
                 },
                 (Some(_), _) | (None, Some(_)) => Err("already exists here, and is not mirrored; delete it here, or exclude it with --topics".to_owned()),
                 (None, None) => {
-                    let Some(configs) = configs else { continue };
+                    let Some(configs) = configs else {
+                        plan.changed.uncopied = Some(format!("Topic '{name}' has configs that cannot be read"));
+                        continue;
+                    };
                     let planned = self.plan_mirror(&image, &mut placer, link, (name, source), configs);
+                    if let Err(cause) = &planned {
+                        plan.changed.uncopied = Some(format!("Topic '{name}' {cause}"));
+                    }
                     planned.inspect(|_| plan.changed.topics.push(name.to_string()))
                 }
             };

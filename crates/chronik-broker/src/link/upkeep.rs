@@ -81,7 +81,7 @@ impl Links {
             let Some(places) = late.get(&*mirror.topic).filter(|_| is_watched(mirror)) else { return };
             let places = places.iter().take(10).cloned().collect::<Vec<_>>().join(", ");
             let reason = format!(
-                "late records were written to the source after the promotion, {places}; they are not copied, so stop or move their producer"
+                "late records were written to the source after the promotion, {places}; they may be missing here, so stop or move their producer"
             );
             if mirror.reason != reason {
                 tracing::warn!("Topic '{}' of link '{link}': {reason}", mirror.topic);

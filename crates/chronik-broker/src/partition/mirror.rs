@@ -35,7 +35,11 @@ pub(super) struct MirrorFlags {
 impl Partition {
     /// On the leader, whether only a link may append.
     pub(crate) fn is_mirror(&self) -> bool {
-        self.mirror.is_mirror.load(Ordering::Acquire) && self.check_role().is_ok()
+        self.was_elected_as_mirror() && self.check_role().is_ok()
+    }
+
+    pub(super) fn was_elected_as_mirror(&self) -> bool {
+        self.mirror.is_mirror.load(Ordering::Acquire)
     }
 
     /// Plans a reset, in case that this broker leads in `epoch`.
@@ -73,6 +77,8 @@ impl Partition {
             let copied = self.log.end_offset_for_epoch(LeaderEpoch(first_epoch.get() - 1));
             let copied_end = copied.map_or(Offset::ZERO, |end| end.end_offset);
             let is_copied = |first: Offset| first < copied_end;
+            // A single node keeps its leader epoch when it restarts.
+            let is_just_promoted = epoch == first_epoch && self.log.log_end_offset() == copied_end;
             for open in self.log.open_transactions() {
                 if open.current_txn_start_offset.is_some_and(is_copied) {
                     let producer = Producer { id: open.producer_id, epoch: open.producer_epoch };
@@ -80,7 +86,7 @@ impl Partition {
                 }
             }
             // The markers of those aborts belong to the source's producers too.
-            if epoch == first_epoch {
+            if is_just_promoted {
                 self.log.forget_producers_below(self.log.log_end_offset());
             } else if self.log.log_start_offset() < copied_end {
                 self.log.forget_producers_below(copied_end);

@@ -396,8 +396,13 @@ fn every_api_denies_a_client_without_acls() {
 }
 
 /// The APIs with which a client could make the temporary access of audit-only mode permanent.
-const ALWAYS_ENFORCED: [ApiKey; 4] =
-    [ApiKey::CreateAcls, ApiKey::DeleteAcls, ApiKey::AlterClientQuotas, ApiKey::AlterUserScramCredentials];
+const ALWAYS_ENFORCED: [ApiKey; 5] = [
+    ApiKey::AlterLink,
+    ApiKey::CreateAcls,
+    ApiKey::DeleteAcls,
+    ApiKey::AlterClientQuotas,
+    ApiKey::AlterUserScramCredentials,
+];
 
 #[test]
 fn audit_only_mode_still_denies_security_changes() {

@@ -337,7 +337,10 @@ impl Recovery<'_> {
             size_bytes: header.size_bytes as u64,
         };
         segment.add(facts, self.config.index_interval_bytes);
-        segment.last_append_ms = self.now.wall.get();
+        // The time of the append is unknown. The largest timestamp, if any, is the best estimate.
+        let now_ms = self.now.wall.get();
+        segment.last_append_ms =
+            if segment.max_timestamp < 0 { now_ms } else { segment.max_timestamp.min(now_ms) };
         Ok(())
     }
 }

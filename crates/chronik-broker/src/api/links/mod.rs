@@ -111,7 +111,7 @@ impl Api for AlterLink {
             let _in_flight = in_flight;
             let ((verb, past), name) = (action.verbs(), &request.name);
             context.reply(&match Box::pin(alter(&broker, action, &request)).await {
-                Ok(Changed { topics, warnings }) => {
+                Ok(Changed { topics, warnings, .. }) => {
                     if !request.validate_only {
                         tracing::info!(target: "audit::topics", "{past} link '{name}' ({} topics) for {requester}", topics.len());
                     }

@@ -109,7 +109,7 @@ pub(super) async fn set(
         broker.cluster.propose(commands).await.map_err(|error| error.to_string())?;
         // The controller repeats this if it fails.
         let refreshed = links.refresh_topics(&*links.session(&link.name)?, Scope::AllTopics).await;
-        refreshed.unwrap_or_else(|cause| Changed { topics: Vec::new(), warnings: vec![cause] })
+        refreshed.unwrap_or_else(|cause| Changed { warnings: vec![cause], ..Changed::default() })
     };
     if is_new && changed.topics.is_empty() && changed.warnings.is_empty() {
         changed

@@ -50,6 +50,8 @@ pub(super) struct Inspection {
     pub(super) has_gap: bool,
     /// Whether compaction has changed one of them.
     pub(super) has_cleaned_batch: bool,
+    /// The offset after them.
+    pub(super) end: Offset,
 }
 
 /// Inspects the batches that follow a log's end.
@@ -60,7 +62,7 @@ pub(super) fn inspect(batches: &[u8], mut end: Offset) -> Inspection {
         found.has_cleaned_batch |= is_cleaned(&batch.header);
         end = batch.header.last_offset().map_or(end, Offset::next);
     }
-    found
+    Inspection { end, ..found }
 }
 
 /// A batch without records at an offset, which takes a log past the gap that the source ends with.

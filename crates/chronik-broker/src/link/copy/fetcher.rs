@@ -13,7 +13,7 @@ use chronik_protocol::records::{BatchError, BatchHeader};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, TopicId};
 
 use super::batches::{filler, inspect, is_same, local_header};
-use super::recovery::Suspect;
+use super::recovery::{Suspect, source_header};
 use super::{Assignment, Part, State};
 use crate::link::source::{Address, describe_error};
 use crate::link::{Links, Session};
@@ -30,8 +30,10 @@ const SHORT_WAIT_MS: i32 = 10;
 const RESPONSE_BYTES_MIN: u64 = 16 << 10;
 /// A partition is not fetched while it has about twice this many uncommitted bytes, so that its followers stay in sync.
 const WINDOW_BYTES: u64 = 8 << 20;
-/// After this many empty responses below the high watermark, a compacted partition is taken to end with a gap.
+/// After this many responses without records below its high watermark, a compacted partition may end with a gap.
 const EMPTY_FETCHES_MAX: u32 = 4;
+/// How many such partitions are probed after a response without any records.
+const IDLE_PROBES_MAX: usize = 50;
 
 /// A partition as the source's session has it.
 #[derive(Clone)]
@@ -264,7 +266,7 @@ impl Fetcher {
         let all = response.responses.iter().flat_map(|topic| &topic.partitions);
         let bytes: u64 =
             all.filter_map(|data| data.records.as_ref()).map(|records| records.len() as u64).sum();
-        let is_idle = bytes == 0 && response.throttle_time_ms == 0 && response.error_code == 0;
+        let is_served = response.throttle_time_ms == 0 && response.error_code == 0;
         for topic in response.responses {
             let name: Arc<str> = topic.topic.into();
             for data in topic.partitions {
@@ -292,8 +294,8 @@ impl Fetcher {
                 }
             }
         }
-        if is_idle {
-            self.fill_gaps();
+        if is_served {
+            self.fill_gaps(if bytes == 0 { IDLE_PROBES_MAX } else { 1 }).await;
         }
         let mark = |mirror: &mut MirrorImage| mirror.has_gaps |= gaps.contains(&mirror.topic);
         if !gaps.is_empty() {
@@ -303,30 +305,37 @@ impl Fetcher {
         bytes
     }
 
-    /// Takes compacted partitions past a gap at the end of the source.
-    fn fill_gaps(&mut self) {
+    /// Takes compacted partitions past a gap at the end of the source. It asks the source about at most `probes_left`.
+    async fn fill_gaps(&mut self, mut probes_left: usize) {
         for key in std::mem::take(&mut self.behind) {
-            let mut state = self.session.copier.0.lock();
-            let Some(part) = state.parts.get_mut(&key).filter(|part| part.assignment.is_some()) else {
-                continue;
-            };
-            let (partition, epoch, source_end) =
-                (Arc::clone(&part.partition), part.epoch, Offset(part.source_offsets.2));
-            let is_behind = partition.log().log_end_offset() < source_end;
-            if part.is_verified && !is_behind || !partition.log().config().cleanup_policy.compact {
+            let Some(sent) = self.sent.get(&key).cloned() else { continue };
+            let (session, log) = (Arc::clone(&self.session), sent.partition.log());
+            let counted = sent.with_part(&mut session.copier.0.lock(), |part| {
+                let source_end = Offset(part.source_offsets.2);
+                let is_waiting = !part.is_verified || log.log_end_offset() < source_end;
+                part.empty_count = part.empty_count.saturating_add(1);
+                (is_waiting && log.config().cleanup_policy.compact).then_some((part.empty_count, source_end))
+            });
+            let Some((empty_count, source_end)) = counted.flatten() else { continue };
+            if empty_count < EMPTY_FETCHES_MAX || probes_left == 0 {
+                self.behind.insert(key);
                 continue;
             }
-            part.empty_count += 1;
-            if part.empty_count < EMPTY_FETCHES_MAX {
+            // The responses may have had no room for it, but a fetch of one partition returns a batch if there is one.
+            probes_left -= 1;
+            let is_gap = matches!(source_header(&session, &sent, sent.offset).await, Ok(None));
+            let mut state = session.copier.0.lock();
+            if sent.with_part(&mut state, |part| part.empty_count = 0).is_none() || !is_gap {
                 self.behind.insert(key);
                 continue;
             }
             // The source has nothing left to compare the last batch with.
-            (part.is_verified, part.problem, part.empty_count) = (true, None, 0);
+            sent.with_part(&mut state, |part| (part.is_verified, part.problem) = (true, None));
             state.mark_changed(key);
             drop(state);
-            if is_behind {
-                partition.append_mirrored(self.links.now(), epoch, filler(Offset(source_end.get() - 1))).ok();
+            if log.log_end_offset() < source_end {
+                let batch = filler(Offset(source_end.get() - 1));
+                sent.partition.append_mirrored(self.links.now(), sent.epoch, batch).ok();
             }
         }
     }
@@ -341,9 +350,7 @@ impl Fetcher {
         let (now, log) = (self.links.now(), sent.partition.log());
         let (end, config) = (log.log_end_offset(), log.config());
         let mut state = self.session.copier.0.lock();
-        let is_current =
-            |part: &&mut Part| part.epoch == sent.epoch && part.assignment.as_ref() == Some(&sent.assignment);
-        let Some(part) = state.parts.get_mut(&key).filter(is_current) else { return Ok(Outcome::Copied) };
+        let Some(part) = sent.part(&mut state) else { return Ok(Outcome::Copied) };
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None)
                 if part.is_verified == (sent.offset == end) || end == log.log_start_offset() => {}
@@ -385,7 +392,7 @@ impl Fetcher {
             }
         }
         (part.is_verified, part.problem, part.fetched_at_ms) = (true, None, Some(now.wall.get()));
-        part.may_miss_tombstones &= end.get() < data.high_watermark;
+        part.may_miss_tombstones &= found.end.get() < data.high_watermark;
         part.window.1 += records.len() as u64;
         part.empty_count *= u32::from(records.is_empty());
         if !was_verified || !records.is_empty() {
@@ -404,6 +411,16 @@ impl Fetcher {
 }
 
 impl Sent {
+    /// Changes the partition's state, unless it was unassigned or has begun another epoch.
+    fn with_part<T>(&self, state: &mut State, change: impl FnOnce(&mut Part) -> T) -> Option<T> {
+        self.part(state).map(change)
+    }
+
+    fn part<'a>(&self, state: &'a mut State) -> Option<&'a mut Part> {
+        let part = state.parts.get_mut(&self.partition.key())?;
+        (part.epoch == self.epoch && part.assignment.as_ref() == Some(&self.assignment)).then_some(part)
+    }
+
     pub(super) fn fetch_at(&self, offset: Offset, partition_max_bytes: i32) -> FetchPartition {
         FetchPartition {
             partition: self.partition.index.get(),

@@ -160,7 +160,7 @@ async fn common_end(
 }
 
 /// The header of the source's first batch at or after an offset.
-async fn source_header(
+pub(super) async fn source_header(
     session: &Session,
     sent: &Sent,
     offset: Offset,
