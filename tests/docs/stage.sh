@@ -142,6 +142,27 @@ has_all_records() { chronik consume orders --from start | diff - <(seq 100); }
 # Check that the data directory of node N holds those records.
 node_has_all_records() { [ "$(chronik log dump ".cache/cluster/node-$1/orders-0" --format json | wc -l)" = 100 ]; }
 
+# Start a separate node at port 19092, or restart it. Its process id is in source_pid.
+start_source_node() {
+    background "exec chronik-server --kafka-port 19092 --data-dir source"
+    export source_pid=$!
+    await chronik topic list -b localhost:19092
+}
+
+# Start that node as the source of a link, with 100 records in `orders`, of which the group `billing` has read 40.
+source_node() {
+    start_source_node
+    chronik topic create orders -p 1 -b localhost:19092
+    seq 100 | chronik produce orders -b localhost:19092
+    await chronik group reset billing --topic orders --to 40 --yes -b localhost:19092
+}
+
+# Check that the cluster at this address has those records, and that the group continues after the 40th.
+has_source_data() {
+    chronik consume orders --from start --until 100 -b "$1" | diff - <(seq 100)
+    [ "$(chronik consume --next billing -b "$1")" = 41 ]
+}
+
 # Kill these nodes and delete their data directories.
 lose_disks() {
     local node
