@@ -24,7 +24,7 @@ impl Drain for Bridge {
         // Writing to a string cannot fail, and a value that fails to format is omitted.
         drop(slog::KV::serialize(&record.kv(), record, &mut text));
         drop(slog::KV::serialize(values, record, &mut text));
-        let text = text.0;
+        let text = without_data(&text.0);
         match record.level() {
             Level::Critical | Level::Error => tracing::error!(target: "chronik_raft::raft", "{text}"),
             Level::Warning => tracing::info!(target: "chronik_raft::raft", "{text}"),
@@ -46,10 +46,38 @@ fn is_enabled(level: Level) -> bool {
     }
 }
 
+/// Removes the contents of entries and snapshots, which may hold credentials.
+fn without_data(mut text: &str) -> String {
+    let mut kept = String::new();
+    while let Some((before, quoted)) = text.split_once("data: \"") {
+        kept.push_str(before);
+        kept.push_str("data: (omitted)");
+        let mut is_escaped = false;
+        let end = quoted.find(|it| {
+            let is_end = it == '"' && !is_escaped;
+            is_escaped = it == '\\' && !is_escaped;
+            is_end
+        });
+        text = end.and_then(|end| quoted.get(end + 1..)).unwrap_or_default();
+    }
+    kept + text
+}
+
 struct Text(String);
 
 impl Serializer for Text {
     fn emit_arguments(&mut self, key: Key, value: &fmt::Arguments<'_>) -> slog::Result {
         Ok(write!(self.0, " {key}={value}")?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_contents_are_not_logged() {
+        let text = r#"entries {data: "a\"secret\\"} entries {data: "b"} commit: 3"#;
+        assert_eq!(without_data(text), "entries {data: (omitted)} entries {data: (omitted)} commit: 3");
     }
 }
