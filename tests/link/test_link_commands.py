@@ -57,7 +57,8 @@ def test_dry_runs_and_unconfirmed_commands_change_nothing(link: Link, source: So
 
     def expect_no_effect(command: str, *arguments: str) -> None:
         expect(f"{command} is applied", link.json(command, *arguments, "--dry-run")["is_applied"], False)
-        link.tool.error_text("link", command, link.name, *arguments, code=INVALID_ARGUMENTS)
+        unconfirmed = link.tool.run("link", command, link.name, *arguments)
+        expect(f"exit code of {command} without --yes", unconfirmed.returncode, INVALID_ARGUMENTS)
 
     expect_match("the plan", link.create("--dry-run"), "orders", "clicks")
     expect_no_effect("create", "--source", source.link_address)

@@ -230,7 +230,7 @@ def test_consumers_continue_when_the_source_epoch_overtakes_the_mirror(
 
 @pytest.mark.parametrize(
     ("position", "byte", "reason"),
-    [(-2, b"?", "CRC|checksum"), (MAGIC_AT, b"\1", "format")],
+    [(-2, b"?", "CRC|checksum"), (MAGIC_AT, b"\1", "format 1|magic 1")],
     ids=["bad-crc", "old-format"],
 )
 def test_invalid_batch_shows_in_status_and_is_not_skipped(

@@ -139,7 +139,7 @@ impl Broker {
         Arc::new(Self {
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
             remote_control: RemoteControl::new(&partitions, &remote),
-            links: Links::new(&partitions, &groups, &controller, &requests),
+            links: Links::new(&partitions, &groups, &share_states, &controller, &requests),
             share_states,
             controller,
             fetchers,

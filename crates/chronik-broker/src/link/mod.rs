@@ -38,10 +38,11 @@ use crate::groups::Groups;
 use crate::partitions::Partitions;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, SerialChannel};
+use crate::share_state::ShareStates;
 use crate::source_client::SourceConnector;
 
 use copy::Copier;
-pub(crate) use deny::is_promotion_deny;
+pub(crate) use deny::is_promotion_acl;
 pub(crate) use promotion::Promotion;
 pub(crate) use source::{Source, View, describe_error};
 pub(crate) use topics::Scope;
@@ -83,6 +84,7 @@ pub struct Links {
     pub(crate) request_count: AtomicUsize,
     partitions: Arc<Partitions>,
     groups: Arc<Groups>,
+    share_states: Arc<ShareStates>,
     controller: Arc<Controller>,
     reports: Arc<SerialChannel>,
     refreshes: Arc<SerialChannel>,
@@ -154,6 +156,7 @@ impl Links {
     pub(crate) fn new(
         partitions: &Arc<Partitions>,
         groups: &Arc<Groups>,
+        share_states: &Arc<ShareStates>,
         controller: &Arc<Controller>,
         peers: &Arc<Peers>,
     ) -> Arc<Self> {
@@ -163,6 +166,7 @@ impl Links {
             request_count: AtomicUsize::new(0),
             partitions: Arc::clone(partitions),
             groups: Arc::clone(groups),
+            share_states: Arc::clone(share_states),
             controller: Arc::clone(controller),
             reports: SerialChannel::new(peers, PeerChannel::LinkReports),
             refreshes: SerialChannel::new(peers, PeerChannel::LinkRefresh),

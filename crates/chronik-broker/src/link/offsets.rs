@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_controller::OFFSETS_TOPIC;
-use chronik_coordinator::{CopiedOffset, Response};
+use chronik_coordinator::{CopiedOffset, Response, StateResult};
 use chronik_metadata::MirrorState;
 use chronik_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -16,6 +16,7 @@ use chronik_protocol::messages::{
     AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
+use chronik_share::{SharePartitionId, StateRequest};
 use chronik_types::ErrorCode;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -274,12 +275,39 @@ impl Links {
             .unwrap_or(0)
     }
 
+    /// A share group's start offsets here, in the partitions of these copies.
+    async fn start_offsets(&self, id: &str, copies: &[CopiedOffset]) -> Vec<Result<i64, ErrorCode>> {
+        if copies.is_empty() {
+            return Vec::new();
+        }
+        let request = |it: &CopiedOffset| {
+            let partition = SharePartitionId { group: id.into(), topic_id: it.topic_id, index: it.partition };
+            (partition, StateRequest::Summarize)
+        };
+        let (done, states) = callback::<Vec<StateResult>>();
+        self.share_states.call_all(self.now(), copies.iter().map(request).collect(), move |_, all| done(all));
+        let states = states.await.unwrap_or_else(|| vec![Err(ErrorCode::NotCoordinator)]);
+        states.into_iter().map(|state| state.map(|state| state.start_offset)).collect()
+    }
+
     /// Resets a share group to the start offsets that have changed. Returns the error code.
     async fn store_start_offsets(&self, session: &Session, id: &str, mut copies: Vec<CopiedOffset>) -> i16 {
         let (stored, key) = (&session.offset_copy.share_offsets, |it: &CopiedOffset| {
             (id.to_owned(), (Arc::clone(&it.topic), it.partition))
         });
         copies.retain(|copy| stored.lock().get(&key(copy)) != Some(&copy.offset));
+        // After a restart, it is unknown whether the group has advanced here. If it has, it must not be rewound.
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            copies.into_iter().partition(|copy| stored.lock().contains_key(&key(copy)));
+        copies = known;
+        for (current, copy) in self.start_offsets(id, &unknown).await.into_iter().zip(unknown) {
+            match current {
+                Ok(current) if copy.offset <= current => drop(stored.lock().insert(key(&copy), copy.offset)),
+                Ok(_) => copies.push(copy),
+                Err(error) => return error.code(),
+            }
+        }
+        copies.sort_by(|one, other| one.topic.cmp(&other.topic));
         if copies.is_empty() {
             return 0;
         }
