@@ -59,7 +59,7 @@ program_suite link-figures "kafka connect" link_figures
 
 pytest_suite crash-checker "" 1 tests/crash/test_crash_history.py
 pytest_suite crash "kafka" 1 tests/crash/test_crash_recovery.py
-pytest_suite stored "" 1 tests/stored/test_stored_data.py
+pytest_suite stored "" 1 tests/stored/test_stored_{data,remote}.py
 pytest_suite kraft "openssl" 1 tests/kraft/test_kraft_configs.py
 pytest_suite kraft-lifecycle "openssl kafka" 1 tests/kraft/test_kraft_lifecycle.py
 pytest_suite cluster-upgrade "old-binary" 1 tests/stored/test_rolling_upgrade.py

@@ -347,6 +347,25 @@ def test_deny_writes_stops_the_source_producers_and_a_failed_promotion_removes_t
     )
 
 
+def test_deny_writes_keeps_a_topic_without_acls_readable(
+    new_link: NewLink, new_source: NewSource, destination: Site
+) -> None:
+    source = new_source("SASL_PLAINTEXT", {"allow.everyone.if.no.acl.found": "true"})
+    source.fill("orders")
+    link, writer, transaction = new_link(source, destination), source.as_user("writer"), Transaction(source, "orders")
+    link.mirror(*login(link, "reader"))
+    before = acls(source)
+    refusal = link.run("promote", "--deny-writes", "--wait", "8s", code=REFUSED)
+    expect_match("the refusal", refusal, "open transaction")
+    expect("ACLs after a failed promotion", acls(source), before)
+    transaction.end()
+
+    link.promote("--deny-writes")
+    expect_same_records(source, destination, "orders")
+    expect("error of Produce", writer.try_append("orders")[0], TOPIC_AUTHORIZATION_FAILED)
+    expect("the ends that a client sees", writer.ends("orders"), source.ends("orders"))
+
+
 def test_deny_is_removed_after_the_node_that_drives_the_promotion_dies(
     new_link: NewLink, new_source: NewSource, destination: Site
 ) -> None:

@@ -15,7 +15,7 @@ use chronik_metadata::{
     BeginLeaderEpoch, COMMANDS_PER_BATCH_MAX, Command, MetadataImage, MirrorImage, MirrorState, PartitionKey,
     SetMirror,
 };
-use chronik_types::MonotonicMs;
+use chronik_types::{ErrorCode, MonotonicMs};
 use futures_util::future::{Either, join3, select};
 
 use super::copy::mismatch;
@@ -155,6 +155,10 @@ impl Links {
             }
             result?
         };
+        if request.topics.is_empty() {
+            // They name the topics that are not mirrored, and so not promoted.
+            warnings.extend(self.image().link(link).into_iter().flat_map(|it| it.topic_warnings.clone()));
+        }
         if !request.validate_only && !self.await_writable(session, &named).await {
             warnings.insert(0, "Some partitions do not accept records yet; see `chronik status`".to_owned());
         }
@@ -183,18 +187,17 @@ impl Links {
         let is_denied = |mirror: &MirrorImage| {
             is_failed(mirror) && mirror.denies_writes && mirror.state() != MirrorState::Promoting
         };
-        let denied: Vec<_> =
-            self.image().mirrors_of(link).filter(|it| is_denied(it)).map(|it| it.topic.clone()).collect();
+        let denied: Vec<_> = self.image().mirrors_of(link).filter(|it| is_denied(it)).cloned().collect();
         if denied.is_empty() {
             return Ok(());
         }
-        let remove = async {
-            deny::remove(session, &session.source.view(Some(Vec::new())).await?.origin, &denied).await
-        };
+        let acls = denied.iter().flat_map(|mirror| deny::added_acls(mirror)).collect();
+        let remove =
+            async { deny::remove(session, &session.source.view(Some(Vec::new())).await?.origin, acls).await };
         self.within(SOURCE_WAIT_MS, remove).await?;
         let clear = |mirror: &mut MirrorImage| {
-            if is_denied(mirror) && denied.contains(&mirror.topic) {
-                (mirror.denies_writes, mirror.deadline_ms) = (false, 0);
+            if is_denied(mirror) && denied.iter().any(|it| it.topic == mirror.topic) {
+                (mirror.denies_writes, mirror.allows_everyone, mirror.deadline_ms) = (false, false, 0);
             }
         };
         self.update_mirrors(link, clear).await
@@ -249,7 +252,12 @@ impl Driver<'_> {
     /// Takes the promotion as far as it can go now.
     async fn step(&mut self) -> Result<Vec<String>, Obstacle> {
         self.renew_lease().await?;
-        let look = self.look().await.inspect_err(|_| self.quiet = None)?;
+        let look = self.look().await.inspect_err(|_| self.quiet = None);
+        if matches!(look, Err(Temporary(_))) && self.request.denies_writes && self.lease_ms.is_some() {
+            // The next look reports it if this fails.
+            self.links.within(SOURCE_WAIT_MS, self.restore_access()).await.ok();
+        }
+        let look = look?;
         let now = self.links.now().monotonic;
         if self.lease_ms.is_none() {
             let goal = self.goal.take().filter(|(_, at)| now.since_ms(*at) <= LAG_MS_MAX + POLL_MS);
@@ -273,7 +281,7 @@ impl Driver<'_> {
         let is_quiet = QUIET_MS <= now.since_ms(since);
         let waiting = || {
             format!(
-                "the source has not been quiet for {} s; stop its producers, or use --deny-writes",
+                "the source has not been quiet for {} s; stop its producers, use --deny-writes, or raise --wait",
                 QUIET_MS / 1_000
             )
         };
@@ -322,8 +330,30 @@ impl Driver<'_> {
         if denied.is_empty() {
             Ok(())
         } else {
-            deny::add(self.session, &view.origin, &denied).await.map_err(Permanent)
+            deny::add(self.session, &view.origin, denied.iter().map(|it| deny::deny_of(it)).collect())
+                .await
+                .map_err(Permanent)
         }
+    }
+
+    /// Allows everything but writes again on the topics that were open to everyone until they got the DENY.
+    async fn restore_access(&self) -> Result<(), String> {
+        let (session, mirrors) = (self.session, self.mirrors(&self.links.image())?);
+        let view = session.source.view(Some(self.topics.clone())).await?;
+        let is_locked = |mirror: &MirrorImage| {
+            let code = view.topics.get(&*mirror.topic).map(|topic| topic.error_code);
+            mirror.denies_writes && code == Some(ErrorCode::TopicAuthorizationFailed.code())
+        };
+        let mut topics: Vec<_> = mirrors.into_iter().filter(is_locked).map(|it| it.topic).collect();
+        if !topics.is_empty() {
+            topics = deny::without_other_acls(session, &view.origin, topics).await?;
+        }
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let mark = |mirror: &mut MirrorImage| mirror.allows_everyone |= topics.contains(&mirror.topic);
+        self.links.update_mirrors(&session.link.name, mark).await?;
+        deny::add(session, &view.origin, topics.iter().map(|it| deny::allow_of(it)).collect()).await
     }
 
     /// Makes the mirrors `promoting` for another lease, and records that the `denied` ones get the DENY.

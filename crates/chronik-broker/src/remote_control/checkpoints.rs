@@ -3,7 +3,7 @@
 use chronik_metadata::{Command, MarkCheckpointed, MetadataImage, NoteCheckpoint};
 use chronik_remote::checkpoint::{Checkpoint, CheckpointId, CheckpointInfo};
 use chronik_remote::flush::is_complete;
-use chronik_remote::{PutMode, Store};
+use chronik_remote::{PutMode, Store, owner};
 use chronik_types::Term;
 
 use super::{COMMANDS_MAX, RemoteControl, own_claim};

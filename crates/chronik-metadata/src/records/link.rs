@@ -127,6 +127,7 @@ impl TopicIdMessage {
 /// A topic that a link has created. It outlives the topic as long as the link exists, so that a deleted topic is not
 /// copied again. It outlives the link as long as the topic exists, because the logs still have the source's records.
 #[derive(Clone, PartialEq, Eq, Message)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags of a stored record are independent")]
 pub struct MirrorImage {
     /// The topic's name, which is the same in both clusters.
     #[prost(string, tag = "1")]
@@ -170,6 +171,9 @@ pub struct MirrorImage {
     /// The source's end offset of each partition at the promotion. Empty after a failover.
     #[prost(int64, repeated, tag = "14")]
     pub promoted_offsets: Vec<i64>,
+    /// Whether that promotion has also added an ALLOW ACL, because the topic had been open to everyone.
+    #[prost(bool, tag = "15")]
+    pub allows_everyone: bool,
 }
 
 fn changed(resource: &str, name: &str) -> CommandError {

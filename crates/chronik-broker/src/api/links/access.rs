@@ -13,7 +13,7 @@ use chronik_types::ErrorCode;
 
 use crate::api::{alter_client_quotas, create_acls};
 use crate::broker::Broker;
-use crate::link::{Source, View, describe_error, is_promotion_deny};
+use crate::link::{Source, View, describe_error, is_promotion_acl};
 
 /// The code that matches any value in a filter.
 const ANY: i8 = 1;
@@ -30,10 +30,11 @@ pub(super) async fn copy(
     let (image, mut commands, mut warnings) = (broker.cluster.metadata.image(), Vec::new(), Vec::new());
     if request.copies_acls {
         for creation in acls(source, view, &mut warnings).await? {
-            let is_promoted =
-                image.mirror_named(&creation.resource_name).is_some_and(|mirror| mirror.denies_writes);
+            let is_promoted = image
+                .mirror_named(&creation.resource_name)
+                .is_some_and(|mirror| is_promotion_acl(mirror, &creation));
             match create_acls::wanted(&creation) {
-                Ok(acl) if image.acls().contains(&acl) || is_promoted && is_promotion_deny(&creation) => {}
+                Ok(acl) if image.acls().contains(&acl) || is_promoted => {}
                 Ok(acl) => commands.push(AddAcl::new(&acl).into()),
                 Err(error) => warnings
                     .push(format!("An ACL of '{}' is not copied: {}", creation.resource_name, error.message)),

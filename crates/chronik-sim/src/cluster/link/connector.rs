@@ -12,6 +12,7 @@ use crate::cluster::effects::{Effect, Effects, Incarnation};
 use crate::cluster::event::Event;
 use crate::cluster::messages::LENGTH_BYTES;
 use crate::cluster::network::{Endpoint, Port, Requester};
+use crate::cluster::node::Node;
 use crate::cluster::world::World;
 
 /// The timeout of a request to the source.
@@ -62,7 +63,9 @@ impl World {
     /// Sends a request to this cluster. The link shares the admin client's network faults.
     pub(super) fn call_source(&mut self, call: SourceCall, responses: &Responses) {
         let SourceCall { incarnation, host, channel, frame, done } = call;
-        let stream = self.nodes.iter().position(|node| node.host == host).and_then(|node| {
+        // A broker advertises its own IP address, and the names of the others.
+        let is_meant = |node: &Node| node.host == host || format!("10.0.0.{}", node.id) == host;
+        let stream = self.nodes.iter().position(is_meant).and_then(|node| {
             let key = (incarnation, channel, node);
             let known = self.network.link_streams.get(&key).copied();
             let stream = known.or_else(|| self.connect(Endpoint::Client(0), node, Port::Kafka))?;

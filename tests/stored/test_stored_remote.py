@@ -1,0 +1,61 @@
+"""The current build reads the buckets and links that earlier builds wrote. `generate_remote.py` makes the fixtures."""
+
+from __future__ import annotations
+
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from cli_tool import LONG_TIMEOUTS, Tool
+from generate_remote import COMMITTED_OFFSET, GROUP, TOPICS, VALUES, with_bucket
+from kafka.admin import KafkaAdminClient
+
+from checks import expect
+from daemon import Chronik
+
+pytestmark = pytest.mark.chronik_only
+
+ARCHIVES = sorted(Path(__file__).resolve().parent.glob("format-*/remote.tar.xz"))
+
+
+@pytest.fixture(params=ARCHIVES, ids=[archive.parent.name for archive in ARCHIVES])
+def node(request: pytest.FixtureRequest, binary: Path, tmp_path: Path) -> Iterator[Chronik]:
+    """The stored node, which is not started."""
+    with tarfile.open(request.param) as tar:
+        tar.extractall(tmp_path, filter="data")
+    stored = with_bucket(binary, tmp_path)
+    yield stored
+    stored.kill()
+
+
+def expect_contents(node: Chronik) -> Tool:
+    tool = Tool(node.binary, node.bootstrap)
+    tool.text("status", "--wait", "1m")
+    for topic in TOPICS:
+        records = tool.json_lines("consume", topic, "--from", "start", *LONG_TIMEOUTS)
+        expect(f"the records of {topic}", [(it["offset"], it["value"]) for it in records], list(enumerate(VALUES)))
+    admin = KafkaAdminClient(bootstrap_servers=node.bootstrap)
+    offsets = {key.topic: it.offset for key, it in admin.list_group_offsets(GROUP)[GROUP].items()}
+    admin.close()
+    expect("the group's offsets", offsets, dict.fromkeys(TOPICS, COMMITTED_OFFSET))
+    return tool
+
+
+def test_stored_node_serves_its_evicted_records_and_keeps_its_link(node: Chronik) -> None:
+    node.start()
+    tool = expect_contents(node)
+    states = {it["name"]: it["state"] for it in tool.json("link", "status", "move")["topics"]}
+    expect("the states", states, {"mirror": "mirroring", "promoted": "promoted"})
+    expect("the mirror is read-only", "read-only" in tool.error_text("produce", "mirror", given=b"new"), True)
+    tool.text("produce", "promoted", given=b"new")
+    tool.text("produce", "tiered", given=b"new")
+    tool.text("remote", "flush")
+
+
+def test_stored_bucket_is_restored(node: Chronik) -> None:
+    inspected = Tool(node.binary, node.bootstrap).json("remote", "inspect", node.configs["remote.storage.url"])
+    node.data_dir = node.data_dir.with_name("restored")
+    node.configs["restore"] = inspected["cluster_id"]
+    node.start()
+    expect_contents(node)
