@@ -165,6 +165,21 @@ def test_local_producer_older_than_the_link_loses_nothing(link: Link, source: So
         expect("values", values, [b"source"] * 3 + [b"local"] * 3)
 
 
+def test_restart_of_a_single_node_keeps_the_producers_of_a_promoted_topic(
+    new_link: NewLink, new_source: Callable[..., Source]
+) -> None:
+    source, destination = new_source(), new_source()
+    source.fill("orders")
+    link = new_link(source, destination)
+    link.mirror()
+    link.promote()
+    batch = wire.batch(b"local", producer_id=destination.new_producer_id(), producer_epoch=0, base_sequence=0).encode()
+    offset = destination.append("orders", batch)
+    destination.node.stop()
+    destination.node.start()
+    expect("the offset of the retry", destination.append("orders", batch), offset)
+
+
 def controller(site: Site) -> Daemon:
     """Return the leader of the metadata quorum."""
     request = {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{}]}]}

@@ -163,6 +163,24 @@ def test_denied_access_is_named_and_the_link_recovers(
     link.await_topic("orders", "mirroring")
 
 
+def test_topics_and_groups_that_the_link_may_not_copy_are_reported(
+    new_link: NewLink, new_source: NewSource, destination: Site
+) -> None:
+    source = new_source("SASL_PLAINTEXT")
+    allow = ("acl", "create", "--allow-principal", "reader", "--operation")
+    source.tool.text(*allow, "read", "--topic", "*")
+    source.tool.text(*allow, "describe-configs", "--topic", "orders")
+    for topic in ("orders", "clicks"):
+        source.fill(topic)
+    source.commit("billing", "orders", [3])
+    link = new_link(source, destination)
+    link.create(*login(link, "reader"))
+    link.await_warning("clicks", "Describe on the group")
+    link.run("status", *SHORT_WAIT, code=UNHEALTHY)
+    expect_match("the refusal", link.run("promote", *WAIT, code=REFUSED), "clicks")
+    expect_match("the warnings", link.promote("orders"), "No group offsets are copied")
+
+
 def test_expired_credentials_show_in_status_until_alter_replaces_them(
     new_link: NewLink, new_source: NewSource, destination: Site
 ) -> None:

@@ -3,8 +3,8 @@
     export PYTHONPATH=tests/lib:tests/cli
     .cache/venv/tests/bin/python tests/stored/generate_remote.py CHRONIK-SERVER tests/stored/format-8
 
-`remote.tar.xz` holds `data`, the directory of a node that was killed, and `bucket`. Each topic has `VALUES`. Most records
-of `tiered` are evicted, `plain` is only backed up, `mirror` is read-only, and `promoted` was a mirror.
+`remote.tar.xz` holds `data`, the directory of a node that was killed, and `bucket`. Each topic has `VALUES`. Most
+records of `tiered` are evicted, `plain` is only backed up, `mirror` is read-only, and `promoted` was a mirror.
 """
 
 from __future__ import annotations

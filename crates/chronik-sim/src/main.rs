@@ -155,12 +155,7 @@ impl Arguments {
                     new_addresses: self.new_addresses,
                     cancels: self.cancels,
                     is_traced,
-                    bug: cluster::PlantedBug::ALL
-                        .into_iter()
-                        .find(|it| std::env::var("SIM_BUG") == Ok(format!("{it:?}"))),
-                    only: cluster::Rule::ALL
-                        .into_iter()
-                        .find(|it| std::env::var("SIM_ONLY") == Ok(format!("{it:?}"))),
+                    ..Default::default()
                 };
                 let outcome = cluster::run(seed, options);
                 let finding = outcome.finding.map(|finding| finding.to_string());

@@ -294,7 +294,7 @@ impl Partition {
     }
 
     /// Sets a follower's high watermark, which the caller has limited to this log.
-    pub(super) fn set_follower_high_watermark(&self, high_watermark: Offset) {
+    pub(crate) fn set_follower_high_watermark(&self, high_watermark: Offset) {
         self.high_watermark.store(high_watermark.get(), Ordering::SeqCst);
         self.log.set_high_watermark(high_watermark);
     }

@@ -423,6 +423,11 @@ impl Fixture {
         // A single node is unfenced as soon as it registers. In a cluster, the controller must first see that it is
         // alive.
         self.metadata.report_liveness(LivenessChange::Returned { node: NODE });
+        if self.broker.remote.store().is_some() {
+            // The node checks who owns its bucket.
+            self.node.advance_startup(&mut startup, self.clock.now()).unwrap();
+            (0..10).for_each(|_| _ = self.run(Task::Remote));
+        }
         let is_serving = self.node.advance_startup(&mut startup, self.clock.now()).unwrap();
         assert!(self.broker.cluster.is_unfenced());
         assert_eq!(is_serving, self.broker.cluster.is_initialized());

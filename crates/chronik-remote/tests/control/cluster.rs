@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_metadata::{
-    AssignPartition, Command, CommandBatch, CommitRemote, CreateTopic, InMemoryMetadata, MetadataImage,
-    MetadataLog as _, NoteCheckpoint, PartitionKey, REMOTE_FORMAT, RegisterBroker, RemoteContents,
-    RemoteHead, RemoteState, SetClusterId, SetFormatVersion, SetLogStart, SetPartitionLeader, SetRemoteState,
+    AssignPartition, Command, CommandBatch, CommitRemote, CreateTopic, Endpoint, InMemoryMetadata,
+    MetadataImage, MetadataLog as _, NoteCheckpoint, PartitionKey, REMOTE_FORMAT, RegisterBroker,
+    RemoteContents, RemoteHead, RemoteState, SetClusterId, SetFormatVersion, SetLogStart, SetPartitionLeader,
+    SetRemoteState,
 };
 use chronik_remote::checkpoint::{Checkpoint, CheckpointId, CheckpointInfo};
 use chronik_remote::keys::{Kind, object_key, object_name};
@@ -145,10 +146,16 @@ impl Cluster {
         let cluster = Self { bucket, now_ms: 0, log: InMemoryMetadata::new(NodeId(1)), name_count: 0 };
         run(chronik_remote::owner::create(&cluster.store(), generation, identity)).unwrap();
         let state = Some(RemoteState { generation, ..RemoteState::default() });
+        let endpoint = Endpoint {
+            listener: "PLAINTEXT".into(),
+            host: "node-1".into(),
+            port: 9_092,
+            security_protocol: 0,
+        };
         cluster.apply(vec![
             SetFormatVersion::new(REMOTE_FORMAT).into(),
             SetClusterId::new(identity).into(),
-            RegisterBroker::new(NodeId(1), 1, Vec::new()).into(),
+            RegisterBroker::new(NodeId(1), 1, vec![endpoint]).into(),
             SetRemoteState { expected_generation: 0, state }.into(),
         ]);
         cluster

@@ -12,7 +12,9 @@ use crate::partition::marker_batch;
 /// Makes the replica lose its records from an offset on, and elects it again.
 fn lose_from(setup: &Setup, offset: i64) {
     setup.set_leader(false);
-    setup.fixture.partition(TOPIC, 0).log().truncate_to(setup.fixture.clock.now(), Offset(offset)).unwrap();
+    let partition = setup.fixture.partition(TOPIC, 0);
+    partition.log().truncate_to(setup.fixture.clock.now(), Offset(offset)).unwrap();
+    partition.set_follower_high_watermark(Offset(offset));
     setup.set_leader(true);
 }
 

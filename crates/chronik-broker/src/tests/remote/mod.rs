@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use chronik_metadata::{RemoteHead, SetPartitionLeader};
+use chronik_metadata::{REMOTE_FORMAT, RemoteHead, SetFormatVersion, SetPartitionLeader};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -98,6 +98,7 @@ impl Setup {
             fixture: Fixture::with_config(BrokerConfig { remote, ..BrokerConfig::default() }),
             bucket,
         };
+        apply(&setup.fixture, vec![SetFormatVersion::new(REMOTE_FORMAT).into()]);
         setup.pass(1_000);
         setup.fixture.create_topic(TOPIC, 1, configs);
         setup

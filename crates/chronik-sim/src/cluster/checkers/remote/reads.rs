@@ -45,7 +45,8 @@ impl Checkers {
 
     /// Checks that a lookup by timestamp has passed no uploaded record with that timestamp or a later one.
     pub(in crate::cluster) fn found_by_time(&mut self, key: PartitionKey, timestamp: i64, found: i64) {
-        let Some(uploads) = self.remote.uploads.get(&key) else { return };
+        // Compaction may have removed the record since its upload.
+        let Some(uploads) = self.remote.uploads.get(&key).filter(|_| !self.is_compacted) else { return };
         let passed =
             uploads.records.range(..found).rfind(|(_, it)| !it.is_control && timestamp <= it.timestamp);
         let is_disk_intact = self.flip_count == 0 && self.corrupt_until_ms == 0;
