@@ -3,7 +3,8 @@
     remote_figures.py --binary target/release/chronik-server [--figure join] [--mebibytes 1024] [--rounds 3]
 
 - join: the time from the start of a fourth node until it has its share of 12 partitions with three replicas, without
-  remote storage and with 90 % of the data remote. The reassignment throttle has its default. Target: 5 times as fast.
+  remote storage and with 90 % of the data remote. The balancer waits for a minute before it starts, so the time from
+  the first reassignment is shown too. The reassignment throttle has its default. Target: 5 times as fast.
 - latency: the rate of a librdkafka consumer that reads one remote partition from MinIO with a cold cache: directly,
   through the proxy, and through the proxy with 50 ms added to each GET. Target: 70 % of the rate through the proxy.
 - cpu: a single broker's CPU time to upload and evict a partition, and to serve it from a local directory, for Chronik
@@ -107,8 +108,8 @@ class Benchmark:
         ):
             yield site
 
-    def join_once(self, is_tiered: bool) -> tuple[float, float]:
-        """Return the seconds that a join takes, and the percentage of the data that is only remote."""
+    def join_once(self, is_tiered: bool) -> tuple[float, float, float]:
+        """Return the seconds that a join and its copying take, and the percentage of the data that is only remote."""
         each = max(self.options.mebibytes // JOIN_PARTITIONS, 4)
         with self.directory_site(3) as site:
             configs, variables = {"segment.bytes": str(MIB)}, site.storage.variables if is_tiered else {}
@@ -146,6 +147,9 @@ class Benchmark:
             joined = membership.add_node(site.cluster, 4)
             joined.settings |= variables | settings_of(CONFIGS)
 
+            def is_assigned() -> bool:
+                return any(4 in it["ReplicaNodes"] for it in site.metadata(topic.name)["Topics"][0]["Partitions"])
+
             def has_its_share() -> bool:
                 partitions = site.metadata(topic.name)["Topics"][0]["Partitions"]
                 if any(len(it["ReplicaNodes"]) != 3 for it in partitions):
@@ -158,15 +162,19 @@ class Benchmark:
 
             began = time.monotonic()
             joined.spawn()
+            await_slowly("a reassignment has begun", is_assigned, 0.02)
+            assigned = time.monotonic()
             await_slowly("the node has its share", has_its_share, 0.02)
-            return time.monotonic() - began, remote_percent
+            return time.monotonic() - began, time.monotonic() - assigned, remote_percent
 
     def join(self) -> None:
         rounds = range(self.options.rounds or 1)
-        untiered = report("join without remote storage, s", [self.join_once(False)[0] for _ in rounds])
-        seconds, percentages = zip(*(self.join_once(True) for _ in rounds), strict=True)
-        tiered = report(f"join with {statistics.mean(percentages):.0f} % remote, s", list(seconds))
-        print(f"join: {untiered / tiered:.1f} times as fast (target: at least 5)", flush=True)
+        untiered, tiered = ([self.join_once(is_tiered) for _ in rounds] for is_tiered in (False, True))
+        percent = statistics.mean(it[2] for it in tiered)
+        for at, what in enumerate(["join", "copying"]):
+            before = report(f"{what} without remote storage, s", [it[at] for it in untiered])
+            after = report(f"{what} with {percent:.0f} % remote, s", [it[at] for it in tiered])
+            print(f"{what}: {before / after:.1f} times as fast (target: at least 5)", flush=True)
 
     def consume(self, site: Site, topic: RemoteTopic, end_offset: int) -> float:
         """Return the MiB/s at which a consumer reads up to an offset."""

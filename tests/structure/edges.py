@@ -43,7 +43,7 @@ SERVER = [
     ["config"],
     ["client_limits", "health", "logging", "quorum", "remote_storage"],
     ["metrics", "threads"],
-    ["http", "peers", "replica_client"],
+    ["http", "link_client", "peers", "replica_client"],
     ["process"],
     ["node"],
 ]

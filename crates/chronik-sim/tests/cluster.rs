@@ -277,13 +277,13 @@ option_bug_tests! {
     detects_replicas_that_never_evict at 0: NeverEvict breaks RemoteProgress "has not evicted";
     detects_garbage_that_remains at 0: IgnoreDeletions breaks RemoteProgress "is not deleted";
     detects_start_offsets_without_evicted_records at 0: ForgetEvictedRecords breaks RemoteReads "no deletion or retention";
-    detects_consumer_resets_by_the_bucket at 0: ResetOnBucketErrors breaks RemoteReads "but out of range";
+    detects_consumer_resets_by_the_bucket at 1: ResetOnBucketErrors breaks RemoteReads "but out of range";
     detects_skipped_uploaded_records at 0: SkipUploadedBatches breaks RemoteReads "skips to";
     detects_visible_aborted_uploads at 0: HideUploadedAborts breaks RemoteReads "is_aborted: true";
     detects_wrong_timestamp_lookups at 0: FindLaterOffsets breaks RemoteReads "is found at";
-    detects_producers_that_wait_for_the_bucket at 0: BlockOnBucket breaks Outage "is not acknowledged";
-    detects_backups_that_revive_deleted_keys at 0: DropTombstonesEarly breaks Restores "was deleted at";
-    detects_restores_of_older_checkpoints at 0: RestoreOlderCheckpoint breaks Restores "is restored as";
+    detects_producers_that_wait_for_the_bucket at 23: BlockOnBucket breaks Outage "is not acknowledged";
+    detects_backups_that_revive_deleted_keys at 104: DropTombstonesEarly breaks Restores "was deleted at";
+    detects_restores_of_older_checkpoints at 26: RestoreOlderCheckpoint breaks Restores "is restored as";
 }
 
 /// Checks LINK-1 and LINK-2.

@@ -13,6 +13,7 @@ mod pace;
 mod read;
 mod retention;
 mod schedule;
+mod spare_buffer;
 mod stats;
 mod upload;
 
@@ -68,6 +69,7 @@ pub struct Remote {
     has_news: AtomicBool,
     wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
     upload_memory: Arc<Budget>,
+    spare_buffer: spare_buffer::SpareBuffer,
     adoptions: Arc<Budget>,
     manifest_reads: Arc<Budget>,
     upload_pace: Pace,
@@ -97,6 +99,7 @@ impl Remote {
             schedule: Mutex::default(),
             has_news: AtomicBool::new(false),
             wake: OnceLock::new(),
+            spare_buffer: spare_buffer::SpareBuffer::default(),
             upload_memory: Budget::new(UPLOAD_OBJECTS_MAX * config.object_bytes),
             adoptions: Budget::new(ADOPTIONS_MAX),
             manifest_reads: Budget::new(MANIFEST_READS_MAX),

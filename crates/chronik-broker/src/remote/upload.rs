@@ -246,8 +246,9 @@ impl Upload<'_> {
                 return Ok(false);
             }
         }
-        let mut object = NewObject { next: self.next, ..NewObject::default() };
-        object.batches.reserve_exact(usize::try_from(limit_bytes.min(log.size_bytes()))? + TRAILER_BYTES);
+        let capacity = usize::try_from(limit_bytes.min(log.size_bytes()))? + TRAILER_BYTES;
+        let batches = self.remote.spare_buffer.take(capacity);
+        let mut object = NewObject { batches, next: self.next, ..NewObject::default() };
         while object.next < until && object.read(log, until, limit_bytes)? {
             yield_now().await;
         }
@@ -257,7 +258,8 @@ impl Upload<'_> {
         else {
             return Ok(false);
         };
-        self.put(&entry.name, bytes).await?;
+        self.put(&entry.name, bytes.clone()).await?;
+        self.remote.spare_buffer.keep(&self.remote.cluster, bytes);
         self.next = next;
         self.record(now, &entry, epochs);
         self.manifest.objects.push(entry);

@@ -180,7 +180,8 @@ fn print(session: &mut Session, backup: &Backup) -> Result<(), CliError> {
     output.table(&summary)?;
     output.line("")?;
     output.table(&table)?;
-    output.line("\nSTART and END are sums over the partitions. A restore does not return:")?;
+    output.line("")?;
+    output.line("START and END are sums over the partitions. A restore does not return:")?;
     backup.not_restored.iter().try_for_each(|text| output.line(&format!("- {}", clean(text))))?;
     for cause in &backup.skipped_checkpoints {
         output.remark(&format!("skipped a newer checkpoint: {cause}"))?;

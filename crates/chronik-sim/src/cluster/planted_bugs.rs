@@ -166,7 +166,7 @@ pub enum PlantedBug {
     NeverEvict,
     /// The bucket acknowledges the deletion of objects without deleting them.
     IgnoreDeletions,
-    /// Leaders report their local start offset as that of the partition.
+    /// Leaders report the end of the evictable records as the start of the partition.
     ForgetEvictedRecords,
     /// Consumers receive `OFFSET_OUT_OF_RANGE` if the bucket fails.
     ResetOnBucketErrors,

@@ -191,6 +191,10 @@ impl Scan {
         if offset < 0 || id != self.key.topic || context.checkers.is_deleted(id) {
             return Some(Step::Abandon);
         }
+        if context.bug == Some(PlantedBug::ForgetEvictedRecords) {
+            let head = received.image.remote_head(self.key.into()).filter(|head| head.is_tiered);
+            offset = head.map_or(offset, |head| head.checkpointed_end_offset.max(offset));
+        }
         if self.timestamp != EARLIEST {
             offset += i64::from(context.bug == Some(PlantedBug::FindLaterOffsets));
             context.checkers.found_by_time(self.key, self.timestamp, offset);

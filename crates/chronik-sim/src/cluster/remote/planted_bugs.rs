@@ -62,14 +62,6 @@ impl World {
                         RemoteBounds { evictable_below: log.high_watermark(), ..bounds }
                     }
                     PlantedBug::NeverEvict => RemoteBounds { evictable_below: Offset::ZERO, ..bounds },
-                    PlantedBug::ForgetEvictedRecords => {
-                        let key = chronik_metadata::PartitionKey {
-                            topic_id: log.topic_id(),
-                            index: log.topic_partition().partition,
-                        };
-                        let end = image.remote_head(key).map_or(0, |head| head.checkpointed_end_offset);
-                        RemoteBounds { tiered_start: None, evictable_below: Offset(end), ..bounds }
-                    }
                     PlantedBug::DropTombstonesEarly => RemoteBounds { uploaded_end: None, ..bounds },
                     _ => return,
                 };
