@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from itertools import count
 from typing import Any, Self
 
@@ -121,6 +122,8 @@ class GroupReader(Client):
             "group.protocol": protocol,
             "auto.offset.reset": "earliest",
             "auto.commit.interval.ms": 200,
+            # Otherwise librdkafka may store the offset of a marker whose records it discards on close.
+            "enable.auto.offset.store": False,
             "isolation.level": "read_committed",
         }
         # The offsets that it has read, by partition.
@@ -132,6 +135,9 @@ class GroupReader(Client):
         while not self.stopping.is_set():
             if (record := consumer.poll(0.1)) is not None and record.error() is None:
                 self.offsets[record.partition()].append(record.offset())
+                # The partition may have been revoked.
+                with suppress(KafkaException):
+                    consumer.store_offsets(record)
         consumer.close()
 
     def positions(self) -> set[tuple[int, int]]:
