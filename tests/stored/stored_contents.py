@@ -60,7 +60,9 @@ def _read(bootstrap: str) -> Contents:
             if has_consumer_groups:
                 for (group, name), setting in sorted(group_configs(first).items()):
                     found[f"config of group {group}: {name}"] = setting
-            for group, protocol in sorted((group["group_id"], group["protocol_type"]) for group in admin.list_groups()):
+            # One listing misses a group whose coordinator moves between the requests to two brokers.
+            listed = {(group["group_id"], group["protocol_type"]) for _ in range(3) for group in admin.list_groups()}
+            for group, protocol in sorted(listed):
                 if protocol == "share":
                     found[f"lag of share group {group}"] = share_group_lags(first, group)
                     continue
