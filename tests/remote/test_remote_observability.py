@@ -100,20 +100,25 @@ def test_failing_uploads_are_reported_until_they_succeed(
     topic.write(2)
 
     eventually("the disk forecast", lambda: report(site, "status")["remote_storage"]["disk_full"])
-    cause = "Cannot upload orders-0" if has_console else "see its log"
-    assert any(it.startswith("uploads of node 1 are failing") and cause in it for it in remote_findings(site))
-    remote, text = report(site, "status")["remote_storage"], chronik(site.cluster, "status")
-    assert remote["upload_lag_bytes"] == site.metric("chronik_remote_upload_lag_bytes") > MIB
-    assert f"ago on node 1: {cause}" in text
-    assert (str(directory.path) in text + json.dumps(remote)) == has_console
-    assert site.metric("chronik_remote_upload_overdue_seconds") > 0
-    assert site.metric('chronik_remote_errors_total{operation="put"}') > 0
-    if has_console:
-        assert cause in console(site, "overview")["overview"]["remote_storage"]["last_error"]["message"]
+    # The last error is that of an upload or of the cleanup, which both run into the file.
+    cause = "Cannot " if has_console else "see its log"
 
+    def check_reports() -> None:
+        assert any(it.startswith("uploads of node 1 are failing") and cause in it for it in remote_findings(site))
+        remote, text = report(site, "status")["remote_storage"], chronik(site.cluster, "status")
+        assert remote["upload_lag_bytes"] == site.metric("chronik_remote_upload_lag_bytes") > MIB
+        assert f"ago on node 1: {cause}" in text
+        assert (str(directory.path) in text + json.dumps(remote)) == has_console
+        assert site.metric("chronik_remote_upload_overdue_seconds") > 0
+        assert site.metric('chronik_remote_errors_total{operation="put"}') > 0
+        if has_console:
+            error = console(site, "overview")["overview"]["remote_storage"]["last_error"]
+            assert "Not a directory" in error["message"]
+
+    until_successful(check_reports)
     obstacle.unlink()
     await_value("the findings", lambda: remote_findings(site), [])
-    assert site.metric("chronik_remote_upload_overdue_seconds") == 0
+    await_value("the overdue time", lambda: site.metric("chronik_remote_upload_overdue_seconds"), 0)
 
 
 def test_node_without_the_url_is_reported(directory: Directory, new_site: Callable[..., Site]) -> None:
