@@ -76,8 +76,11 @@ fn every_message_matches_kafka() {
 
 #[test]
 fn every_message_and_version_is_in_the_golden_file() {
+    // Kafka does not have Chronik's own APIs.
+    let is_own = |name: &str| name.starts_with("AlterLink") || name.starts_with("DescribeLinks");
     let generated: BTreeSet<_> = message_types()
         .iter()
+        .filter(|message_type| !is_own(message_type.name))
         .flat_map(|message_type| {
             (message_type.min_version..=message_type.max_version).map(|version| (message_type.name, version))
         })
