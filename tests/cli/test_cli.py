@@ -119,8 +119,8 @@ def test_every_help_example_works(tool: Tool) -> None:
         if line.startswith("chronik node remove"):
             # This needs a cluster: see test_cli_clusters.py and tests/cluster/test_elastic.py.
             continue
-        if line.startswith("chronik link"):
-            # These need a source: see tests/link.
+        if line.startswith(("chronik link", "chronik remote")):
+            # These need a source or a bucket: see tests/link and tests/remote.
             continue
         if line.startswith("chronik console"):
             # This never exits: see test_cli_clusters.py.
