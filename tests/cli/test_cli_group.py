@@ -96,6 +96,8 @@ def test_partitions_are_shared_and_handed_over_on_interrupt(tool: Tool, assignor
         assert process.wait(TIMEOUT_S) == -signal.SIGINT
     assert "chronik" not in assignments(tool, group)
     assert tool.json("group", "describe", group)["partitions"][int(own)]["committed"] == 1
+    # librdkafka may hang if it is closed during a rebalance.
+    eventually("the other consumer has all partitions", lambda: has_shares(other=4))
     consumer.close()
 
 

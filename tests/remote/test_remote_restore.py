@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import itertools
+import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from brokers import EARLIEST, GROUP_KEY, LATEST, TOPIC_RESOURCE, Brokers, Error, await_value, error_code
@@ -157,17 +157,26 @@ def load_until_erased(site: Site, topics: list[RemoteTopic]) -> Iterator[list[Tr
             writer.begin()
             time.sleep(0.05)
 
-    with ThreadPoolExecutor(1) as pool:
-        load = pool.submit(run)
+    errors: list[Exception] = []
+
+    def run_until_erased() -> None:
         try:
-            yield writers
-        finally:
-            site.erase()
-            for writer in writers:
-                writer.is_abandoned.set()
-                writer.producer.purge()
-            error = load.exception()
-    assert isinstance(error, Abandoned | KafkaException), error
+            run()
+        except Exception as error:
+            errors.append(error)
+
+    # librdkafka may ignore the timeout of a call once its brokers are gone, so the thread may never end.
+    load = threading.Thread(target=run_until_erased, daemon=True)
+    load.start()
+    try:
+        yield writers
+    finally:
+        site.erase()
+        for writer in writers:
+            writer.is_abandoned.set()
+            writer.producer.purge()
+        load.join(10)
+    assert all(isinstance(error, Abandoned | KafkaException) for error in errors), errors
 
 
 def verify_prefix(site: Site, topic: RemoteTopic, writers: list[TransactionalWriter], uploaded_end: int) -> None:
