@@ -18,14 +18,15 @@ use super::world::World;
 
 /// The time limit for the cluster to start and create its topics.
 pub(super) const SET_UP_MS_MAX: u64 = 15_000;
-/// The time limit for a restore, during which the bucket has faults.
-const RESTORE_MS_MAX: u64 = 60_000;
+/// The time limit for a restore, during which the bucket has faults. One failed operation restarts its survey.
+const RESTORE_MS_MAX: u64 = 600_000;
 /// The time limit for convergence after the faults end. A broker that was offline for long regains its leaderships ten
 /// seconds after it returns.
 pub(super) const CONVERGENCE_MS_MAX: u64 = 15_000;
 /// The extra time for producers whose leader waits for earlier batches that will never arrive. This happens if their
-/// records were deleted and a power loss destroyed the brokers' producer state (ADR 14).
-const EARLIER_BATCHES_MS_MAX: u64 = 60_000;
+/// records were deleted and a power loss destroyed the brokers' producer state (ADR 14). The wait lasts a minute from
+/// the last election, which may be that of the preferred leader.
+const EARLIER_BATCHES_MS_MAX: u64 = 60_000 + CONVERGENCE_MS_MAX;
 
 /// The extra time for the quorum to reach its intended voters. A node must be active for ten seconds before it votes.
 const QUORUM_MS_MAX: u64 = 30_000;
@@ -293,7 +294,9 @@ impl World {
                         state.leader, state.isr
                     ));
                 }
-                if state.leader != state.replicas.first().copied() {
+                // A restored group rebalances until its old members expire, and keeps its coordinator meanwhile.
+                let may_stay = 0 < self.plan.start_ms() && &*topic.name == "__consumer_offsets";
+                if state.leader != state.replicas.first().copied() && !may_stay {
                     return Some(format!(
                         "{name} with the replicas {:?} is led by {:?}",
                         state.replicas, state.leader
