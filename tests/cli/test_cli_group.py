@@ -145,6 +145,9 @@ def test_consumer_protocol_group_is_described_and_its_blocking_member_is_named(t
 
         eventually("each has one", lambda: has_state("Stable", [slow, new], slow=1, new=1))
         assert findings() == []
+        # librdkafka may hang if it is closed during a rebalance.
+        new.unsubscribe()
+        eventually("one is left", lambda: has_state("Stable", [slow, new], slow=2) and len(slow.assignment()) == 2)
     eventually("the members have left", lambda: has_state("Empty", []))
     tool.text("group", "reset", group, "--topic", name, "--to", "end", "--yes")
     described = tool.json("group", "describe", group)
