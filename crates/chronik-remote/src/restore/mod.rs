@@ -10,7 +10,7 @@ pub use source::{Source, SourceError, check_cluster_id};
 
 /// The topics with the positions of groups. They come from an older checkpoint than the others.
 const POSITION_TOPICS: [&str; 2] = ["__consumer_offsets", "__share_group_state"];
-/// The topics that a restored cluster creates anew: it has other nodes, and no open transactions.
+/// The topics that a restored cluster recreates: it has other nodes, and no open transactions.
 const SKIPPED_TOPICS: [&str; 2] = ["__meta", "__transaction_state"];
 
 /// Whether a restore creates a topic.
