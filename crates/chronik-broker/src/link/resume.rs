@@ -1,5 +1,6 @@
 //! Restarts stopped mirrors.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_metadata::{Command, DeleteTopic, MetadataImage, MirrorImage, MirrorState, SetMirror};
@@ -32,6 +33,7 @@ impl Links {
         }
         let exists =
             |image: &MetadataImage, mirror: &MirrorImage| image.topic_by_id(mirror.topic_id.get()).is_some();
+        let named: BTreeSet<_> = named.iter().collect();
         let is_meant = |mirror: &&Arc<MirrorImage>| {
             named.contains(&mirror.topic)
                 || named.is_empty() && mirror.state() == MirrorState::Stopped && exists(&image, mirror)

@@ -310,13 +310,13 @@ impl Fetcher {
         for key in std::mem::take(&mut self.behind) {
             let Some(sent) = self.sent.get(&key).cloned() else { continue };
             let (session, log) = (Arc::clone(&self.session), sent.partition.log());
-            let counted = sent.with_part(&mut session.copier.0.lock(), |part| {
+            let counted = sent.part(&mut session.copier.0.lock()).and_then(|part| {
                 let source_end = Offset(part.source_offsets.2);
                 let is_waiting = !part.is_verified || log.log_end_offset() < source_end;
                 part.empty_count = part.empty_count.saturating_add(1);
                 (is_waiting && log.config().cleanup_policy.compact).then_some((part.empty_count, source_end))
             });
-            let Some((empty_count, source_end)) = counted.flatten() else { continue };
+            let Some((empty_count, source_end)) = counted else { continue };
             if empty_count < EMPTY_FETCHES_MAX || probes_left == 0 {
                 self.behind.insert(key);
                 continue;
@@ -325,12 +325,14 @@ impl Fetcher {
             probes_left -= 1;
             let is_gap = matches!(source_header(&session, &sent, sent.offset).await, Ok(None));
             let mut state = session.copier.0.lock();
-            if sent.with_part(&mut state, |part| part.empty_count = 0).is_none() || !is_gap {
+            let Some(part) = sent.part(&mut state) else { continue };
+            part.empty_count = 0;
+            if !is_gap {
                 self.behind.insert(key);
                 continue;
             }
             // The source has nothing left to compare the last batch with.
-            sent.with_part(&mut state, |part| (part.is_verified, part.problem) = (true, None));
+            (part.is_verified, part.problem) = (true, None);
             state.mark_changed(key);
             drop(state);
             if log.log_end_offset() < source_end {
@@ -411,11 +413,7 @@ impl Fetcher {
 }
 
 impl Sent {
-    /// Changes the partition's state, unless it was unassigned or has begun another epoch.
-    fn with_part<T>(&self, state: &mut State, change: impl FnOnce(&mut Part) -> T) -> Option<T> {
-        self.part(state).map(change)
-    }
-
+    /// The partition's state, unless it was unassigned or has begun another epoch.
     fn part<'a>(&self, state: &'a mut State) -> Option<&'a mut Part> {
         let part = state.parts.get_mut(&self.partition.key())?;
         (part.epoch == self.epoch && part.assignment.as_ref() == Some(&self.assignment)).then_some(part)

@@ -1,0 +1,95 @@
+//! The metadata batch that promotes mirrors, and the failover, which consists of that batch alone.
+
+use std::sync::Arc;
+
+use chronik_metadata::{
+    BeginLeaderEpoch, Command, MetadataImage, MirrorImage, MirrorState, PartitionKey, SetMirror,
+};
+
+use super::Driver;
+use super::look::Ends;
+use crate::link::source::View;
+
+/// How long the source is watched for records that arrive after the promotion.
+const WATCH_MS: i64 = 10 * 60 * 1000;
+/// How far the leader epochs are raised if the source's are unknown.
+const UNKNOWN_EPOCHS_MARGIN: i32 = 10_000;
+
+impl Driver<'_> {
+    /// Promotes the mirrors as they are, and returns what they may lack.
+    pub(super) async fn fail_over(&self) -> Result<Vec<String>, String> {
+        let (reports, image, mut warnings) =
+            (self.links.reports(self.session, None).await, self.links.image(), Vec::new());
+        let mut caught_up = Vec::new();
+        for topic in self.topics.iter().filter_map(|name| image.topic(name)) {
+            for (index, _) in topic.partitions() {
+                let name = format!("{}-{index}", topic.name);
+                let Some(found) = reports.partition(&topic.name, index.get()) else {
+                    warnings.push(format!("{name} has no leader here, so it is unknown what it lacks"));
+                    continue;
+                };
+                let (end, source_end) = (found.log_end_offset, found.source_end_offset);
+                if 0 <= found.first_unstable_offset {
+                    let first = found.first_unstable_offset;
+                    let text = format!(
+                        "{name} has an open transaction at offset {first}, which is aborted here but may be committed elsewhere"
+                    );
+                    warnings.insert(0, text);
+                }
+                if end < source_end {
+                    warnings.push(format!(
+                        "{name} lacks at least the {} records from offset {end}",
+                        source_end - end
+                    ));
+                } else {
+                    caught_up.push(format!("{name} may lack records from offset {end} on"));
+                }
+            }
+        }
+        // The list may be cut off, so the known losses come first.
+        warnings.append(&mut caught_up);
+        if !self.request.validate_only {
+            self.commit(None).await?;
+        }
+        Ok(warnings)
+    }
+
+    /// Proposes the batch that promotes the mirrors. Their leader epochs become higher than the source's, so that
+    /// clients that have seen those accept this cluster's metadata.
+    pub(super) async fn commit(&self, source: Option<(&View, &Ends)>) -> Result<(), String> {
+        let plan = |image: &MetadataImage| {
+            let mut commands: Vec<Command> = Vec::new();
+            for mut mirror in self.mirrors(image)? {
+                let Some(topic) = image.topic(&mirror.topic) else { continue };
+                for (index, state) in topic.partitions() {
+                    let at_source = source.and_then(|(view, _)| view.leader(&topic.name, index.get()));
+                    let own = state.leader_epoch.get();
+                    let highest =
+                        at_source.map_or(own.saturating_add(UNKNOWN_EPOCHS_MARGIN), |it| own.max(it.1));
+                    let leader_epoch = highest.saturating_add(1);
+                    commands.push(
+                        BeginLeaderEpoch {
+                            partition: PartitionKey { topic_id: topic.id, index }.into(),
+                            leader_epoch,
+                        }
+                        .into(),
+                    );
+                    mirror.promoted_epochs.push(leader_epoch);
+                    if let Some((_, ends)) = source {
+                        let end = ends.get(&(Arc::clone(&topic.name), index.get()));
+                        mirror
+                            .promoted_offsets
+                            .push(*end.ok_or("a partition was added just now; repeat the promotion")?);
+                    }
+                }
+                mirror.set_state(MirrorState::Promoted);
+                let deadline_ms = source.map_or(0, |_| self.links.now().wall.get() + WATCH_MS);
+                let mirror =
+                    MirrorImage { deadline_ms, reason: String::new(), may_truncate: false, ..mirror };
+                commands.push(SetMirror { mirror, removes: false }.into());
+            }
+            Ok(commands)
+        };
+        self.links.change(plan).await
+    }
+}

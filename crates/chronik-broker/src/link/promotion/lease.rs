@@ -1,0 +1,152 @@
+//! Holds mirrors in the state `promoting`, with the DENY at the source if that is requested, and releases them if the
+//! promotion fails.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+
+use chronik_metadata::{MetadataImage, MirrorImage, MirrorState, SetMirror};
+use chronik_types::ErrorCode;
+use futures_util::future::{Either, select};
+
+use super::Obstacle::{self, Permanent};
+use super::{Driver, POLL_MS, SOURCE_WAIT_MS};
+use crate::link::source::View;
+use crate::link::{Links, Session, deny};
+
+/// The time after its last sign of life at which the controller ends a promotion. It is renewed after a third of that.
+const LEASE_MS: i64 = 12_000;
+
+impl Links {
+    /// Returns the mirrors of failed promotions to `mirroring`, and removes their DENY from the source.
+    pub(in crate::link) async fn end_promotions(
+        &self,
+        session: &Session,
+        is_failed: &(impl Fn(&MirrorImage) -> bool + Sync),
+    ) -> Result<(), String> {
+        let (link, is_failed) =
+            (&session.link.name, |it: &MirrorImage| it.state() != MirrorState::Promoted && is_failed(it));
+        let resume = |mirror: &mut MirrorImage| {
+            if is_failed(mirror) {
+                if mirror.state() == MirrorState::Promoting {
+                    mirror.set_state(MirrorState::Mirroring);
+                }
+                // The deadline stays until the DENY is removed, so that the controller tries that again.
+                mirror.may_truncate = false;
+                mirror.deadline_ms = if mirror.denies_writes { mirror.deadline_ms } else { 0 };
+            }
+        };
+        self.update_mirrors(link, resume).await?;
+        let is_denied = |mirror: &MirrorImage| {
+            is_failed(mirror) && mirror.denies_writes && mirror.state() != MirrorState::Promoting
+        };
+        let (mut denied, mut acls) = (BTreeSet::new(), Vec::new());
+        for mirror in self.image().mirrors_of(link).filter(|it| is_denied(it)) {
+            denied.insert(mirror.topic.clone());
+            acls.extend(deny::added_acls(mirror));
+        }
+        if denied.is_empty() {
+            return Ok(());
+        }
+        let remove =
+            async { deny::remove(session, &session.source.view(Some(Vec::new())).await?.origin, acls).await };
+        self.within(SOURCE_WAIT_MS, remove).await?;
+        let clear = |mirror: &mut MirrorImage| {
+            if is_denied(mirror) && denied.contains(&mirror.topic) {
+                (mirror.denies_writes, mirror.allows_everyone, mirror.deadline_ms) = (false, false, 0);
+            }
+        };
+        self.update_mirrors(link, clear).await
+    }
+}
+
+impl Driver<'_> {
+    /// Makes the mirrors `promoting`, and denies writes to the source if that is requested.
+    pub(super) async fn begin(&mut self, view: &View) -> Result<(), Obstacle> {
+        if !self.request.denies_writes {
+            return self.hold(&BTreeSet::new()).await;
+        }
+        let existing = deny::denied_topics(self.session, &view.origin).await.map_err(Permanent)?;
+        let denied = self.topics.iter().filter(|topic| !existing.contains(*topic)).cloned().collect();
+        self.hold(&denied).await?;
+        let acls = denied.iter().map(|topic| deny::deny_of(topic)).collect();
+        deny::add(self.session, &view.origin, acls).await.map_err(Permanent)
+    }
+
+    /// Allows everything but writes again on the topics that were open to everyone until they got the DENY.
+    pub(super) async fn restore_access(&self) -> Result<(), String> {
+        let (session, mirrors) = (self.session, self.mirrors(&self.links.image())?);
+        let view = session.source.view(Some(self.topics.clone())).await?;
+        let is_locked = |mirror: &MirrorImage| {
+            let code = view.topics.get(&*mirror.topic).map(|topic| topic.error_code);
+            mirror.denies_writes && code == Some(ErrorCode::TopicAuthorizationFailed.code())
+        };
+        let locked = mirrors.into_iter().filter(is_locked).map(|it| it.topic).collect();
+        let topics = deny::without_other_acls(session, &view.origin, locked).await?;
+        let mark = |mirror: &mut MirrorImage| mirror.allows_everyone |= topics.contains(&mirror.topic);
+        self.links.update_mirrors(&session.link.name, mark).await?;
+        deny::add(session, &view.origin, topics.iter().map(|topic| deny::allow_of(topic)).collect()).await
+    }
+
+    pub(super) async fn renew_lease(&mut self) -> Result<(), Obstacle> {
+        if self.lease_ms.is_some_and(|lease_ms| lease_ms - self.links.now().wall.get() < LEASE_MS * 2 / 3) {
+            self.hold(&BTreeSet::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for work that may take longer than the lease.
+    pub(super) async fn while_renewing<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Obstacle> {
+        let (links, mut work) = (self.links, pin!(work));
+        loop {
+            let outcome = match select(work.as_mut(), pin!(links.cluster.sleep_ms(POLL_MS))).await {
+                Either::Left((outcome, _)) => Some(outcome),
+                Either::Right(_) => None,
+            };
+            self.renew_lease().await?;
+            if let Some(outcome) = outcome {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Makes the mirrors `promoting` for another lease, and records that the `denied` ones get the DENY.
+    async fn hold(&mut self, denied: &BTreeSet<String>) -> Result<(), Obstacle> {
+        let deadline_ms = self.links.now().wall.get() + LEASE_MS;
+        let plan = |image: &MetadataImage| {
+            let hold = |mut mirror: MirrorImage| {
+                mirror.set_state(MirrorState::Promoting);
+                mirror.denies_writes |= denied.contains(&mirror.topic);
+                SetMirror {
+                    mirror: MirrorImage { deadline_ms, may_truncate: false, ..mirror },
+                    removes: false,
+                }
+                .into()
+            };
+            Ok(self.mirrors(image)?.into_iter().map(hold).collect())
+        };
+        self.links.change(plan).await.map_err(Permanent)?;
+        self.lease_ms = Some(deadline_ms);
+        Ok(())
+    }
+
+    /// The mirrors of the promotion, if it can still go on. It takes them over from another promotion at its beginning.
+    pub(super) fn mirrors(&self, image: &MetadataImage) -> Result<Vec<MirrorImage>, String> {
+        let check = |name: &String| {
+            let mirror = image.topic(name).and_then(|topic| image.read_only_mirror(topic));
+            let mirror =
+                mirror.ok_or_else(|| format!("topic '{name}' was promoted or deleted by another request"))?;
+            let is_held =
+                mirror.state() == MirrorState::Promoting && Some(mirror.deadline_ms) == self.lease_ms;
+            if mirror.state() == MirrorState::Stopped && !self.request.is_failover {
+                Err(format!("topic '{name}' is stopped, because {}", mirror.reason))
+            } else if self.lease_ms.is_some() && !is_held {
+                Err(format!(
+                    "the promotion of '{name}' was interrupted by another one, or has stalled; repeat it"
+                ))
+            } else {
+                Ok(MirrorImage::clone(mirror))
+            }
+        };
+        self.topics.iter().map(check).collect()
+    }
+}
