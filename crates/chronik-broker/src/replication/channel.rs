@@ -339,7 +339,7 @@ mod tests {
         // Nothing is ever sent, so `recv_timeout` acts as a sleep.
         let (_silent, receiver) = mpsc::channel::<()>();
         for held in 0..2 {
-            let catch_up = fetchers.assign(key(), leader, epoch);
+            let catch_up = fetchers.assign(key(), leader, epoch, false);
             let channels = [ChannelKind::CatchUp, ChannelKind::Main].map(|kind| catch_up.sibling(kind));
             {
                 let channel = catch_up.sibling(begins_in);

@@ -2,6 +2,8 @@
 //!
 //! Each of the `num.replica.fetchers` fetchers has a catch-up channel and a main channel. All share one initial sync
 //! channel. Channels are locked in the order in which partitions pass through them: initial sync, catch-up, main.
+//!
+//! Mirrors have a fetcher of their own, so that local producers do not wait for the large responses of a link's catch-up.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +19,8 @@ use super::{Key, ReplicaFetchers};
 use crate::peer::{PeerChannel, REPLICA_FETCHERS_MAX};
 
 const NUM_REPLICA_FETCHERS: &str = "num.replica.fetchers";
+/// The number of the fetcher for mirrors, which is the last one.
+const MIRROR_FETCHER: u8 = REPLICA_FETCHERS_MAX;
 
 /// The kinds of [`PeerChannel`] that carry replica fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +39,8 @@ pub(super) struct LeaderChannels {
     pub(super) has_failed: AtomicBool,
     assigned_count: AtomicUsize,
     initial_sync: Mutex<ChannelState>,
-    catch_up: [Mutex<ChannelState>; REPLICA_FETCHERS_MAX as usize],
-    main: [Mutex<ChannelState>; REPLICA_FETCHERS_MAX as usize],
+    catch_up: [Mutex<ChannelState>; MIRROR_FETCHER as usize + 1],
+    main: [Mutex<ChannelState>; MIRROR_FETCHER as usize + 1],
 }
 
 impl LeaderChannels {
@@ -59,11 +63,16 @@ impl LeaderChannels {
         self.channel(ChannelKind::CatchUp, u8::try_from(turn).unwrap_or(0))
     }
 
+    /// Returns the catch-up channel for mirrors. A promotion begins a new leader epoch, which assigns them again.
+    pub(super) fn assign_mirror(self: &Arc<Self>) -> Channel {
+        self.channel(ChannelKind::CatchUp, MIRROR_FETCHER)
+    }
+
     /// Returns all channels.
     pub(super) fn all(self: &Arc<Self>) -> impl Iterator<Item = Channel> {
         let of_fetcher =
             |fetcher| [ChannelKind::Main, ChannelKind::CatchUp].map(|kind| self.channel(kind, fetcher));
-        (0..REPLICA_FETCHERS_MAX).flat_map(of_fetcher).chain([self.channel(ChannelKind::InitialSync, 0)])
+        (0..=MIRROR_FETCHER).flat_map(of_fetcher).chain([self.channel(ChannelKind::InitialSync, 0)])
     }
 
     fn channel(self: &Arc<Self>, kind: ChannelKind, fetcher: u8) -> Channel {
@@ -76,7 +85,7 @@ impl LeaderChannels {
 pub(super) struct Channel {
     pub(super) leader: Arc<LeaderChannels>,
     pub(super) kind: ChannelKind,
-    /// Below [`REPLICA_FETCHERS_MAX`].
+    /// At most [`MIRROR_FETCHER`].
     fetcher: u8,
 }
 
@@ -133,6 +142,9 @@ impl ReplicaFetchers {
         }
         let _blocked = self.blocked.lock();
         for (key, followed) in self.followed.lock().iter_mut() {
+            if followed.catch_up.fetcher == MIRROR_FETCHER {
+                continue;
+            }
             let next = followed.catch_up.leader.assign(count);
             if next.fetcher != followed.catch_up.fetcher
                 && let Some(position) = followed.catch_up.remove_from_fetcher(key)

@@ -114,13 +114,11 @@ impl ReplicaFetchers {
     }
 
     /// Records that a partition is followed, and returns the catch-up channel of its fetcher.
-    fn assign(&self, key: Key, leader: NodeId, leader_epoch: LeaderEpoch) -> Channel {
-        let catch_up = self
-            .leaders
-            .lock()
-            .entry(leader)
-            .or_insert_with(|| LeaderChannels::new(leader))
-            .assign(self.fetcher_count());
+    fn assign(&self, key: Key, leader: NodeId, leader_epoch: LeaderEpoch, is_mirror: bool) -> Channel {
+        let channels =
+            Arc::clone(self.leaders.lock().entry(leader).or_insert_with(|| LeaderChannels::new(leader)));
+        let catch_up =
+            if is_mirror { channels.assign_mirror() } else { channels.assign(self.fetcher_count()) };
         catch_up.leader.partition_count.fetch_add(1, Ordering::Relaxed);
         self.followed.lock().insert(key, Followed { catch_up: catch_up.clone(), leader_epoch });
         catch_up
@@ -246,7 +244,7 @@ impl ReplicaFetchers {
         {
             partition.flush_initial_sync(None, 0);
         }
-        let catch_up = self.assign(key, leader, state.leader_epoch);
+        let catch_up = self.assign(key, leader, state.leader_epoch, image.read_only_mirror(topic).is_some());
         let entry = self.initial_syncs.enter(key, state, self.cluster.node_id());
         let Placement::Into(kind) = entry else { return None };
         self.follow_in(image, &catch_up.sibling(kind), key, position);

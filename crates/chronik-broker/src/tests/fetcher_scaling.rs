@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_disk::{Fault, FaultRule, Operation};
 use chronik_metadata::{
-    AssignPartition, ConfigResource, CreateTopic, SetConfig, SetPartitionLeader, UpdateIsr,
+    AssignPartition, BeginLeaderEpoch, Command, ConfigResource, CreateTopic, LinkImage, MirrorImage,
+    MirrorState, PartitionKey, SetConfig, SetLink, SetMirror, SetPartitionLeader, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::fetch_request::FetchPartition;
@@ -134,6 +135,15 @@ fn create_with_isr(
     configs: &[(&str, &str)],
     isr: &[NodeId],
 ) {
+    apply(fixture, creation(topic_id, partition_count, configs, isr));
+}
+
+fn creation(
+    topic_id: TopicId,
+    partition_count: i32,
+    configs: &[(&str, &str)],
+    isr: &[NodeId],
+) -> Vec<Command> {
     let mut topic = CreateTopic::new(format!("topic-{}", topic_id.0).as_str(), topic_id, partition_count, 2);
     topic.configs.extend(configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
     let mut commands = vec![topic.into()];
@@ -142,7 +152,7 @@ fn create_with_isr(
         commands.push(SetPartitionLeader::new(topic_id, index, Some(NodeId(2))).into());
         commands.push(UpdateIsr::new(topic_id, index, isr, None).into());
     }
-    apply(fixture, commands);
+    commands
 }
 
 fn set_config(fixture: &Fixture, name: &str, value: &str) {
@@ -217,6 +227,42 @@ fn partitions_are_spread_evenly_over_the_configured_fetchers() {
         leader.settle();
         assert_eq!(leader.spread(), vec![48 / count; count]);
     }
+}
+
+#[test]
+fn mirror_has_its_own_fetcher_until_it_is_promoted() {
+    let (fixture, leader) = follower(BrokerConfig { num_replica_fetchers: 2, ..BrokerConfig::default() });
+    let set_mirror = |version, state: MirrorState| {
+        let (topic, link) = (format!("topic-{}", OTHER.0), "old".to_owned());
+        let mirror = MirrorImage {
+            topic,
+            link,
+            version,
+            topic_id: OTHER.into(),
+            state: state.into(),
+            ..MirrorImage::default()
+        };
+        Command::from(SetMirror { mirror, removes: false })
+    };
+    let link = LinkImage { name: "old".to_owned(), revision: 1, ..LinkImage::default() };
+    apply(&fixture, vec![SetLink { link, ..SetLink::default() }.into()]);
+    create(&fixture, BUSY, 4, &[]);
+    let mut commands = creation(OTHER, 3, &[], &[2, 1].map(NodeId));
+    commands.push(set_mirror(0, MirrorState::Mirroring));
+    apply(&fixture, commands);
+    leader.settle();
+    assert_eq!(leader.spread(), [2, 2, 3]);
+    set_config(&fixture, "num.replica.fetchers", "1");
+    leader.settle();
+    assert_eq!(leader.spread(), [4, 3]);
+
+    let begin_epoch = |index| {
+        let partition = PartitionKey { topic_id: OTHER, index: PartitionIndex(index) }.into();
+        BeginLeaderEpoch { partition, leader_epoch: 9 }.into()
+    };
+    apply(&fixture, (0..3).map(begin_epoch).chain([set_mirror(1, MirrorState::Promoted)]).collect());
+    leader.settle();
+    assert_eq!(leader.spread(), [7]);
 }
 
 #[test]
