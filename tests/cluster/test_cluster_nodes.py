@@ -1086,6 +1086,27 @@ def test_followers_connect_although_clients_have_reached_max_connections(binary:
             await_same_segments(cluster.nodes, "orders", 0)
 
 
+def test_all_channels_of_the_peers_connect_although_clients_have_reached_max_connections(binary: Path) -> None:
+    """Share groups, dead-letter queues and links have connections of their own, besides those of replication."""
+    no_topics = wire.compact_string("group") + wire.compact_array() + wire.NO_TAGS
+    first_requests = {
+        "Fetch": (wire.FETCH, 10, wire.fetch_body("absent", 0, 0)),
+        "Produce": (wire.PRODUCE, 7, wire.produce_body("absent", wire.batch(b"value").encode())),
+        "ReadShareGroupState": (84, 0, wire.NO_TAGS + no_topics),
+        "DescribeLinks": (32001, 0, wire.NO_TAGS + wire.compact_string(None) + b"\0\1\1" + wire.NO_TAGS),
+    }
+    with Cluster(binary, settings={"CHRONIK_MAX_CONNECTIONS": "5"}) as cluster, contextlib.ExitStack() as connections:
+        cluster.start()
+        node = cluster.nodes[0]
+        for _ in range(10):
+            connections.enter_context(socket.create_connection((node.host, node.port)))
+        # One peer has at most 23 channels.
+        for name, (key, version, body) in [*first_requests.items()] * 6:
+            peer = connections.enter_context(wire.Connection(node.bootstrap))
+            peer.frame(wire.i16(key) + wire.i16(version) + wire.i32(1) + wire.string("chronik-replica-fetcher") + body)
+            assert peer.socket.recv(4), f"the connection for {name} was closed"
+
+
 def test_node_changes_its_address_while_the_others_run(cluster: Cluster) -> None:
     with cluster.nodes[0].connect() as connection:
         expect("create", create_topics(connection, {"kept": (3, 3)})["kept"], (0, None))

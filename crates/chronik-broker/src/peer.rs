@@ -50,6 +50,16 @@ pub enum PeerChannel {
     LinkRefresh,
 }
 
+impl PeerChannel {
+    /// The number of channels to one broker with this many fetchers. A new channel must be counted here, so that a
+    /// connection is reserved for it.
+    pub const fn count(fetcher_count: u8) -> usize {
+        const UNNUMBERED_COUNT: usize = 11;
+        // Mirrors have a fetcher of their own.
+        2 * (fetcher_count as usize + 1) + VERIFICATION_CHANNELS + SHARE_STATE_CHANNELS + UNNUMBERED_COUNT
+    }
+}
+
 /// The number of requests that one broker may have in flight to the share coordinators of another.
 pub(crate) const SHARE_STATE_CHANNELS: usize = 4;
 

@@ -37,9 +37,6 @@ pub const REQUESTS_PER_TURN_MAX: usize = 64;
 /// The bytes that one connection may read before it yields the thread.
 pub const BYTES_PER_TURN_MAX: usize = 4 * 1024 * 1024;
 
-/// The connections reserved for each other node: one per replication channel, plus some that are being replaced.
-pub const NODE_CONNECTIONS_PER_PEER: usize = 8;
-
 /// The maximum number of unauthenticated connections. A new one evicts the oldest, so that silent connections cannot
 /// lock clients out.
 pub const UNAUTHENTICATED_MAX: usize = 4_096;

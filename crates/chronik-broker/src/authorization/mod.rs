@@ -34,7 +34,7 @@ const ALWAYS_ENFORCED: [ApiKey; 5] = [
     ApiKey::AlterClientQuotas,
 ];
 /// The inter-node APIs. An authenticated cluster node may use these and no others.
-const NODE_APIS: [ApiKey; 16] = [
+pub(crate) const NODE_APIS: [ApiKey; 16] = [
     ApiKey::ApiVersions,
     ApiKey::Fetch,
     ApiKey::ListOffsets,

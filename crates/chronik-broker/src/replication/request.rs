@@ -11,6 +11,7 @@ use chronik_replication::{FetchPlan, FetchPosition};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 use super::Key;
+use crate::authorization::NODE_APIS;
 use crate::partition::LeaderResponse;
 use crate::peer::CLIENT_ID;
 
@@ -31,17 +32,7 @@ const NO_SESSION: i32 = -1;
 /// bytes are needed. Kafka clients start with `ApiVersions`, and use other client ids.
 pub fn is_from_node(beginning: &[u8]) -> Option<bool> {
     let api_key = ApiKey::from_key(i16::from_be_bytes(*beginning.first_chunk()?));
-    if !matches!(
-        api_key,
-        Some(
-            ApiKey::Fetch
-                | ApiKey::ListOffsets
-                | ApiKey::AddPartitionsToTxn
-                | ApiKey::WriteTxnMarkers
-                | ApiKey::ListTransactions
-                | ApiKey::DescribeLogDirs
-        )
-    ) {
+    if !api_key.is_some_and(|key| key != ApiKey::ApiVersions && NODE_APIS.contains(&key)) {
         return Some(false);
     }
     // The client id follows the API key, the version and the correlation id.

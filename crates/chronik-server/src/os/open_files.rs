@@ -4,10 +4,11 @@
 //! metrics. Clients and logs share the rest, each with its own limit, so that neither can starve the other or use the
 //! reserve.
 //!
-//! Example: with a limit of 1,024, a node of a three-node cluster reserves 300. Of the other 724, clients may use 543,
-//! and logs keep 45 files open for appending and 90 for reading. Unsent responses may hold another 45 deleted segments.
+//! Example: with a limit of 1,024, a node of a three-node cluster reserves 360. Of the other 664, clients may use 498,
+//! and logs keep 41 files open for appending and 82 for reading. Unsent responses may hold another 41 deleted segments.
 
-use chronik_net::{ADMISSION_QUEUE_MAX, NODE_CONNECTIONS_PER_PEER};
+use chronik_broker::PeerChannel;
+use chronik_net::ADMISSION_QUEUE_MAX;
 
 /// HTTP connections served at once. Further connections wait to be accepted.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
@@ -19,8 +20,10 @@ pub(crate) const HANDSHAKES_MAX: usize = 32;
 
 /// Standard streams, listening sockets, the runtimes, the metadata log, locks, checkpoints and journals.
 const OWN: u64 = 64;
-/// Outgoing connections per peer: Raft messages, a snapshot, forwarded requests and replication.
-const OPENED_PER_PEER: u64 = 10;
+/// Outgoing Raft port connections per peer: its messages, a snapshot and forwarded requests.
+const OPENED_PER_PEER: usize = 4;
+/// Incoming Kafka port connections per peer that are about to be replaced.
+const REPLACED_PER_PEER: usize = 2;
 /// Clients get this many quarters of the remainder.
 const QUARTERS_FOR_CLIENTS: u64 = 3;
 /// Logs keep the remainder divided by this open for appending, and twice as many for reading.
@@ -61,12 +64,7 @@ impl FileShares {
 
 /// The Kafka port connections that are reserved for each peer, which is assumed to run `fetcher_count` fetchers too.
 pub(crate) fn node_connections_per_peer(fetcher_count: u8) -> usize {
-    NODE_CONNECTIONS_PER_PEER + for_further_fetchers(fetcher_count)
-}
-
-/// Each fetcher after the first adds a main and a catch-up connection.
-fn for_further_fetchers(fetcher_count: u8) -> usize {
-    2 * usize::from(fetcher_count.saturating_sub(1))
+    PeerChannel::count(fetcher_count) + REPLACED_PER_PEER
 }
 
 fn for_peers(peer_count: usize, fetcher_count: u8) -> u64 {
@@ -74,7 +72,7 @@ fn for_peers(peer_count: usize, fetcher_count: u8) -> u64 {
         return 0;
     }
     let incoming = CONNECTIONS_PER_PEER_MAX + node_connections_per_peer(fetcher_count);
-    let each = to_u64(incoming + for_further_fetchers(fetcher_count)) + OPENED_PER_PEER;
+    let each = to_u64(incoming + OPENED_PER_PEER + PeerChannel::count(fetcher_count));
     to_u64(peer_count) * each + to_u64(HANDSHAKES_MAX + ADMISSION_QUEUE_MAX)
 }
 
@@ -93,7 +91,7 @@ mod tests {
             (clients, logs)
         };
         assert_eq!(shares(None, 2), (usize::MAX, usize::MAX));
-        assert_eq!(shares(Some(1_024), 2), (543, 45));
+        assert_eq!(shares(Some(1_024), 2), (498, 41));
         assert_eq!(shares(Some(1_024), 0), (672, 56));
         assert_eq!(shares(Some(1), 2), (1, LOG_FILES_MIN));
         for (max, peer_count) in [(1_024, 0), (1_024, 2), (4_096, 8), (1_048_576, 100)] {
