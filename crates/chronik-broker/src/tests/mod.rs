@@ -34,6 +34,7 @@ mod initial_sync;
 mod lagging_apply;
 pub(crate) mod leadership;
 mod limits;
+mod links;
 mod list_offsets;
 mod log_dirs;
 mod lost_brokers;

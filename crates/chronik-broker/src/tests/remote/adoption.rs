@@ -7,15 +7,18 @@ use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, T
 
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS, code};
 use crate::clock::Clock as _;
-use crate::partition::marker_batch;
+use crate::partition::{Partition, marker_batch};
 
 /// Makes the replica lose its records from an offset on, and elects it again.
 fn lose_from(setup: &Setup, offset: i64) {
-    setup.set_leader(false);
-    let partition = setup.fixture.partition(TOPIC, 0);
+    lose_of(setup, &setup.fixture.partition(TOPIC, 0), offset);
+}
+
+fn lose_of(setup: &Setup, partition: &Partition, offset: i64) {
+    setup.set_leader_of(partition, false);
     partition.log().truncate_to(setup.fixture.clock.now(), Offset(offset)).unwrap();
     partition.set_follower_high_watermark(Offset(offset));
-    setup.set_leader(true);
+    setup.set_leader_of(partition, true);
 }
 
 #[test]
@@ -64,6 +67,26 @@ fn empty_tiered_leader_serves_without_downloading_records() {
     setup.pass(1_000);
     setup.append(1);
     assert_eq!((setup.local_offsets(), setup.consume(5)), (5..6, vec![5]));
+}
+
+#[test]
+fn tiered_leader_does_not_wait_for_the_downloads_of_other_topics() {
+    // More than may download at once.
+    const OTHER_COUNT: i32 = 20;
+    let setup = Setup::new(&TIERED);
+    setup.fixture.create_topic("other", OTHER_COUNT, &[]);
+    setup.append(5);
+    for index in 0..OTHER_COUNT {
+        setup.fixture.append("other", index, &[setup.now_ms()], BatchOptions::default());
+    }
+    setup.pass(EVICTION_MS);
+    setup.set_down(true);
+    (0..OTHER_COUNT).for_each(|index| lose_of(&setup, &setup.fixture.partition("other", index), 0));
+    setup.pass(500);
+    lose_from(&setup, 0);
+    setup.pass(1_000);
+    assert_eq!(setup.fixture.partition(TOPIC, 0).adopts_in(), None);
+    assert_eq!(setup.fixture.broker.remote.stats().unwrap().adopting_count, OTHER_COUNT as usize);
 }
 
 #[test]

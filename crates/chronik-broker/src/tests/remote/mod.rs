@@ -19,13 +19,14 @@ use chronik_protocol::records::{BatchIter, BatchOptions};
 use chronik_remote::{
     Bucket, BucketDone, BucketError, BucketErrorKind, Listed, MemoryBucket, PutMode, Store,
 };
-use chronik_types::{ErrorCode, PartitionIndex};
+use chronik_types::ErrorCode;
 
 use super::leadership::apply;
 use super::{Fixture, NODE, Pending, code, take_response};
 use crate::clock::Clock as _;
 use crate::config::{BrokerConfig, RemoteConfig};
 use crate::node::Task;
+use crate::partition::Partition;
 
 const TOPIC: &str = "a";
 const UPLOAD_INTERVAL_MS: u64 = 10_000;
@@ -146,11 +147,12 @@ impl Setup {
     }
 
     fn set_leader(&self, leads: bool) {
-        let id = self.fixture.partition(TOPIC, 0).topic_id;
-        apply(
-            &self.fixture,
-            vec![SetPartitionLeader::new(id, PartitionIndex(0), leads.then_some(NODE)).into()],
-        );
+        self.set_leader_of(&self.fixture.partition(TOPIC, 0), leads);
+    }
+
+    fn set_leader_of(&self, partition: &Partition, leads: bool) {
+        let election = SetPartitionLeader::new(partition.topic_id, partition.index, leads.then_some(NODE));
+        apply(&self.fixture, vec![election.into()]);
     }
 
     /// Lets time pass until a request is complete.

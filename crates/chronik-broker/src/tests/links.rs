@@ -1,0 +1,41 @@
+//! The requests for links.
+
+use chronik_protocol::messages::{
+    AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
+};
+use chronik_protocol::records::BatchOptions;
+use chronik_types::ErrorCode;
+
+use super::{Fixture, Pending, code, take_response};
+use crate::node::Task;
+
+#[test]
+fn requests_above_the_limit_are_refused_while_other_clients_and_brokers_are_served() {
+    let fixture = Fixture::new();
+    fixture.create_topic("a", 1, &[]);
+    let describe =
+        |is_local| fixture.send(0, &DescribeLinksRequest { name: None, is_local, ..Default::default() });
+    let error_of = |pending: &Pending| code(take_response::<DescribeLinksResponse>(pending, 0).error_code);
+    let complete = |pending: &[Pending]| {
+        for _ in 0..1_000 {
+            if pending.iter().all(|it| it.lock().is_some()) {
+                break;
+            }
+            fixture.run(Task::Link);
+            fixture.run(Task::Apply);
+        }
+        assert!(pending.iter().all(|it| error_of(it) == ErrorCode::None));
+    };
+
+    // Requests stay in progress until the links' task runs.
+    let mut admitted: Vec<_> = (0..256).map(|_| describe(false)).collect();
+    assert_eq!(error_of(&describe(false)), ErrorCode::ThrottlingQuotaExceeded);
+    let alter = fixture.send(0, &AlterLinkRequest { name: "old".to_owned(), ..Default::default() });
+    let refusal: AlterLinkResponse = take_response(&alter, 0);
+    assert_eq!(code(refusal.error_code), ErrorCode::ThrottlingQuotaExceeded);
+    assert!(refusal.error_message.unwrap().contains("256 link requests"));
+    assert_eq!(fixture.append("a", 0, &[1], BatchOptions::default()), 0);
+    admitted.push(describe(true));
+    complete(&admitted);
+    complete(&[describe(false)]);
+}
