@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from brokers import Brokers
+from brokers import Brokers, await_value
 from remote_site import COMMON_CONFIGS, CONFIGS, Site, kafka_with_tiering
 from remote_storage import Directory, S3Prefix, Storage
 from remote_topic import TIERED, RemoteTopic
@@ -95,7 +95,10 @@ def shared_site(binary: Path, schemas: Schemas, s3: S3Server, proxy: S3Proxy, re
 @pytest.fixture
 def site(shared_site: Site) -> Iterator[Site]:
     """The three nodes, running and in sync. A test may leave nodes stopped; its topics are deleted."""
-    yield shared_site.start()
+    shared_site.start()
+    # After each start, a node uploads nothing until it has read the bucket's owner. A fault would prevent that.
+    await_value("the nodes that may upload", lambda: shared_site.metric("chronik_remote_writable"), 3)
+    yield shared_site
     shared_site.start(1, 2, 3)
     names = [it["Name"] for it in shared_site.call("Metadata", 12, {"Topics": None})["Topics"]]
     topics = [{"Name": name} for name in names if not name.startswith("__")]

@@ -88,7 +88,7 @@ class Site(Brokers):
         return self.cluster.nodes[number - 1]
 
     def start(self, *numbers: int) -> Site:
-        """Start these nodes, and wait until they serve. By default, start all and wait until they are in sync."""
+        """Start these nodes, and wait until they serve. By default, start all and wait until the cluster is ready."""
         stopped = [node for node in (map(self.node, numbers) if numbers else self.cluster.nodes) if not node.alive()]
         start_counts = [node.log().count(security.READY) if node.log_path.exists() else 0 for node in stopped]
         for node in stopped:
@@ -100,6 +100,9 @@ class Site(Brokers):
                 await_value("brokers", lambda node=node: self.broker_count(node), len(self.nodes))  # type: ignore[misc]
             self.await_in_sync()
             self.await_share_groups()
+            if all(URL in node.settings for node in self.cluster.nodes):
+                # Nodes serve clients before the cluster has claimed the bucket.
+                eventually("the bucket has a checkpoint", self.storage.checkpoints)
         return self
 
     def broker_count(self, node: Node) -> int:

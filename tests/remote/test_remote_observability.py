@@ -123,8 +123,14 @@ def test_failing_uploads_are_reported_until_they_succeed(
 
 def test_node_without_the_url_is_reported(directory: Directory, new_site: Callable[..., Site]) -> None:
     site = new_site(3, directory, LOCAL_HTTP)
-    del site.node(3).settings[URL]
+    # The cluster claims the bucket once all registered nodes have the URL, so node 3 must register first.
+    for node in site.cluster.nodes:
+        del node.settings[URL]
     site.start()
+    for number in (1, 2):
+        site.stop(number)
+        site.node(number).settings |= directory.variables
+        site.start(number)
     await_value(
         "the findings", lambda: remote_findings(site), ["node 3 has no remote storage URL: nothing is uploaded"]
     )
