@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import json
 import subprocess
+import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import probes
-from brokers import EARLIEST, LATEST, Brokers, await_value, until_successful
+from brokers import EARLIEST, LATEST, Brokers, Result, await_value, until_successful
+from cli_tool import LONG_TIMEOUTS, TIMEOUT_S
 from remote_storage import URL, DataObject, Storage
 from remote_topic import TIERED, RemoteTopic
 
 import prerequisites
 import security
 from checks import expect
-from cluster import Cluster, Node, eventually
+from cluster import Cluster, Node, eventually, retried
 from daemon import Kafka, settings_of
 from data import topic_name
 from schema_codec import Schemas
@@ -40,7 +43,20 @@ CONFIGS = COMMON_CONFIGS | {
     "auto.leader.rebalance.enable": "false",
     "cluster.balance.enabled": "false",
     "min.insync.replicas": "1",
+    "shutdown.timeout.ms": "60000",
 }
+# The time between two runs of a command, each of which starts a process.
+COMMAND_PAUSE_S = 0.3
+
+
+def until_reported(check: Callable[[], Result]) -> Result:
+    """Like `until_successful`, for checks that run commands. A report lacks the parts of nodes that respond late."""
+
+    def pause_if_retriable(error: Exception) -> bool:
+        time.sleep(COMMAND_PAUSE_S)
+        return isinstance(error, OSError | AssertionError | LookupError | TypeError)
+
+    return retried(check, pause_if_retriable)
 
 
 def kafka_with_tiering(directory: Path) -> Kafka:
@@ -181,8 +197,8 @@ class Site(Brokers):
     def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run `chronik remote` with the variables of the location."""
         environment = {"PATH": "/usr/bin:/bin", "HOME": str(self.cluster.directory)} | self.storage.variables
-        command = [str(self.node(1).binary), "remote", *arguments]
-        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=300)
+        command = [str(self.node(1).binary), "remote", *arguments, *LONG_TIMEOUTS]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
 
     def report(self, *arguments: str) -> Any:
         """Return the JSON output of a command that must succeed."""

@@ -9,12 +9,14 @@ from typing import Any
 
 import probes
 import pytest
-from brokers import await_value, until_successful
-from remote_site import Site
+from brokers import await_value
+from cli_tool import LONG_TIMEOUTS, TIMEOUT_S
+from remote_site import Site, until_reported
 from remote_storage import URL, Directory
 from remote_topic import MIB, UNTIERED
 
-from cluster import Cluster, eventually
+from checks import expect
+from cluster import Cluster
 
 pytestmark = pytest.mark.chronik_only
 
@@ -24,8 +26,9 @@ LOCAL_HTTP = {"http.bind": "127.0.0.1"}
 
 def chronik(cluster: Cluster, *arguments: str) -> str:
     """Return the output of a command that must succeed."""
-    command = [str(cluster.nodes[0].binary), *arguments, "-b", cluster.bootstrap]
-    done = subprocess.run(command, env={"HOME": str(cluster.directory)}, capture_output=True, text=True, check=False)
+    command = [str(cluster.nodes[0].binary), *arguments, "-b", cluster.bootstrap, *LONG_TIMEOUTS]
+    environment = {"HOME": str(cluster.directory)}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -47,6 +50,11 @@ def remote_findings(site: Site) -> list[str]:
     return [finding["sentence"] for finding in report(site, "doctor", "remote")["findings"]]
 
 
+def await_findings(site: Site, expected: list[str]) -> None:
+    """Wait until `doctor` reports exactly this about remote storage."""
+    until_reported(lambda: expect("the findings", remote_findings(site), expected))
+
+
 def test_all_views_agree_on_the_bytes_per_tier(directory: Directory, new_site: Callable[..., Site]) -> None:
     site = new_site(3, directory, LOCAL_HTTP).start()
     tiered, backed_up = site.new_topic(name="tiered"), site.new_topic(UNTIERED, [2, 3], name="backed-up")
@@ -55,16 +63,13 @@ def test_all_views_agree_on_the_bytes_per_tier(directory: Directory, new_site: C
     tiered.await_uploaded()
     site.await_backup(backed_up)
     local_start = tiered.await_evicted()
-    (partition,) = report(site, "topic", "describe", "tiered")["topics"][0]["partitions"]
-    remote_bytes, backup_bytes = (
-        partition["remote_bytes"],
-        sum(it.stat().st_size for it in backed_up.segment_files(site.node(2))),
-    )
-    assert (partition["start"], partition["local_start"]) == (0, local_start)
-    assert partition["size_bytes"] < MIB and remote_bytes == 3 * backup_bytes
-    assert "LOCAL START" in chronik(site.cluster, "topic", "describe", "tiered")
+    backup_bytes = sum(it.stat().st_size for it in backed_up.segment_files(site.node(2)))
+    remote_bytes = 3 * backup_bytes
 
     def check_views() -> None:
+        (partition,) = report(site, "topic", "describe", "tiered")["topics"][0]["partitions"]
+        assert (partition["start"], partition["local_start"]) == (0, local_start)
+        assert partition["size_bytes"] < MIB and partition["remote_bytes"] == remote_bytes
         by_topic = 'chronik_remote_topic_tier_bytes{{topic="{}",tier="{}"}}'
         assert site.metric('chronik_remote_tier_bytes{tier="remote"}') == remote_bytes
         assert site.metric(by_topic.format("tiered", "remote")) == remote_bytes
@@ -81,9 +86,10 @@ def test_all_views_agree_on_the_bytes_per_tier(directory: Directory, new_site: C
         assert console(site, "topics/tiered")["partitions"] == [partition]
         assert console(site, "topics/backed-up")["partitions"][0]["remote_bytes"] == backup_bytes
         assert report(site, "doctor", "remote") == {"is_well": True, "findings": [], "passed": ["remote"]}
+        assert "LOCAL START" in chronik(site.cluster, "topic", "describe", "tiered")
+        assert f"Remote storage {directory.variables[URL]}: " in chronik(site.cluster, "status")
 
-    until_successful(check_views)
-    assert f"Remote storage {directory.variables[URL]}: " in chronik(site.cluster, "status")
+    until_reported(check_views)
 
 
 @pytest.mark.parametrize("has_console", [True, False])
@@ -99,11 +105,11 @@ def test_failing_uploads_are_reported_until_they_succeed(
     obstacle.touch()
     topic.write(2)
 
-    eventually("the disk forecast", lambda: report(site, "status")["remote_storage"]["disk_full"])
     # The last error is that of an upload or of the cleanup, which both run into the file.
     cause = "Cannot " if has_console else "see its log"
 
     def check_reports() -> None:
+        assert report(site, "status")["remote_storage"]["disk_full"]
         assert any(it.startswith("uploads of node 1 are failing") and cause in it for it in remote_findings(site))
         remote, text = report(site, "status")["remote_storage"], chronik(site.cluster, "status")
         assert remote["upload_lag_bytes"] == site.metric("chronik_remote_upload_lag_bytes") > MIB
@@ -115,9 +121,9 @@ def test_failing_uploads_are_reported_until_they_succeed(
             error = console(site, "overview")["overview"]["remote_storage"]["last_error"]
             assert "Not a directory" in error["message"]
 
-    until_successful(check_reports)
+    until_reported(check_reports)
     obstacle.unlink()
-    await_value("the findings", lambda: remote_findings(site), [])
+    await_findings(site, [])
     await_value("the overdue time", lambda: site.metric("chronik_remote_upload_overdue_seconds"), 0)
 
 
@@ -131,9 +137,7 @@ def test_node_without_the_url_is_reported(directory: Directory, new_site: Callab
         site.stop(number)
         site.node(number).settings |= directory.variables
         site.start(number)
-    await_value(
-        "the findings", lambda: remote_findings(site), ["node 3 has no remote storage URL: nothing is uploaded"]
-    )
+    await_findings(site, ["node 3 has no remote storage URL: nothing is uploaded"])
 
 
 def test_without_the_url_no_output_mentions_remote_storage(directory: Directory, new_site: Callable[..., Site]) -> None:
@@ -142,6 +146,6 @@ def test_without_the_url_no_output_mentions_remote_storage(directory: Directory,
     site.start().new_topic(UNTIERED, name="orders").write_batch()
     commands = [("status",), ("status", "--format", "json"), ("topic", "describe", "orders"), ("doctor",)]
     outputs = [chronik(site.cluster, *command) for command in commands]
-    outputs += [json.dumps(console(site, path)) for path in ("overview", "topics/orders")]
+    outputs += until_reported(lambda: [json.dumps(console(site, path)) for path in ("overview", "topics/orders")])
     outputs.append(probes.get(site.node(1), "/metrics")[1])
     assert [text for text in outputs if "remote" in text.lower()] == []

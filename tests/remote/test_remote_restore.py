@@ -310,7 +310,8 @@ def test_flush_fails_while_the_bucket_does(new_site: NewSite, prefix: S3Prefix, 
     topic = site.new_topic()
     with proxy.fault("deny", "PUT", topic.prefix()):
         topic.write_batch()
-        assert site.command("flush", "-b", site.bootstrap, "--timeout", "3s").returncode != 0
+        failed = site.command("flush", "-b", site.bootstrap, "--wait", "1s")
+        assert failed.returncode == 10, failed.stdout + failed.stderr
     site.flush()
     assert site.objects(topic)[-1].end_offset == BATCH_RECORDS
 

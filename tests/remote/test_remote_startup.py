@@ -152,7 +152,7 @@ def test_sigterm_during_hung_reads_and_uploads_shuts_down_gracefully(
 ) -> None:
     """Redpanda issue 8331"""
     # A node that waits for the bucket exceeds this limit, which is below the deadline of the bucket's requests.
-    site = new_site(1, prefix, {"broker.session.timeout.ms": "1800", "shutdown.timeout.ms": "20000"}).start()
+    site = new_site(1, prefix, {"shutdown.timeout.ms": "20000"}).start()
     topic = site.new_topic()
     topic.write(3)
     topic.await_evicted()

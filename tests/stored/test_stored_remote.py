@@ -10,8 +10,10 @@ import pytest
 from cli_tool import LONG_TIMEOUTS, Tool
 from generate_remote import COMMITTED_OFFSET, GROUP, TOPICS, VALUES, with_bucket
 from kafka.admin import KafkaAdminClient
+from kafka.errors import KafkaError
 
 from checks import expect
+from cluster import retried
 from daemon import Chronik
 
 pytestmark = pytest.mark.chronik_only
@@ -31,12 +33,14 @@ def node(request: pytest.FixtureRequest, binary: Path, tmp_path: Path) -> Iterat
 
 def expect_contents(node: Chronik) -> Tool:
     tool = Tool(node.binary, node.bootstrap)
-    tool.text("status", "--wait", "1m")
+    tool.text("status", "--wait", "1m", *LONG_TIMEOUTS)
     for topic in TOPICS:
         records = tool.json_lines("consume", topic, "--from", "start", *LONG_TIMEOUTS)
         expect(f"the records of {topic}", [(it["offset"], it["value"]) for it in records], list(enumerate(VALUES)))
     admin = KafkaAdminClient(bootstrap_servers=node.bootstrap)
-    offsets = {key.topic: it.offset for key, it in admin.list_group_offsets(GROUP)[GROUP].items()}
+    # The coordinator may still be loading the group.
+    listed = retried(lambda: admin.list_group_offsets(GROUP), lambda error: isinstance(error, KafkaError))
+    offsets = {key.topic: it.offset for key, it in listed[GROUP].items()}
     admin.close()
     expect("the group's offsets", offsets, dict.fromkeys(TOPICS, COMMITTED_OFFSET))
     return tool
@@ -45,12 +49,13 @@ def expect_contents(node: Chronik) -> Tool:
 def test_stored_node_serves_its_evicted_records_and_keeps_its_link(node: Chronik) -> None:
     node.start()
     tool = expect_contents(node)
-    states = {it["name"]: it["state"] for it in tool.json("link", "status", "move")["topics"]}
+    states = {it["name"]: it["state"] for it in tool.json("link", "status", "move", *LONG_TIMEOUTS)["topics"]}
     expect("the states", states, {"mirror": "mirroring", "promoted": "promoted"})
-    expect("the mirror is read-only", "read-only" in tool.error_text("produce", "mirror", given=b"new"), True)
-    tool.text("produce", "promoted", given=b"new")
-    tool.text("produce", "tiered", given=b"new")
-    tool.text("remote", "flush")
+    refusal = tool.error_text("produce", "mirror", *LONG_TIMEOUTS, given=b"new")
+    expect("the mirror is read-only", "read-only" in refusal, True)
+    tool.text("produce", "promoted", *LONG_TIMEOUTS, given=b"new")
+    tool.text("produce", "tiered", *LONG_TIMEOUTS, given=b"new")
+    tool.text("remote", "flush", *LONG_TIMEOUTS)
 
 
 def test_stored_bucket_is_restored(node: Chronik) -> None:
