@@ -45,6 +45,10 @@ CONFIGS = COMMON_CONFIGS | {
     "min.insync.replicas": "1",
     "shutdown.timeout.ms": "60000",
 }
+# Cleanup deletes no checkpoint, and therefore no other object.
+RETAINED = {"remote.checkpoint.retention.ms": "3600000"}
+# After the first checkpoint, only a flush writes one. Nothing is in flight once it returns.
+ONLY_FLUSHES = RETAINED | {"remote.log.manager.task.interval.ms": "3600000"}
 # The time between two runs of a command, each of which starts a process.
 COMMAND_PAUSE_S = 0.3
 
@@ -136,12 +140,17 @@ class Site(Brokers):
         """Kill all nodes, and delete their data."""
         self.cluster.close()
 
-    def refusal(self, number: int = 1) -> str:
-        """Start a node that must refuse to run, and return its one error line."""
+    def refusal(self, number: int = 1, meanwhile: Callable[[], object] = lambda: None) -> str:
+        """Start a node that must refuse to run, and return its one error line. Repeat `meanwhile` until it exits."""
         node = self.node(number)
         position = node.log_size() if node.log_path.exists() else 0
         node.spawn()
-        eventually(f"node {number} exits", lambda: not node.alive())
+
+        def has_exited() -> bool:
+            meanwhile()
+            return not node.alive()
+
+        eventually(f"node {number} exits", has_exited)
         output = node.log_since(position)
         lines = [line for line in output.splitlines() if "chronik-server: " in line]
         assert node.process and node.process.returncode > 0 and len(lines) == 1, output
@@ -169,6 +178,17 @@ class Site(Brokers):
             f"{topic.name}-{partition} is uploaded up to offset {wanted}",
             lambda: any(it.end_offset >= wanted for it in self.objects(topic, partition)),
         )
+
+    def await_restorable(self, topic: RemoteTopic, partition: int = 0, end_offset: int | None = None) -> None:
+        """Wait until a restore would return a partition up to an offset, by default the log end."""
+        wanted = topic.offset(LATEST, partition) if end_offset is None else end_offset
+        self.await_backup(topic, partition, wanted)
+
+        def check() -> None:
+            partitions = {it["name"]: it["partitions"] for it in self.inspect()["topics"]}[topic.name]
+            expect(f"a checkpoint has {topic.name} up to offset {wanted}", partitions[partition]["end"] >= wanted, True)
+
+        until_reported(check)
 
     def await_no_garbage(self, topic: RemoteTopic) -> None:
         """Wait until partition 0 has one manifest, and exactly those of its objects that have retained records."""

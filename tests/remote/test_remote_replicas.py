@@ -78,8 +78,7 @@ def test_unclean_leader_adopts_the_uploaded_records_and_uploads_without_a_gap(
     topic.write_batch()
     site.stop(2)
     end = topic.write(2)
-    site.await_backup(topic)
-    site.storage.await_checkpoints()
+    site.await_restorable(topic)
     site.node(1).kill()
     site.start(2)
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from brokers import EARLIEST, GROUP_KEY, LATEST, TOPIC_RESOURCE, Brokers, Error, await_value, error_code
 from confluent_kafka import Consumer, KafkaException, Producer
-from remote_site import TASK_INTERVAL_MS, UPLOAD_INTERVAL_MS, Site
+from remote_site import ONLY_FLUSHES, RETAINED, Site
 from remote_storage import URL, Directory, S3Prefix
 from remote_topic import BATCH_RECORDS, EARLIEST_LOCAL, TIERED, UNTIERED, RemoteTopic
 from remote_transactions import Abandoned, TransactionalWriter, values_of
@@ -28,7 +28,6 @@ NewSite = Callable[..., Site]
 
 RESTORE = "restore"
 # A restore takes the group offsets from an older checkpoint.
-RETAINED = {"remote.checkpoint.retention.ms": "600000"}
 SECURED = RETAINED | {
     "cluster.secret": security.SECRET,
     "admin.password": security.PASSWORD,
@@ -36,8 +35,6 @@ SECURED = RETAINED | {
 }
 USER, USER_PASSWORD = "alice", "her-password"
 COMPACTED = UNTIERED | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"}
-# The checkpoints after which a commit of group offsets is old enough to be restored.
-OFFSET_CHECKPOINTS = 2 * UPLOAD_INTERVAL_MS // TASK_INTERVAL_MS + 3
 
 
 def client_settings(site: Site, login: tuple[str, str] | None = None) -> dict[str, Any]:
@@ -76,12 +73,6 @@ def committed_offset(site: Site, group: str, topic: RemoteTopic) -> int:
     response = site.call_coordinator(group, GROUP_KEY, "OffsetFetch", 7, request)
     expect("error of OffsetFetch", error_code(response), 0)
     return response["Topics"][0]["Partitions"][0]["CommittedOffset"]
-
-
-def await_offsets_backup(site: Site) -> None:
-    """Wait until a restore would return the offsets that are committed now."""
-    site.await_backup(RemoteTopic(site, "__consumer_offsets"))
-    site.storage.await_checkpoints(OFFSET_CHECKPOINTS)
 
 
 def table(topic: RemoteTopic) -> dict[bytes | None, bytes]:
@@ -210,15 +201,16 @@ def test_three_nodes_erased_under_transactional_load_are_restored_onto_one(new_s
         assert security.create_acl(channel.connection, USER, topics[0].name) == Error.NONE
         assert security.set_quota(channel.connection, "user", USER, "producer_byte_rate", 1e9) == Error.NONE
     compacted = compacted_topic_with_deleted_keys(site)
+    site.await_restorable(compacted)
     users, values = security_state(site), table(compacted)
     commit_offset(site, "behind", topics[0], 3)
     commit_offset(site, "ahead", topics[0], 10**9)
 
     with load_until_erased(site, topics) as writers:
         for topic, partition in itertools.product(topics, range(2)):
-            site.await_backup(topic, partition, end_offset=60)
+            site.await_restorable(topic, partition, end_offset=60)
         eventually("records are evicted", lambda: topics[0].offset(EARLIEST_LOCAL) > 0)
-        await_offsets_backup(site)
+        site.await_restorable(RemoteTopic(site, "__consumer_offsets"))
 
     restored = new_site(1, prefix, SECURED | {RESTORE: cluster_id}).start()
     topics = [on(restored, topic) for topic in topics]
@@ -286,7 +278,7 @@ def test_restore_after_a_flush_is_exact_and_can_be_repeated(new_site: NewSite, d
 
 
 def test_inspect_shows_what_a_restore_returns_and_changes_nothing(new_site: NewSite, prefix: S3Prefix) -> None:
-    site = new_site(1, prefix)
+    site = new_site(1, prefix, ONLY_FLUSHES)
     empty = site.command("inspect", prefix.variables[URL])
     assert (empty.returncode, len(empty.stderr.splitlines())) == (1, 1), empty.stderr
 
@@ -319,13 +311,14 @@ def test_flush_fails_while_the_bucket_does(new_site: NewSite, prefix: S3Prefix, 
 def test_restore_refuses_a_running_cluster_a_wrong_id_and_an_empty_location(
     new_site: NewSite, prefix: S3Prefix, directory: Directory
 ) -> None:
-    site = new_site(1, prefix).start()
+    # A restore waits a checkpoint interval for signs of the owner. With a short one, a stall would let it proceed.
+    site = new_site(1, prefix, ONLY_FLUSHES).start()
     topic, cluster_id = site.new_topic(), site.cluster_id()
-    prefix.await_checkpoints()
     owners = prefix.sizes("owner/")
-    assert "running" in new_site(1, prefix, {RESTORE: cluster_id}).refusal()
+    assert "running" in new_site(1, prefix, {RESTORE: cluster_id}).refusal(meanwhile=site.flush)
     assert cluster_id in new_site(1, prefix, {RESTORE: "AAAAAAAAAAAAAAAAAAAAAg"}).refusal()
     assert directory.variables[URL] in new_site(1, directory, {RESTORE: cluster_id}).refusal()
     assert prefix.sizes("owner/") == owners
     topic.write(2)
+    site.flush()
     topic.await_evicted()

@@ -9,7 +9,7 @@ import membership
 import pytest
 from brokers import EARLIEST, TOPIC_RESOURCE, Error
 from ports import free_port
-from remote_site import Site
+from remote_site import ONLY_FLUSHES, Site
 from remote_storage import URL, Directory, S3Prefix
 from remote_topic import FOREVER_MS, TIERED, UNTIERED, fetch_request
 from s3_proxy import S3Proxy
@@ -69,9 +69,9 @@ def test_file_in_place_of_the_directory_gives_one_line(new_site: NewSite, direct
 
 
 def test_location_of_another_cluster_stops_the_start_and_stays_unchanged(new_site: NewSite, prefix: S3Prefix) -> None:
-    owner = new_site(1, prefix).start()
-    owner.new_topic().write_objects(1)
-    prefix.await_checkpoints()
+    owner = new_site(1, prefix, ONLY_FLUSHES).start()
+    owner.new_topic().write(1)
+    owner.flush()
     cluster_id = owner.cluster_id()
     owner.stop()
     objects = prefix.sizes()
