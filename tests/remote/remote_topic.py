@@ -166,6 +166,15 @@ class RemoteTopic(Topic):
         """Wait until all records of a tiered partition are uploaded."""
         self.await_offset(LATEST_TIERED, self.offset(LATEST, partition) - 1, partition)
 
+    def await_markers(self) -> None:
+        """Wait until partition 0 has no open transaction. EndTxn returns before the markers are written."""
+
+        def is_stable() -> bool:
+            fetched = self.fetch(self.offset(LATEST), IsolationLevel=1, MaxWaitMs=0)
+            return fetched["ErrorCode"] == Error.NONE and fetched["LastStableOffset"] == fetched["HighWatermark"]
+
+        eventually(f"the transactions of {self.name}-0 have their markers", is_stable)
+
     def await_evicted(self, partition: int = 0) -> int:
         """Wait until the leader has only its active segment, and the running followers little more.
 

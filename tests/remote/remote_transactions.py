@@ -14,6 +14,8 @@ from cluster import eventually
 
 # How long a call blocks before its writer checks whether it is abandoned.
 POLL_S = 0.5
+# librdkafka cannot resume `send_offsets_to_transaction`: after a timeout, the transaction may have to be aborted.
+SEND_OFFSETS_TIMEOUT_S = 90
 
 
 class Abandoned(Exception):
@@ -78,7 +80,9 @@ class TransactionalWriter:
     def send_offset(self, group_metadata: bytes, topic: str, offset: int) -> None:
         """Add a group's offset of partition 0 to the transaction."""
         offsets = [TopicPartition(topic, 0, offset)]
-        self.resume(lambda timeout_s: self.producer.send_offsets_to_transaction(offsets, group_metadata, timeout_s))
+        self.resume(
+            lambda _: self.producer.send_offsets_to_transaction(offsets, group_metadata, SEND_OFFSETS_TIMEOUT_S)
+        )
 
     def end(self, commits: bool) -> None:
         """Commit or abort the transaction, after its records are acknowledged."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from brokers import EARLIEST, LATEST, Error
+from brokers import EARLIEST, LATEST, Error, await_value
 from remote_site import Site
 from remote_topic import EARLIEST_LOCAL, LATEST_TIERED, MIB, SEGMENT_RECORDS, TIERED, UNTIERED, now_ms
 from s3_proxy import Kind, S3Proxy
@@ -32,10 +32,12 @@ def test_retention_ms_removes_expired_objects(site: Site) -> None:
 
 @pytest.mark.parametrize("configs", [TIERED, UNTIERED], ids=["tiered", "backup-only"])
 def test_retention_bytes_removes_the_oldest_objects(site: Site, configs: dict[str, str]) -> None:
-    topic = site.new_topic(configs | {"retention.bytes": str(2 * MIB)})
+    topic = site.new_topic(configs)
     for _ in range(5):
         end = topic.write(1)
         site.await_backup(topic)
+    # With all records written, the start moves only once.
+    topic.configure({"retention.bytes": 2 * MIB})
     eventually("retention moves the start", lambda: topic.offset(EARLIEST) >= 2 * SEGMENT_RECORDS)
     site.await_no_garbage(topic)
     start = topic.offset(EARLIEST)
@@ -70,6 +72,8 @@ def test_turning_tiering_and_backup_off_empties_the_prefix(site: Site) -> None:
     off = {"remote.storage.enable": "false", "remote.backup.enable": "false"}
     topic.configure({**off, "remote.log.delete.on.disable": "true"})
     site.await_no_objects(topic)
+    # A follower learns the new start from its next fetch.
+    await_value("the follower's segments", lambda: topic.segment_offsets(site.node(2)), [local_start])
     topic.move_leader(2)
     assert topic.offset(EARLIEST) == local_start
     topic.verify(local_start)

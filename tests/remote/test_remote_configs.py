@@ -134,6 +134,8 @@ def test_turning_tiering_off_moves_the_log_start_and_it_can_be_turned_on_again(n
     topic.write(2)
     topic.verify(local_start)
 
+    # Clients see the new start before the background task has committed it.
+    await_other_eviction(new_topic)
     topic.configure({"remote.storage.enable": "true"})
     assert topic.await_evicted() > local_start
     assert topic.offset(EARLIEST) == local_start

@@ -133,6 +133,7 @@ def test_read_committed_hides_aborted_transactions_that_span_objects(single: Bro
         if step == 4:
             eventually("some records are uploaded", lambda: topic.offset(LATEST_TIERED) >= 0)
     writers[0].end(commits=False)
+    topic.await_markers()
     topic.await_evicted()
 
     committed = read_all(single.bootstrap, topic.name, 1, {"isolation.level": "read_committed"})

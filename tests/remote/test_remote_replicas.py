@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from brokers import EARLIEST, LATEST, Error, await_value, error_code
+from brokers import EARLIEST, LATEST, Error, await_value, error_code, until_successful
 from remote_site import Site
 from remote_topic import BATCH_RECORDS, EARLIEST_LOCAL, MIB, SEGMENT_RECORDS, TIERED, UNTIERED, UPLOADED, RemoteTopic
 from s3_proxy import S3Proxy
 
 import wire
 from cluster import eventually
+from schema_codec import Message
 
 
 def end_of_epoch(topic: RemoteTopic, epoch: int) -> tuple[int, int]:
@@ -149,8 +150,14 @@ def test_leader_epochs_of_evicted_records_are_known_to_old_and_new_replicas(site
 
 def test_idempotent_retry_is_recognized_by_a_replica_that_never_had_the_batch(site: Site) -> None:
     topic = site.new_topic(replicas=[1])
-    producer = site.call("InitProducerId", 4, {"TransactionalId": None, "TransactionTimeoutMs": 60_000})
-    assert error_code(producer) == Error.NONE
+
+    def init_producer() -> Message:
+        response = site.call("InitProducerId", 4, {"TransactionalId": None, "TransactionTimeoutMs": 60_000})
+        assert error_code(response) == Error.NONE
+        return response
+
+    # A broker's first producer id needs the controller, which may be changing.
+    producer = until_successful(init_producer)
 
     def send(sequence: int) -> tuple[int, int]:
         identity = {"producer_id": producer["ProducerId"], "producer_epoch": producer["ProducerEpoch"]}
