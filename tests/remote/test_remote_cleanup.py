@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 from brokers import EARLIEST, LATEST, Error, await_value
-from remote_site import Site
-from remote_topic import EARLIEST_LOCAL, LATEST_TIERED, MIB, SEGMENT_RECORDS, TIERED, UNTIERED, now_ms
-from s3_proxy import Kind, S3Proxy
+from remote_site import RETAINED, Site
+from remote_storage import S3Prefix
+from remote_topic import BATCH_RECORDS, EARLIEST_LOCAL, LATEST_TIERED, MIB, SEGMENT_RECORDS, TIERED, UNTIERED, now_ms
+from s3_proxy import Fault, Kind, S3Proxy
 from s3_server import S3Server
 
 from cluster import eventually
 
+NewSite = Callable[..., Site]
+
 HOUR_MS = 3_600_000
+
+
+def await_failed_uploads(fault: Fault, count: int) -> None:
+    """Wait until uploads have failed this often. A repeated PUT keeps its key, and the next upload has a new one."""
+    eventually(f"{count} uploads fail", lambda: len({it.target for it in list(fault.hits)}) > count)
 
 
 def test_retention_ms_removes_expired_objects(site: Site) -> None:
@@ -135,10 +145,54 @@ def test_leftovers_of_failed_uploads_neither_count_nor_remain(
     topic.write_objects(1)
     with proxy.fault(kind, "PUT", rf"{topic.prefix()}.*\.{pattern}") as fault:
         topic.write(2)
-        fault.await_hits(2)
+        await_failed_uploads(fault, 1)
     topic.await_uploaded()
     topic.await_evicted()
     site.await_no_garbage(topic)
+    assert topic.offset(EARLIEST) == 0
+    topic.verify()
+
+
+def test_objects_shrink_after_failed_uploads_and_grow_after_a_success(
+    new_site: NewSite, prefix: S3Prefix, proxy: S3Proxy
+) -> None:
+    # Only rolled segments are uploaded. With this memory, the size limit starts at twice the backlog.
+    site = new_site(1, prefix, {"remote.upload.interval.ms": str(HOUR_MS), "memory.bytes": str(256 * MIB)}).start()
+    topic = site.new_topic()
+    with proxy.fault("deny", "PUT", topic.prefix()) as fault:
+        topic.write(1)
+        topic.write_batch()
+        await_failed_uploads(fault, 2)
+    topic.await_offset(LATEST_TIERED, SEGMENT_RECORDS - 1)
+    topic.write(1)
+    topic.await_offset(LATEST_TIERED, 2 * SEGMENT_RECORDS - 1)
+
+    *small, last = [it.end_offset - it.base_offset for it in site.objects(topic)]
+    # Two halvings leave a quarter of twice the eight batches.
+    assert sum(small) == SEGMENT_RECORDS and max(small) <= 4 * BATCH_RECORDS
+    assert last == SEGMENT_RECORDS
+    topic.await_evicted()
+    topic.verify()
+
+
+@pytest.mark.parametrize(("method", "pattern"), [("GET", "manifest"), ("PUT", "data")])
+def test_enabling_tiering_during_an_upload_keeps_the_evicted_records(
+    new_site: NewSite, prefix: S3Prefix, proxy: S3Proxy, method: str, pattern: str
+) -> None:
+    """The upload began as a backup, for which the records below the local start are deleted rather than evicted."""
+    # Without cleanup, only the upload reads the manifest. The restart removes it from the cache.
+    site = new_site(1, prefix, RETAINED).start()
+    topic = site.new_topic(UNTIERED)
+    end = topic.write(2)
+    site.await_restorable(topic)
+    site.stop()
+    with proxy.fault("hang", method, rf"{topic.prefix()}.*\.{pattern}") as fault:
+        site.start()
+        topic.write_batch()
+        fault.await_hits()
+        topic.configure(dict(TIERED))
+        assert topic.await_evicted() == end
+    topic.await_uploaded()
     assert topic.offset(EARLIEST) == 0
     topic.verify()
 
