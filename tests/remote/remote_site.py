@@ -11,7 +11,6 @@ from typing import Any
 
 import probes
 from brokers import EARLIEST, LATEST, Brokers, Result, await_value, until_successful
-from cli_tool import LONG_TIMEOUTS, TIMEOUT_S
 from remote_storage import URL, DataObject, Storage
 from remote_topic import TIERED, RemoteTopic
 
@@ -49,6 +48,8 @@ CONFIGS = COMMON_CONFIGS | {
 RETAINED = {"remote.checkpoint.retention.ms": "3600000"}
 # After the first checkpoint, only a flush writes one. Nothing is in flight once it returns.
 ONLY_FLUSHES = RETAINED | {"remote.log.manager.task.interval.ms": "3600000"}
+# By default, a command waits only 10 s for a response.
+LONG_TIMEOUTS = ("--timeout", "60s")
 # The time between two runs of a command, each of which starts a process.
 COMMAND_PAUSE_S = 0.3
 
@@ -218,7 +219,7 @@ class Site(Brokers):
         """Run `chronik remote` with the variables of the location."""
         environment = {"PATH": "/usr/bin:/bin", "HOME": str(self.cluster.directory)} | self.storage.variables
         command = [str(self.node(1).binary), "remote", *arguments, *LONG_TIMEOUTS]
-        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=300)
 
     def report(self, *arguments: str) -> Any:
         """Return the JSON output of a command that must succeed."""

@@ -10,8 +10,7 @@ from typing import Any
 import probes
 import pytest
 from brokers import await_value
-from cli_tool import LONG_TIMEOUTS, TIMEOUT_S
-from remote_site import Site, until_reported
+from remote_site import LONG_TIMEOUTS, Site, until_reported
 from remote_storage import URL, Directory
 from remote_topic import MIB, UNTIERED
 
@@ -28,7 +27,7 @@ def chronik(cluster: Cluster, *arguments: str) -> str:
     """Return the output of a command that must succeed."""
     command = [str(cluster.nodes[0].binary), *arguments, "-b", cluster.bootstrap, *LONG_TIMEOUTS]
     environment = {"HOME": str(cluster.directory)}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=300)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
