@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from itertools import pairwise
+from itertools import count, pairwise
 
 from link_load import GroupReader, read_committed
 from link_site import (
@@ -28,10 +28,12 @@ MONTH_MS = 30 * 86_400_000
 
 def compact(site: Site, topic: str, is_done: Callable[[], bool]) -> None:
     """Append records, which roll the segment of a `COMPACTED` topic, until the cleaner has done its work."""
+    # The keys are unique, so that later passes of the cleaner change nothing.
+    keys = (f"filler-{number}" for number in count())
 
     def attempt() -> None:
         time.sleep(0.2)
-        site.append(topic, keyed_batch([("filler", b"")]))
+        site.append(topic, keyed_batch([(next(keys), b"")]))
         assert is_done(), f"{topic} is not compacted"
 
     until_successful(attempt)
@@ -120,9 +122,8 @@ def compacted_topic_is_copied(link: Link, topic: str, policy: str) -> None:
     for value in (b"3", b"4"):
         source.append(topic, keyed_batch([("replaced", value)]))
     compact(source, topic, lambda: [record.key for record in source.records(topic)].count(b"replaced") == 1)
-    # Keep the source's cleaner from changing the log again.
-    source.configure(topic, {"cleanup.policy": policy, "min.compaction.lag.ms": str(MONTH_MS), "segment.ms": None})
-    await_value("the source's config", lambda: source.configs(topic)["min.compaction.lag.ms"], str(MONTH_MS))
+    source.configure(topic, {"cleanup.policy": policy, "segment.ms": str(MONTH_MS)})
+    await_value("the source's config", lambda: source.configs(topic)["segment.ms"], str(MONTH_MS))
     source.append(topic, keyed_batch([("last", b"1")]))
     batches = source.batches(topic)
     assert any(batch.record_count < len(batch.offsets) for batch in batches), "no batch is shortened"
