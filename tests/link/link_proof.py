@@ -15,6 +15,7 @@ from streams_application import STREAMS_CONFIGS, WORDS, Jvm, compile_instances
 
 import prerequisites
 from checks import expect
+from daemon import Kafka
 
 APPLICATION = "proof-counter"
 EVENTS, PAYMENTS, INPUT, OUTPUT = "proof-events", "proof-payments", f"{APPLICATION}-input", f"{APPLICATION}-output"
@@ -169,6 +170,10 @@ class Move:
             "replication.factor": str(len(site.nodes)),
             "repartition.purge.interval.ms": "2000",
             "state.dir": str(self.link.home / instance),
+            # A restart can outlast the default of 10 s. The commit of an expired transaction kills the stream thread.
+            "transaction.timeout.ms": "60000",
+            # Only Chronik is under test.
+            "test.replace.threads": str(isinstance(site.nodes[0], Kafka)).lower(),
         }
         self.jvm.send("start", instance, *(f"{name}={value}" for name, value in configs.items()))
         yield

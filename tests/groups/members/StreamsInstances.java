@@ -33,6 +33,8 @@ import org.apache.kafka.streams.state.Stores;
  * <p>Standard input has one command per line: {@code start INSTANCE CONFIG=VALUE...}, {@code stop INSTANCE} or
  * {@code hosts INSTANCE}. The JVM exits when it ends. Standard output has one event per line:
  * {@code TIME_MS INSTANCE EVENT DETAIL}.
+ *
+ * <p>An instance fails if a stream thread dies, unless it has the config {@code test.replace.threads=true}.
  */
 public final class StreamsInstances {
     private StreamsInstances() { }
@@ -65,10 +67,14 @@ public final class StreamsInstances {
     private static KafkaStreams start(String name, String configs) throws IOException {
         Properties properties = new Properties();
         properties.load(new StringReader(configs.replace(' ', '\n')));
+        boolean replacesThreads = "true".equals(properties.remove("test.replace.threads"));
         KafkaStreams streams = new KafkaStreams(topology(name, properties.getProperty("application.id")), properties);
         streams.setUncaughtExceptionHandler(error -> {
-            report(name, "failed", (error + "; cause: " + error.getCause()).replace('\n', ' '));
-            return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
+            String detail = (error + "; cause: " + error.getCause()).replace('\n', ' ');
+            report(name, replacesThreads ? "replaced" : "failed", detail);
+            return replacesThreads
+                ? StreamThreadExceptionResponse.REPLACE_THREAD
+                : StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
         });
         streams.setStandbyUpdateListener(new StandbyReporter(name));
         streams.start();
