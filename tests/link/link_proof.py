@@ -21,6 +21,12 @@ APPLICATION = "proof-counter"
 EVENTS, PAYMENTS, INPUT, OUTPUT = "proof-events", "proof-payments", f"{APPLICATION}-input", f"{APPLICATION}-output"
 CHANGELOG, REPARTITION = f"{APPLICATION}-counts-changelog", f"{APPLICATION}-counts-repartition"
 TOPICS = (EVENTS, PAYMENTS, INPUT, OUTPUT, CHANGELOG, REPARTITION)
+# Each group, with a topic that it reads.
+SUBSCRIPTIONS = [
+    (APPLICATION, INPUT),
+    (APPLICATION, REPARTITION),
+    *((f"{it}-readers", it) for it in (EVENTS, PAYMENTS)),
+]
 
 
 class Move:
@@ -59,12 +65,31 @@ class Move:
                             self._await_growth(self.destination, EVENTS, PAYMENTS)
                         site.start_stopped_nodes()
                 self._await_growth(self.destination, EVENTS, PAYMENTS, OUTPUT)
-                await_value("the groups have read", lambda: [len(it.offsets) for it in readers], [PARTITIONS] * 2)
+                self._await_groups()
             # The consumers leave a backlog.
             self._await_growth(self.source, EVENTS, PAYMENTS, INPUT)
         return readers
 
+    def _await_groups(self) -> None:
+        """Wait until the groups at the source have recovered from the kills, and the application has purged again."""
+        source = self.source
+        before = {(group, topic): source.committed(group, topic) for group, topic in SUBSCRIPTIONS}
+
+        def behind() -> list[tuple[str, str]]:
+            time.sleep(POLL_PAUSE_S)
+            self._check_streams()
+            now = {(group, topic): source.committed(group, topic) for group, topic in SUBSCRIPTIONS}
+            # A killed Kafka node forgets recent purges, so its start offsets may be below the mirror's until the next.
+            now[APPLICATION, REPARTITION] = source.starts(REPARTITION)
+            return [it for it in now if any(new <= max(old, 0) for new, old in zip(now[it], before[it], strict=True))]
+
+        await_value("groups that do not advance", behind, [])
+
     def _promote(self) -> None:
+        # A promotion does not wait for start offsets.
+        await_value(
+            "the mirror's start", lambda: self.destination.starts(REPARTITION) == self.source.starts(REPARTITION), True
+        )
         self.link.promote()
         expect("states", self.link.states(), dict.fromkeys(TOPICS, "promoted"))
         expect_same_records(self.source, self.destination, *TOPICS)
@@ -72,11 +97,7 @@ class Move:
             expect(
                 f"committed records of {topic}", *(read_committed(it, topic) for it in (self.destination, self.source))
             )
-        for group, topic in [
-            (APPLICATION, INPUT),
-            (APPLICATION, REPARTITION),
-            *((f"{it}-readers", it) for it in self.protocols),
-        ]:
+        for group, topic in SUBSCRIPTIONS:
             offsets = self.source.committed(group, topic)
             assert min(offsets) > 0, f"{group} has not committed in {topic}: {offsets}"
             expect(f"offsets of {group} in {topic}", self.destination.committed(group, topic), offsets)

@@ -294,6 +294,10 @@ class Site:
         )
         return response["Topics"][0]["Partitions"][0]["Offset"]
 
+    def starts(self, topic: str) -> list[int]:
+        """Return the start offsets of a topic."""
+        return [self.offset(topic, partition, EARLIEST) for partition in range(len(self.partitions(topic)))]
+
     def ends(self, topic: str) -> list[int]:
         """Return the high watermarks of a topic."""
         return [self.offset(topic, partition) for partition in range(len(self.partitions(topic)))]
