@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 from collections import defaultdict
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
 from typing import Any, Self
@@ -30,19 +29,31 @@ class Client:
 
     def __init__(self) -> None:
         self.stopping = threading.Event()
-        self.pool = ThreadPoolExecutor(1)
+        self.error: Exception | None = None
+        # librdkafka may ignore the timeout of a call, and the thread must not keep the process from exiting then.
+        self.thread = threading.Thread(target=self._run_and_keep_error, daemon=True)
 
     def run(self) -> None:
         raise NotImplementedError
 
+    def _run_and_keep_error(self) -> None:
+        try:
+            self.run()
+        except Exception as error:
+            self.error = error
+
     def __enter__(self) -> Self:
-        self.outcome = self.pool.submit(self.run)
+        self.thread.start()
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: object, *_: object) -> None:
         self.stopping.set()
-        self.pool.shutdown()
-        self.outcome.result()
+        # After a failure, the client's brokers may be gone.
+        if kind is None:
+            self.thread.join(2 * TIMEOUT_S)
+            assert not self.thread.is_alive(), f"the {type(self).__name__} does not stop"
+        if self.error is not None:
+            raise self.error
 
 
 class IdempotentWriter(Client):
@@ -132,7 +143,8 @@ class GroupReader(Client):
     def run(self) -> None:
         consumer = Consumer(self.settings | QUIET)
         consumer.subscribe([self.topic])
-        while not self.stopping.is_set():
+        # librdkafka may hang if it is closed during a rebalance.
+        while not (self.stopping.is_set() and consumer.assignment()):
             if (record := consumer.poll(0.1)) is not None and record.error() is None:
                 self.offsets[record.partition()].append(record.offset())
                 # The partition may have been revoked.
