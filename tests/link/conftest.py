@@ -11,10 +11,11 @@ from typing import Any
 import probes
 import pytest
 from link_site import Site
-from link_source import SMALL_INTERNAL_TOPICS, Source
+from link_source import SMALL_INTERNAL_TOPICS, STABLE_LEADERS, Source
 from link_tool import Link
 
 from cluster import CLUSTERS_IN, Cluster
+from daemon import settings_of
 from schema_codec import Schemas
 
 
@@ -43,10 +44,8 @@ def new_site(new_cluster: Callable[..., Cluster], schemas: Schemas) -> Callable[
     """A function that starts three Chronik nodes with HTTP ports, given broker configs."""
 
     def new(configs: dict[str, str] | None = None) -> Site:
-        cluster = new_cluster()
-        for node in cluster.nodes:
-            for name, value in (SMALL_INTERNAL_TOPICS | {"console": "read"} | (configs or {})).items():
-                node.settings["CHRONIK_" + name.upper().replace(".", "_")] = value
+        defaults = SMALL_INTERNAL_TOPICS | STABLE_LEADERS | {"console": "read"}
+        cluster = new_cluster(settings=settings_of(defaults | (configs or {})))
         probes.enable(cluster.nodes)
         cluster.start()
         return Site(schemas, cluster.nodes)

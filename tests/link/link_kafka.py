@@ -40,7 +40,8 @@ def single_kafka(
     """Run one Kafka node."""
     with tempfile.TemporaryDirectory(prefix="kafka-source-", dir=CLUSTERS_IN) as directory:
         node = Kafka(libs, Path(directory) / name)
-        node.configs = SMALL_INTERNAL_TOPICS | SHORT_SESSIONS | configs
+        # With a short session, a stalled node would fence itself.
+        node.configs = SMALL_INTERNAL_TOPICS | SHORT_SESSIONS | {"broker.session.timeout.ms": "9000"} | configs
         _log_into(node, logs)
         try:
             node.start()

@@ -77,7 +77,8 @@ def test_local_producers_are_served_during_catch_up(
         def latency_ms() -> float:
             time.sleep(0.002)
             began = time.monotonic()
-            expect("error and offset of Produce", wire.produce(connection, "local", record), (0, next(offsets)))
+            result = wire.produce(connection, "local", record, timeout_ms=60_000)
+            expect("error and offset of Produce", result, (0, next(offsets)))
             return (time.monotonic() - began) * 1000
 
         idle = list(islice(iter(latency_ms, None), 300))

@@ -17,20 +17,22 @@ from schema_codec import Schemas
 
 # Each round kills a leader on each side.
 KILL_ROUNDS = int(os.environ.get("KILL_ROUNDS", "2"))
+# The clients of a move tolerate leader changes at any time.
+REBALANCING = {"auto.leader.rebalance.enable": "true"}
 
 
 def test_move_from_chronik_keeps_records_groups_and_streams_counts(
-    new_link: Callable[..., Link], new_site: Callable[..., Site], destination: Site, logs: Path
+    new_link: Callable[..., Link], new_site: Callable[..., Site], logs: Path
 ) -> None:
-    Move(new_link(new_site(), destination), logs, has_new_group_protocols=True).run(KILL_ROUNDS)
+    Move(new_link(new_site(REBALANCING), new_site(REBALANCING)), logs, has_new_group_protocols=True).run(KILL_ROUNDS)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("release", ["4.4", "3.9"])
 def test_move_from_three_kafka_nodes_keeps_records_groups_and_streams_counts(
-    new_link: Callable[..., Link], destination: Site, schemas: Schemas, logs: Path, release: str
+    new_link: Callable[..., Link], new_site: Callable[..., Site], schemas: Schemas, logs: Path, release: str
 ) -> None:
     libs = prerequisites.kafka_libs() if release == "4.4" else prerequisites.jars("kafka-3.9")
     (logs := logs / release).mkdir(exist_ok=True)
     with three_kafkas(schemas, libs, logs) as source:
-        Move(new_link(source, destination), logs, has_new_group_protocols=release == "4.4").run(KILL_ROUNDS)
+        Move(new_link(source, new_site(REBALANCING)), logs, has_new_group_protocols=release == "4.4").run(KILL_ROUNDS)

@@ -20,14 +20,14 @@ from link_site import (
     expect_same_records,
     until_successful,
 )
-from link_source import SMALL_INTERNAL_TOPICS, Source
+from link_source import SMALL_INTERNAL_TOPICS, STABLE_LEADERS, Source
 from link_tool import REFUSED, SHORT_WAIT, UNHEALTHY, WAIT, Link, expect_match
 
 import security
 import wire
 from checks import expect
 from cluster import Cluster
-from daemon import Chronik
+from daemon import Chronik, settings_of
 from schema_codec import Schemas
 from security import PASSWORD, java_sasl_properties
 
@@ -254,7 +254,7 @@ def test_no_response_log_line_or_metric_contains_a_credential(
 @pytest.fixture
 def secured(new_cluster: Callable[..., Cluster], new_link: NewLink, new_source: NewSource, schemas: Schemas) -> Link:
     """A link from a secured source to three secured nodes. Its tool is the user `admin`."""
-    settings = {"CHRONIK_" + name.upper().replace(".", "_"): value for name, value in SMALL_INTERNAL_TOPICS.items()}
+    settings = settings_of(SMALL_INTERNAL_TOPICS | STABLE_LEADERS)
     cluster = new_cluster(
         settings=settings | {"CHRONIK_CLUSTER_SECRET": security.SECRET, "CHRONIK_ADMIN_PASSWORD": "adm1n-password"}
     )
