@@ -12,7 +12,7 @@ from kafka.record import MemoryRecords
 import security
 import wire
 from checks import expect
-from cluster import retried
+from cluster import Node, catch_up, retried
 from daemon import Daemon
 from schema_codec import Message, Schemas, error_codes
 
@@ -114,10 +114,17 @@ class Site:
 
     # --- requests
 
+    def _default_address(self) -> str:
+        return self.address or next(node.bootstrap for node in self.nodes if node.alive())
+
+    def catch_up(self, address: str = "") -> None:
+        """Wait until one node of a Chronik cluster, or all that run, have applied every acknowledged change."""
+        if isinstance(self.nodes[0], Node):
+            catch_up([address] if address else [node.bootstrap for node in self.nodes if node.alive()])
+
     def call(self, api: str, version: int, request: Message, address: str = "") -> Message:
         """Send a request on a new connection, by default to the first running node."""
-        address = address or self.address or next(node.bootstrap for node in self.nodes if node.alive())
-        with wire.Connection(address) as connection:
+        with wire.Connection(address or self._default_address()) as connection:
             if self.login:
                 expect("error of the authentication", security.authenticate(connection, *self.login), 0)
             return self.schemas.exchange(connection, api, version, request)
@@ -140,7 +147,11 @@ class Site:
     # --- metadata
 
     def metadata(self, topic: str | None = None, address: str = "") -> Message:
-        """Return the metadata of one topic, without creating it, or of all topics."""
+        """Return the current metadata of one topic, without creating it, or of all topics."""
+        self.catch_up(address or self._default_address())
+        return self._cached_metadata(topic, address)
+
+    def _cached_metadata(self, topic: str | None, address: str = "") -> Message:
         topics = None if topic is None else [{"Name": topic}]
         return self.call("Metadata", 12, {"Topics": topics, "AllowAutoTopicCreation": False}, address)
 
@@ -156,8 +167,8 @@ class Site:
         return self.metadata(topic)["Topics"][0]["TopicId"]
 
     def leader_address(self, topic: str, partition: int = 0) -> str:
-        """Return the address of a partition's leader."""
-        response = self.metadata(topic)
+        """Return the address of a partition's leader, which may be outdated."""
+        response = self._cached_metadata(topic)
         leaders = {it["PartitionIndex"]: it["LeaderId"] for it in response["Topics"][0]["Partitions"]}
         addresses = {it["NodeId"]: f"{it['Host']}:{it['Port']}" for it in response["Brokers"]}
         assert leaders.get(partition) in addresses, f"{topic}-{partition} has no leader"
@@ -228,6 +239,7 @@ class Site:
 
     def configs(self, topic: str) -> dict[str, str | None]:
         """Return the effective configs of a topic."""
+        self.catch_up(self._default_address())
         resource = {"ResourceType": TOPIC_RESOURCE, "ResourceName": topic, "ConfigurationKeys": None}
         (result,) = until_successful(lambda: self.demand("DescribeConfigs", 4, {"Resources": [resource]}))["Results"]
         return {config["Name"]: config["Value"] for config in result["Configs"]}

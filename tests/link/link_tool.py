@@ -12,7 +12,7 @@ from subprocess import CompletedProcess
 from typing import Any
 
 from cli_tool import LONG_TIMEOUTS, Tool, printed
-from link_site import POLICY_VIOLATION, TIMEOUT_S, Site, until_successful
+from link_site import POLICY_VIOLATION, TIMEOUT_S, Site, await_value, until_successful
 
 from checks import expect
 
@@ -20,6 +20,7 @@ WAIT = ("--wait", f"{TIMEOUT_S:.0f}s")
 # Longer than the quiet period of a promotion, for waits that are expected to fail.
 SHORT_WAIT = ("--wait", "5s")
 REFUSED, INVALID_ARGUMENTS, NO_RESPONSE, UNHEALTHY = 1, 2, 3, 10
+NOT_WRITABLE = "Some partitions do not accept records yet"
 # Each poll starts a process.
 POLL_PAUSE_S = 0.25
 
@@ -80,7 +81,12 @@ class Link:
         return self.json("status", *WAIT)
 
     def promote(self, *arguments: str) -> str:
-        return self.run("promote", *arguments, *WAIT)
+        """Promote topics, and wait until they accept records. Return the output."""
+        output = self.run("promote", *arguments, *WAIT)
+        # The command waits only 5 s for the leaders. Repeating it waits again.
+        if NOT_WRITABLE in output:
+            await_value(NOT_WRITABLE, lambda: NOT_WRITABLE in self.run("promote", *arguments, *WAIT), False)
+        return output
 
     def names(self) -> list[str]:
         """Return the names of all links of the destination."""
@@ -124,6 +130,8 @@ class Link:
         self.await_status(lambda status: expect_match("the warnings", "\n".join(status["warnings"]), *patterns))
 
     def expect_read_only(self, *topics: str) -> None:
+        # A leader may not know yet that a promotion has failed.
+        self.destination.catch_up()
         for topic in topics:
             expect(f"error of Produce to the mirror {topic}", self.destination.try_append(topic)[0], POLICY_VIOLATION)
 

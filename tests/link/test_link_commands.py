@@ -39,6 +39,7 @@ def test_status_and_list_follow_a_link_from_create_to_delete(link: Link, source:
 
     expect_match("the refusal", link.run("delete", code=REFUSED), "clicks", "orders", "promote")
     expect("promote is applied", link.json("promote", "orders")["is_applied"], True)
+    destination.catch_up()
     link.expect_writable("orders")
     link.expect_read_only("clicks")
     expect("topics", described(link.sync()), [("clicks", "mirroring", 0, None), ("orders", "promoted", 0, None)])
@@ -160,8 +161,9 @@ def test_status_reports_the_lag_and_its_wait_exits_with_10(link: Link, source: S
     link.mirror()
     source.proxy.passes_fetches.clear()
     source.write("orders", 7)
-    expect("the lag", link.topic("orders")["lag_records"], 14)
-    expect("the lag", link.json("status", *SHORT_WAIT, code=UNHEALTHY)["topics"][0]["lag_records"], 14)
+    # A status lacks the new records if the source takes 5 s to respond.
+    await_value("the lag", lambda: link.topic("orders")["lag_records"], 14)
+    await_value("the lag", lambda: link.json("status", *SHORT_WAIT, code=UNHEALTHY)["topics"][0]["lag_records"], 14)
     source.proxy.passes_fetches.set()
     expect("the lag", link.sync()["topics"][0]["lag_records"], 0)
     expect_same_records(source, destination, "orders")

@@ -123,7 +123,7 @@ def test_failover_promotes_what_is_here_and_reports_what_may_be_missing(
     kept = destination.contents("orders")
     source.proxy.passes_fetches.clear()
     source.write("orders", 7)
-    expect("the lag", link.topic("orders")["lag_records"], 14)
+    await_value("the lag", lambda: link.topic("orders")["lag_records"], 14)
     if is_hanging:
         source.node.pause()
     else:
