@@ -7,7 +7,7 @@ import socket
 import struct
 import threading
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from ports import free_port
 
@@ -27,6 +27,7 @@ class Proxy:
         # While this is clear, Fetch responses wait here.
         self.passes_fetches = threading.Event()
         self.passes_fetches.set()
+        self._hooks: dict[int, Callable[[], object]] = {}
         self._is_reachable = True
         self._sockets: set[socket.socket] = set()
         self._lock = threading.Lock()
@@ -36,6 +37,15 @@ class Proxy:
     @property
     def address(self) -> str:
         return f"127.0.0.1:{self.port}"
+
+    @contextlib.contextmanager
+    def before_each(self, api_key: int, hook: Callable[[], object]) -> Iterator[None]:
+        """Call `hook` before each request of an API is forwarded."""
+        self._hooks[api_key] = hook
+        try:
+            yield
+        finally:
+            del self._hooks[api_key]
 
     def cut(self) -> None:
         """Close all connections, and every new one until `restore`."""
@@ -70,6 +80,8 @@ class Proxy:
             def on_request(frame: bytes) -> bytes:
                 (key,) = struct.unpack_from(">h", frame)
                 self.requests[key] += 1
+                if hook := self._hooks.get(key):
+                    hook()
                 if key == wire.FETCH:
                     fetches.add(frame[4:8])
                 return frame

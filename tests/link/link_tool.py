@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from subprocess import CompletedProcess
 from typing import Any
 
 from cli_tool import LONG_TIMEOUTS, Tool, printed
@@ -55,18 +54,25 @@ class Link:
         return self.tool.json(*self.words(command, *arguments), code=code)
 
     @contextmanager
-    def promoting(self, *arguments: str) -> Iterator[Future[CompletedProcess[bytes]]]:
-        """Run `promote` in the background, and wait until the topics are `promoting`."""
-        with ThreadPoolExecutor() as pool:
-            run = pool.submit(self.tool.run, *self.words("promote", *arguments))
+    def promoting(self, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+        """Run `promote` in the background from the time that the topics are `promoting`, and then wait for its exit."""
+        command = [str(self.tool.path), *self.words("promote", *arguments)]
+        # The command prints to the output of the test.
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=self.tool.environment)
 
-            def has_begun(status: Any) -> None:
-                if run.done():
-                    raise RuntimeError(f"the promotion has already ended: {printed(run.result())}")
-                assert "promoting" in [topic["state"] for topic in status["topics"]], status
+        def has_begun(status: Any) -> None:
+            if process.poll() is not None:
+                raise RuntimeError(f"the promotion has already exited with code {process.returncode}")
+            assert "promoting" in [topic["state"] for topic in status["topics"]], status
 
+        try:
             self.await_status(has_begun)
-            yield run
+            yield process
+            process.wait(2 * TIMEOUT_S)
+        finally:
+            process.kill()
+            process.wait()
+        self.destination.catch_up()
 
     def create(self, *arguments: str) -> str:
         return self.run("create", "--source", self.source.link_address, *arguments)
@@ -87,6 +93,20 @@ class Link:
         if NOT_WRITABLE in output:
             await_value(NOT_WRITABLE, lambda: NOT_WRITABLE in self.run("promote", *arguments, *WAIT), False)
         return output
+
+    def await_refusal(self, *patterns: str, arguments: tuple[str, ...] = ()) -> None:
+        """Check that promotions time out, until one gives a cause that matches the patterns.
+
+        The cause is that of the promotion's last poll. On a busy machine, it may be a passing one, such as lag.
+        """
+
+        def attempt() -> None:
+            done = self.tool.run(*self.words("promote", *arguments, *SHORT_WAIT))
+            if done.returncode != REFUSED:
+                raise RuntimeError(f"the promotion has exited with code {done.returncode}: {printed(done)}")
+            expect_match("the refusal", printed(done), *patterns)
+
+        until_successful(attempt)
 
     def names(self) -> list[str]:
         """Return the names of all links of the destination."""

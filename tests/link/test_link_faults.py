@@ -44,7 +44,7 @@ def test_unreachable_source_is_named_and_the_link_recovers(link: Link, source: S
     source.proxy.cut()
     link.await_topic("orders", "mirroring", source.link_address)
     link.run("status", *SHORT_WAIT, code=UNHEALTHY)
-    expect_match("the refusal", link.run("promote", *SHORT_WAIT, code=REFUSED), source.link_address)
+    link.await_refusal(source.link_address)
     expect("the records", destination.contents("orders"), kept)
     source.node.start()
     source.proxy.restore()

@@ -6,8 +6,7 @@ import time
 from collections.abc import Callable
 
 import pytest
-from cli_tool import printed
-from link_load import IdempotentWriter, read_committed
+from link_load import read_committed
 from link_site import (
     NOT_ENOUGH_REPLICAS,
     Site,
@@ -35,9 +34,9 @@ def test_promotion_is_refused_while_a_producer_writes_to_the_source(
     source.fill("orders", 3)
     source.fill("idle")
     link.mirror()
-    with IdempotentWriter(source, "orders", "none") as writer:
-        await_value("the producer writes", lambda: bool(writer.acknowledged), True)
-        expect_match("the refusal", link.run("promote", *SHORT_WAIT, code=REFUSED), "orders", "producer")
+    # Each poll of the promotion finds a new record. A producer with its own pace could stall for the quiet period.
+    with source.proxy.before_each(wire.LIST_OFFSETS, lambda: source.append("orders", partition=1)):
+        link.await_refusal("orders-1 is still being written to", "producer")
         expect("states", link.states(), {"idle": "mirroring", "orders": "mirroring"})
         link.expect_read_only("orders", "idle")
     link.promote()
@@ -81,7 +80,7 @@ def test_promotion_waits_for_a_partition_added_meanwhile(link: Link, source: Sou
         source.write("orders")
         source.commit("billing", "orders", [1, 2, 3])
         transaction.end()
-    expect(f"exit code ({printed(promotion.result())})", promotion.result().returncode, 0)
+    expect("exit code", promotion.returncode, 0)
     expect_same_records(source, destination, "orders")
     expect("offsets", destination.committed("billing", "orders"), [1, 2, 3])
     link.expect_writable("orders")
@@ -98,7 +97,7 @@ def test_open_transaction_blocks_promotion_and_only_failover_aborts_it(
     Transaction(source, "orders")
     source.append("orders", wire.batch(b"plain").encode())
     link.mirror()
-    expect_match("the refusal", link.run("promote", *SHORT_WAIT, code=REFUSED), "orders", "transaction")
+    link.await_refusal("orders", "transaction")
     source.node.kill()
     destination.leader("orders").kill()
     destination.start_stopped_nodes()
@@ -223,8 +222,8 @@ def test_kill_during_promotion_promotes_all_topics_or_none(
         assert "promoting" not in states, status
 
     (state,) = {topic["state"] for topic in link.await_status(has_ended)["topics"]}
-    code = promotion.result().returncode
-    print(f"# exit code {code}, {state}: {printed(promotion.result())}")
+    code = promotion.returncode
+    print(f"# exit code {code}, {state}")
     assert (code, state) in {(0, "promoted"), (1, "mirroring"), (3, "mirroring"), (3, "promoted")}
     destination.start_stopped_nodes()
     if state == "mirroring":

@@ -10,7 +10,6 @@ from typing import Any
 
 import probes
 import pytest
-from cli_tool import printed
 from link_site import (
     TOPIC_AUTHORIZATION_FAILED,
     Site,
@@ -34,7 +33,7 @@ from security import PASSWORD, java_sasl_properties
 NewLink = Callable[..., Link]
 NewSite = Callable[..., Site]
 NewSource = Callable[..., Source]
-DESCRIBE_LINKS = 32001
+DELETE_ACLS, DESCRIBE_LINKS = 31, 32001
 wire.FIRST_FLEXIBLE[DESCRIBE_LINKS] = 0
 
 
@@ -156,7 +155,7 @@ def test_denied_access_is_named_and_the_link_recovers(
         source.write(topic)
     await_same_records(source, destination, "clicks")
     link.run("status", *SHORT_WAIT, code=UNHEALTHY)
-    expect_match("the refusal", link.run("promote", *SHORT_WAIT, code=REFUSED), "orders", "authoriz|denie")
+    link.await_refusal("orders", "authoriz|denie")
     expect("the end", destination.ends("orders"), [10])
     source.tool.text("acl", "delete", *deny, "--yes")
     await_same_records(source, destination, "orders")
@@ -351,9 +350,11 @@ def test_deny_writes_stops_the_source_producers_and_a_failed_promotion_removes_t
     expect("ACLs after a refusal and a dry run", acls(source), before)
 
     transaction = Transaction(source, "orders")
-    with link.promoting("orders", "--deny-writes", "--wait", "10s") as promotion:
-        await_value("error of Produce", lambda: writer.try_append("orders")[0], TOPIC_AUTHORIZATION_FAILED)
-    expect(f"exit code ({printed(promotion.result())})", promotion.result().returncode, REFUSED)
+    link.sync()
+    errors = set()
+    with source.proxy.before_each(DELETE_ACLS, lambda: errors.add(writer.try_append("orders")[0])):
+        link.await_refusal("open transaction", arguments=("orders", "--deny-writes"))
+    assert TOPIC_AUTHORIZATION_FAILED in errors, f"errors of Produce before the removal of the DENY: {errors}"
     expect("ACLs after a failed promotion", acls(source), before)
     writer.append("orders")
     transaction.end()
@@ -373,8 +374,7 @@ def test_deny_writes_keeps_a_topic_without_acls_readable(
     link, writer, transaction = new_link(source, destination), source.as_user("writer"), Transaction(source, "orders")
     link.mirror(*login(link, "reader"))
     before = acls(source)
-    refusal = link.run("promote", "--deny-writes", "--wait", "8s", code=REFUSED)
-    expect_match("the refusal", refusal, "open transaction")
+    link.await_refusal("open transaction", arguments=("--deny-writes",))
     expect("ACLs after a failed promotion", acls(source), before)
     transaction.end()
 
@@ -393,8 +393,10 @@ def test_deny_is_removed_after_the_node_that_drives_the_promotion_dies(
     link, before = new_link(source, destination), acls(source)
     link.mirror(*login(link, "operator"))
     driver = destination.nodes[2]
-    with link.promoting("--deny-writes", "--wait", "10s", "-b", driver.bootstrap):
+    with link.promoting("--deny-writes", *WAIT, "-b", driver.bootstrap) as promotion:
         await_value("the source has a DENY", lambda: acls(source) != before, True)
+        # Otherwise the command would repeat the promotion.
+        promotion.kill()
         driver.kill()
     link.await_topic("orders", "mirroring")
     await_value("ACLs", lambda: acls(source), before)
