@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from cli_tool import Tool
@@ -18,6 +19,12 @@ from checks import expect
 from daemon import Chronik
 
 TOPIC_FIELDS = ("name", "state", "lag_records", "reason")
+
+
+@pytest.fixture
+def offline_tool(binary: Path) -> Tool:
+    """The tool, with a destination that is not running."""
+    return Tool(binary, f"127.0.0.1:{free_port()}")
 
 
 def test_status_and_list_follow_a_link_from_create_to_delete(link: Link, source: Source, destination: Site) -> None:
@@ -100,9 +107,9 @@ def test_dry_runs_and_unconfirmed_commands_change_nothing(link: Link, source: So
         "reverse move --yes",
     ],
 )
-def test_invalid_arguments_exit_with_2(source: Source, arguments: str) -> None:
-    words = arguments.replace("SOURCE", source.link_address).split()
-    assert source.tool.error_text("link", *words, code=INVALID_ARGUMENTS)
+def test_invalid_arguments_exit_with_2(offline_tool: Tool, arguments: str) -> None:
+    words = arguments.replace("SOURCE", f"127.0.0.1:{free_port()}").split()
+    assert offline_tool.error_text("link", *words, code=INVALID_ARGUMENTS)
 
 
 def test_refusals_exit_with_1_and_name_the_cause(link: Link, source: Source, destination: Site) -> None:
@@ -127,10 +134,9 @@ def test_refusals_exit_with_1_and_name_the_cause(link: Link, source: Source, des
     )
 
 
-def test_unreachable_destination_exits_with_3(source: Source) -> None:
-    tool = Tool(source.node.binary, f"127.0.0.1:{free_port()}")
+def test_unreachable_destination_exits_with_3(offline_tool: Tool, source: Source) -> None:
     for words in (["list"], ["status", "move"], ["create", "move", "--source", source.link_address, "--yes"]):
-        tool.error_text("link", *words, "--timeout", "1s", code=NO_RESPONSE)
+        offline_tool.error_text("link", *words, "--timeout", "1s", code=NO_RESPONSE)
 
 
 def test_alter_changes_only_the_given_options(link: Link, source: Source, destination: Site) -> None:

@@ -170,8 +170,9 @@ def test_rate_limits_all_nodes_together_and_can_be_raised(link: Link, source: So
         source.append("orders", batch, partition)
     link.mirror("--rate", "100KB")
     began = time.monotonic()
-    for number in range(1_500):
-        source.append("orders", batch, number % 3)
+    with wire.Connection(source.bootstrap) as connection:
+        for number in range(1_500):
+            expect("error of Produce", wire.produce(connection, "orders", batch, partition=number % 3)[0], 0)
     # A slow machine only copies less. The link may begin with a burst of a few seconds.
     await_value("the link has copied 600 KB", lambda: sum(destination.ends("orders")) >= 60, True)
     copied = sum(destination.ends("orders")) * len(batch)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Callable
 
 import pytest
@@ -18,7 +19,7 @@ from link_site import (
     until_successful,
 )
 from link_source import Source
-from link_tool import REFUSED, SHORT_WAIT, UNHEALTHY, WAIT, Link, expect_match
+from link_tool import POLL_PAUSE_S, REFUSED, SHORT_WAIT, UNHEALTHY, WAIT, Link, expect_match
 
 import wire
 from checks import expect
@@ -137,6 +138,7 @@ def test_all_replicas_equal_the_source_after_an_unclean_election_and_resume_trun
     tool = Tool(link.tool.path, second.bootstrap)
 
     def elect() -> None:
+        time.sleep(POLL_PAUSE_S)
         tool.run("leader", "elect", "orders", "--unclean", "--yes")
         expect("the source's leader", source.partitions("orders")[0]["LeaderId"], 2)
 
