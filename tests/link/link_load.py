@@ -137,6 +137,9 @@ class GroupReader(Client):
             "enable.auto.offset.store": False,
             "isolation.level": "read_committed",
         }
+        if protocol == "classic":
+            # If a restart outlasts the session, the consumer joins again, and waits for its old session to expire.
+            self.settings["session.timeout.ms"] = 240_000
         # The offsets that it has read, by partition.
         self.offsets: dict[int, list[int]] = defaultdict(list)
 

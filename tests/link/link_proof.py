@@ -192,7 +192,8 @@ class Move:
             "repartition.purge.interval.ms": "2000",
             "state.dir": str(self.link.home / instance),
             # A restart can outlast the default of 10 s. The commit of an expired transaction kills the stream thread.
-            "transaction.timeout.ms": "60000",
+            "transaction.timeout.ms": "100000",
+            "max.block.ms": "100000",
             # Only Chronik is under test.
             "test.replace.threads": str(isinstance(site.nodes[0], Kafka)).lower(),
         }
