@@ -1,4 +1,4 @@
-"""Links from one shared Apache Kafka node."""
+"""Links from one shared Apache Kafka broker."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import link_scenarios
 import pytest
-from link_kafka import single_kafka
+from link_kafka import restartable_kafka
 from link_proof import Move
 from link_site import Site
 from link_tool import Link
@@ -28,7 +28,7 @@ def release(request: pytest.FixtureRequest) -> str:
 def source(schemas: Schemas, logs: Path, release: str) -> Iterator[Site]:
     libs = prerequisites.kafka_libs() if release == "4.4" else prerequisites.jars("kafka-3.9")
     configs = {"log.retention.ms": "-1", "log.cleaner.backoff.ms": "200"}
-    with single_kafka(schemas, libs, logs, configs, f"kafka-{release}") as site:
+    with restartable_kafka(schemas, libs, logs, configs, f"kafka-{release}") as site:
         yield site
 
 
