@@ -182,6 +182,17 @@ def test_rate_limits_all_nodes_together_and_can_be_raised(link: Link, source: So
     expect_same_records(source, destination, "orders")
 
 
+def test_compacted_partition_without_room_in_responses_is_not_taken_for_a_gap(
+    link: Link, source: Source, destination: Site
+) -> None:
+    source.create_topic("customers", 30, configs={"cleanup.policy": "compact"})
+    for partition in range(30):
+        source.append("customers", keyed_batch([("key", bytes(20_000))]), partition)
+    # At this rate, each response has room for one batch.
+    link.mirror("--rate", "200KB")
+    expect_same_records(source, destination, "customers")
+
+
 def test_retention_that_passes_the_fetch_position_moves_the_mirror_to_the_new_start(
     link: Link, source: Source, destination: Site
 ) -> None:

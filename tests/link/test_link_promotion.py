@@ -26,6 +26,8 @@ from daemon import Daemon
 NewLink = Callable[..., Link]
 NewSite = Callable[..., Site]
 QUIET_PERIOD_S = 3.0
+# The lease of a promotion, and two checks of the controller.
+LEASE_EXPIRY_S = 16.0
 
 
 def test_promotion_is_refused_while_a_producer_writes_to_the_source(
@@ -84,6 +86,18 @@ def test_promotion_waits_for_a_partition_added_meanwhile(link: Link, source: Sou
     expect_same_records(source, destination, "orders")
     expect("offsets", destination.committed("billing", "orders"), [1, 2, 3])
     link.expect_writable("orders")
+
+
+def test_promotion_that_waits_longer_than_its_lease_succeeds(link: Link, source: Source, destination: Site) -> None:
+    source.fill("orders")
+    link.mirror()
+    transaction = Transaction(source, "orders")
+    with link.promoting(*WAIT) as promotion:
+        time.sleep(LEASE_EXPIRY_S)
+        expect("states", link.states(), {"orders": "promoting"})
+        transaction.end()
+    expect("exit code", promotion.returncode, 0)
+    expect_same_records(source, destination, "orders")
 
 
 # With this timeout, a leader aborts a hanging transaction in an ordinary topic within five checks of one minute.
