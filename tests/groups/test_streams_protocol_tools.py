@@ -87,7 +87,7 @@ def group(schemas: Schemas, bootstrap: str, source: Topic) -> StreamsGroup:
 @pytest.fixture
 def tool(kafka_libs: Path, bootstrap: str) -> Callable[..., str]:
     """Runs kafka-streams-groups.sh."""
-    return partial(kafka_tools.run, kafka_libs, STREAMS_GROUPS, bootstrap)
+    return partial(kafka_tools.run, kafka_libs, STREAMS_GROUPS, bootstrap, *kafka_tools.LONG_GROUP_TIMEOUT)
 
 
 def rows(output: str, first: str) -> list[list[str]]:

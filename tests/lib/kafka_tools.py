@@ -30,6 +30,8 @@ VERIFIABLE_PRODUCER = "org.apache.kafka.tools.VerifiableProducer"
 VERIFIABLE_CONSUMER = "org.apache.kafka.tools.VerifiableConsumer"
 # By default the console producer allows 1.5 s per request and four attempts per record.
 LONG_REQUEST_TIMEOUT = ["--request-timeout-ms", "60000"]
+# By default the group tools allow 30 s per call. That includes loading the client's classes, which can take longer.
+LONG_GROUP_TIMEOUT = ["--timeout", "180000"]
 # These tools call System.exit and print their last output from JVM shutdown hooks.
 OWN_PROCESS = {VERIFIABLE_PRODUCER, VERIFIABLE_CONSUMER}
 

@@ -31,6 +31,8 @@ Tool = Callable[..., list[list[str]]]
 @pytest.fixture
 def tool(kafka_libs: Path, brokers: Brokers) -> Tool:
     def run(main: str, *arguments: str, code: int = 0) -> list[list[str]]:
+        if main == SHARE_GROUPS:
+            arguments = (*kafka_tools.LONG_GROUP_TIMEOUT, *arguments)
         exit_code, output, errors = kafka_tools.call(
             kafka_libs, main, "--bootstrap-server", brokers.bootstrap, *arguments
         )
