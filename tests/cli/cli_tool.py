@@ -19,12 +19,14 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import wire
 from checks import expect
 from cluster import eventually
 from data import topic_name
 
 TIMEOUT_S = 150
 PRINTED_MAX = 2000
+LIST_GROUPS = 16
 # For the first use of a feature on a new cluster, which can be slow.
 LONG_TIMEOUTS = ("--timeout", "60s")
 # The commands whose examples test_cli_admin.py runs, because they need an authorizer or a transaction.
@@ -167,6 +169,16 @@ def make_topic(tool: Tool, purpose: str, *words: str) -> str:
     tool.text("topic", "create", name, *words)
     eventually(f"{name} has leaders", lambda: tool.run("consume", name, "-n", "1").returncode == 0)
     return name
+
+
+def await_group_coordinators(bootstrap: str) -> None:
+    """Create `__consumer_offsets` on a single broker, and wait until all its partitions are loaded.
+
+    Until then, ListGroups fails, and the tool reports an incomplete list of groups.
+    """
+    with wire.Connection(bootstrap) as connection:
+        eventually("a coordinator", lambda: connection.request(wire.FIND_COORDINATOR, 0, wire.string("any")).i16() == 0)
+        eventually("all groups are loaded", lambda: connection.request(LIST_GROUPS, 0, b"").i16() == 0)
 
 
 def printed(done: subprocess.CompletedProcess[bytes]) -> str:

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from cli_tool import ADMIN_COMMANDS, Tool, make_topic, printed, rows
+from cli_tool import ADMIN_COMMANDS, Tool, await_group_coordinators, make_topic, printed, rows
 from confluent_kafka import Consumer, Producer
 
 from checks import expect
@@ -72,6 +72,7 @@ def create_example_data(tool: Tool) -> None:
 @pytest.fixture(scope="module")
 def tool(binary: Path, broker: Daemon) -> Tool:
     """The tool, connected to the module's broker. `data` in its directory links to the broker's data directory."""
+    await_group_coordinators(broker.bootstrap)
     connected = Tool(binary, broker.bootstrap)
     (Path(connected.directory.name) / "data").symlink_to(broker.data_dir.resolve())
     return connected

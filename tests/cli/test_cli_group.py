@@ -5,12 +5,13 @@ from __future__ import annotations
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from cli_tool import TIMEOUT_S, Tool, make_topic, rows
+from cli_tool import TIMEOUT_S, Tool, await_group_coordinators, make_topic, rows
 from confluent_kafka import Consumer
+from consumers import close_consumer, closing_consumer
 
 from cluster import eventually
 from daemon import Daemon
@@ -21,6 +22,7 @@ pytestmark = pytest.mark.broker_configs({"group.initial.rebalance.delay.ms": "0"
 
 @pytest.fixture(scope="module")
 def tool(binary: Path, broker: Daemon) -> Tool:
+    await_group_coordinators(broker.bootstrap)
     return Tool(binary, broker.bootstrap)
 
 
@@ -96,9 +98,8 @@ def test_partitions_are_shared_and_handed_over_on_interrupt(tool: Tool, assignor
         assert process.wait(TIMEOUT_S) == -signal.SIGINT
     assert "chronik" not in assignments(tool, group)
     assert tool.json("group", "describe", group)["partitions"][int(own)]["committed"] == 1
-    # librdkafka may hang if it is closed during a rebalance.
     eventually("the other consumer has all partitions", lambda: has_shares(other=4))
-    consumer.close()
+    close_consumer(consumer)
 
 
 def test_consumer_protocol_group_is_described_and_its_blocking_member_is_named(tool: Tool) -> None:
@@ -123,8 +124,8 @@ def test_consumer_protocol_group_is_described_and_its_blocking_member_is_named(t
         return [it["sentence"] for it in found if it.get("about") == {"group": group}]
 
     with (
-        closing(Consumer(settings | {"client.id": "slow"})) as slow,
-        closing(Consumer(settings | {"client.id": "new"})) as new,
+        closing_consumer(Consumer(settings | {"client.id": "slow"})) as slow,
+        closing_consumer(Consumer(settings | {"client.id": "new"})) as new,
     ):
         slow.subscribe([name], on_revoke=lambda *_: None)
         eventually("one member has both", lambda: has_state("Stable", [slow], slow=2) and len(slow.assignment()) == 2)
@@ -145,9 +146,6 @@ def test_consumer_protocol_group_is_described_and_its_blocking_member_is_named(t
 
         eventually("each has one", lambda: has_state("Stable", [slow, new], slow=1, new=1))
         assert findings() == []
-        # librdkafka may hang if it is closed during a rebalance.
-        new.unsubscribe()
-        eventually("one is left", lambda: has_state("Stable", [slow, new], slow=2) and len(slow.assignment()) == 2)
     eventually("the members have left", lambda: has_state("Empty", []))
     tool.text("group", "reset", group, "--topic", name, "--to", "end", "--yes")
     described = tool.json("group", "describe", group)

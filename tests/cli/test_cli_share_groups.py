@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cli_tool import LONG_TIMEOUTS, Tool, make_topic, rows
+from cli_tool import LONG_TIMEOUTS, Tool, await_group_coordinators, make_topic, rows
 from confluent_kafka import AcknowledgeType, ShareConsumer
 
 from cluster import eventually
@@ -25,6 +25,7 @@ pytestmark = pytest.mark.broker_configs(
 @pytest.fixture(scope="module")
 def tool(binary: Path, broker: Daemon) -> Tool:
     """The tool, once the cluster has enabled share groups and created their internal topic."""
+    await_group_coordinators(broker.bootstrap)
     tool = Tool(binary, broker.bootstrap)
     reset = ["group", "reset", "first", "--share", "--topic", make_topic(tool, "first"), "--to", "end", "--yes"]
     eventually("a share group can be created", lambda: tool.text(*reset, *LONG_TIMEOUTS))

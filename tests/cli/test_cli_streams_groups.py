@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cli_tool import Tool, make_topic, rows
+from cli_tool import Tool, await_group_coordinators, make_topic, rows
 
 from cluster import eventually
 from daemon import Daemon
@@ -98,6 +98,7 @@ class Application:
 
 @pytest.fixture(scope="module")
 def tool(binary: Path, broker: Daemon) -> Tool:
+    await_group_coordinators(broker.bootstrap)
     return Tool(binary, broker.bootstrap)
 
 

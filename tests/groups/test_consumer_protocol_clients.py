@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from consumers import close_consumer
 from group_requests import LEAVE_TEMPORARILY, LONG_TIMEOUT_MS, await_consumer_groups, describe, new_topic
 
 import kafka_tools
@@ -105,7 +106,7 @@ class Group:
     def leave(self, member: Member) -> None:
         """Close a member."""
         self.members.remove(member)
-        member.consumer.close()
+        close_consumer(member.consumer)
 
     def describe(self) -> Message:
         """Send ConsumerGroupDescribe."""
@@ -252,7 +253,9 @@ def test_transactional_commit_of_a_former_owner_is_rejected(group: Group) -> Non
 
 def test_kafkas_tools_describe_reset_and_delete_a_group(group: Group, kafka_libs: Path) -> None:
     def run(*arguments: str) -> str:
-        return kafka_tools.run(kafka_libs, CONSUMER_GROUPS, group.bootstrap, *arguments)
+        return kafka_tools.run(
+            kafka_libs, CONSUMER_GROUPS, group.bootstrap, *kafka_tools.LONG_GROUP_TIMEOUT, *arguments
+        )
 
     name, topic = group.name, group.new_topic("a", 1)
     group.produce(topic, 0, 10)

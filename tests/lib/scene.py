@@ -8,6 +8,7 @@ from types import TracebackType
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from consumers import close_consumer
 
 from cluster import catch_up, retried
 
@@ -126,4 +127,4 @@ class Scene:
             except KafkaException:
                 # The partitions of a killed node are briefly unavailable.
                 self.stopped.wait(0.2)
-        consumer.close()
+        close_consumer(consumer)

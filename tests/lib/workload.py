@@ -8,6 +8,7 @@ from collections import Counter
 from typing import Any
 
 import confluent_kafka
+from consumers import close_consumer
 
 from cluster import Cluster, Node, eventually
 
@@ -106,7 +107,7 @@ class Member:
                 self.errors.append(str(message.error()))
                 continue
             self.seen[int(message.value())] += 1
-        self.consumer.close()
+        close_consumer(self.consumer)
 
 
 def read_all(

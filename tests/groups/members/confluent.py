@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from confluent_kafka import Consumer, KafkaException
+from consumers import close_consumer
 from member_events import Member
 
 
@@ -47,7 +48,7 @@ def main() -> None:
             except KafkaException as error:
                 # If partitions moved meanwhile, their new owner reads the records again.
                 member.emit("not committed", why=str(error))
-    consumer.close()
+    close_consumer(consumer, unsubscribes=member.instance is None)
     member.emit("left")
 
 
