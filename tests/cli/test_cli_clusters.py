@@ -14,7 +14,8 @@ from cli_tool import LONG_TIMEOUTS, Tool, rows
 from ports import free_port
 
 from checks import expect
-from cluster import Cluster, eventually
+from cluster import LONG_BROKER_SESSION, Cluster, eventually
+from daemon import settings_of
 from kafka_cluster import KafkaCluster
 from prerequisites import kafka_libs
 
@@ -25,7 +26,8 @@ MEGABYTES = 12
 @pytest.fixture(scope="module")
 def tool(binary: Path, is_kafka: bool) -> Iterator[Tool]:
     """The tool, connected to a cluster of three nodes."""
-    with KafkaCluster(kafka_libs()) if is_kafka else Cluster(binary) as cluster:
+    settings = settings_of(LONG_BROKER_SESSION)
+    with KafkaCluster(kafka_libs()) if is_kafka else Cluster(binary, settings=settings) as cluster:
         cluster.start()
         connected = Tool(binary, cluster.bootstrap)
         eventually("all nodes are listed", lambda: len(connected.json("node", "list")) == 3)

@@ -13,7 +13,7 @@ from streams_requests import SCRIPTED_CONFIGS, StreamsGroup, await_streams_group
 
 import security
 import wire
-from cluster import Cluster, eventually
+from cluster import LONG_BROKER_SESSION, Cluster, eventually
 from data import topic_name
 from schema_codec import Message, Schemas, error_codes
 
@@ -114,6 +114,7 @@ def secured(
 ) -> Secured:
     users = " ".join(f'user_{user}="{user}"' for user in USERS)
     configs = SCRIPTED_CONFIGS | {
+        **LONG_BROKER_SESSION,
         "offsets.topic.num.partitions": "3",
         "sasl.enabled.mechanisms": "PLAIN",
         "sasl.jaas.config": f"{security.JAAS.format('plain.PlainLoginModule')} {users};",

@@ -26,6 +26,8 @@ CLUSTERS_AT_ONCE = 4
 # outlast the election timeout of 500 ms, and the cluster then correctly elects another controller during a test.
 CLUSTERS_IN = os.environ.get("CLUSTERS_IN") or None
 FORBIDDEN = ("Failed to elect leader", "Failed to propose", "panicked")
+# With this broker config, a node that stalls on a busy machine is not fenced. A killed node is still detected at once.
+LONG_BROKER_SESSION = {"broker.session.timeout.ms": "15000"}
 
 Result = TypeVar("Result")
 

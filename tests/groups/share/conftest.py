@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from brokers import Brokers, Topic
-from share_clusters import start_stopped_nodes, three_nodes
+from share_clusters import FIXED_LEADERS, start_stopped_nodes, three_nodes
 from share_group import ShareGroup
 
 from checks import expect
@@ -35,6 +35,8 @@ BROKER_CONFIGS = {
     "offsets.topic.num.partitions": "1",
     "transaction.state.log.num.partitions": "1",
     "share.coordinator.state.topic.num.partitions": "1",
+    # Tests count the records of the state topic, and then read that many.
+    "share.coordinator.state.topic.prune.interval.ms": "86400000",
     "group.share.max.size": "4",
     "group.share.max.share.sessions": "12",
     "errors.deadletterqueue.auto.create.topics.enable": "true",
@@ -93,7 +95,7 @@ def shared_nodes(
 ) -> Iterator[Brokers]:
     """The cluster. Chronik keeps its default intervals."""
     binary = None if is_kafka else request.getfixturevalue("binary")
-    configs = TIMEOUT_CONFIGS | CLUSTER_CONFIGS | (KAFKA_CLUSTER_CONFIGS if is_kafka else {})
+    configs = TIMEOUT_CONFIGS | CLUSTER_CONFIGS | (KAFKA_CLUSTER_CONFIGS if is_kafka else FIXED_LEADERS)
     with three_nodes(binary, kafka_libs, configs, share_logs) as brokers:
         yield brokers
 

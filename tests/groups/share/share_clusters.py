@@ -9,7 +9,7 @@ from pathlib import Path
 import probes
 from brokers import Brokers
 
-from cluster import Cluster
+from cluster import LONG_BROKER_SESSION, Cluster
 from daemon import Daemon, settings_of
 from kafka_cluster import KafkaCluster
 from schema_codec import Schemas
@@ -22,6 +22,8 @@ REPLICATION_CONFIGS = {
     "share.coordinator.state.topic.min.isr": "2",
     "min.insync.replicas": "2",
 }
+# Scripted sessions and requests go to one node, so leaders and coordinators must change only if a test changes them.
+FIXED_LEADERS = LONG_BROKER_SESSION | {"auto.leader.rebalance.enable": "false", "cluster.balance.enabled": "false"}
 
 
 @contextmanager

@@ -97,6 +97,8 @@ def test_history_is_valid_while_coordinators_and_leaders_are_killed(
             find_victim().kill()
             load.await_progress()
             start_stopped_nodes(nodes)
+            # Return its leaderships to the restarted node. The members must follow a leader change without a crash too.
+            nodes.call("ElectLeaders", 2, {"TopicPartitions": None})
             load.await_progress()
 
 

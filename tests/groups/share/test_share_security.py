@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from brokers import SHARE_KEY, Brokers, Error, Topic, await_value, error_code
-from share_clusters import REPLICATION_CONFIGS
+from share_clusters import FIXED_LEADERS, REPLICATION_CONFIGS
 from share_group import DLQ_NAME, STATE_APIS, ShareGroup, dead_offsets, new_dlq
 from share_session import ACCEPT, REJECT, Deliveries, Session, deliveries
 
@@ -36,7 +36,7 @@ CONFIGS = {
 @pytest.fixture(scope="module")
 def brokers(new_shared_cluster: Callable[..., Cluster], kafka_libs: Path) -> Brokers:
     """The cluster as its administrator sees it."""
-    cluster = new_shared_cluster(settings=settings_of(REPLICATION_CONFIGS | CONFIGS))
+    cluster = new_shared_cluster(settings=settings_of(REPLICATION_CONFIGS | FIXED_LEADERS | CONFIGS))
     security.start_cluster(cluster)
     admin = Brokers(Schemas(kafka_libs), cluster.nodes, ("admin", security.PASSWORD))
     admin.await_share_groups()
