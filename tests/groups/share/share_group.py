@@ -38,6 +38,8 @@ DLQ_NAME = "errors.deadletterqueue.topic.name"
 DLQ_OPT_IN = {"errors.deadletterqueue.group.enable": "true"}
 # The lowest lock duration that Kafka allows.
 SHORT_LOCK_MS = 1_000
+# The broker's `group.share.record.lock.duration.ms`.
+LOCK_MS = 600_000
 
 # A record's delivery state and delivery count, by offset.
 States = dict[int, tuple[int, int]]

@@ -12,6 +12,7 @@ from share_group import (
     DLQ_NAME,
     DLQ_OPT_IN,
     LOCK_DURATION,
+    LOCK_MS,
     SHORT_LOCK_MS,
     ShareGroup,
     context_of,
@@ -82,6 +83,8 @@ def test_record_at_the_delivery_limit_becomes_a_dead_letter(
             assert session.close() == Error.NONE
     (letter,) = await_letters(dlq, [0])
     assert [context_of(letter)[name] for name in ("delivery.count", "message")] == ["2", EXHAUSTED]
+    # `available` must accept its own record before the lock expires.
+    group.configure({LOCK_DURATION: LOCK_MS})
     assert group.session().available() == {}
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from brokers import Error, Topic, await_value
-from share_group import DELIVERY_LIMIT, LOCK_DURATION, SHORT_LOCK_MS, ShareGroup
+from share_group import DELIVERY_LIMIT, LOCK_DURATION, LOCK_MS, SHORT_LOCK_MS, ShareGroup
 from share_session import (
     ACCEPT,
     BATCH_OPTIMIZED,
@@ -27,8 +27,6 @@ import wire
 from cluster import eventually
 
 WINDOW = "share.partition.max.record.locks"
-# The broker's `group.share.record.lock.duration.ms`.
-LOCK_MS = 600_000
 
 
 @pytest.mark.parametrize("version", [1, 2])
@@ -284,7 +282,8 @@ def test_renewal_restarts_the_lock_timer(group: ShareGroup, topic: Topic, api: s
 
 def test_renewed_lock_outlives_the_lock_that_was_acquired_with_it(group: ShareGroup, topic: Topic) -> None:
     topic.produce(2)
-    session, other = group.start({LOCK_DURATION: 3 * SHORT_LOCK_MS}).session(), group.session("b")
+    # Each renewal must arrive within the lock duration, even on a busy machine.
+    session, other = group.start({LOCK_DURATION: 15_000}).session(), group.session("b")
     assert session.acquire() == deliveries(0, 1)
     expired: Deliveries = {}
     while not expired:
@@ -330,6 +329,8 @@ def test_record_is_archived_at_the_delivery_limit(group: ShareGroup, topic: Topi
         elif cause == "close":
             assert session.close() == Error.NONE
     await_value("lag", group.lag, 0)
+    # `available` must accept its own record before the lock expires.
+    group.configure({LOCK_DURATION: LOCK_MS})
     assert group.session().available() == {}
 
 
