@@ -7,9 +7,10 @@ import time
 from collections import defaultdict
 from dataclasses import dataclass, field
 
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 import wire
+from cluster import retried
 
 TOPIC = "__consumer_offsets"
 READ_S_MAX = 90.0
@@ -148,10 +149,15 @@ def read(bootstrap: str) -> dict[str, GroupLog]:
     """Return the records of every group in the log."""
     groups: dict[str, GroupLog] = defaultdict(GroupLog)
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reads-offsets", "enable.auto.commit": False})
+
+    def end_offsets() -> dict[int, int]:
+        partitions = consumer.list_topics(TOPIC, timeout=10).topics[TOPIC].partitions
+        return {p: consumer.get_watermark_offsets(TopicPartition(TOPIC, p), timeout=10)[1] for p in partitions}
+
     try:
-        count = len(consumer.list_topics(TOPIC, timeout=10).topics[TOPIC].partitions)
-        ends = {p: consumer.get_watermark_offsets(TopicPartition(TOPIC, p), timeout=10)[1] for p in range(count)}
-        consumer.assign([TopicPartition(TOPIC, p, 0) for p in range(count)])
+        # Leadership may be returning to a restarted node.
+        ends = retried(end_offsets, lambda error: isinstance(error, KafkaException))
+        consumer.assign([TopicPartition(TOPIC, p, 0) for p in ends])
         missing = {p: end for p, end in ends.items() if end > 0}
         deadline = time.monotonic() + READ_S_MAX
         while missing:
