@@ -6,7 +6,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from brokers import GROUP_RESOURCE, Brokers, Error, Topic, await_value
+from brokers import GROUP_RESOURCE, Brokers, Error, Topic, await_value, error_code
 from share_group import LEAVE, RESET, ShareGroup, partitions_of
 from share_session import ACCEPT, deliveries
 
@@ -178,8 +178,9 @@ def test_recreated_topic_starts_with_new_state(group: ShareGroup, topic: Topic, 
     group.topic.produce(2)
     group.await_assignment("a", [0])
     assert group.response["Assignment"]["TopicPartitions"][0]["TopicId"] == group.topic.id != topic.id
-    stale = old.fetch()
-    assert stale.error != Error.NONE and not stale.acquired
+    # On Kafka, a fetch returns empty if reading the state takes longer than MaxWaitMs.
+    eventually("the fetch fails", lambda: (fetched := old.fetch()).error or fetched.acquired)
+    assert error_code(old.response) != Error.NONE and not any(it.acquired for it in old.fetched.values())
     assert group.session("b").acquire() == deliveries(0, 1)
 
 
