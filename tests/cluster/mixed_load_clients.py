@@ -9,6 +9,7 @@ from collections import deque
 from typing import Any
 
 import confluent_kafka
+from consumers import close_consumer
 
 import wire
 from cluster import Node
@@ -215,7 +216,7 @@ class Member(Client):
         self.stopping.wait(self.pause_s)
 
     def close(self) -> None:
-        self.consumer.close()
+        close_consumer(self.consumer)
 
 
 class SlowReader(Client):

@@ -32,6 +32,7 @@ from console_driver import (
     request,
     screenshot,
 )
+from consumers import closing_consumer
 from playwright.sync_api import Browser, Page
 from ports import free_ports
 
@@ -460,7 +461,7 @@ def test_group_page_shows_the_assignments_of_a_consumer_protocol_group(
     catch_up(cluster.bootstrap.split(","))
     client_id = "<b>courier</b>"
     settings = {"group.id": "shipping", "group.protocol": "consumer", "client.id": client_id}
-    with contextlib.closing(Consumer(settings | {"bootstrap.servers": cluster.bootstrap})) as consumer:
+    with closing_consumer(Consumer(settings | {"bootstrap.servers": cluster.bootstrap})) as consumer:
         consumer.subscribe(["parcels"])
 
         def is_assigned() -> bool:

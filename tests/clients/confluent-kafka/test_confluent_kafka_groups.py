@@ -6,6 +6,7 @@ import group_scenarios
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka_adapter import Confluent
+from consumers import close_consumer
 from group_scenarios import GROUP_CONFIGS, GroupTests, Position
 
 from data import Record
@@ -18,6 +19,7 @@ class ConfluentMember:
 
     def __init__(self, settings: dict[str, object], topic: str) -> None:
         self.consumer = Consumer(settings)
+        self.is_static = "group.instance.id" in settings
         self.consumer.subscribe([topic])
 
     def poll(self) -> list[Position]:
@@ -44,7 +46,7 @@ class ConfluentMember:
         return {place.partition for place in self.consumer.assignment()}
 
     def close(self) -> None:
-        self.consumer.close()
+        close_consumer(self.consumer, unsubscribes=not self.is_static)
 
 
 class ConfluentGroups:
