@@ -88,6 +88,37 @@ def test_promotion_waits_for_a_partition_added_meanwhile(link: Link, source: Sou
     link.expect_writable("orders")
 
 
+def test_topic_created_during_a_promotion_of_all_topics_is_reported(
+    link: Link, source: Source, capfd: pytest.CaptureFixture[str]
+) -> None:
+    source.fill("orders")
+    link.mirror()
+    transaction = Transaction(source, "orders")
+    with link.promoting(*WAIT) as promotion:
+        source.fill("late")
+        transaction.end()
+    expect("exit code", promotion.returncode, 0)
+    expect_match("the output", "".join(capfd.readouterr()), "'late' .* is not promoted")
+    expect("states", link.states(), {"late": "mirroring", "orders": "promoted"})
+
+
+def test_topic_that_cannot_be_mirrored_prevents_a_promotion_of_all_topics(
+    link: Link, source: Source, destination: Site
+) -> None:
+    # Topic names must differ in more than periods and underscores.
+    destination.create_topic("late_topic")
+    source.fill("orders")
+    link.mirror()
+    transaction = Transaction(source, "orders")
+    with link.promoting(*WAIT) as promotion:
+        source.fill("late.topic")
+        transaction.end()
+    expect("exit code", promotion.returncode, REFUSED)
+    expect_match("the refusal", link.run("promote", *WAIT, code=REFUSED), "not all topics are mirrored", "late.topic")
+    link.promote("orders")
+    expect("states", link.states(), {"orders": "promoted"})
+
+
 def test_promotion_that_waits_longer_than_its_lease_succeeds(link: Link, source: Source, destination: Site) -> None:
     source.fill("orders")
     link.mirror()

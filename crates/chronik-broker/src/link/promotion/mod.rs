@@ -43,6 +43,19 @@ pub(crate) struct Promotion {
     pub(crate) validate_only: bool,
 }
 
+impl Promotion {
+    /// Refuses a promotion of all topics if a refresh has found one that cannot be mirrored.
+    fn check_complete(&self, refreshed: &Changed) -> Result<(), String> {
+        match &refreshed.uncopied {
+            Some(warning) if self.topics.is_empty() => Err(format!(
+                "not all topics are mirrored. {warning}; correct that, exclude it with --topics, or name the topics to \
+                 promote"
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
 /// Why a promotion does not proceed.
 enum Obstacle {
     /// It may go away.
@@ -93,16 +106,10 @@ impl Links {
     ) -> Result<Changed, String> {
         let (link, deadline) = (&session.link.name, self.now().monotonic.plus_ms(request.timeout_ms));
         if !request.is_failover && !request.validate_only {
-            // The source may have a new topic. If it is unreachable, the first look reports that.
+            // The source may have a new topic. If it is unreachable, the first look reports that, and the last step
+            // checks again.
             let refreshed = self.within(SOURCE_WAIT_MS, self.refresh_topics(session, Scope::NewTopics)).await;
-            if let Some(warning) =
-                refreshed.ok().and_then(|it| it.uncopied).filter(|_| request.topics.is_empty())
-            {
-                return Err(format!(
-                    "not all topics are mirrored. {warning}; correct that, exclude it with --topics, or name the topics \
-                     to promote"
-                ));
-            }
+            refreshed.map_or(Ok(()), |changed| request.check_complete(&changed))?;
         }
         let image = self.image();
         let named = select_topics(&image, link, &request.topics)?;
@@ -136,8 +143,17 @@ impl Links {
             result?
         };
         if request.topics.is_empty() {
+            let image = self.image();
+            let added = mirrors(&image, link).filter(|(it, _)| named.binary_search(&it.topic).is_err());
+            let not_promoted = added.map(|(it, _)| {
+                format!(
+                    "Topic '{}' became a mirror during the promotion, and is not promoted; promote it too",
+                    it.topic
+                )
+            });
+            warnings.splice(..0, not_promoted);
             // They name the topics that are not mirrored, and so not promoted.
-            warnings.extend(self.image().link(link).into_iter().flat_map(|it| it.topic_warnings.clone()));
+            warnings.extend(image.link(link).into_iter().flat_map(|it| it.topic_warnings.clone()));
         }
         if !request.validate_only && !self.await_writable(session, &named).await {
             warnings.insert(0, "Some partitions do not accept records yet; see `chronik status`".to_owned());
@@ -243,7 +259,8 @@ impl Driver<'_> {
     async fn finish(&mut self, ends: &Ends) -> Result<Vec<String>, Obstacle> {
         let (links, session, topics) = (self.links, self.session, self.topics.clone());
         let refresh = links.within(SOURCE_WAIT_MS, links.refresh_topics(session, Scope::AllTopics));
-        self.while_renewing(refresh).await?.map_err(Temporary)?;
+        let refreshed = self.while_renewing(refresh).await?.map_err(Temporary)?;
+        self.request.check_complete(&refreshed).map_err(Permanent)?;
         let copied = self.while_renewing(links.reports(session, Some(&topics))).await?;
         if !copied.is_complete {
             let cause = copied.warnings.into_iter().next().unwrap_or_default();
