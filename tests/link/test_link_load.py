@@ -82,7 +82,8 @@ def test_local_producers_are_served_during_catch_up(
             return (time.monotonic() - began) * 1000
 
         idle = list(islice(iter(latency_ms, None), 300))
-        link.create()
+        # The proxy runs in this process, and would delay the producer.
+        link.run("create", "--source", source.bootstrap)
         with ThreadPoolExecutor() as pool:
             catch_up = pool.submit(link.sync)
             busy = [latency_ms(), latency_ms()]
