@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import socket
 import subprocess
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,6 +16,7 @@ import pytest
 from ports import free_port
 
 import kafka_tools
+import wire
 from checks import expect
 from cluster import eventually
 from daemon import Chronik
@@ -156,9 +159,28 @@ def test_consumers_share_a_group_and_leave_it_on_sigterm(run: Run, binary: Path,
     expect("members", partition_counts(), [])
 
 
+@contextmanager
+def forwarding_once(target: str) -> Iterator[str]:
+    """Yield an address that forwards its first connection. Later connections get no response."""
+
+    def forward() -> None:
+        with server.accept()[0] as client, client.makefile("rb") as requests, wire.Connection(target) as broker:
+            responses = broker.socket.makefile("rb")
+            while length := requests.read(4):
+                broker.raw(length + requests.read(int.from_bytes(length)))
+                length = responses.read(4)
+                client.sendall(length + responses.read(int.from_bytes(length)))
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        threading.Thread(target=forward, daemon=True).start()
+        yield f"127.0.0.1:{server.getsockname()[1]}"
+
+
 def test_kafka_ready_counts_the_brokers(run: Run, bootstrap: str) -> None:
     expect("one broker", run("cub", "kafka-ready", "-b", bootstrap, "1", "60")[0], 0)
-    code, _, errors = run("ub", "kafka-ready", "2", "1", "-b", bootstrap)
+    # The deadline interrupts the second attempt, which must not hide the result of the first.
+    with forwarding_once(bootstrap) as address:
+        code, _, errors = run("ub", "kafka-ready", "2", "5", "-b", address)
     expect("two brokers", (code, errors), (1, "ub: Expected 2 brokers but found only 1.\n"))
 
 

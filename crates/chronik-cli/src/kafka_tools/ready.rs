@@ -32,14 +32,20 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     };
     let bootstrap = connect::bootstrap(&connect::properties(call, &flags)?)?;
     let deadline = Deadline::after(Duration::from_secs(timeout_s));
+    let mut earlier_failure = None;
     loop {
         let failure = match Client::connect(&bootstrap, deadline).map(|client| client.nodes().len()) {
             Ok(found) if found >= expected => return Ok(()),
             Ok(found) => format!("Expected {expected} brokers but found only {found}."),
+            // The deadline may have cut the last attempt short, so report the one before it.
+            Err(error) if deadline.remaining().unwrap_or_default() <= RETRY_BACKOFF => {
+                earlier_failure.unwrap_or_else(|| error.to_string())
+            }
             Err(error) => error.to_string(),
         };
         if !deadline.pause(RETRY_BACKOFF) {
             return fail(failure);
         }
+        earlier_failure = Some(failure);
     }
 }
