@@ -10,6 +10,7 @@ from link_site import Site
 from ports import free_port
 
 import security
+from cluster import LONG_BROKER_SESSION
 from daemon import Chronik
 from schema_codec import Schemas
 
@@ -20,8 +21,8 @@ SMALL_INTERNAL_TOPICS = {
     "share.coordinator.state.topic.num.partitions": "3",
     "group.initial.rebalance.delay.ms": "0",
 }
-# Leaders move only if a test moves them, even on a busy machine. A killed node is detected by its closed port.
-STABLE_LEADERS = {"broker.session.timeout.ms": "15000", "auto.leader.rebalance.enable": "false"}
+# Leaders move only if a test moves them, even on a busy machine.
+STABLE_LEADERS = LONG_BROKER_SESSION | {"auto.leader.rebalance.enable": "false"}
 # The users of SASL/PLAIN. Their password is `security.PASSWORD`.
 USERS = ("reader", "writer", "operator")
 
