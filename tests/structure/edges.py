@@ -12,11 +12,11 @@ from pathlib import Path
 
 # Layers, lowest first. Members of the same layer must not use each other.
 CRATES = [
-    ["types", "disk", "protocol-gen", "commit", "protobuf-build"],
+    ["types", "disk", "protocol-gen", "build-info", "protobuf-build"],
     ["protocol", "assignment", "security", "replication", "share"],
     ["metadata", "tls"],
     ["log", "raft", "controller", "coordinator", "identity", "client", "remote"],
-    ["broker", "admin", "bench", "store"],
+    ["broker", "admin", "bench", "object-store"],
     ["cli", "console", "net"],
     ["server", "sim"],
 ]

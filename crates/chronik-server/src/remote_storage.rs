@@ -27,7 +27,7 @@ pub(crate) enum RemoteStartError {
 
 /// Creates the bucket's client, if there is a URL. It does not contact the bucket.
 pub(crate) fn open(config: &Config) -> Result<Option<Store>, RemoteStartError> {
-    let open = |url| chronik_store::open(url).map_err(|error| unusable(config, &error));
+    let open = |url| chronik_object_store::open(url).map_err(|error| unusable(config, &error));
     let store = config.remote_storage_url.as_ref().map(|url| open(url.expose())).transpose()?;
     if let Some(store) = &store {
         tracing::info!(name: PROGRESS, "Remote storage: {}", store.location());
@@ -39,7 +39,7 @@ pub(crate) fn open(config: &Config) -> Result<Option<Store>, RemoteStartError> {
 pub(crate) fn probe(config: &Config) -> Result<(), RemoteStartError> {
     let Some(url) = config.remote_storage_url.clone() else { return Ok(()) };
     let (sender, outcome) = mpsc::channel();
-    let probe = move || drop(sender.send(chronik_store::probe(url.expose())));
+    let probe = move || drop(sender.send(chronik_object_store::probe(url.expose())));
     std::thread::Builder::new()
         .name("probe".to_owned())
         .spawn(probe)

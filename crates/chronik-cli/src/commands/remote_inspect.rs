@@ -69,8 +69,9 @@ struct Partition {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let store = chronik_store::open(&arguments.url).map_err(|error| CliError::Usage(error.to_string()))?;
-    let source = chronik_store::block_on(Source::choose(&store)).map_err(|error| {
+    let store =
+        chronik_object_store::open(&arguments.url).map_err(|error| CliError::Usage(error.to_string()))?;
+    let source = chronik_object_store::block_on(Source::choose(&store)).map_err(|error| {
         let (operation, reason) = (format!("cannot inspect {}", store.location()), error.to_string());
         if matches!(error, SourceError::Remote(RemoteError::Bucket(_))) {
             CliError::Unreachable { origin: None, source: AdminError::Unavailable { operation, reason } }

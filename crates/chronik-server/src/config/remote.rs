@@ -1,7 +1,7 @@
 //! The settings of remote storage: their validation, and what the broker gets of them.
 
 use chronik_broker::config::{RemoteConfig, TOPIC_CONFIGS};
-use chronik_store::Location;
+use chronik_object_store::Location;
 
 use super::load::ConfigError;
 use super::options::{Config, OPTIONS, OptionSpec};

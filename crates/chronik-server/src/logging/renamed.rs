@@ -37,6 +37,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("chronik_server::peers::meeting", "chronik_server::peers::validation"),
     ("chronik_server::system", "chronik_server::os::system"),
     ("chronik_server::tls", "chronik_net::tls"),
+    ("chronik_store", "chronik_object_store"),
 ];
 
 /// Whether a module or crate was once called `name`.
