@@ -56,7 +56,7 @@ pub use broker::Broker;
 pub use chronik_coordinator::GroupStats;
 pub use chronik_share::SharePartitionId;
 pub use clock::{Clock, SharedClock};
-pub use cluster::{Cluster, ControllerLink, ForwardCallback};
+pub use cluster::{Cluster, ControllerChannel, ForwardCallback};
 pub use config::{BrokerConfig, BrokerConfigEntry};
 pub use connection::{
     Access, ClientInfo, Connection, ConnectionId, ConnectionTask, Connections, DeferredJob,

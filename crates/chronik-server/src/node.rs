@@ -14,7 +14,7 @@ use chronik_broker::node::{
     open_metadata_with_timeouts,
 };
 use chronik_broker::{
-    Broker, Connection, Connections, ControllerLink, NoPeerClient, PeerClient, Recovered, Recovery,
+    Broker, Connection, Connections, ControllerChannel, NoPeerClient, PeerClient, Recovered, Recovery,
     Responder, is_from_node, waits_for_earlier,
 };
 use chronik_disk::Disk;
@@ -36,7 +36,7 @@ use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
 use crate::os::open_files::FileShares;
 use crate::os::{allocator, idle_cores, system};
-use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerLinks, PeerNetwork, ReplicaGuard};
+use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerNetwork, RaftChannels, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady};
 use crate::remote_storage;
 use crate::replica_client::{NodeCredentials, ReplicaClient, Timeouts};
@@ -135,7 +135,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let env = Environment { clock, open_files_max, on_panic, on_failure, telemetry };
 
     let store = remote_storage::open(&config)?;
-    let Metadata { raft, replayed_to, links, worker: metadata_worker } =
+    let Metadata { raft, replayed_to, channels, worker: metadata_worker } =
         env.open_metadata(&mut config, &disk, cluster.as_ref(), store.as_ref())?;
     let mut broker_config = config.broker(kafka_port);
     broker_config.disk_id = raft.disk_id();
@@ -161,13 +161,13 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         raft: Arc::new(raft.clone()),
         metadata: Arc::new(raft.clone()),
         replayed_to,
-        peers: match cluster.as_ref().zip(links.as_ref()) {
-            Some((cluster, links)) => env.peer_client(&config, cluster, links, &raft),
+        peers: match cluster.as_ref().zip(channels.as_ref()) {
+            Some((cluster, channels)) => env.peer_client(&config, cluster, channels, &raft),
             None => Arc::new(NoPeerClient),
         },
         clock: Arc::new(BrokerClock(clock)),
         seed: system::random_seed()?,
-        wake: wake_callback(Arc::clone(&wakers), links.clone()),
+        wake: wake_callback(Arc::clone(&wakers), channels.clone()),
     }));
     let broker = Arc::clone(&node.broker);
     broker.links.set_connector(Arc::new(LinkConnector::default()));
@@ -196,14 +196,14 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
 
     // The Raft port starts only now: messages from peers change the metadata, so every listener must be registered
     // first.
-    let network = match links.zip(cluster) {
-        Some((links, cluster)) => env.start_peer_network(&config, cluster, &links, process, raft),
+    let network = match channels.zip(cluster) {
+        Some((channels, cluster)) => env.start_peer_network(&config, cluster, &channels, process, raft),
         None => None,
     };
     let service: Arc<dyn Service> = Arc::new(BrokerService { broker: Arc::clone(&broker) });
     if let Some(network) = &network {
         network.serve(Arc::clone(&service));
-        broker.cluster.set_controller_link(Arc::clone(network) as Arc<dyn ControllerLink>);
+        broker.cluster.set_controller_channel(Arc::clone(network) as Arc<dyn ControllerChannel>);
     }
     let ready = Box::pin(become_ready(
         Arc::clone(&node),
@@ -241,8 +241,8 @@ struct Metadata {
     raft: RaftHandle,
     /// The last entry that was replayed from disk.
     replayed_to: (LogIndex, Term),
-    /// The links to the other nodes; `None` for a single node.
-    links: Option<PeerLinks>,
+    /// The channels to the other nodes; `None` for a single node.
+    channels: Option<RaftChannels>,
     /// The metadata thread.
     worker: Worker,
 }
@@ -259,18 +259,18 @@ impl Environment {
         let (clock, data_dir) = (self.clock, &config.data_dir.clone());
         let directory = Directory::inspect(data_dir);
         let found_cluster_id = cluster.and_then(|cluster| cluster.found_cluster_id.clone());
-        let open_links =
-            |own| PeerLinks::open(data_dir, own, config.cluster_peers.as_ref(), found_cluster_id);
-        let links = config.own_address.as_ref().map(open_links).transpose()?;
-        let transport: Box<dyn Transport> = match &links {
-            Some(links) => Box::new(links.transport()),
+        let open_channels =
+            |own| RaftChannels::open(data_dir, own, config.cluster_peers.as_ref(), found_cluster_id);
+        let channels = config.own_address.as_ref().map(open_channels).transpose()?;
+        let transport: Box<dyn Transport> = match &channels {
+            Some(channels) => Box::new(channels.transport()),
             None => Box::new(NoPeers),
         };
         let timeouts = config.raft_timeouts()?;
         let opened = open_metadata_with_timeouts(
             disk,
             data_dir,
-            raft_config(config, &timeouts, links.as_ref())?,
+            raft_config(config, &timeouts, channels.as_ref())?,
             timeouts,
             transport,
             clock.monotonic(),
@@ -286,8 +286,8 @@ impl Environment {
         if let Some(cluster) = cluster {
             cluster.security.follow(&raft);
         }
-        if let Some(links) = &links {
-            links.add_known_nodes(config.persisted_members.as_ref(), &raft.image());
+        if let Some(channels) = &channels {
+            channels.add_known_nodes(config.persisted_members.as_ref(), &raft.image());
         }
         // The metadata log contains the SCRAM credentials.
         crate::os::permissions::restrict_to_owner(&data_dir.join(METADATA_DIR));
@@ -295,7 +295,7 @@ impl Environment {
         let on_superseded = Arc::clone(&self.on_failure);
         let thread = MetadataThread { driver, handle: raft.clone(), clock, health, lock, on_superseded };
         let worker = start_metadata(thread, Arc::clone(&self.on_panic))?;
-        Ok(Metadata { raft, replayed_to, links, worker })
+        Ok(Metadata { raft, replayed_to, channels, worker })
     }
 
     /// Opens and recovers the partition logs.
@@ -334,7 +334,7 @@ impl Environment {
         &self,
         config: &Config,
         cluster: &ClusterContext,
-        links: &PeerLinks,
+        channels: &RaftChannels,
         raft: &RaftHandle,
     ) -> Arc<dyn PeerClient> {
         let timeouts = Timeouts {
@@ -352,7 +352,7 @@ impl Environment {
         Arc::new(ReplicaGuard::new(
             Arc::new(client),
             has_credentials,
-            links,
+            channels,
             raft.clone(),
             cluster.runtime.clone(),
         ))
@@ -363,7 +363,7 @@ impl Environment {
         &self,
         config: &Config,
         cluster: ClusterContext,
-        links: &PeerLinks,
+        channels: &RaftChannels,
         process: Process,
         raft: RaftHandle,
     ) -> Option<Arc<PeerNetwork>> {
@@ -387,7 +387,7 @@ impl Environment {
             },
         };
         let on_failure = Arc::clone(&self.on_failure);
-        Some(Arc::new(PeerNetwork::start(cluster.sockets, links, identity, raft, self.clock, on_failure)))
+        Some(Arc::new(PeerNetwork::start(cluster.sockets, channels, identity, raft, self.clock, on_failure)))
     }
 
     /// Starts the password thread, which it returns, and the threads that load the keys for OAUTHBEARER.
@@ -494,11 +494,11 @@ fn check_directory(config: &mut Config, directory: Directory, raft: &RaftHandle)
 }
 
 /// Returns the callback with which the node wakes its background tasks.
-fn wake_callback(wakers: Arc<[Waker]>, links: Option<PeerLinks>) -> Wake {
+fn wake_callback(wakers: Arc<[Waker]>, channels: Option<RaftChannels>) -> Wake {
     Arc::new(move |task, at| {
         // The controller task is woken on every metadata change.
-        if let Some(links) = links.as_ref().filter(|_| task == Task::Controller) {
-            links.members_changed();
+        if let Some(channels) = channels.as_ref().filter(|_| task == Task::Controller) {
+            channels.members_changed();
         }
         if let Some(waker) = wakers.get(task as usize) {
             waker.wake_at(at);
@@ -550,13 +550,15 @@ fn start_cleaners(
 fn raft_config(
     config: &Config,
     timeouts: &RaftTimeouts,
-    links: Option<&PeerLinks>,
+    channels: Option<&RaftChannels>,
 ) -> Result<RaftConfig, Box<dyn Error>> {
-    let voters = match (links, &config.cluster_peers) {
+    let voters = match (channels, &config.cluster_peers) {
         (None, _) => vec![config.node_id],
         // The nodes of the peer list bootstrap the cluster. A joining node learns the voters from the cluster.
-        (Some(links), Some(peers)) if config.contacts().is_empty() && peers.get(config.node_id).is_some() => {
-            links.first_voters()
+        (Some(channels), Some(peers))
+            if config.contacts().is_empty() && peers.get(config.node_id).is_some() =>
+        {
+            channels.first_voters()
         }
         (Some(_), _) => Vec::new(),
     };

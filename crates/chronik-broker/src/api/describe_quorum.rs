@@ -57,7 +57,7 @@ impl Api for DescribeQuorum {
             context.reply(&response);
             return;
         }
-        let Some((link, leader)) = broker.cluster.controller_link.get().zip(quorum.leader) else {
+        let Some((channel, leader)) = broker.cluster.controller_channel.get().zip(quorum.leader) else {
             context.reply(&no_leader());
             return;
         };
@@ -65,7 +65,7 @@ impl Api for DescribeQuorum {
         let client_id = forwarded_client_id(&broker.access_control, &context);
         let frame = encode_request(header.correlation_id, Some(&client_id), &request, header.api_version);
         match frame {
-            Ok(frame) => link.forward(
+            Ok(frame) => channel.forward(
                 leader,
                 frame.slice(FRAME_LENGTH_BYTES..),
                 Box::new(move |response| match response {

@@ -68,8 +68,10 @@ impl Cluster {
 
     /// Returns whether an active broker may have stopped without having been fenced yet.
     pub(crate) fn awaits_fencing(&self) -> bool {
-        let Some(link) = self.controller_link.get().filter(|_| !self.is_stopping()) else { return false };
+        let Some(channel) = self.controller_channel.get().filter(|_| !self.is_stopping()) else {
+            return false;
+        };
         let image = self.metadata.image();
-        image.active_brokers().any(|broker| broker.id != self.node_id() && link.has_just_lost(broker.id))
+        image.active_brokers().any(|broker| broker.id != self.node_id() && channel.has_just_lost(broker.id))
     }
 }

@@ -1,9 +1,9 @@
 //! This broker's view of its cluster: the metadata, the effective configs, its own identity and its quorum lease. It
 //! also proposes metadata changes. All other components depend on this one.
 
+mod channel;
 mod endpoints;
 mod futures;
-mod link;
 mod lost_brokers;
 mod proposals;
 
@@ -28,9 +28,9 @@ use crate::connection::Connections;
 use crate::random::Random;
 use crate::timers::Timers;
 
+pub use channel::{ControllerChannel, ForwardCallback};
 pub(crate) use endpoints::is_reachable;
 pub(crate) use futures::callback;
-pub use link::{ControllerLink, ForwardCallback};
 pub(crate) use lost_brokers::LostBrokers;
 pub(crate) use proposals::Planned;
 
@@ -54,7 +54,7 @@ pub struct Cluster {
     /// A random id that distinguishes this process from the node's earlier incarnations.
     pub(crate) incarnation: u128,
     pub(crate) lost_brokers: LostBrokers,
-    pub(crate) controller_link: OnceLock<Arc<dyn ControllerLink>>,
+    pub(crate) controller_channel: OnceLock<Arc<dyn ControllerChannel>>,
     connections: OnceLock<Arc<dyn Connections>>,
     next_parked_id: AtomicU64,
     is_stopping: AtomicBool,
@@ -74,7 +74,7 @@ impl Cluster {
         Self {
             incarnation: random.next_u128(),
             lost_brokers: LostBrokers::default(),
-            controller_link: OnceLock::new(),
+            controller_channel: OnceLock::new(),
             connections: OnceLock::new(),
             audit: Audit::default(),
             timers: Timers::default(),
@@ -198,7 +198,8 @@ impl Cluster {
     /// Returns whether a broker may be down without being fenced: this node cannot reach it, and has no quorum that
     /// could fence it.
     pub(crate) fn is_unreachable_without_quorum(&self, node: NodeId) -> bool {
-        let is_disconnected = || self.controller_link.get().is_some_and(|link| !link.is_connected(node));
+        let is_disconnected =
+            || self.controller_channel.get().is_some_and(|channel| !channel.is_connected(node));
         node != self.node_id() && !self.has_quorum_lease(self.clock.now().monotonic) && is_disconnected()
     }
 }

@@ -15,13 +15,13 @@ use super::leadership::{INDEX, apply, elect_leader, elect_leader_of, three_broke
 use super::{Fixture, Pending, take_response};
 use crate::clock::Clock as _;
 use crate::cluster::LostBrokers;
-use crate::{ControllerLink, ForwardCallback};
+use crate::{ControllerChannel, ForwardCallback};
 
-/// A controller link that can report a lost connection to broker 2.
+/// A controller channel that can report a lost connection to broker 2.
 #[derive(Default)]
-struct Link(AtomicBool);
+struct Channel(AtomicBool);
 
-impl ControllerLink for Link {
+impl ControllerChannel for Channel {
     fn forward(&self, _to: NodeId, _frame: Bytes, done: ForwardCallback) {
         done(None);
     }
@@ -32,12 +32,12 @@ impl ControllerLink for Link {
 }
 
 /// Broker 2 leads `shared-0`.
-fn led_elsewhere() -> (Fixture, Arc<Link>) {
+fn led_elsewhere() -> (Fixture, Arc<Channel>) {
     let fixture = three_brokers();
     elect_leader(&fixture, 2);
-    let link = Arc::new(Link::default());
-    fixture.broker.cluster.set_controller_link(Arc::clone(&link) as Arc<dyn ControllerLink>);
-    (fixture, link)
+    let channel = Arc::new(Channel::default());
+    fixture.broker.cluster.set_controller_channel(Arc::clone(&channel) as Arc<dyn ControllerChannel>);
+    (fixture, channel)
 }
 
 fn request(fixture: &Fixture) -> Pending {
@@ -54,9 +54,9 @@ fn leader_and_brokers(pending: &Pending) -> (i32, Vec<i32>) {
 
 #[test]
 fn metadata_waits_for_the_successor_of_a_leader_that_has_just_stopped() {
-    let (fixture, link) = led_elsewhere();
+    let (fixture, channel) = led_elsewhere();
     assert_eq!(leader_and_brokers(&request(&fixture)), (2, vec![1, 2, 3]));
-    link.0.store(true, Ordering::Relaxed);
+    channel.0.store(true, Ordering::Relaxed);
     let pending = request(&fixture);
     fixture.advance(100);
     assert!(pending.lock().is_none(), "the controller has not decided yet");
@@ -103,7 +103,7 @@ fn a_fenced_broker_stays_listed_before_its_fencing_is_recorded() {
 /// even if that broker is dead.
 #[test]
 fn find_coordinator_waits_for_the_successor_of_a_coordinator_that_has_just_stopped() {
-    let (fixture, link) = led_elsewhere();
+    let (fixture, channel) = led_elsewhere();
     let offsets = TopicId(8);
     let replicas = [1, 2, 3].map(NodeId);
     let create = vec![
@@ -117,7 +117,7 @@ fn find_coordinator_waits_for_the_successor_of_a_coordinator_that_has_just_stopp
         || fixture.send(2, &FindCoordinatorRequest { key: "group".to_owned(), ..Default::default() });
     let coordinator = |pending: &Pending| take_response::<FindCoordinatorResponse>(pending, 2).node_id;
     assert_eq!(coordinator(&request()), 2);
-    link.0.store(true, Ordering::Relaxed);
+    channel.0.store(true, Ordering::Relaxed);
     let pending = request();
     fixture.advance(100);
     assert!(pending.lock().is_none(), "the controller has not decided yet");
@@ -129,14 +129,14 @@ fn find_coordinator_waits_for_the_successor_of_a_coordinator_that_has_just_stopp
 
 #[test]
 fn a_waiting_metadata_request_completes_if_the_broker_returns_or_this_one_shuts_down() {
-    let (fixture, link) = led_elsewhere();
-    link.0.store(true, Ordering::Relaxed);
+    let (fixture, channel) = led_elsewhere();
+    channel.0.store(true, Ordering::Relaxed);
     let pending = request(&fixture);
     fixture.advance(5);
-    link.0.store(false, Ordering::Relaxed);
+    channel.0.store(false, Ordering::Relaxed);
     fixture.advance(5);
     assert_eq!(leader_and_brokers(&pending), (2, vec![1, 2, 3]));
-    link.0.store(true, Ordering::Relaxed);
+    channel.0.store(true, Ordering::Relaxed);
     let pending = request(&fixture);
     fixture.broker.stop_waiting(fixture.clock.now());
     assert_eq!(leader_and_brokers(&pending), (2, vec![1, 2, 3]), "this broker is shutting down");

@@ -25,7 +25,7 @@ use super::leadership::{TOPIC, apply, batch, elect_leader, produce, replica_fetc
 use super::{Fixture, NODE, Pending, code, take_response};
 use crate::clock::Clock as _;
 use crate::partition::Confirmation;
-use crate::{ControllerLink, ForwardCallback};
+use crate::{ControllerChannel, ForwardCallback};
 
 /// The time at which the initial lease ends.
 const LEASE_MS: u64 = 500;
@@ -121,10 +121,10 @@ fn described(fixture: &Fixture, topic: &str) -> DescribeTopicPartitionsResponseP
     response.topics.remove(0).partitions.remove(0)
 }
 
-/// A controller link that reaches no node.
+/// A controller channel that reaches no node.
 struct Disconnected;
 
-impl ControllerLink for Disconnected {
+impl ControllerChannel for Disconnected {
     fn forward(&self, _to: NodeId, _frame: Bytes, done: ForwardCallback) {
         done(None);
     }
@@ -138,7 +138,7 @@ impl ControllerLink for Disconnected {
 #[test]
 fn a_broker_without_a_lease_describes_unreachable_replicas_as_offline() {
     let fixture = leading();
-    fixture.broker.cluster.set_controller_link(Arc::new(Disconnected));
+    fixture.broker.cluster.set_controller_channel(Arc::new(Disconnected));
     elect_leader(&fixture, 2);
     let before = described(&fixture, "shared");
     assert_eq!((before.leader_id, before.isr_nodes.len()), (2, 3), "the lease is still valid");

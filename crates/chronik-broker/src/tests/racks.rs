@@ -23,7 +23,7 @@ use super::leadership::{INDEX, TOPIC, apply, create_shared, elect_leader, replic
 use super::{Fixture, Pending, code, take_response};
 use crate::config::{BrokerConfig, ClusterNode};
 use crate::partition::LeaderResponse;
-use crate::{ControllerLink, ForwardCallback};
+use crate::{ControllerChannel, ForwardCallback};
 
 /// The fetch version of consumers in these tests. Requests have a rack id from version 11.
 const VERSION: i16 = 12;
@@ -202,10 +202,10 @@ fn no_replica_is_preferred_if_it_lacks_the_offset_or_the_offset_is_out_of_range(
     assert_eq!(fetch_now(&fixture, "b", 4), (ErrorCode::OffsetOutOfRange, -1, 0));
 }
 
-/// A controller link that can report a lost connection to broker 3.
-struct Link(AtomicBool);
+/// A controller channel that can report a lost connection to broker 3.
+struct Channel(AtomicBool);
 
-impl ControllerLink for Link {
+impl ControllerChannel for Channel {
     fn forward(&self, _to: NodeId, _frame: Bytes, done: ForwardCallback) {
         done(None);
     }
@@ -218,10 +218,10 @@ impl ControllerLink for Link {
 #[test]
 fn a_disconnected_or_fenced_broker_is_not_preferred() {
     let fixture = leading(2);
-    let link = Arc::new(Link(AtomicBool::new(true)));
-    fixture.broker.cluster.set_controller_link(Arc::clone(&link) as Arc<dyn ControllerLink>);
+    let channel = Arc::new(Channel(AtomicBool::new(true)));
+    fixture.broker.cluster.set_controller_channel(Arc::clone(&channel) as Arc<dyn ControllerChannel>);
     assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(2), "broker 3 is disconnected but not fenced yet");
-    link.0.store(false, Ordering::Relaxed);
+    channel.0.store(false, Ordering::Relaxed);
     assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(3));
     apply(&fixture, vec![FenceBroker::new(NodeId(3), None).into()]);
     assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(2));

@@ -8,6 +8,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 /// Former and current module paths. Add a row whenever a module that logs is moved or renamed.
 const RENAMED: &[(&str, &str)] = &[
     ("chronik_broker::api::config_lines", "chronik_broker::api::config_audit"),
+    ("chronik_broker::cluster::link", "chronik_broker::cluster::channel"),
     ("chronik_broker::contact", "chronik_broker::quorum_lease"),
     ("chronik_broker::controller::duties", "chronik_broker::controller::initialization"),
     ("chronik_broker::controller::moves", "chronik_broker::controller::reassignments"),
@@ -37,7 +38,6 @@ const RENAMED: &[(&str, &str)] = &[
     ("chronik_server::peers::meeting", "chronik_server::peers::validation"),
     ("chronik_server::system", "chronik_server::os::system"),
     ("chronik_server::tls", "chronik_net::tls"),
-    ("chronik_store", "chronik_object_store"),
 ];
 
 /// Whether a module or crate was once called `name`.

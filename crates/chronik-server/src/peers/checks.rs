@@ -57,8 +57,8 @@ async fn await_metadata(shared: &Shared) {
         }
         let Some(cluster_id) = shared.cluster_id() else { continue };
         let mut members = Vec::new();
-        for link in shared.links.all() {
-            members.push(probe(shared, &link.connection_address()).await);
+        for channel in shared.channels.all() {
+            members.push(probe(shared, &channel.connection_address()).await);
         }
         if let Err(rejection) = check_rejoin(shared.own_id, &members) {
             return shared.give_up(rejection);

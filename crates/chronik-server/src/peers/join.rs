@@ -194,9 +194,12 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<JoinResponse, Reje
     let JoinPlan { cluster_id, member, existing } =
         plan_join(&image, &quorum, info, hello.cluster_id.as_deref())?;
     if existing != Some(&member) {
-        // The links follow the metadata a moment later: a member that has just been admitted has none yet.
+        // The channels follow the metadata a moment later: a member that has just been admitted has none yet.
         let address = |known: &MemberImage| {
-            shared.links.get(known.id).map_or_else(|| Peer::of(known), |link| link.connection_address())
+            shared
+                .channels
+                .get(known.id)
+                .map_or_else(|| Peer::of(known), |channel| channel.connection_address())
         };
         let probed = match existing.filter(|known| known.disk_id != member.disk_id).map(address) {
             Some(address) => Some((probe(shared, &address).await, address)),

@@ -1,4 +1,4 @@
-//! Tracks this node's cluster and its members in the metadata, and keeps the links in step.
+//! Tracks this node's cluster and its members in the metadata, and keeps the channels in step.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,23 +10,23 @@ use chronik_metadata::MetadataLog as _;
 use chronik_types::{MonotonicMs, NodeId};
 use tokio::sync::Notify;
 
+use super::channel::Channel;
 use super::handshake::{Greeting, Rejection};
 use super::join::{self, JoinResponse};
-use super::link::Link;
 use super::{Shared, outgoing};
 use crate::config::{Contact, MEMBERS_FILE, Peer, Peers};
 
 /// How often to poll for quorum changes that do not change the metadata, in milliseconds.
 const FOLLOW_MS_MAX: u64 = 1_000;
 
-/// Maintains links to the members and persists their addresses, for as long as the runtime runs.
+/// Maintains channels to the members and persists their addresses, for as long as the runtime runs.
 pub(super) async fn follow(shared: Arc<Shared>, changed: Arc<Notify>) {
     let mut last = None;
     loop {
         if shared.has_members() {
             let members = shared.members();
             let quorum = shared.raft.quorum();
-            // An unregistered node keeps its link until it has learned of its removal.
+            // An unregistered node keeps its channel until it has learned of its removal.
             let kept = quorum.voters.iter().chain(&quorum.learners).copied().collect();
             shared.follow_members(&members, kept);
             let text = Peers::from(members).to_string();
@@ -76,14 +76,14 @@ impl Shared {
         })
     }
 
-    /// Keeps links to these members and to the `kept` nodes, and to no others.
+    /// Keeps channels to these members and to the `kept` nodes, and to no others.
     fn follow_members(self: &Arc<Self>, members: &[Peer], mut kept: BTreeSet<NodeId>) {
         let others = || members.iter().filter(|peer| peer.id != self.own_id);
-        // A member without a known address keeps the link that its own connection has made.
+        // A member without a known address keeps the channel that its own connection has made.
         kept.extend(others().map(|peer| peer.id));
         let routed: Vec<Peer> = others().filter_map(|peer| self.addresses.route(peer)).collect();
-        for link in self.links.follow(routed.into_iter(), &kept) {
-            self.open(link);
+        for channel in self.channels.follow(routed.into_iter(), &kept) {
+            self.open(channel);
         }
     }
 
@@ -104,8 +104,8 @@ impl Shared {
 
     /// The addresses to send join requests to.
     pub(super) fn contacts(&self) -> Vec<Contact> {
-        let links = self.links.all();
-        let known = links.iter().map(|link| Contact::of(&link.connection_address()));
+        let channels = self.channels.all();
+        let known = channels.iter().map(|channel| Contact::of(&channel.connection_address()));
         join::distinct(self.contacts.iter().cloned().chain(known))
     }
 
@@ -128,8 +128,8 @@ impl Shared {
     }
 
     /// Starts the tasks that keep a peer connected for as long as it is a member.
-    pub(super) fn open(self: &Arc<Self>, link: Arc<Link>) {
-        let (shared, peer) = (Arc::clone(self), Arc::clone(&link));
+    pub(super) fn open(self: &Arc<Self>, channel: Arc<Channel>) {
+        let (shared, peer) = (Arc::clone(self), Arc::clone(&channel));
         tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -142,8 +142,8 @@ impl Shared {
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                () = outgoing::send_snapshots(shared, Arc::clone(&link)) => {}
-                () = link.ended() => {}
+                () = outgoing::send_snapshots(shared, Arc::clone(&channel)) => {}
+                () = channel.ended() => {}
             }
         });
     }

@@ -10,14 +10,14 @@
 
 mod addresses;
 mod bootstrap;
+mod channel;
+mod channels;
 mod checks;
 mod discovery;
 mod frame;
 mod handshake;
 mod incoming;
 mod join;
-mod link;
-mod links;
 mod members;
 mod observer;
 mod outgoing;
@@ -48,10 +48,10 @@ use crate::config::{Contact, Peer, Peers};
 use crate::threads::OnFailure;
 use addresses::Addresses;
 pub(crate) use bootstrap::find_cluster;
+use channels::Channels;
+pub use channels::PeerTransport;
 pub(crate) use discovery::introduction;
 use handshake::{Rejection, RejectionKind, Stream};
-use links::Links;
-pub use links::PeerTransport;
 pub(crate) use port::bind;
 pub(crate) use replica_guard::ReplicaGuard;
 pub use security::NodeSecurity;
@@ -66,13 +66,13 @@ const CAMPAIGN_DELAY_MS: u64 = 30;
 
 /// The queues to all peers. They exist before the Raft thread does, which sends into them.
 #[derive(Clone, Debug)]
-pub struct PeerLinks {
-    links: Arc<Links>,
+pub struct RaftChannels {
+    channels: Arc<Channels>,
     addresses: Arc<Addresses>,
     members_changed: Arc<Notify>,
 }
 
-impl PeerLinks {
+impl RaftChannels {
     /// Reads what the data directory has stored about this node's identity. `found_cluster_id` is the cluster that was
     /// found for an empty directory. Fails if the directory belongs to a second cluster that was stopped.
     pub fn open(
@@ -82,7 +82,7 @@ impl PeerLinks {
         found_cluster_id: Option<String>,
     ) -> Result<Self, String> {
         let addresses = Arc::new(Addresses::read(data_dir, own, list, found_cluster_id)?);
-        Ok(Self { links: Arc::default(), addresses, members_changed: Arc::default() })
+        Ok(Self { channels: Arc::default(), addresses, members_changed: Arc::default() })
     }
 
     /// The nodes that vote if the metadata log is empty.
@@ -97,13 +97,13 @@ impl PeerLinks {
             None => image.members().map(|member| Peer::of(member)).collect(),
         };
         for (peer, listed) in self.addresses.start(&members, image) {
-            self.links.add(peer, listed);
+            self.channels.add(peer, listed);
         }
     }
 
     /// The transport for the Raft thread.
     pub fn transport(&self) -> PeerTransport {
-        PeerTransport(Arc::clone(&self.links))
+        PeerTransport(Arc::clone(&self.channels))
     }
 
     /// Signals that the membership may have changed.
@@ -177,7 +177,7 @@ struct Shared {
     process: Process,
     introduction: Introduction,
     settings: KraftSettings,
-    links: Arc<Links>,
+    channels: Arc<Channels>,
     addresses: Arc<Addresses>,
     /// False while a moved node checks that it is not still running at its former address. Until then it neither opens
     /// nor accepts connections.
@@ -214,7 +214,7 @@ impl PeerNetwork {
     /// Starts to listen and to connect, on the current tokio runtime.
     pub fn start(
         sockets: Vec<TcpListener>,
-        links: &PeerLinks,
+        channels: &RaftChannels,
         identity: Identity,
         raft: RaftHandle,
         clock: Clock,
@@ -241,17 +241,17 @@ impl PeerNetwork {
             contacts,
             peer_count,
             proof,
-            links: Arc::clone(&links.links),
+            channels: Arc::clone(&channels.channels),
             process,
             introduction,
             settings,
-            addresses: Arc::clone(&links.addresses),
-            is_connecting: AtomicBool::new(!matches!(links.addresses.change(), AddressChange::Node(_))),
+            addresses: Arc::clone(&channels.addresses),
+            is_connecting: AtomicBool::new(!matches!(channels.addresses.change(), AddressChange::Node(_))),
             is_checked: watch::Sender::new(false),
             is_stopping: AtomicBool::new(false),
             on_failure,
             join_wanted: Notify::new(),
-            admitted_to: Mutex::new(links.addresses.admitted_to().filter(|_| is_new)),
+            admitted_to: Mutex::new(channels.addresses.admitted_to().filter(|_| is_new)),
             raft,
             incoming: Mutex::default(),
             receiving: Mutex::default(),
@@ -262,19 +262,19 @@ impl PeerNetwork {
             service: OnceLock::new(),
             clock,
         });
-        // Links that are added from now on are opened by the task that adds them.
-        let known = links.links.all();
+        // Channels that are added from now on are opened by the task that adds them.
+        let known = channels.channels.all();
         for socket in incoming::sockets(sockets, &shared) {
             tokio::spawn(socket.accept());
         }
-        let members_changed = Arc::clone(&links.members_changed);
+        let members_changed = Arc::clone(&channels.members_changed);
         let starting = Arc::clone(&shared);
         tokio::spawn(async move {
             if !checks::before_connecting(&starting).await {
                 return;
             }
-            for link in known {
-                starting.open(link);
+            for channel in known {
+                starting.open(channel);
             }
             tokio::spawn(members::follow(Arc::clone(&starting), members_changed));
             tokio::spawn(join::run(Arc::clone(&starting)));
@@ -327,14 +327,18 @@ impl PeerNetwork {
 
     /// The peers that are connected now, ascending.
     pub fn connected(&self) -> Vec<NodeId> {
-        let links = self.shared.links.all();
-        links.iter().filter(|link| link.is_connected()).map(|link| link.id).collect()
+        let channels = self.shared.channels.all();
+        channels.iter().filter(|channel| channel.is_connected()).map(|channel| channel.id).collect()
     }
 
     /// The disconnected peers with their addresses, by ascending id.
     pub fn missing(&self) -> Vec<String> {
-        let links = self.shared.links.all();
-        links.iter().filter(|link| !link.is_connected()).map(|link| link.peer().to_string()).collect()
+        let channels = self.shared.channels.all();
+        channels
+            .iter()
+            .filter(|channel| !channel.is_connected())
+            .map(|channel| channel.peer().to_string())
+            .collect()
     }
 }
 
@@ -362,7 +366,7 @@ impl Shared {
         let is_removed = rejection.kind == RejectionKind::Removed;
         if is_removed {
             // No peer accepts its connections any more.
-            self.links.all().iter().for_each(|link| link.end());
+            self.channels.all().iter().for_each(|channel| channel.end());
         }
         self.disagreement.send_replace(Some(Disagreement { is_removed, text: rejection.text }));
     }
@@ -404,7 +408,7 @@ impl Shared {
     /// Handles this node having reached itself at another node's address. It must not continue under this id, even if
     /// its peers accept it, unless the other node has further candidate addresses.
     fn on_self_connection(&self, other: NodeId) {
-        if self.links.get(other).is_some_and(|link| link.has_several_addresses()) {
+        if self.channels.get(other).is_some_and(|channel| channel.has_several_addresses()) {
             return;
         }
         let own_id = self.own_id;

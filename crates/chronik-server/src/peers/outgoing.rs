@@ -23,12 +23,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use super::channel::Channel;
 use super::frame::{FrameError, write_frame};
 use super::handshake::{
     self, CallerInfo, Greeting, HandshakeError, Hello, PEER_LIST_VERSION, Rejection, RejectionKind, Stream,
     TLS_VERSION,
 };
-use super::link::Link;
 use super::{Shared, checks};
 use crate::config::{Contact, Peer, node_security_remedy};
 
@@ -130,44 +130,44 @@ impl From<NotConnected> for io::Error {
 }
 
 /// Keeps a connection to one peer, for as long as it belongs to the cluster.
-pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
+pub(super) async fn keep_connected(shared: Arc<Shared>, channel: Arc<Channel>) {
     let mut backoff = Backoff::new();
     // The rejection from a node of another cluster, since the preferred address was last tried.
     let mut of_another_cluster = None;
     loop {
-        let (peer, is_preferred) = link.target();
+        let (peer, is_preferred) = channel.target();
         if let Some(rejection) = of_another_cluster.take_if(|_| is_preferred) {
             // The peer was found at no other address. So that node is the peer, and this node has the wrong data
             // directory.
-            shared.on_rejected(link.id, rejection);
+            shared.on_rejected(channel.id, rejection);
         }
         let mut connected = connect(&shared, &peer, Stream::Messages, backoff.dial_ms).await;
         if let Err(NotConnected::Refused(rejection)) = &mut connected
             && rejection.kind == RejectionKind::Cluster
             && !checks::other_cluster(&shared, &peer, false).await
         {
-            shared.log_rejection_once(link.id, rejection);
+            shared.log_rejection_once(channel.id, rejection);
             rejection.kind = RejectionKind::NotYet;
         }
         let pause_ms = match connected {
             Ok(stream) => {
                 let connected_at = shared.clock.monotonic();
                 of_another_cluster = None;
-                shared.agreed(link.id);
-                link.set_reached_address(&peer);
-                link.connected(stream.socket().as_fd().try_clone_to_owned().ok());
-                tracing::info!("Connected to node {} at {}", link.id, address(&peer));
-                let error = send_messages(&link, stream).await;
-                link.disconnected(shared.clock.monotonic());
-                shared.raft.peer_unreachable(link.id);
-                tracing::info!("Lost the connection to node {}: {error}", link.id);
+                shared.agreed(channel.id);
+                channel.set_reached_address(&peer);
+                channel.connected(stream.socket().as_fd().try_clone_to_owned().ok());
+                tracing::info!("Connected to node {} at {}", channel.id, address(&peer));
+                let error = send_messages(&channel, stream).await;
+                channel.disconnected(shared.clock.monotonic());
+                shared.raft.peer_unreachable(channel.id);
+                tracing::info!("Lost the connection to node {}: {error}", channel.id);
                 backoff.closed(shared.clock.monotonic().since_ms(connected_at))
             }
             Err(NotConnected::PortClosed) => {
                 if is_preferred {
-                    shared.gone(link.id);
+                    shared.gone(channel.id);
                 }
-                link.not_found();
+                channel.not_found();
                 backoff.gone()
             }
             Err(NotConnected::Refused(rejection)) => {
@@ -178,28 +178,28 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
                         | RejectionKind::Node
                         | RejectionKind::Redirect
                 );
-                if may_be_another_node && link.has_several_addresses() {
+                if may_be_another_node && channel.has_several_addresses() {
                     // Another node may be at the peer's former address, or at one that it reports wrongly.
-                    tracing::debug!("Node {} is not at {}: {}", link.id, address(&peer), rejection.text);
+                    tracing::debug!("Node {} is not at {}: {}", channel.id, address(&peer), rejection.text);
                     if rejection.kind == RejectionKind::Cluster {
                         of_another_cluster = Some(rejection);
                     }
-                    link.not_found();
+                    channel.not_found();
                     backoff.failed()
                 } else if rejection.kind == RejectionKind::NotYet {
                     if rejection.reports_different_lists() {
-                        shared.log_rejection_once(link.id, &rejection);
+                        shared.log_rejection_once(channel.id, &rejection);
                     }
-                    tracing::debug!("Node {} does not accept this node yet: {}", link.id, rejection.text);
+                    tracing::debug!("Node {} does not accept this node yet: {}", channel.id, rejection.text);
                     backoff.failed()
                 } else {
-                    shared.on_rejected(link.id, rejection);
+                    shared.on_rejected(channel.id, rejection);
                     backoff.on_rejected()
                 }
             }
             Err(NotConnected::Other(error)) => {
-                tracing::debug!("Cannot connect to node {} at {}: {error}", link.id, address(&peer));
-                link.not_found();
+                tracing::debug!("Cannot connect to node {} at {}: {error}", channel.id, address(&peer));
+                channel.not_found();
                 backoff.failed()
             }
         };
@@ -210,28 +210,28 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, link: Arc<Link>) {
 }
 
 /// Sends the snapshots that wait for one peer, each on a connection of its own.
-pub(super) async fn send_snapshots(shared: Arc<Shared>, link: Arc<Link>) {
+pub(super) async fn send_snapshots(shared: Arc<Shared>, channel: Arc<Channel>) {
     loop {
-        link.snapshot_queued.notified().await;
-        let Some(bytes) = link.next_snapshot() else { continue };
+        channel.snapshot_queued.notified().await;
+        let Some(bytes) = channel.next_snapshot() else { continue };
         let len_bytes = bytes.len();
-        let peer = link.connection_address();
+        let peer = channel.connection_address();
         let sending = send_snapshot(&shared, &peer, bytes);
         let arrived = match timeout(Duration::from_millis(SNAPSHOT_MS_MAX), sending).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {
-                tracing::warn!("A metadata snapshot did not reach node {}: {error}", link.id);
+                tracing::warn!("A metadata snapshot did not reach node {}: {error}", channel.id);
                 false
             }
             Err(_) => {
-                tracing::warn!("A metadata snapshot did not reach node {} in time", link.id);
+                tracing::warn!("A metadata snapshot did not reach node {} in time", channel.id);
                 false
             }
         };
-        link.snapshot_ended();
-        shared.raft.snapshot_finished(link.id, arrived);
+        channel.snapshot_ended();
+        shared.raft.snapshot_finished(channel.id, arrived);
         if arrived {
-            tracing::info!("Sent a metadata snapshot of {len_bytes} bytes to node {}", link.id);
+            tracing::info!("Sent a metadata snapshot of {len_bytes} bytes to node {}", channel.id);
         }
     }
 }
@@ -386,16 +386,16 @@ pub(super) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// Sends queued messages until the connection closes, and returns the cause.
-async fn send_messages(link: &Link, stream: tls::Stream) -> io::Error {
+async fn send_messages(channel: &Channel, stream: tls::Stream) -> io::Error {
     let (mut reader, writer) = tokio::io::split(stream);
     let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer);
     let send = async {
         loop {
-            while let Some(bytes) = link.next_message() {
+            while let Some(bytes) = channel.next_message() {
                 write_frame(&mut writer, &bytes).await?;
             }
             writer.flush().await?;
-            link.message_queued.notified().await;
+            channel.message_queued.notified().await;
         }
     };
     // The peer never sends on this connection, so a read only detects its close.

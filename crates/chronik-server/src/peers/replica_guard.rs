@@ -14,7 +14,7 @@ use chronik_types::{MonotonicMs, NodeId};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-use super::PeerLinks;
+use super::RaftChannels;
 use super::addresses::Addresses;
 
 /// How long a request waits for the quorum before it fails and the broker retries, in milliseconds.
@@ -36,11 +36,11 @@ impl ReplicaGuard {
     pub(crate) fn new(
         client: Arc<dyn PeerClient>,
         has_credentials: bool,
-        links: &PeerLinks,
+        channels: &RaftChannels,
         raft: RaftHandle,
         runtime: Handle,
     ) -> Self {
-        Self { client, has_credentials, addresses: Arc::clone(&links.addresses), raft, runtime }
+        Self { client, has_credentials, addresses: Arc::clone(&channels.addresses), raft, runtime }
     }
 }
 

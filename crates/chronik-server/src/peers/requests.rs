@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_broker::{
-    Access, Connection, ConnectionId, ControllerLink, ForwardCallback, Reply, Response, ResponsePart,
+    Access, Connection, ConnectionId, ControllerChannel, ForwardCallback, Reply, Response, ResponsePart,
 };
 use chronik_metadata::MetadataLog as _;
 use chronik_net::tls;
@@ -29,7 +29,7 @@ const DESCRIBE_QUORUM: i16 = 55;
 /// The connection id of forwarded requests, which belong to no client of this node.
 const PEER_CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
-impl ControllerLink for PeerNetwork {
+impl ControllerChannel for PeerNetwork {
     fn forward(&self, to: NodeId, frame: Bytes, done: ForwardCallback) {
         let shared = Arc::clone(&self.shared);
         self.runtime.spawn(async move {
@@ -50,18 +50,18 @@ impl ControllerLink for PeerNetwork {
     }
 
     fn is_connected(&self, node: NodeId) -> bool {
-        self.shared.links.get(node).is_some_and(|link| link.is_connected())
+        self.shared.channels.get(node).is_some_and(|channel| channel.is_connected())
     }
 
     fn has_just_lost(&self, node: NodeId) -> bool {
-        let link = self.shared.links.get(node);
-        link.is_some_and(|link| link.was_just_lost(self.shared.clock.monotonic()))
+        let channel = self.shared.channels.get(node);
+        channel.is_some_and(|channel| channel.was_just_lost(self.shared.clock.monotonic()))
     }
 }
 
 async fn forward_to(shared: &Shared, to: NodeId, frame: &Bytes) -> Result<Bytes, FrameError> {
-    let link = shared.links.get(to).ok_or(FrameError::Closed)?;
-    let mut stream = connect_or_fail(shared, &link.connection_address(), Stream::Request).await?;
+    let channel = shared.channels.get(to).ok_or(FrameError::Closed)?;
+    let mut stream = connect_or_fail(shared, &channel.connection_address(), Stream::Request).await?;
     write_frame(&mut stream, frame).await?;
     stream.flush().await?;
     read_frame(&mut stream, FRAME_BYTES_MAX).await

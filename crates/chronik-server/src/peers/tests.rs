@@ -79,8 +79,8 @@ async fn node_with_settings(
     let sockets = bind("127.0.0.1", 0, SocketOptions::default()).await.unwrap();
     let port = sockets[0].local_addr().unwrap().port();
     let data_dir = std::env::temp_dir().join(format!("chronik-peers-{port}"));
-    let links = PeerLinks::open(&data_dir, peers.get(NodeId(1)).unwrap(), Some(&peers), None).unwrap();
-    links.add_known_nodes(Some(&peers), &MetadataImage::default());
+    let channels = RaftChannels::open(&data_dir, peers.get(NodeId(1)).unwrap(), Some(&peers), None).unwrap();
+    channels.add_known_nodes(Some(&peers), &MetadataImage::default());
     let identity = Identity {
         own_address: peers.get(NodeId(1)).unwrap().clone(),
         disk_id: DiskId(1),
@@ -93,7 +93,7 @@ async fn node_with_settings(
         settings,
     };
     let network =
-        PeerNetwork::start(sockets, &links, identity, driver.handle(), Clock::start(), Arc::new(|| ()));
+        PeerNetwork::start(sockets, &channels, identity, driver.handle(), Clock::start(), Arc::new(|| ()));
     Fixture { network, port, _driver: driver }
 }
 
@@ -165,8 +165,9 @@ fn nodes_of_one_cluster_connect_despite_different_addresses_in_their_lists() {
     run(async {
         let node = node_in_cluster("c").await;
         let (of_cluster, moved) = (|| Some("c".to_owned()), "1@localhost:1:2,2@new:3:9,3@localhost:5:6");
-        let reported =
-            |id| node.network.shared.links.get(NodeId(id)).unwrap().reported().map(|peer| peer.to_string());
+        let reported = |id| {
+            node.network.shared.channels.get(NodeId(id)).unwrap().reported().map(|peer| peer.to_string())
+        };
         node.is_refused(RejectionKind::Peers, "same list", |hello| hello.peers = moved.to_owned()).await;
         node.is_refused(RejectionKind::Peers, "same list", |hello| {
             hello.cluster_id = of_cluster();
@@ -237,7 +238,7 @@ fn members_are_identified_by_their_disk_ids() {
         };
         let longer = "1@localhost:1:2,2@localhost:3:4,3@localhost:5:6,4@localhost:7:8";
         assert_eq!(greet(2, 2, Some("c"), longer).await, Ok(()));
-        let reported = node.network.shared.links.get(NodeId(2)).unwrap().reported();
+        let reported = node.network.shared.channels.get(NodeId(2)).unwrap().reported();
         assert_eq!(reported.map(|peer| peer.to_string()).as_deref(), Some("2@localhost:5:6"));
         assert_eq!(greet(2, 7, None, "").await, Ok(()), "a new disk, while the former one is offline");
         assert_eq!(greet(2, 2, Some("d"), longer).await, Err(RejectionKind::Cluster));

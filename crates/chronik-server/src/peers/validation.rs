@@ -35,11 +35,11 @@ pub(super) async fn validate(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
         list: hello.list(),
         info: hello.info.as_ref(),
         is_address_usable: hello.info.as_ref().is_some_and(|info| is_usable(&info.node_address, from)),
-        route: shared.links.get(hello.from).map(|link| link.route()),
+        route: shared.channels.get(hello.from).map(|channel| channel.route()),
     };
     let verdict = shared.decide(|local| chronik_identity::validate(local, &caller))?;
     let Verdict::Verify { member, caller: node_address } = verdict else { return Ok(()) };
-    // Without a link, the member's address may be that of the cluster which this one was copied from.
+    // Without a channel, the member's address may be that of the cluster which this one was copied from.
     let member = if caller.route.is_some() { Some(member) } else { shared.addresses.route(&member) };
     let at_member = match &member {
         Some(member) => probe(shared, member).await,
@@ -74,17 +74,17 @@ pub(super) fn record_address(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
         }
         shared.addresses.confirm(&info.node_address);
         // A node that has lost its metadata, or has moved with its cluster, may have no address for a member.
-        if let Some(link) = shared.links.add(info.node_address.clone(), None) {
-            shared.open(link);
+        if let Some(channel) = shared.channels.add(info.node_address.clone(), None) {
+            shared.open(channel);
         }
-        if let Some(link) = shared.links.get(hello.from) {
-            link.set_reported_address(&info.node_address);
+        if let Some(channel) = shared.channels.get(hello.from) {
+            channel.set_reported_address(&info.node_address);
         }
         return;
     }
-    let Some(link) = shared.links.get(hello.from) else { return };
+    let Some(channel) = shared.channels.get(hello.from) else { return };
     if hello.peers == shared.list() {
-        link.set_reported_address(&link.peer());
+        channel.set_reported_address(&channel.peer());
         return;
     }
     let text = Rejection::different_lists(hello.from, &hello.peers, shared.own_id, &shared.list()).text;
@@ -95,6 +95,6 @@ pub(super) fn record_address(shared: &Arc<Shared>, hello: &Hello, from: IpAddr) 
     if let Some(reported) =
         theirs.as_ref().and_then(|theirs| theirs.get(hello.from)).filter(|reported| is_usable(reported, from))
     {
-        link.set_reported_address(reported);
+        channel.set_reported_address(reported);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_broker::node::Task as NodeTask;
 use chronik_broker::{
-    ControllerLink, ForwardCallback, PeerCallback, PeerChannel, PeerClient, Reply, Responder,
+    ControllerChannel, ForwardCallback, PeerCallback, PeerChannel, PeerClient, Reply, Responder,
 };
 use chronik_metadata::{
     BarrierDone, CommandBatch, MetadataImage, MetadataListener, MetadataLog, PartitionImage, ProposalDone,
@@ -188,12 +188,12 @@ impl Transport for Outbox {
 }
 
 /// A node's connections to other brokers and to the controller.
-pub(super) struct Links {
+pub(super) struct Channels {
     pub(super) incarnation: Incarnation,
     pub(super) effects: Effects,
 }
 
-impl PeerClient for Links {
+impl PeerClient for Channels {
     fn call(
         &self,
         to: NodeId,
@@ -206,7 +206,7 @@ impl PeerClient for Links {
     }
 }
 
-impl ControllerLink for Links {
+impl ControllerChannel for Channels {
     fn forward(&self, to: NodeId, frame: Bytes, done: ForwardCallback) {
         self.effects.push(Effect::Forward { incarnation: self.incarnation, to, frame, done });
     }

@@ -16,7 +16,7 @@ use chronik_remote::Store;
 use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
 
 use super::clients::SESSION_TIMEOUT_MS;
-use super::effects::{Effect, Effects, Incarnation, Links, Metadata, Outbox, PeersUp, Task, node_id};
+use super::effects::{Channels, Effect, Effects, Incarnation, Metadata, Outbox, PeersUp, Task, node_id};
 use super::link::NodeConnector;
 use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
@@ -289,7 +289,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         recovered.previous_registration =
             bug.previous_registration(recovered.previous_registration, &handle.image(), node.id);
     }
-    let links = Arc::new(Links { incarnation, effects: effects.clone() });
+    let channels = Arc::new(Channels { incarnation, effects: effects.clone() });
     let mut seed = [0; 32];
     seed[..8].copy_from_slice(&process_seed.to_be_bytes());
     seed[8..16].copy_from_slice(&start.seed.to_be_bytes());
@@ -300,12 +300,12 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         raft: Arc::new(handle.clone()),
         metadata: Arc::new(Metadata { handle: handle.clone(), incarnation, effects: effects.clone() }),
         replayed_to,
-        peers: links.clone(),
+        peers: channels.clone(),
         clock: Arc::new(node.clock.clone()),
         seed,
         wake: Arc::new(move |task, at| wakes.due(incarnation, Task::Node(task), at.0)),
     }));
-    running.broker.cluster.set_controller_link(links);
+    running.broker.cluster.set_controller_channel(channels);
     running.broker.links.set_connector(Arc::new(NodeConnector { incarnation, effects: effects.clone() }));
     let cleaner_options = CleanerOptions {
         dedupe_buffer_bytes: 1 << 20,

@@ -159,7 +159,12 @@ impl Api for Fetch {
             },
             replica: replica.filter(|replica| broker.access_control.may_fetch_as(&context, replica.node)),
             any_replica: [request.replica_id, request.replica_state.replica_id].contains(&ANY_REPLICA_READER),
-            link: broker.cluster.controller_link.get().filter(|_| matches!(rack, Rack::Other(_))).cloned(),
+            channel: broker
+                .cluster
+                .controller_channel
+                .get()
+                .filter(|_| matches!(rack, Rack::Other(_)))
+                .cloned(),
             rack,
             record_memory: Arc::clone(&broker.record_memory),
             remote: Arc::clone(&broker.remote),

@@ -6,7 +6,7 @@ use chronik_log::{AbortedTransaction, EpochEndOffset, LogError, ReadData, ReadRe
 use chronik_replication::FollowerFetch;
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
-use crate::cluster::ControllerLink;
+use crate::cluster::ControllerChannel;
 use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
 use crate::partition::{Isolation, Partition, Reader};
 use crate::remote::{DownloadWaker, EvictedRead, Remote};
@@ -29,7 +29,7 @@ pub(crate) struct FetchLimits {
     /// The consumer's rack.
     pub(crate) rack: Rack,
     /// Set if the consumer may be redirected to another rack.
-    pub(crate) link: Option<Arc<dyn ControllerLink>>,
+    pub(crate) channel: Option<Arc<dyn ControllerChannel>>,
     /// Bounds the records that responses to consumers keep in memory.
     pub(crate) record_memory: Arc<RecordMemory>,
     pub(crate) remote: Arc<Remote>,
@@ -84,7 +84,8 @@ impl FetchLimits {
                 partition.preferred_of(nodes, offset)?;
                 // The controller may not have fenced a broker that has just stopped. Finding that out takes a
                 // node-wide lock, so only a redirect does it.
-                let has_ended = |node| self.link.as_ref().is_some_and(|link| link.has_just_lost(node));
+                let has_ended =
+                    |node| self.channel.as_ref().is_some_and(|channel| channel.has_just_lost(node));
                 let running: Vec<_> = nodes.iter().copied().filter(|node| !has_ended(*node)).collect();
                 partition.preferred_of(&running, offset)
             }

@@ -20,9 +20,9 @@ use crate::config::Peer;
 /// broker, possibly the controller, has exited.
 const JUST_LOST_MS: u64 = 500;
 
-/// The link to one peer.
+/// The channel to one peer.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct Channel {
     /// The peer.
     pub(crate) id: NodeId,
     state: Mutex<State>,
@@ -92,8 +92,8 @@ enum Snapshot {
     InFlight,
 }
 
-impl Link {
-    /// Creates a link from the peer's address in the metadata and, optionally, its address in the peer list.
+impl Channel {
+    /// Creates a channel from the peer's address in the metadata and, optionally, its address in the peer list.
     pub(crate) fn new(listed: Peer, earlier: Option<Peer>) -> Self {
         Self {
             id: listed.id,
@@ -183,21 +183,21 @@ impl Link {
         addresses.failed_count = addresses.failed_count.wrapping_add(1);
     }
 
-    /// Closes the link, because the peer is no longer a member.
+    /// Closes the channel, because the peer is no longer a member.
     pub(crate) fn end(&self) {
         self.ended.send_replace(true);
     }
 
-    /// Whether the link is closed.
+    /// Whether the channel is closed.
     #[cfg(test)]
     pub(crate) fn has_ended(&self) -> bool {
         *self.ended.borrow()
     }
 
-    /// Waits until the link is closed.
+    /// Waits until the channel is closed.
     pub(crate) async fn ended(&self) {
         let mut ended = self.ended.subscribe();
-        // The link owns the sender, so this cannot fail.
+        // The channel owns the sender, so this cannot fail.
         drop(ended.wait_for(|ended| *ended).await);
     }
 
@@ -261,7 +261,7 @@ impl Link {
         self.state.lock().queue.pop().map(|message| message.bytes)
     }
 
-    /// Takes the queued snapshot. No other is accepted until [`Link::snapshot_ended`].
+    /// Takes the queued snapshot. No other is accepted until [`Channel::snapshot_ended`].
     pub(crate) fn next_snapshot(&self) -> Option<Bytes> {
         let mut state = self.state.lock();
         match std::mem::take(&mut state.snapshot) {
@@ -299,48 +299,48 @@ mod tests {
     fn the_reported_and_former_addresses_of_a_moved_peer_are_tried_in_turn() {
         let at =
             |host: &str, raft_port| Peer { id: NodeId(2), host: host.to_owned(), kafka_port: 1, raft_port };
-        let link = Link::new(at("old", 2), None);
-        assert_eq!(link.target(), (at("old", 2), true));
-        link.not_found();
-        assert_eq!(link.target(), (at("old", 2), true));
-        link.set_reported_address(&at("new", 2));
-        assert_eq!(link.target(), (at("new", 2), true));
-        link.not_found();
+        let channel = Channel::new(at("old", 2), None);
+        assert_eq!(channel.target(), (at("old", 2), true));
+        channel.not_found();
+        assert_eq!(channel.target(), (at("old", 2), true));
+        channel.set_reported_address(&at("new", 2));
+        assert_eq!(channel.target(), (at("new", 2), true));
+        channel.not_found();
         assert_eq!(
-            link.target(),
+            channel.target(),
             (at("old", 2), false),
             "a refusal at this address does not mean that the peer has exited"
         );
-        link.not_found();
-        assert_eq!(link.target(), (at("new", 2), true));
-        link.set_reported_address(&at("old", 2));
-        assert!(link.reported().is_none() && link.target() == (at("old", 2), true));
-        assert!(!link.has_several_addresses());
-        link.set_metadata_address(at("newer", 2));
-        assert_eq!(link.target(), (at("newer", 2), true));
-        link.not_found();
-        assert_eq!(link.target(), (at("old", 2), false), "the list may know better than the metadata");
+        channel.not_found();
+        assert_eq!(channel.target(), (at("new", 2), true));
+        channel.set_reported_address(&at("old", 2));
+        assert!(channel.reported().is_none() && channel.target() == (at("old", 2), true));
+        assert!(!channel.has_several_addresses());
+        channel.set_metadata_address(at("newer", 2));
+        assert_eq!(channel.target(), (at("newer", 2), true));
+        channel.not_found();
+        assert_eq!(channel.target(), (at("old", 2), false), "the list may know better than the metadata");
     }
 
     #[test]
     fn nothing_is_queued_for_a_disconnected_peer() {
         let peer = Peer { id: NodeId(2), host: "localhost".to_owned(), kafka_port: 1, raft_port: 2 };
-        let link = Link::new(peer, None);
-        assert_eq!(link.send(message(1, false)), Err(Dropped));
-        link.connected(None);
-        assert_eq!(link.send(message(1, false)), Ok(()));
-        assert_eq!(link.send(message(9, true)), Ok(()));
-        assert_eq!(link.send(message(9, true)), Err(Dropped), "one snapshot at a time");
-        assert_eq!(link.next_snapshot().map(|bytes| bytes.len()), Some(9));
-        assert_eq!((link.next_snapshot(), link.send(message(9, true))), (None, Err(Dropped)));
-        link.snapshot_ended();
-        assert_eq!(link.send(message(8, true)), Ok(()));
-        link.disconnected(MonotonicMs(0));
-        link.connected(None);
-        assert_eq!((link.next_message(), link.next_snapshot()), (None, None));
+        let channel = Channel::new(peer, None);
+        assert_eq!(channel.send(message(1, false)), Err(Dropped));
+        channel.connected(None);
+        assert_eq!(channel.send(message(1, false)), Ok(()));
+        assert_eq!(channel.send(message(9, true)), Ok(()));
+        assert_eq!(channel.send(message(9, true)), Err(Dropped), "one snapshot at a time");
+        assert_eq!(channel.next_snapshot().map(|bytes| bytes.len()), Some(9));
+        assert_eq!((channel.next_snapshot(), channel.send(message(9, true))), (None, Err(Dropped)));
+        channel.snapshot_ended();
+        assert_eq!(channel.send(message(8, true)), Ok(()));
+        channel.disconnected(MonotonicMs(0));
+        channel.connected(None);
+        assert_eq!((channel.next_message(), channel.next_snapshot()), (None, None));
         for _ in 0..PeerQueue::MESSAGES_MAX {
-            assert_eq!(link.send(message(1, false)), Ok(()));
+            assert_eq!(channel.send(message(1, false)), Ok(()));
         }
-        assert_eq!(link.send(message(1, false)), Err(Dropped), "the queue is bounded");
+        assert_eq!(channel.send(message(1, false)), Err(Dropped), "the queue is bounded");
     }
 }

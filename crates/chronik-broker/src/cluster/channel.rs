@@ -1,4 +1,4 @@
-//! The broker's links to the controller and to its client connections, and the metadata read barrier.
+//! The broker's channels to the controller and to its client connections, and the metadata read barrier.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::connection::{ConnectionId, Connections};
 pub type ForwardCallback = Box<dyn FnOnce(Option<Bytes>) + Send>;
 
 /// Forwards requests to the controller, and reports the state of the connections to other nodes.
-pub trait ControllerLink: Send + Sync {
+pub trait ControllerChannel: Send + Sync {
     /// Forwards `frame`, a request without its length prefix, to `to`, which responds only while it is the Raft leader.
     /// Does not block. Calls `done` once, within a few seconds.
     fn forward(&self, to: NodeId, frame: Bytes, done: ForwardCallback);
@@ -32,10 +32,10 @@ pub trait ControllerLink: Send + Sync {
 }
 
 impl Cluster {
-    /// Sets the controller link. Later calls are ignored. A standalone broker has no link.
-    pub fn set_controller_link(&self, link: Arc<dyn ControllerLink>) {
-        if self.controller_link.set(link).is_err() {
-            tracing::debug!("the controller link is already set");
+    /// Sets the controller channel. Later calls are ignored. A standalone broker has no channel.
+    pub fn set_controller_channel(&self, channel: Arc<dyn ControllerChannel>) {
+        if self.controller_channel.set(channel).is_err() {
+            tracing::debug!("the controller channel is already set");
         }
     }
 
