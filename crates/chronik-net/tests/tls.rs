@@ -336,6 +336,7 @@ fn with_sasl(limits: Limits) -> Server {
     Server::start_with("127.0.0.1", limits, &Arc::new(security))
 }
 
+/// Otherwise a client could exhaust the node's memory before it authenticates (compare CVE-2022-34917).
 #[test]
 fn an_unauthenticated_client_gets_memory_only_for_bytes_sent() {
     let server = with_sasl(Limits::default());

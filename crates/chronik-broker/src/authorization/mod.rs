@@ -2,6 +2,9 @@
 //!
 //! Handlers authorize a resource before they check whether it exists, so that errors do not reveal names. If
 //! authorization is disabled, all requests are allowed at the cost of one comparison.
+//!
+//! Cluster-level ACLs in the API table are checked before the handler runs. A connection caches which topics its client
+//! may read and write until an ACL changes. A forwarded request carries the client's principal.
 
 mod forwarded;
 mod topics;

@@ -3,6 +3,9 @@
 //! An older or new cluster has no members in its metadata. Its first controller with format 3 admits all nodes of the
 //! quorum, at the addresses that it knows. After that each node updates its own address and disk id when they change,
 //! and the controller unregisters decommissioned nodes.
+//!
+//! The config `cluster.nodes.leaving` lists the nodes to remove. Such a node is unregistered once it holds no replica
+//! and does not vote. `ForgetNode` is the last entry that it receives.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
 //! Keeps the metadata quorum in line with the cluster membership. The controller proposes one change at a time, based
 //! on the result of the previous one.
+//!
+//! Clusters of 1, 2, 3, 4 and more members have 1, 2, 3, 3 and 5 voters. The other members are learners (ADR 22).
 
 use std::collections::BTreeMap;
 

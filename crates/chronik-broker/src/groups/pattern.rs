@@ -574,6 +574,7 @@ mod tests {
         TopicPattern::compile(regex).expect_err(regex)
     }
 
+    /// Detects this bug: a regex selects a topic although it matches only a part of the name.
     #[test]
     fn valid_expressions_match_the_same_names_as_in_re2j() {
         for (regex, matching, others) in VALID {

@@ -1,4 +1,6 @@
 //! Copies the offsets of the groups that this broker coordinates.
+//!
+//! A copied offset is capped at the mirror's high watermark.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

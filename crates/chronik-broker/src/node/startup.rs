@@ -5,6 +5,8 @@
 //! | unregistered | the cluster has an id or this node can assign one, and the logs are recovered |
 //! | registering | the proposal completes; if it fails, the node retries |
 //! | registered | the broker is unfenced, the cluster is bootstrapped, the local image is current, and no restore is due |
+//!
+//! Retention and compaction are suspended until the local image is current (`LogManager::pause_deletions`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,11 @@
 //! Replication of one partition as follower: applies the leader's fetch responses.
+//!
+//! A log that is missing records reports where (`Log::hole`), for example at offset 500 of 900. The follower fetches
+//! from 500 again, and truncates its log there only when it is in neither the ISR nor the ELR. A gap inside a log
+//! (`Log::hole_within`) is always data loss. A late log start may be due to retention, so it is compared with the
+//! leader's log start offset.
+//!
+//! A partition whose log could not be recovered is not fetched, because a fetch would count it as in sync.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

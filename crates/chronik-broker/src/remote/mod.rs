@@ -3,6 +3,10 @@
 //!
 //! `schedule` decides what each partition needs. The work that waits for the bucket runs as futures on one thread, so
 //! no request thread ever waits for it.
+//!
+//! Eviction follows two commits (ADR 51). The leader uploads records and commits the partition's new head. The
+//! controller then writes a checkpoint to the bucket, and marks the heads that it covers. Each replica's retention
+//! deletes segments below that mark. Followers also follow the leader's local start, so a new replica begins there.
 
 mod adopt;
 mod backlog;

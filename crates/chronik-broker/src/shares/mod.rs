@@ -3,6 +3,10 @@
 //! A share partition is loaded from its share coordinator on first use, and dropped when it is idle or the leader epoch
 //! ends. The lock order is the sessions, then the map of share partitions, then one share partition. No callback runs
 //! under any of them.
+//!
+//! Three components own a share group's state, and none calls another under its lock. The group coordinator keeps the
+//! members, the share coordinator the durable state, and the partition leader the sessions and record locks. The leader
+//! applies an acknowledgement at once, and confirms it when the share coordinator has committed it.
 
 mod dead_letters;
 mod end_offsets;

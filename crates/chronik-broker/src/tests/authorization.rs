@@ -645,7 +645,8 @@ fn a_replica_fetch_requires_cluster_action_or_the_nodes_own_identity() {
     assert!(matches!(reply, Some(crate::Reply::Close(_))), "nodes use only their own APIs: {reply:?}");
 }
 
-/// Cases 42 and 43.
+/// Detects these bugs: a group config sends dead letters to a topic that does not allow them; secured nodes refuse each
+/// other's share state writes or dead letters.
 #[test]
 fn a_node_may_produce_only_to_dead_letter_queues() {
     let mut fixture = secured(Authorization::Enforced);

@@ -62,6 +62,7 @@ fn describe(fixture: &Fixture) -> ErrorCode {
     code(response.groups[0].error_code)
 }
 
+/// Detects this bug: a group is created while a node that cannot load it may become its coordinator.
 #[test]
 fn protocol_is_unsupported_until_all_nodes_have_format_5_and_if_it_is_disabled() {
     let disabled =
@@ -86,6 +87,7 @@ fn regex_matches_whole_names_and_later_topics() {
     assert_eq!(call(&fixture, &heartbeat(2)), Ok(vec!["t".into(), "u-1".into()]));
 }
 
+/// Detects this bug: matching one costly regex delays the requests of other members.
 #[test]
 fn slow_regex_does_not_delay_another_member() {
     let fixture = enabled();
@@ -104,6 +106,7 @@ fn slow_regex_does_not_delay_another_member() {
     assert_eq!(topics_in(&fixture, take_response(&slow, 1)).unwrap().len(), 10);
 }
 
+/// Detects this bug: a regex selects a topic for a member without the DESCRIBE permission.
 #[test]
 fn members_and_tools_see_only_topics_that_they_may_describe() {
     let mut fixture = secured(Authorization::Enforced);

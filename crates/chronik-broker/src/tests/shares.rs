@@ -161,7 +161,7 @@ fn a_response_has_only_the_batches_of_its_records_whether_they_come_from_memory_
     }
 }
 
-/// Case 31.
+/// Detects this bug: a parked `ShareFetch` keeps waiting after an acknowledgement has moved the window.
 #[test]
 fn an_acknowledgement_that_makes_room_in_the_window_wakes_a_parked_fetch() {
     let (mut fixture, topic_id) = broker_with(BrokerConfig::default(), 1_001);
@@ -275,7 +275,7 @@ fn partitions_take_turns_although_every_second_request_only_acknowledges() {
     assert!(served.len() == 2 && served[0] != served[1], "{served:?}");
 }
 
-/// Case 35.
+/// Detects this bug: valid records reach the delivery limit together with a poison record.
 #[test]
 fn records_that_keep_failing_are_delivered_without_those_of_other_partitions() {
     let member = TwoTopics::new(1);
@@ -287,7 +287,7 @@ fn records_that_keep_failing_are_delivered_without_those_of_other_partitions() {
     assert_eq!((0..5).map(crash).collect::<Vec<_>>(), [2, 2, 2, 1, 1]);
 }
 
-/// Case 36.
+/// Detects this bug: records stay locked after their consumer has disconnected.
 #[test]
 fn closing_a_session_releases_the_records_of_a_forgotten_partition() {
     let (fixture, topic_id) = broker_with(BrokerConfig::default(), 1);

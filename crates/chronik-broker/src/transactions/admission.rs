@@ -4,6 +4,8 @@
 //! belongs to the transaction, or adds it. Later batches of the same producer queue behind it, to keep their order. If
 //! batches 0 and 1 arrive in two requests, the coordinator gets one verification request, and both are appended in
 //! order.
+//!
+//! The next marker invalidates the verification, so a delayed batch cannot open a hanging transaction.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Topic, group and broker configs: definitions, effective values and validation of changes.
+//!
+//! Dynamic configs are stored in the metadata log, except for log levels. The precedence is: topic, this broker, all
+//! brokers, startup setting, default.
 
 mod accepted;
 mod broker;

@@ -17,6 +17,11 @@
 //! While a transition is pending, Kafka rejects requests with `CONCURRENT_TRANSACTIONS`, and clients back off before
 //! they retry. Chronik parks such requests for up to [`PARK_MS`](config::PARK_MS), and returns that error only
 //! afterwards.
+//!
+//! # Delayed requests
+//!
+//! The coordinator rejects a producer's request that arrives on an older connection than its latest requests (ADR 23).
+//! With `transaction.version` 2 this check is unnecessary, because every commit or abort bumps the producer epoch.
 
 mod api;
 mod config;

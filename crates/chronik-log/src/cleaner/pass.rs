@@ -4,6 +4,9 @@
 //! 2. Wait briefly for the other replicas to report the removal bound.
 //! 3. Rewrite the log up to the end of that range, one group of segments at a time. Groups are rewritten in offset
 //!    order, so a key's older values leave the disk before the tombstone that deleted them.
+//!
+//! A pass stays below the last stable offset. It reads aborted transactions from the `.txnindex`, so it can stop inside
+//! a transaction or a batch when its key map is full.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

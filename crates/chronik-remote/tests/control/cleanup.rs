@@ -66,7 +66,7 @@ impl Controller {
     }
 }
 
-/// Cases 9 and 12.
+/// Detects these bugs: failed uploads leave objects behind; a killed uploader leaves an orphan.
 #[test]
 fn leftovers_of_failed_uploads_are_deleted_once_a_later_attempt_has_committed() {
     let mut controller = Controller::new();
@@ -80,7 +80,7 @@ fn leftovers_of_failed_uploads_are_deleted_once_a_later_attempt_has_committed() 
     assert_eq!(controller.garbage(), BTreeSet::new());
 }
 
-/// Case 10.
+/// Detects this bug: a leader that is deposed between its PUT and its commit leaves objects behind.
 #[test]
 fn upload_of_a_deposed_leader_is_deleted_even_if_it_lands_after_the_pass() {
     let mut controller = Controller::new();
@@ -99,7 +99,7 @@ fn upload_of_a_deposed_leader_is_deleted_even_if_it_lands_after_the_pass() {
     assert_eq!(controller.garbage(), BTreeSet::new());
 }
 
-/// Case 11.
+/// Detects this bug: a topic that is deleted while its replicas are down leaves objects behind.
 #[test]
 fn prefix_of_a_deleted_topic_empties_even_if_no_checkpoint_had_the_topic() {
     let mut controller = Controller::new();

@@ -1,5 +1,3 @@
-//! The numbers of cases are those of the failure cases in docs/contributing/group-failure-cases.md.
-
 use super::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
 use super::*;
 use crate::ShareState;
@@ -77,7 +75,7 @@ fn members_get_disjoint_records_up_to_their_limit_or_the_end_of_a_batch() {
     assert_eq!(leader.partition.acquired_count(), 20);
 }
 
-/// Case 30.
+/// Detects this bug: the limit on record locks is exceeded, or holds back released records.
 #[test]
 fn a_full_window_blocks_new_records_but_not_released_ones() {
     let mut leader = Leader::new(SETTINGS);
@@ -100,7 +98,8 @@ fn acknowledgements_apply_together_or_not_at_all() {
     assert_eq!((leader.partition.start_offset(), leader.partition.acquired_count()), (0, 10));
 }
 
-/// Cases 29 and 36.
+/// Detects these bugs: the lock of an acquired record never expires; records stay locked after their consumer has
+/// disconnected.
 #[test]
 fn every_lock_ends_with_its_duration_or_its_session_unless_it_is_renewed() {
     let mut leader = Leader::new(SETTINGS);
@@ -115,7 +114,7 @@ fn every_lock_ends_with_its_duration_or_its_session_unless_it_is_renewed() {
     assert_eq!(leader.advance(99), 1);
 }
 
-/// Case 28.
+/// Detects this bug: a write that completes late undoes a lock expiry or a move of the log start offset.
 #[test]
 fn a_write_that_completes_late_reverts_nothing() {
     let mut leader = Leader::new(SETTINGS);
@@ -132,7 +131,7 @@ fn a_write_that_completes_late_reverts_nothing() {
     assert_eq!(leader.fetch("b", 7), [(3, 9, 2)]);
 }
 
-/// Case 37.
+/// Detects this bug: a former leader still accepts acknowledgements, or the new one skips their records.
 #[test]
 fn a_new_leader_delivers_everything_except_the_stored_acknowledgements() {
     let mut leader = Leader::new(SETTINGS);
@@ -146,7 +145,7 @@ fn a_new_leader_delivers_everything_except_the_stored_acknowledgements() {
     assert_eq!(leader.fetch("c", 5), [(2, 2, 1), (4, 4, 2), (7, 9, 1)]);
 }
 
-/// Case 35.
+/// Detects this bug: valid records reach the delivery limit together with a poison record.
 #[test]
 fn a_poison_record_is_archived_without_its_neighbours() {
     let mut leader = Leader::new(SETTINGS);
@@ -176,7 +175,7 @@ fn gaps_and_skipped_batches_are_archived_without_a_delivery_or_a_dead_letter() {
     assert_eq!((leader.partition.start_offset(), leader.partition.dead_letters().count()), (40, 0));
 }
 
-/// Case 41.
+/// Detects this bug: a dead letter is lost if its leader dies or the dead-letter topic is offline.
 #[test]
 fn dead_letters_are_stored_before_they_are_written_and_survive_the_leader() {
     let mut leader =

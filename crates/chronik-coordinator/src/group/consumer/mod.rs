@@ -6,6 +6,8 @@
 //!
 //! This module holds the state and its indexes. Every change goes through a setter here, which also marks the changed
 //! record for the next write (ADR 48).
+//!
+//! `convert` changes a group's type, and `classic_members` serves the classic members of a consumer group.
 
 mod classic_members;
 mod commits;

@@ -231,6 +231,7 @@ mod tests {
         coordinator.replay(chronik_types::Offset(0), None, record).map(|()| coordinator)
     }
 
+    /// Detects this bug: a member record omits a null field, so the member is read as a classic one.
     #[test]
     fn records_are_read_and_written_as_kafka_writes_them() {
         for name in VALUES {

@@ -4,7 +4,7 @@ use chronik_types::log_event::RebalanceCause;
 
 use super::*;
 
-/// Case 1.
+/// Detects this bug: a member receives a partition that its previous owner has not yet confirmed as revoked.
 #[test]
 fn partition_moves_only_after_its_owner_has_reported_a_list_without_it() {
     let mut group = Group::new();
@@ -22,7 +22,7 @@ fn partition_moves_only_after_its_owner_has_reported_a_list_without_it() {
     assert_eq!(group.listed().unwrap(), "consumer Stable");
 }
 
-/// Case 2.
+/// Detects this bug: a member is fenced because it repeats a heartbeat or misses a response.
 #[test]
 fn lost_responses_do_not_fence_a_member_even_if_the_group_moves_on() {
     let mut group = Group::of_two();
@@ -35,7 +35,7 @@ fn lost_responses_do_not_fence_a_member_even_if_the_group_moves_on() {
     assert_eq!(group.call(&beat("a", 4)), assigned(4, &[0, 1]));
 }
 
-/// Case 3.
+/// Detects this bug: a fenced member is refused when it joins again with the same member id.
 #[test]
 fn member_with_a_wrong_epoch_is_fenced_and_rejoins_with_its_id() {
     let mut group = Group::of_two();
@@ -46,7 +46,7 @@ fn member_with_a_wrong_epoch_is_fenced_and_rejoins_with_its_id() {
     assert_eq!(group.call(&join("a")), assigned(3, &[0, 1]));
 }
 
-/// Case 4.
+/// Detects this bug: each new target assignment gives a blocked member more time to revoke.
 #[test]
 fn new_targets_do_not_extend_the_time_to_revoke() {
     let mut group = Group::new();
@@ -76,7 +76,7 @@ fn timers_of_sessions_and_revocations_continue_on_a_new_coordinator() {
     assert_eq!(counts, [2, 2]);
 }
 
-/// Case 5.
+/// Detects this bug: a static member's repeated join fails with `UNRELEASED_INSTANCE_ID`.
 #[test]
 fn static_member_hands_its_partitions_to_its_successor_without_a_rebalance() {
     let mut group = Group::new();
@@ -94,7 +94,7 @@ fn static_member_hands_its_partitions_to_its_successor_without_a_rebalance() {
     assert_eq!(group.listed().unwrap(), "consumer Empty");
 }
 
-/// Case 15.
+/// Detects this bug: a full group rejects one of its own members.
 #[test]
 fn size_limit_rejects_only_additional_members() {
     let mut group = Group::with(ConsumerGroupConfig { max_size: 1, ..Default::default() });
@@ -141,7 +141,7 @@ fn rejected_join_creates_no_group() {
     assert_eq!((group.listed(), group.log.len()), (None, 0));
 }
 
-/// Case 9.
+/// Detects this bug: the assignor runs for every join of a burst.
 #[test]
 fn hundred_joins_within_a_second_cause_few_assignments() {
     let mut group = Group::new();

@@ -111,7 +111,7 @@ fn group_upgrades_and_downgrades_with_its_offsets() {
     assert_eq!(group.fetched("g", "t0", 0), 7);
 }
 
-/// Case 24.
+/// Detects this bug: a group is not downgraded if its last member of the consumer protocol times out.
 #[test]
 fn group_is_downgraded_when_its_last_consumer_member_dies() {
     let mut group = Group::new();
@@ -160,7 +160,7 @@ fn classic_member_that_does_not_rejoin_is_removed() {
     assert_eq!(group.call(&beat("x", 2)), assigned(3, ALL));
 }
 
-/// Case 22.
+/// Detects this bug: an upgrade leaves a `JoinGroup` or `SyncGroup` without a response.
 #[test]
 fn upgrade_completes_waiting_joins_and_keeps_the_partitions_of_cooperative_members() {
     let mut group = Group::new();
@@ -173,7 +173,7 @@ fn upgrade_completes_waiting_joins_and_keeps_the_partitions_of_cooperative_membe
     assert_eq!(error(group.joined(waiting).error_code), ErrorCode::RebalanceInProgress);
 }
 
-/// Case 22.
+/// Detects this bug: an upgrade leaves a `JoinGroup` or `SyncGroup` without a response.
 #[test]
 fn upgrade_completes_a_sync_that_waits_for_the_leader() {
     let mut group = Group::new();
@@ -187,7 +187,8 @@ fn upgrade_completes_a_sync_that_waits_for_the_leader() {
     assert_eq!(error(group.synced(waiting).error_code), ErrorCode::RebalanceInProgress);
 }
 
-/// Case 18. The cleaner has removed the upgrade's tombstone, but the load has already read the record before it.
+/// Detects this bug: a load fails if compaction has removed the tombstone of an upgrade. The cleaner has removed the
+/// upgrade's tombstone, but the load has already read the record before it.
 #[test]
 fn downgraded_group_loads_without_the_tombstone_of_its_upgrade() {
     let mut group = Group::new();
@@ -202,7 +203,7 @@ fn downgraded_group_loads_without_the_tombstone_of_its_upgrade() {
     assert_eq!(group.heartbeat("g", 2, &classic), ErrorCode::RebalanceInProgress);
 }
 
-/// Case 23.
+/// Detects this bug: an upgrade discards the user data of a custom assignor.
 #[test]
 fn upgrade_is_refused_without_disturbing_the_group() {
     let with_policy = |migration_policy| ConsumerGroupConfig { migration_policy, ..Default::default() };
@@ -250,7 +251,8 @@ fn static_classic_member_replaces_the_last_consumer_member_without_a_rebalance()
     group.assert_survives_failover();
 }
 
-/// Case 10, in a group that stays a consumer group and in one that is downgraded.
+/// Detects this bug: a member keeps the partitions of a regex that it no longer uses, in a group that stays a consumer
+/// group and in one that is downgraded.
 #[test]
 fn classic_successor_of_a_regex_member_does_not_get_its_partitions() {
     for (has_other_member, listed) in [(true, "consumer Assigning"), (false, "classic PreparingRebalance")] {

@@ -1,6 +1,4 @@
 //! The rules of the consumer group protocol (KIP-848), on the group `g`.
-//!
-//! The numbers of cases are those in docs/contributing/group-failure-cases.md.
 #![expect(clippy::unwrap_used, reason = "a failure in a helper should fail the test")]
 
 mod membership;

@@ -48,7 +48,7 @@ impl Topics for OnlyT0 {
     }
 }
 
-/// Case 6.
+/// Detects this bug: an owner's commit is rejected because its member epoch has just risen.
 #[test]
 fn older_epoch_commits_only_partitions_that_the_member_has_held_since() {
     let mut group = Group::of_two();
@@ -70,7 +70,7 @@ fn older_epoch_commits_only_partitions_that_the_member_has_held_since() {
     assert_eq!(group.listed().unwrap(), "consumer Stable");
 }
 
-/// Case 46.
+/// Detects this bug: a member commits offsets in a transaction for a partition that it has lost.
 #[test]
 fn former_owner_cannot_commit_in_a_transaction() {
     let mut group = Group::of_two();
@@ -97,7 +97,7 @@ fn former_owner_cannot_commit_in_a_transaction() {
     assert_eq!([commit("a", 2, 0), commit("b", 3, 2), commit("", -1, 2)], [ErrorCode::None; 3]);
 }
 
-/// Case 7.
+/// Detects this bug: an `OffsetFetch` with a stale epoch looks as if the group had no offset.
 #[test]
 fn stale_fetch_gets_a_group_error_and_no_offsets() {
     let mut group = Group::of_two();
@@ -112,7 +112,7 @@ fn stale_fetch_gets_a_group_error_and_no_offsets() {
     assert_eq!(fetch("c", 3), (ErrorCode::UnknownMemberId, Vec::new()));
 }
 
-/// Case 13.
+/// Detects this bug: a recreated topic is read from the offsets of the deleted one.
 #[test]
 fn offsets_of_a_deleted_topic_are_removed_although_members_subscribe_to_it() {
     let mut group = Group::of_two();
@@ -125,7 +125,8 @@ fn offsets_of_a_deleted_topic_are_removed_although_members_subscribe_to_it() {
     assert_eq!(group.fetched("g", "t0", 0), -1);
 }
 
-/// Case 13, with requests that name the topic, as librdkafka's do.
+/// Detects this bug: a recreated topic is read from the offsets of the deleted one, with requests that name the topic,
+/// as librdkafka's do.
 #[test]
 fn offset_committed_by_name_is_not_returned_for_a_recreated_topic() {
     let mut group = Group::of_two();
@@ -141,7 +142,8 @@ fn offset_committed_by_name_is_not_returned_for_a_recreated_topic() {
     }
 }
 
-/// Case 13. The topic was deleted while the group had no coordinator.
+/// Detects this bug: a recreated topic is read from the offsets of the deleted one. The topic was deleted while the
+/// group had no coordinator.
 #[test]
 fn offset_committed_by_id_is_not_returned_for_a_recreated_topic() {
     let mut group = Group::of_two();
@@ -187,7 +189,7 @@ fn only_an_empty_group_is_deleted_and_a_join_during_the_deletion_recreates_it() 
     group.assert_survives_failover();
 }
 
-/// Case 16.
+/// Detects this bug: a tool shows an active group of a newer type as dead.
 #[test]
 fn classic_describe_names_the_other_type() {
     let described = Group::of_two().coordinator.describe_group(6, "g");

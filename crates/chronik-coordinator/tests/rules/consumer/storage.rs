@@ -5,7 +5,7 @@ use chronik_coordinator::Record;
 use super::*;
 use crate::common::Commit;
 
-/// Case 26.
+/// Detects this bug: after a failed append, members receive an epoch that the log lacks.
 #[test]
 fn no_response_shows_an_epoch_before_it_is_in_the_log() {
     let mut group = Group::new();
@@ -42,7 +42,7 @@ fn failed_write_fails_later_responses_and_is_repeated_without_a_request() {
     assert_eq!(group.call(&beat("a", 3)), assigned(4, ALL));
 }
 
-/// Case 26.
+/// Detects this bug: after a failed append, members receive an epoch that the log lacks.
 #[test]
 fn epoch_of_an_append_that_fails_at_once_is_in_the_log_before_a_response_shows_it() {
     let mut group = Group::of_two();
@@ -69,7 +69,7 @@ fn large_rebalance_is_split_into_batches_that_fit() {
     assert_eq!(group.outcome(joined).unwrap().1.unwrap().len(), 100_000);
 }
 
-/// Case 17.
+/// Detects this bug: a load fails if compaction has left an offset as the group's first record.
 #[test]
 fn offsets_that_precede_the_groups_records_do_not_make_it_classic() {
     let mut group = Group::of_two();
@@ -79,7 +79,7 @@ fn offsets_that_precede_the_groups_records_do_not_make_it_classic() {
     assert_eq!(group.fetched("g", "t0", 0), 7);
 }
 
-/// Case 18.
+/// Detects this bug: a load fails if compaction has removed the tombstone of an upgrade.
 #[test]
 fn consumer_records_replace_a_classic_group_whose_tombstone_is_missing() {
     let mut classic = Harness::new();
@@ -89,7 +89,7 @@ fn consumer_records_replace_a_classic_group_whose_tombstone_is_missing() {
     group.assert_survives_failover();
 }
 
-/// Case 20.
+/// Detects this bug: a load fails at a tombstone whose value it has not seen.
 #[test]
 fn tombstones_of_unknown_groups_and_members_are_ignored() {
     let mut deleted = Group::of_two();
@@ -100,7 +100,7 @@ fn tombstones_of_unknown_groups_and_members_are_ignored() {
     group.assert_survives_failover();
 }
 
-/// Case 19.
+/// Detects this bug: a load misses a revocation, and then fails or assigns the partition too early.
 #[test]
 fn partition_with_two_owners_in_the_log_is_free_only_when_both_have_released_it() {
     let mut group = Group::of_two();

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Case 14.
+/// Detects this bug: partitions that are added to a topic are never assigned.
 #[test]
 fn added_partitions_and_a_recreated_topic_are_assigned() {
     let mut group = Group::new();
@@ -16,7 +16,7 @@ fn added_partitions_and_a_recreated_topic_are_assigned() {
     assert_eq!(group.describe().members[0].assignment.topic_partitions[0].topic_id, TopicId(77));
 }
 
-/// Case 8.
+/// Detects this bug: the assignment does not change after the members choose another assignor.
 #[test]
 fn switching_the_assignor_computes_a_new_target() {
     let mut group = Group::of_two();
@@ -27,7 +27,8 @@ fn switching_the_assignor_computes_a_new_target() {
     assert_eq!(group.describe().assignor_name, "uniform");
 }
 
-/// Case 8. `uniform` moves the first partitions to the new member, and `range` gives them to the lowest id.
+/// Detects this bug: the assignment does not change after the members choose another assignor. `uniform` moves the
+/// first partitions to the new member, and `range` gives them to the lowest id.
 #[test]
 fn partitions_move_when_all_members_switch_to_another_assignor() {
     let mut group = Group::new();
@@ -59,7 +60,7 @@ fn regex_is_resolved_with_the_join_and_again_after_a_new_topic() {
     assert_eq!(group.call(&beat("a", 2)), assigned(3, &[0, 1, 2, 3, 0]));
 }
 
-/// Case 10.
+/// Detects this bug: a member keeps the partitions of a regex that it no longer uses.
 #[test]
 fn dropped_regex_revokes_its_partitions_before_the_next_target() {
     let mut group = Group::assigning_every(5_000);

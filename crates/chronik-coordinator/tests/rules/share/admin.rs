@@ -80,7 +80,7 @@ fn a_reset_that_times_out_is_not_retried() {
     assert_eq!(group.started_change(), None);
 }
 
-/// Case 38.
+/// Detects this bug: a crash during the deletion of a share group leaves its state behind.
 #[test]
 fn a_new_coordinator_finishes_deleting_the_state_and_the_group_goes_last() {
     let mut group = Group::emptied();

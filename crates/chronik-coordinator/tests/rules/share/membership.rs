@@ -14,7 +14,8 @@ fn members_beyond_the_partition_count_share_partitions_without_revoking() {
     assert_eq!((group.initialized(), group.started_change()), (vec![(T0, vec![0, 1])], None));
 }
 
-/// Cases 2 and 3.
+/// Detects these bugs: a member is fenced because it repeats a heartbeat or misses a response; a fenced member is
+/// refused when it joins again with the same member id.
 #[test]
 fn a_lost_response_is_repeated_and_a_fenced_member_rejoins() {
     let mut group = Group::of_one();
@@ -25,7 +26,7 @@ fn a_lost_response_is_repeated_and_a_fenced_member_rejoins() {
     assert_eq!(group.call(&join("a")), Ok((4, Some(vec![0]))));
 }
 
-/// Case 15.
+/// Detects this bug: a full group rejects one of its own members.
 #[test]
 fn the_size_limit_rejects_only_new_members() {
     let mut group = Group::with(ShareGroupConfig { max_size: 1, ..Default::default() });
@@ -44,7 +45,7 @@ fn a_silent_member_is_removed_and_its_memory_released() {
     assert!(limits.members.used() < with_member && limits.consumer_members.used() == 0);
 }
 
-/// Case 33.
+/// Detects this bug: the initialization of a share partition is lost, or several of them fence each other.
 #[test]
 fn one_initialization_runs_after_its_intent_is_committed_and_survives_failures() {
     let mut group = Group::new();
@@ -66,7 +67,8 @@ fn one_initialization_runs_after_its_intent_is_committed_and_survives_failures()
     assert_eq!(group.call(&beat("a", 2)), Ok((4, Some(vec![0]))));
 }
 
-/// Cases 13 and 14.
+/// Detects these bugs: a recreated topic is read from the offsets of the deleted one; partitions that are added to a
+/// topic are never assigned.
 #[test]
 fn added_partitions_and_recreated_topics_get_new_state() {
     let mut group = Group::of_one();

@@ -119,7 +119,7 @@ impl Shard {
     }
 }
 
-/// Case 27.
+/// Detects this bug: a delayed state write moves a share partition's start offset back.
 #[test]
 fn a_late_write_does_not_lower_the_start_offset() {
     let mut shard = Shard::new();
@@ -129,7 +129,7 @@ fn a_late_write_does_not_lower_the_start_offset() {
     assert_eq!(shard.read(0), Ok((10, vec![12, 14])));
 }
 
-/// Case 37.
+/// Detects this bug: a former leader still accepts acknowledgements, or the new one skips their records.
 #[test]
 fn a_read_fences_earlier_leaders_before_it_is_committed_and_sees_their_writes() {
     let mut shard = Shard::new();

@@ -134,7 +134,7 @@ fn static_member_is_replaced_without_a_rebalance_after_it_has_left() {
     group.assert_survives_failover();
 }
 
-/// Case 15.
+/// Detects this bug: a full group rejects one of its own members.
 #[test]
 fn full_group_rejects_only_new_members() {
     let mut group = Group::with(StreamsGroupConfig { max_size: 2, ..StreamsGroupConfig::default() });
@@ -173,7 +173,7 @@ fn shutdown_request_lasts_until_the_group_is_empty() {
     assert!(group.has_no_status());
 }
 
-/// Case 45.
+/// Detects this bug: a version 0 streams client gets a status code that only version 1 defines.
 #[test]
 fn missing_client_tags_are_reported_only_from_version_1() {
     let mut group = Group::new();

@@ -63,7 +63,7 @@ fn earlier_epoch_is_valid_only_for_inputs_of_tasks_that_were_active_since_then()
     assert_eq!(commit(&mut group, "", -1, 0), ErrorCode::UnknownMemberId);
 }
 
-/// Case 46.
+/// Detects this bug: a member commits offsets in a transaction for a partition that it has lost.
 #[test]
 fn transactional_commit_of_a_former_owner_is_rejected() {
     for (version, stale) in [(5, ErrorCode::IllegalGeneration), (6, STALE)] {
@@ -75,7 +75,8 @@ fn transactional_commit_of_a_former_owner_is_rejected() {
     }
 }
 
-/// Case 46, while the former owner is already revoking another task.
+/// Detects this bug: a member commits offsets in a transaction for a partition that it has lost, while the former owner
+/// is already revoking another task.
 #[test]
 fn commit_for_a_released_task_is_stale_during_the_next_revocation() {
     let mut group = Group::new();
@@ -88,7 +89,7 @@ fn commit_for_a_released_task_is_stale_during_the_next_revocation() {
     assert_eq!([0, 1].map(|partition| commit(&mut group, "a", 2, partition)), [OK, STALE]);
 }
 
-/// Case 39.
+/// Detects this bug: converting a classic group to a streams group drops its offsets or its members.
 #[test]
 fn classic_group_is_converted_only_when_empty_and_keeps_its_offsets() {
     let mut group = Group::new();

@@ -57,7 +57,7 @@ fn new_coordinator_continues_a_revocation_with_a_new_timer_and_no_new_epoch() {
     assert_eq!(group.call(&beat("b", 3)), assigned(4, "0_0 0_1"));
 }
 
-/// Case 17.
+/// Detects this bug: a load fails if compaction has left an offset as the group's first record.
 #[test]
 pub(super) fn compacted_log_loads_in_any_order_even_if_an_offset_is_first() {
     let mut group = Group::of_two();

@@ -103,7 +103,7 @@ fn member_may_list_a_task_that_has_vanished_with_its_topic() {
     assert_eq!(group.call(&owning("a", 2, "0_0 0_1")), assigned(2, "0_0"));
 }
 
-/// Case 40.
+/// Detects this bug: a failure to create an internal topic ends the Streams application.
 #[test]
 fn failed_creation_is_a_status_and_is_retried_by_one_caller_at_a_time() {
     fn begin(group: &mut Group) -> bool {
