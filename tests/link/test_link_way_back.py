@@ -1,4 +1,4 @@
-"""Runs the runbook of docs/coming-from-kafka.md: from Apache Kafka with a link, and back with MirrorMaker 2.
+"""Runs the runbook of docs/migration.md: from Apache Kafka with a link, and back with MirrorMaker 2.
 
 The commands and MirrorMaker's properties come from the page. Only the addresses and replication factors are replaced.
 """
@@ -26,7 +26,7 @@ from schema_codec import Schemas
 
 pytestmark = pytest.mark.long
 
-PAGE = ROOT / "docs/coming-from-kafka.md"
+PAGE = ROOT / "docs/migration.md"
 TOPIC, GROUP = "orders", "billing"
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -40,7 +40,7 @@ class Runbook:
     def __init__(self, link: Link, kafka_libs: Path) -> None:
         self.tool = link.tool
         self.get_offsets = shlex.join(kafka_tools.command(kafka_libs, kafka_tools.GET_OFFSETS))
-        text = PAGE.read_text().partition("Migrate with a link\n")[2].partition("### Copy without a link")[0]
+        text = PAGE.read_text().partition("## Copy without a link")[0]
         text = text.replace("kafka:9092", link.source.bootstrap).replace("chronik:9092", link.destination.bootstrap)
         self.remaining = [Block(PAGE.name, it[1], textwrap.dedent(it[2]), None, Rule()) for it in BLOCK.finditer(text)]
 
