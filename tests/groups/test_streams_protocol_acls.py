@@ -151,7 +151,7 @@ def test_member_needs_read_on_the_group_and_describe_on_every_topic(secured: Sec
 
 
 def test_internal_topics_are_created_only_with_create_on_all_of_them(secured: Secured) -> None:
-    """Case 40: without the permission, the member waits with a status instead of failing."""
+    """Without the permission, the member waits with a status instead of failing."""
     group = secured.new_group("alice")
     repartition, changelog = counting_topics(group.name)
     secured.admit("alice", group)

@@ -87,7 +87,10 @@ def rounds(is_long: bool) -> range:
 
 
 def test_application_continues_from_its_offsets_after_the_classic_protocol(application: Application, jvm: Jvm) -> None:
-    """Case 39. Without its offsets, the application would count the input again. It also returns to `classic`."""
+    """Detects this bug: converting a classic group to a streams group drops its offsets or its members.
+
+    Without its offsets, the application would count the input again. It also returns to `classic`.
+    """
     classic = application.start(jvm, "classic")
     application.await_counts()
     application.stop(classic)
@@ -102,7 +105,7 @@ def test_application_continues_from_its_offsets_after_the_classic_protocol(appli
 def test_counts_are_exact_while_instances_join_hang_die_and_leave(
     application: Application, jvm: Jvm, class_path: str, logs: Path, release: str, rounds: range
 ) -> None:
-    """Case 46: the paused instance resumes after others have taken over its tasks. Its pending work must not count."""
+    """The paused instance resumes after others have taken over its tasks. Its pending work must not count."""
     oldest = application.start(jvm)
     for number in rounds:
         own = Jvm(class_path, logs / f"{release}-killed-{number}.log")
@@ -131,6 +134,8 @@ def test_counts_are_exact_while_instances_join_hang_die_and_leave(
 def test_counts_are_exact_while_the_coordinator_and_a_leader_are_killed(
     application: Application, jvm: Jvm, rounds: range
 ) -> None:
+    """On a busy machine, this test can time out on Kafka."""
+
     def restart_after_progress(node_id: int) -> None:
         (victim,) = [node for node in application.nodes if node.node_id == node_id]
         victim.kill()

@@ -155,7 +155,7 @@ def test_changed_member_metadata_raises_the_epoch(group: StreamsGroup) -> None:
 
 
 def test_full_group_rejects_only_new_members(group: StreamsGroup) -> None:
-    """Case 15: the size limit must not reject a member that joins again, or the successor of a static member."""
+    """The size limit must not reject a member that joins again, or the successor of a static member."""
     group.join("a"), group.join("b"), group.join("c", InstanceId="i")
     owned = group.settle()
     assert group.join("d") == Error.GROUP_MAX_SIZE_REACHED
@@ -360,7 +360,7 @@ def test_shutdown_request_reaches_every_member_until_the_group_is_empty(group: S
 
 
 def test_missing_client_tags_are_reported_only_from_version_1(group: StreamsGroup) -> None:
-    """Case 45: a client of version 0 fails on a status code that it does not know."""
+    """A client of version 0 fails on a status code that it does not know."""
     group.configure({"streams.rack.aware.assignment.tags": "zone,row"})
     assert group.join("a", ClientTags=key_values({"row": "1"})) == (2, ALL)
     assert list(group.statuses()) == [Status.MISSING_CLIENT_TAGS] * group.version

@@ -103,7 +103,7 @@ def test_earlier_epoch_is_valid_only_for_inputs_of_active_tasks(group: StreamsGr
 
 @pytest.mark.parametrize("version", [3, 5, 6])
 def test_transactional_commit_of_a_former_owner_is_rejected(group: StreamsGroup, version: int) -> None:
-    """Case 46: under `exactly_once_v2`, only this check stops an instance that has lost a task."""
+    """Under `exactly_once_v2`, only this check stops an instance that has lost a task."""
 
     def commit(member: str, epoch: int, partition: int, offset: int = 1) -> int:
         return group.commit_in_transaction(member, epoch, {partition: offset}, version)
@@ -173,7 +173,7 @@ def test_only_offsets_of_topics_outside_the_topology_are_deleted_while_it_runs(g
 
 
 def test_classic_group_is_converted_only_when_empty_and_keeps_its_offsets(group: StreamsGroup) -> None:
-    """Case 39: the first streams client must neither remove a classic application's members nor lose its offsets."""
+    """The first streams client must neither remove a classic application's members nor lose its offsets."""
     raw = group.raw
     classic = start_classic(group)
     assert raw.commit(classic, 1, {0: 10}, version=8) == [Error.NONE]
@@ -242,7 +242,7 @@ def compact_away(broker: Daemon, group: StreamsGroup, key: bytes) -> None:
 
 
 def test_group_continues_after_compaction_and_a_restart(broker: Daemon, group: StreamsGroup) -> None:
-    """Case 17: compaction removes the classic group's tombstone, so an offset is the first record of the group id."""
+    """Compaction removes the classic group's tombstone, so an offset is the first record of the group id."""
     classic = start_classic(group)
     assert group.raw.commit(classic, 1, {0: 10}, version=8) == [Error.NONE]
     assert group.raw.leave_classic(classic) == Error.NONE

@@ -254,7 +254,7 @@ def test_deleted_internal_topic_is_created_again(group: StreamsGroup) -> None:
     ids=["replication-factor", "config"],
 )
 def test_member_waits_if_an_internal_topic_cannot_be_created(group: StreamsGroup, fields: Message, cause: str) -> None:
-    """Case 40: the failure is a status that names the cause, not an error, and the group recovers."""
+    """The failure is a status that names the cause, not an error, and the group recovers."""
     changelog = topic_name("changelog")
     group.topology = topology(subtopology(group.source.name, changelogs=[internal_topic(changelog, **fields)]))
     assert group.join("a") == (2, NO_TASKS)

@@ -1,4 +1,12 @@
-"""Moves loaded topics, their groups and a Kafka Streams application through a link, while leaders are killed."""
+"""Moves loaded topics, their groups and a Kafka Streams application through a link, while leaders are killed.
+
+The consumers stop before the producers, so that a backlog remains at the promotion. Logs and group offsets must then be
+equal on both sides, except for leader epochs. The application restarts without local state, so that it must restore it
+from the mirrored changelog.
+
+Kafka's restart can fail a transaction of the application, which may therefore replace its thread while it runs against
+Kafka. Against Chronik, a failed thread fails the test.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""The S3 server and the brokers that the tests of remote storage share."""
+"""The S3 server and the brokers that the tests of remote storage share.
+
+The S3 server is MinIO on loopback, behind the fault proxy of `s3_proxy.py`. To show that something does not happen, a
+test waits for further checkpoints or for another topic's eviction.
+
+Some tests cite a failure of another broker. `KAFKA-` names an issue in Kafka's JIRA, Aiven one in
+`Aiven-Open/tiered-storage-for-apache-kafka`, and Redpanda one in `redpanda-data/redpanda`.
+"""
 
 from __future__ import annotations
 

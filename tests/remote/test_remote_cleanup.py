@@ -230,7 +230,7 @@ def test_killed_uploader_leaves_no_parts_and_no_orphan(site: Site, s3: S3Server,
 
 
 def test_uploads_resume_without_a_restart_after_credentials_were_rejected(site: Site, proxy: S3Proxy) -> None:
-    """Redpanda issue 8386"""
+    """Redpanda issue 8386. The server rejects static keys for a while; no provider refreshes the credentials."""
     topic = site.new_topic()
     with proxy.fault("expire", ".*", ""):
         topic.write(2)

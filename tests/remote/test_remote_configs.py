@@ -61,6 +61,7 @@ def test_new_topic_has_kafkas_defaults(single: Brokers, new_topic: NewTopic) -> 
 
 @pytest.mark.chronik_only
 def test_new_topic_is_backed_up_by_default(single: Brokers, new_topic: NewTopic) -> None:
+    """Kafka has no `remote.backup.enable`."""
     assert single.configs(TOPIC_RESOURCE, new_topic({}).name)["remote.backup.enable"] == "true"
 
 

@@ -71,6 +71,7 @@ def test_timestamps_in_and_between_the_tiers_give_the_right_offsets(new_topic: N
 
 @pytest.mark.chronik_only
 def test_largest_timestamp_is_found_in_the_remote_tier(new_topic: NewTopic) -> None:
+    """Kafka ignores remote records for this lookup."""
     topic, largest_ms = new_topic(), now_ms()
     topic.write(1, timestamp_ms=largest_ms - 2_000)
     offset = topic.write_batch(timestamp_ms=largest_ms)

@@ -87,7 +87,10 @@ def test_history_is_valid_while_members_join_hang_die_and_leave(
 def test_history_is_valid_while_coordinators_and_leaders_are_killed(
     nodes: Brokers, share_logs: Path, is_kafka: bool, clients: tuple[str, ...]
 ) -> None:
-    """Cases 37 and 41. Kafka gives up a dead letter after five attempts."""
+    """A new leader must skip no record and lose no dead letter.
+
+    Kafka gives up a dead letter after five attempts. On a busy machine, this test can time out on Kafka.
+    """
     with checked_load(nodes, share_logs, may_lose_dead_letters=is_kafka) as load:
         group = load.group
         for client in clients:

@@ -133,7 +133,10 @@ def test_partition_of_a_dead_letter_is_the_source_partition_modulo_the_count(gro
     ("name", "configs"), [("dlq.closed", {}), ("unprefixed", DLQ_OPT_IN)], ids=["no-opt-in", "wrong-prefix"]
 )
 def test_topic_needs_the_opt_in_and_the_prefix(group: ShareGroup, name: str, configs: dict[str, str]) -> None:
-    """Case 42. The broker writes as itself, so these checks are the only access control."""
+    """Detects this bug: a group config sends dead letters to a topic that does not allow them.
+
+    The broker writes as itself, so these checks are the only access control.
+    """
     target = Topic.create(group.brokers, 1, topic_name(name), configs)
     reject_and_await_archiving(group.start({DLQ_NAME: target.name}))
     assert target.read() == {}
@@ -147,14 +150,14 @@ def test_missing_topic_is_created_with_the_opt_in(group: ShareGroup, brokers: Br
 
 
 def test_missing_topic_without_the_prefix_is_not_created(group: ShareGroup, brokers: Brokers) -> None:
-    """Case 42."""
+    """Detects this bug: a group config sends dead letters to a topic that does not allow them."""
     name = topic_name("unprefixed")
     reject_and_await_archiving(group.start({DLQ_NAME: name}))
     assert brokers.metadata(name)["Topics"][0]["ErrorCode"] == Error.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def test_leader_resumes_records_that_were_stored_as_archiving(group: ShareGroup, topic: Topic, dlq: Topic) -> None:
-    """Case 41: this is the state that a leader leaves if it dies before it has written the dead letter."""
+    """This is the state that a leader leaves if it dies before it has written the dead letter."""
     topic.produce(4)
     group.start({DLQ_NAME: dlq.name})
     assert group.write_state(0, (1, 2, ARCHIVING, 1)) == Error.NONE

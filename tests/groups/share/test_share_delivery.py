@@ -149,7 +149,7 @@ def test_batch_size_splits_the_acquired_ranges_at_batch_boundaries(group: ShareG
 
 
 def test_batch_above_max_bytes_is_delivered_alone(group: ShareGroup, topic: Topic) -> None:
-    """Case 32."""
+    """Detects this bug: a batch larger than MaxBytes blocks its share partition."""
     for _ in range(2):
         topic.append(wire.batch(bytes(5_000)))
     session = group.start().session()
@@ -194,7 +194,10 @@ def test_parked_fetch_returns_when_another_member_gives_up_records(group: ShareG
 
 @pytest.mark.parametrize("mode", [BATCH_OPTIMIZED, RECORD_LIMIT], ids=["batch", "record"])
 def test_full_window_delivers_only_released_records(group: ShareGroup, topic: Topic, mode: int) -> None:
-    """Case 30. The window starts at the first unfinished offset, however many later records are finished."""
+    """Detects this bug: the limit on record locks is exceeded, or holds back released records.
+
+    The window starts at the first unfinished offset, however many later records are finished.
+    """
     topic.produce(*[25] * 6)
     session, other = group.start({WINDOW: 100}).session(), group.session("b")
     assert session.acquire(ShareAcquireMode=mode) == deliveries(0, 99)
@@ -208,7 +211,7 @@ def test_full_window_delivers_only_released_records(group: ShareGroup, topic: To
 
 
 def test_acknowledgement_that_moves_the_window_wakes_a_parked_fetch(group: ShareGroup, topic: Topic) -> None:
-    """Case 31."""
+    """Detects this bug: a parked ShareFetch keeps waiting after an acknowledgement has moved the window."""
     topic.produce(*[25] * 6)
     session, waiting = group.start({WINDOW: 100}).session(), group.session("b")
     assert session.acquire() == deliveries(0, 99)
@@ -232,7 +235,7 @@ def test_batch_larger_than_the_window_is_delivered(group: ShareGroup, topic: Top
 
 
 def test_expired_lock_wakes_a_parked_fetch_and_fences_its_former_owner(group: ShareGroup, topic: Topic) -> None:
-    """Case 28: an acknowledgement that arrives after the lock has expired must not change the record."""
+    """An acknowledgement that arrives after the lock has expired must not change the record."""
     topic.produce(3)
     late, other = group.start({LOCK_DURATION: SHORT_LOCK_MS}).session(), group.session("b")
     assert late.acquire() == deliveries(0, 2)
@@ -244,7 +247,7 @@ def test_expired_lock_wakes_a_parked_fetch_and_fences_its_former_owner(group: Sh
 
 
 def test_lock_on_a_part_of_a_batch_expires_each_time(group: ShareGroup, topic: Topic) -> None:
-    """Case 29: every way of acquiring a record must start its timer."""
+    """Every way of acquiring a record must start its timer."""
     topic.produce(4)
     session = group.start({LOCK_DURATION: SHORT_LOCK_MS, DELIVERY_LIMIT: 10}).session()
     assert session.acquire(MaxRecords=2, ShareAcquireMode=RECORD_LIMIT) == deliveries(0, 1)
@@ -336,7 +339,10 @@ def test_record_is_archived_at_the_delivery_limit(group: ShareGroup, topic: Topi
 
 @pytest.mark.parametrize("poison", [0, 5, 15])
 def test_poison_record_is_archived_without_its_neighbours(group: ShareGroup, topic: Topic, poison: int) -> None:
-    """Case 35. The consumer fails on every response that has the poison record, and accepts all others."""
+    """Detects this bug: valid records reach the delivery limit together with a poison record.
+
+    The consumer fails on every response that has the poison record, and accepts all others.
+    """
     topic.produce(16)
     session = group.start().session()
     accepted: set[int] = set()

@@ -116,7 +116,10 @@ def test_only_the_leader_and_the_coordinators_serve_a_group(group: ShareGroup, t
 def test_leader_change_fails_the_acknowledgement_and_delivers_again(
     group: ShareGroup, topic: Topic, nodes: Brokers, is_kafka: bool
 ) -> None:
-    """Case 37. Locks are not stored, so the new leader counts only the deliveries that were released."""
+    """Detects this bug: a former leader still accepts acknowledgements, or the new one skips their records.
+
+    Locks are not stored, so the new leader counts only the deliveries that were released.
+    """
     topic.produce(6)
     session, old = group.start().session(), topic.leader()
     assert session.acquire() == deliveries(0, 5)
@@ -157,7 +160,7 @@ def test_missing_dead_letter_topic_is_not_created_by_default(group: ShareGroup, 
 def test_locks_and_members_survive_the_loss_of_their_coordinators(
     new_group: NewGroup, topic: Topic, nodes: Brokers
 ) -> None:
-    """Case 33 as well: a member joins a second group just after that group's share coordinator has died."""
+    """A member also joins a second group just after that group's share coordinator has died."""
     topic.produce(4)
     victim = other_node(nodes, topic.leader())
 
@@ -190,7 +193,7 @@ def test_locks_and_members_survive_the_loss_of_their_coordinators(
 def test_nothing_is_confirmed_or_assigned_until_its_state_is_stored(
     new_group: NewGroup, group: ShareGroup, topic: Topic, nodes: Brokers, is_kafka: bool
 ) -> None:
-    """Case 33: an initialization that has failed must be repeated."""
+    """An initialization that has failed must be repeated."""
     topic.produce(2)
     session, later = group.start().session(), new_group(topic)
     assert session.acquire() == deliveries(0, 1)
@@ -216,7 +219,7 @@ def test_nothing_is_confirmed_or_assigned_until_its_state_is_stored(
 def test_full_restart_keeps_the_state_and_finishes_a_deletion(
     new_group: NewGroup, group: ShareGroup, topic: Topic, nodes: Brokers
 ) -> None:
-    """Case 38: the nodes crash after the group coordinator has begun to delete a group, whose state still exists."""
+    """The nodes crash after the group coordinator has begun to delete a group, whose state still exists."""
     topic.produce(60)
     session = group.start().session()
     assert group.join("a") == Error.NONE
@@ -252,7 +255,10 @@ def test_full_restart_keeps_the_state_and_finishes_a_deletion(
 def test_dead_letter_waits_for_its_topic(
     new_group: NewGroup, nodes: Brokers, is_long: bool, leader_fault: str | None
 ) -> None:
-    """Case 41. Kafka archives the record after five attempts."""
+    """Detects this bug: a dead letter is lost if its leader dies or the dead-letter topic is offline.
+
+    Kafka archives the record after five attempts.
+    """
     topic = Topic.create(nodes, replicas=[1, 2, 3])
     dlq = new_dlq(nodes, replicas=[3])
     topic.produce(2)

@@ -182,7 +182,7 @@ def test_delivery_continues_at_the_log_start_offset(group: ShareGroup, topic: To
 
 
 def test_release_does_not_bring_back_deleted_records(group: ShareGroup, topic: Topic) -> None:
-    """Case 28: the log start offset passes records while a member holds them."""
+    """The log start offset passes records while a member holds them."""
     topic.produce(4, 4)
     session = group.start().session()
     assert session.acquire_through(7) == deliveries(0, 7)

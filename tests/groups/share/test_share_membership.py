@@ -185,7 +185,7 @@ def test_recreated_topic_starts_with_new_state(group: ShareGroup, topic: Topic, 
 
 
 def test_members_that_join_at_once_do_not_fence_each_others_initialization(group: ShareGroup, topic: Topic) -> None:
-    """Case 33."""
+    """Detects this bug: the initialization of a share partition is lost, or several of them fence each other."""
     topic.grow(4)
     topic.produce(2)
     group.configure({RESET: "earliest"})

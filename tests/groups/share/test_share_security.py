@@ -168,7 +168,10 @@ def test_state_requests_need_cluster_action(brokers: Brokers, user: Brokers, gro
 def test_nodes_write_state_and_dead_letters_to_each_other(
     brokers: Brokers, user: Brokers, new_group: Callable[[Topic], ShareGroup], is_created: bool
 ) -> None:
-    """Case 43. The user has no ACL on the dead-letter topic, and all but one leader are on other nodes than it."""
+    """Detects this bug: secured nodes refuse each other's share state writes or dead letters.
+
+    The user has no ACL on the dead-letter topic, and all but one leader are on other nodes than it.
+    """
     topic = Topic.create(brokers, 6)
     dlq = topic_name("dlq.created") if is_created else new_dlq(brokers).name
     group = new_group(topic)

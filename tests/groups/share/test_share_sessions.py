@@ -93,7 +93,7 @@ def test_closing_applies_the_acknowledgements_and_releases_the_rest(group: Share
 def test_disconnecting_ends_the_session_and_releases_its_records(
     group: ShareGroup, topic: Topic, is_fetching: bool
 ) -> None:
-    """Case 36: the records must not wait for the lock duration, which is ten minutes here."""
+    """The records must not wait for the lock duration, which is ten minutes here."""
     topic.produce(3)
     session, other = group.start().session(), group.session("b")
     assert session.acquire() == deliveries(0, 2)
@@ -120,7 +120,7 @@ def test_session_that_is_opened_again_outlives_its_old_connection(group: ShareGr
 
 
 def test_partitions_are_added_to_a_session_and_forgotten(group: ShareGroup, topic: Topic) -> None:
-    """Case 34: a partition that is forgotten together with its last acknowledgements must leave the session."""
+    """A partition that is forgotten together with its last acknowledgements must leave the session."""
     topic.grow(2)
     topic.produce(2)
     topic.produce(1, partition=1)

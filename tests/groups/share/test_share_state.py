@@ -47,7 +47,7 @@ def test_higher_delivery_count_and_then_higher_state_wins_a_merge(group: ShareGr
 
 
 def test_late_write_does_not_lower_the_start_offset(group: ShareGroup) -> None:
-    """Case 27."""
+    """Detects this bug: a delayed state write moves a share partition's start offset back."""
     assert initialize(group, 1, 0) == Error.NONE
     assert group.write_state(10, (11, 11, ACKNOWLEDGED, 1), DeliveryCompleteCount=1) == Error.NONE
     assert group.write_state(5, (5, 6, AVAILABLE, 1), (12, 12, AVAILABLE, 1), DeliveryCompleteCount=4) == Error.NONE
@@ -71,7 +71,7 @@ def test_negative_epochs_are_rejected(group: ShareGroup) -> None:
 
 
 def test_read_with_a_higher_leader_epoch_fences_the_old_leader(group: ShareGroup) -> None:
-    """Case 37."""
+    """Detects this bug: a former leader still accepts acknowledgements, or the new one skips their records."""
     assert initialize(group, 1, 0) == Error.NONE
     assert group.read_state(leader_epoch=4) == (0, {})
     assert group.write_state(1, LeaderEpoch=4) == Error.NONE
