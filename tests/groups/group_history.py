@@ -8,9 +8,6 @@ applied to them (killed, paused), and the contents of `__consumer_offsets`. `vio
 - in the consumer protocol, the log never gives a partition to two members at once (ASSIGNMENT);
 - a committed offset never decreases (BACK), and neither does the generation (OLD);
 - the final committed offset is at least every acknowledged commit (LOST).
-
-In the consumer protocol, a member's ownership ends when the coordinator removes it, because any session may expire on a
-busy machine.
 """
 
 from __future__ import annotations
