@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import compare_report
@@ -16,9 +17,9 @@ PUBLISHED = "docs/performance.json"
 SECTIONS: dict[str, dict[str, Callable[[Results], str]]] = {
     "README.md": {"headline": compare_report.headline},
     "docs/performance.md": {
-        "node": compare_report.node_table,
+        "node": partial(compare_report.node_table, has_targets=False),
         "level": compare_report.level_or_ahead,
-        "cluster": compare_report.cluster_table,
+        "cluster": partial(compare_report.cluster_table, has_targets=False),
         "tls": compare_report.tls_table,
         "runs": compare_report.runs,
     },

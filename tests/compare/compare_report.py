@@ -150,14 +150,12 @@ def rows(results: Results) -> list[Row]:
     return found
 
 
-def node_table(results: Results) -> str:
+def node_table(results: Results, has_targets: bool = True) -> str:
     """Format the single-node results. The targets apply only to a comparison with Kafka."""
     other, lines, note = baseline(results), [], ""
-    head = [
-        "Case",
-        "Chronik",
-        *{"kafka": ["Kafka", "Ratio", "Target", "Met"], "other": ["Other", "Ratio"], None: []}[other],
-    ]
+    head = ["Case", "Chronik", *{"kafka": ["Kafka", "Ratio"], "other": ["Other", "Ratio"], None: []}[other]]
+    if has_targets and other == "kafka":
+        head += ["Target", "Met"]
     for row in rows(results):
         target = f"{'≥' if row.is_throughput else '≤'} {row.target:g}"
         if not math.isnan(row.copy_ratio):
@@ -200,7 +198,7 @@ def headline(results: Results) -> str:
     return table(["One node, franz-go", "Chronik ÷ Kafka"], lines)
 
 
-def cluster_table(results: Results) -> str:
+def cluster_table(results: Results, has_targets: bool = True) -> str:
     """Format the three-node results."""
     lines = []
 
@@ -227,7 +225,8 @@ def cluster_table(results: Results) -> str:
         add(f"`kill -9` of {name}: seconds until 10,000 partitions have live leaders", led)
         add("The same, until each has acknowledged a record", accepted, 1)
     add("Seconds for those 10,000 writes without a failure", values(results, "failover", "accepted_s_healthy"))
-    return table(["Three nodes", "Chronik", "Target", "Met"], lines)
+    head = ["Three nodes", "Chronik", *(["Target", "Met"] if has_targets else [])]
+    return table(head, [line[: len(head)] for line in lines])
 
 
 def tls_table(results: Results) -> str:
