@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import select
 import statistics
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count, islice
 
+import pytest
 from link_site import Site
 from link_source import Source
 from link_tool import Link
@@ -61,11 +64,88 @@ def test_many_mirrored_partitions_stay_within_the_memory_setting(
         expect(f"batches of {topic}-{index}", *copies)
 
 
-def test_local_producers_are_served_during_catch_up(
-    link: Link, source: Source, destination: Site, is_long: bool
-) -> None:
+class InterleavedProducer:
+    """Keeps one Produce in flight, and measures its wait in the bytes that the link fetches meanwhile.
+
+    The link's Fetch responses drive it, so a stall of the test process counts for nothing. It never delays the link.
+    """
+
+    def __init__(self, connection: wire.Connection, topic: str) -> None:
+        self.connection = connection
+        self.request = wire.produce_body(topic, wire.batch(bytes(100)).encode(), timeout_ms=60_000)
+        self.lock = threading.Lock()
+        self.is_finished = False
+        # One entry for each request.
+        self.waits_bytes: list[int] = []
+        # The error code and base offset of each response.
+        self.results: list[tuple[int, int]] = []
+        self._send()
+
+    def on_fetch_response(self, response: bytes) -> bytes:
+        with self.lock:
+            if not self.is_finished:
+                if self._has_response():
+                    self._receive()
+                    self._send()
+                self.waits_bytes[-1] += len(response)
+        return response
+
+    def finish(self) -> None:
+        """Wait for the last response."""
+        with self.lock:
+            self.is_finished = True
+            self._receive()
+
+    def _has_response(self) -> bool:
+        poll = select.poll()
+        poll.register(self.connection.socket, select.POLLIN)
+        return bool(poll.poll(0))
+
+    def _send(self) -> None:
+        self.connection.send(wire.PRODUCE, 7, self.request)
+        self.waits_bytes.append(0)
+
+    def _receive(self) -> None:
+        reader = self.connection.receive()
+        reader.i32(), reader.i32(), reader.string(), reader.i32(), reader.i32()
+        self.results.append((reader.i16(), reader.i64()))
+
+
+def test_local_producers_are_served_during_catch_up(link: Link, source: Source, destination: Site) -> None:
+    """No Produce waits while the link fetches half of its backlog.
+
+    Both topics have the same replicas, so a node that stalls delays both. The link runs at most about 16 MiB and one
+    response ahead of a follower.
+    """
+    batch, rounds = wire.batch(bytes(250_000)).encode(), 400
+    source.create_topic("backlog")
+    for _ in range(rounds):
+        write_all_partitions(source, "backlog", batch)
+    source.proxy.passes_fetches.clear()
+    link.create()
+    leader = destination.leader("backlog")
+    destination.create_topic("local", replicas=destination.partitions("backlog")[0]["ReplicaNodes"])
+    # After this, the followers fetch the new topic.
+    destination.append("local")
+
+    with wire.Connection(leader.bootstrap) as connection:
+        producer = InterleavedProducer(connection, "local")
+        source.proxy.rewrite = producer.on_fetch_response
+        source.proxy.passes_fetches.set()
+        link.sync()
+        producer.finish()
+    waits_bytes, backlog_bytes = producer.waits_bytes, rounds * len(batch)
+    print(f"# MiB fetched during each Produce: {[wait // MIB for wait in waits_bytes]}")
+    expect("the end of the mirror", destination.ends("backlog"), [rounds])
+    expect("errors and offsets of Produce", producer.results, [(0, 1 + at) for at in range(len(waits_bytes))])
+    assert sum(waits_bytes) >= backlog_bytes, "the producer missed a part of the catch-up"
+    assert max(waits_bytes) < backlog_bytes / 2, "a Produce waited for the catch-up"
+
+
+@pytest.mark.long
+def test_local_latency_during_catch_up_is_reported(link: Link, source: Source, destination: Site) -> None:
     """Reports the ratio of the p99 latencies, which only an idle machine with a release build can judge."""
-    batch, rounds = wire.batch(bytes(250_000)).encode(), 600 if is_long else 100
+    batch, rounds = wire.batch(bytes(250_000)).encode(), 600
     source.create_topic("backlog", 3)
     for _ in range(rounds):
         write_all_partitions(source, "backlog", batch)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import gzip
 import random
+import socket
 import time
 
 from checks import expect
@@ -207,16 +208,27 @@ def test_pipelined_responses_keep_request_order(bootstrap: str) -> None:
 
 
 def test_client_that_never_reads_does_not_block_others(bootstrap: str) -> None:
-    # This client fetches a lot and reads nothing. The next connection must still be served.
-    with Connection(bootstrap) as setup:
-        topic = topic_name("raw-deaf")
-        new_topic(setup, topic)
-        for _ in range(20):
-            produce(setup, topic, batch(b"x" * 500_000).encode())
-    with Connection(bootstrap, timeout_s=2.0) as connection, contextlib.suppress(TimeoutError):
-        for _ in range(300):
-            connection.send(FETCH, 10, fetch_body(topic, 0, 0))
-        time.sleep(1.0)
+    topic, batch_count = topic_name("raw-unread"), 20
+    large, small = batch(b"x" * 500_000).encode(), batch(b"small").encode()
+    with Connection(bootstrap) as earlier, Connection(bootstrap) as stalled:
+        new_topic(earlier, topic)
+        for offset in range(batch_count):
+            expect("Produce", produce(earlier, topic, large), (0, offset))
+        # Each response has 10 MB, so the socket buffers fill up. The requests fit into them.
+        sent = [stalled.send(FETCH, 10, fetch_body(topic, 0, 0)) for _ in range(300)]
+        assert stalled.socket.recv(1, socket.MSG_PEEK), "the broker closed the connection instead of responding"
+
+        # Several new connections, because a broker may spread them over its threads.
+        for offset in range(batch_count, batch_count + 16):
+            with Connection(bootstrap) as later:
+                expect("Produce on a new connection", produce(later, topic, small), (0, offset))
+            code, end, records = fetch(earlier, topic, offset=offset)
+            expect("Fetch on an earlier connection", (code, end, len(records)), (0, offset + 1, len(small)))
+        code, _, records = fetch(earlier, topic)
+        expect("Fetch of the same records", (code, len(records) > 9_000_000), (0, True))
+
+        # This is more than the buffers hold, so the broker still had responses to write while it served the others.
+        expect("responses of the stalled connection", [stalled.receive().i32() for _ in range(5)], sent[:5])
 
 
 def test_broker_serves_500_connections(bootstrap: str) -> None:
