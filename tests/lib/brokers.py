@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import select
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import IntEnum
@@ -82,6 +82,17 @@ def error_code(response: Message) -> int:
     if len(codes) > 1:
         raise AssertionError(f"several error codes in {response}")
     return codes.pop()
+
+
+def lagging_partitions(responses: Iterable[Message]) -> list[str]:
+    """Return the partitions in Metadata responses that lack a leader or a full ISR."""
+    return [
+        f"{topic['Name']}-{it['PartitionIndex']}"
+        for response in responses
+        for topic in response["Topics"]
+        for it in topic["Partitions"]
+        if it["LeaderId"] < 0 or len(it["IsrNodes"]) < len(it["ReplicaNodes"])
+    ]
 
 
 @dataclass(frozen=True)
@@ -221,13 +232,7 @@ class Brokers:
         """Wait until each node reports a leader and a full ISR for every partition."""
 
         def lagging() -> list[str]:
-            topics = [it for node in self.nodes for it in self.call("Metadata", 12, {"Topics": None}, node)["Topics"]]
-            return [
-                f"{topic['Name']}-{it['PartitionIndex']}"
-                for topic in topics
-                for it in topic["Partitions"]
-                if it["LeaderId"] < 0 or len(it["IsrNodes"]) < len(it["ReplicaNodes"])
-            ]
+            return lagging_partitions(self.call("Metadata", 12, {"Topics": None}, node) for node in self.nodes)
 
         await_value("partitions that are not in sync", lagging, [])
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from brokers import EARLIEST, GROUP_KEY, LATEST, TOPIC_RESOURCE, lagging_partitions
 from kafka.record import MemoryRecords
 
 import security
@@ -18,9 +19,8 @@ from schema_codec import Message, Schemas, error_codes
 
 # Far above what a step takes on a busy machine.
 TIMEOUT_S = 120.0
-EARLIEST, LATEST = -2, -1
-TOPIC_RESOURCE, SET, DELETE = 2, 0, 1
-GROUP_KEY, TRANSACTION_KEY = 0, 1
+SET, DELETE = 0, 1
+TRANSACTION_KEY = 1
 NOT_ENOUGH_REPLICAS, TOPIC_AUTHORIZATION_FAILED, POLICY_VIOLATION = 19, 29, 44
 # NOT_LEADER_OR_FOLLOWER, and the errors of a node that does not know the partition or its leader yet.
 LEADER_ERRORS = {3, 5, 6}
@@ -194,13 +194,7 @@ class Site:
             node.wait_until_ready()
 
         def lagging() -> list[str]:
-            return [
-                f"{topic['Name']}-{it['PartitionIndex']}"
-                for node in self.nodes
-                for topic in self.metadata(address=node.bootstrap)["Topics"]
-                for it in topic["Partitions"]
-                if it["LeaderId"] < 0 or len(it["IsrNodes"]) < len(it["ReplicaNodes"])
-            ]
+            return lagging_partitions(self.metadata(address=node.bootstrap) for node in self.nodes)
 
         await_value("partitions that are not in sync", lagging, [])
 
