@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
 from cli_tool import LONG_TIMEOUTS, Tool, printed
 from namespaces import unshare
 from ports import free_port
@@ -95,6 +96,7 @@ class InMemory(Chronik):
 
 
 # The slowest test comes first, so that the others run beside it.
+@pytest.mark.failure_detection
 def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
     """status reports whether a node can stop safely, that it is offline, and that it has recovered."""
     with Cluster(binary) as cluster:
@@ -408,6 +410,7 @@ def test_doctor_reports_when_a_node_went_offline(binary: Path) -> None:
         eventually("doctor shows the time", is_dated)
 
 
+@pytest.mark.failure_detection
 def test_status_works_without_a_quorum(binary: Path) -> None:
     """The last of three nodes still reports the metadata that it has."""
     with Cluster(binary) as cluster:

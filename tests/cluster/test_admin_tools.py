@@ -135,6 +135,7 @@ def test_every_node_reports_unavailable_and_under_min_isr_partitions(binary: Pat
                 expect(f"{topic} without node 3, at node {node.node_id}", found, wanted)
 
 
+@pytest.mark.failure_detection
 def test_operator_can_force_an_unclean_election(binary: Path) -> None:
     """A replica outside the ISR and the ELR leads only after an explicit unclean election."""
     with Cluster(binary, settings=SETTINGS) as cluster:
@@ -194,6 +195,7 @@ def isr_is(node: Node, topic: str, index: int, wanted: list[int]) -> Callable[[]
     return lambda: sorted(node.metadata([topic]).topics[topic][index].isr) == wanted
 
 
+@pytest.mark.failure_detection
 def test_enabling_unclean_elections_elects_an_out_of_sync_replica(binary: Path) -> None:
     allow = ["--alter", "--add-config", "unclean.leader.election.enable=true"]
     topics, index = ("risky", "daring"), 1

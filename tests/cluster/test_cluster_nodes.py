@@ -13,7 +13,7 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -51,6 +51,8 @@ DELETE_RECORDS = 21
 
 # The assignment of nine partitions on three nodes.
 ROUND_ROBIN = [[[1, 2, 3], [2, 3, 1], [3, 1, 2]][index % 3] for index in range(9)]
+# A controller that stalls on a busy machine is not replaced. The first election takes this long too.
+STABLE_CONTROLLER = {"CHRONIK_CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS": "4000"}
 
 
 def expected_partitions(replicas: list[list[int]]) -> list[Partition]:
@@ -110,6 +112,7 @@ def assert_logged(node: Node, fragment: str, times: int) -> None:
 # --- a healthy cluster
 
 
+@pytest.mark.failure_detection
 def test_nodes_started_together_form_one_cluster(binary: Path) -> None:
     with Cluster(binary) as cluster:
         started = time.monotonic()
@@ -143,7 +146,9 @@ def test_every_node_reports_the_round_robin_assignment(cluster: Cluster) -> None
         expect("RF 1", topics["single"], [(1, [1], [1]), (2, [2], [2]), (3, [3], [3])])
 
 
-def test_kafka_python_sees_the_same_metadata_on_every_node(cluster: Cluster) -> None:
+def test_kafka_python_sees_the_same_metadata_on_every_node(new_cluster: Callable[..., Cluster]) -> None:
+    cluster = new_cluster(settings=STABLE_CONTROLLER)
+    cluster.start()
     for number, node in enumerate(cluster.nodes):
         admin = KafkaAdminClient(bootstrap_servers=node.bootstrap)
         admin.create_topics([NewTopic(f"created-{number}", 9, 3)])
@@ -172,7 +177,9 @@ def test_kafka_python_sees_the_same_metadata_on_every_node(cluster: Cluster) -> 
         admin.close()
 
 
-def test_required_log_lines_are_written_once(cluster: Cluster) -> None:
+def test_required_log_lines_are_written_once(new_cluster: Callable[..., Cluster]) -> None:
+    cluster = new_cluster(settings=STABLE_CONTROLLER)
+    cluster.start()
     leader = cluster.leader()
     follower = cluster.followers()[0]
     with follower.connect() as connection:
@@ -626,6 +633,7 @@ def test_all_200_topics_are_created_although_the_controller_is_killed(cluster: C
             expect(f"times that node {node.node_id} assigned {name}", len(reported) <= 1, True)
 
 
+@pytest.mark.failure_detection
 def test_paused_controller_is_replaced(cluster: Cluster) -> None:
     leader, (first, second) = cluster.leader(), cluster.followers()
     os.kill(leader.pid(), signal.SIGSTOP)
@@ -650,6 +658,7 @@ def test_paused_controller_is_replaced(cluster: Cluster) -> None:
     expect("another node is elected", cluster.leader() is not leader, True)
 
 
+@pytest.mark.failure_detection
 def test_broker_is_fenced_and_unfenced_once_per_outage(cluster: Cluster) -> None:
 
     def fencing_events(node: Node, positions: dict[Node, int]) -> list[str]:
@@ -782,6 +791,7 @@ def fill(directory: Path) -> None:
             file.write(bytes(4096))
 
 
+@pytest.mark.failure_detection
 def test_node_follows_the_metadata_log_with_a_full_disk(binary: Path) -> None:
     with Cluster(binary) as cluster, small_disk(cluster.nodes[2], 16):
         node = cluster.nodes[2]
@@ -849,6 +859,7 @@ def test_node_killed_with_a_full_disk_frees_space_on_restart(binary: Path) -> No
             eventually("the node accepts records again", accepts_records)
 
 
+@pytest.mark.failure_detection
 def test_replica_killed_with_a_full_disk_rejoins_the_isr(binary: Path) -> None:
     records = wire.batch(bytes(50_000)).encode()
     with Cluster(binary, settings=FILL_SETTINGS) as cluster, small_disk(cluster.nodes[2], 32):
@@ -871,6 +882,7 @@ def test_replica_killed_with_a_full_disk_rejoins_the_isr(binary: Path) -> None:
             eventually("written", lambda: wire.produce(connection, "filling", wire.batch(b"value").encode())[0] == 0)
 
 
+@pytest.mark.failure_detection
 def test_all_nodes_killed_with_full_disks_free_space_on_restart(binary: Path) -> None:
     records = wire.batch(bytes(50_000)).encode()
     with Cluster(binary, settings=FILL_SETTINGS) as cluster, contextlib.ExitStack() as disks:

@@ -292,6 +292,7 @@ def paused_briefly(node: Node) -> Iterator[None]:
         timer.join()
 
 
+@pytest.mark.failure_detection
 def test_produce_burst_causes_no_error_and_no_isr_change(binary: Path, is_long: bool) -> None:
     partitions, scale = 720, 1 if is_long else 16
     budget = str(256 * MIB // scale)

@@ -88,6 +88,7 @@ def test_killed_leaders_are_replaced_without_loss(binary: Path) -> None:
     print(f"# 60 more records acknowledged within {slowest * 1000:.0f} ms of each kill", flush=True)
 
 
+@pytest.mark.failure_detection
 def test_writes_wait_while_two_of_three_nodes_are_down(binary: Path) -> None:
     with Cluster(binary, settings=SETTINGS) as cluster:
         start_with_topic(cluster, "pair")
@@ -196,6 +197,7 @@ def closed_segments(node: Node, topic: str, index: int) -> list[Path]:
     return found
 
 
+@pytest.mark.failure_detection
 def test_paused_leader_is_fenced_and_loses_no_acknowledged_record(binary: Path) -> None:
     with Cluster(binary, settings=SETTINGS) as cluster:
         start_with_topic(cluster, "asleep")

@@ -6,14 +6,13 @@ import contextlib
 import os
 import re
 import shutil
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import ClassVar, TypeVar
 
 from ports import free_ports
 
@@ -236,11 +235,16 @@ def grow_topic(connection: wire.Connection, name: str, partitions: int) -> int:
 class Node(Chronik):
     """One node of a cluster."""
 
+    # Settings for the nodes that are created from now on, below their own. cluster_plugin.py sets them for each test.
+    default_settings: ClassVar[dict[str, str]] = {}
+
     def __init__(self, binary: Path, directory: Path, node_id: int, kafka_port: int, peers: str) -> None:
         super().__init__(binary, directory / f"chronik-data-{node_id}", kafka_port)
         self.host = "localhost"
         self.node_id = node_id
-        self.directory = directory
+        # The working directory is the default parent of the data directory.
+        self.directory = self.working_directory = directory
+        self._defaults = Node.default_settings
         self.log_path = directory / f"node-{node_id}.log"
         self.settings = {
             "CHRONIK_NODE_ID": str(node_id),
@@ -250,20 +254,7 @@ class Node(Chronik):
 
     def environment(self) -> dict[str, str]:
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("CHRONIK_")}
-        return {**inherited, "CHRONIK_KAFKA_PORT": str(self.port), **self.settings}
-
-    def spawn(self) -> None:
-        """Start the process in the cluster's directory, which is the default parent of its data directory."""
-        with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(
-                self.command(),
-                env=self.environment(),
-                cwd=self.directory,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
+        return {**inherited, "CHRONIK_KAFKA_PORT": str(self.port), **self._defaults, **self.settings}
 
     def pid(self) -> int:
         """Return the process id."""

@@ -12,6 +12,7 @@ import subprocess
 import time
 from pathlib import Path
 
+import process_logs
 from ports import free_port
 
 READY_TIMEOUT_S = 180.0
@@ -45,6 +46,7 @@ class Daemon:
         self.host = "127.0.0.1"
         self.port = port or free_port()
         self.log_path = data_dir.parent / f"{data_dir.name}.log"
+        self.working_directory: Path | None = None
         self.process: subprocess.Popen[bytes] | None = None
         # Broker configs by their Kafka names, in addition to those that every test uses.
         self.configs: dict[str, str] = {}
@@ -77,11 +79,13 @@ class Daemon:
             self.process = subprocess.Popen(
                 self.command(),
                 env=self.environment(),
+                cwd=self.working_directory,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
             )
+        process_logs.announce(self.log_path, self.process)
 
     def wait_until_ready(self) -> None:
         """Wait until the process responds. If it exits or times out, raise an error with the end of its log."""

@@ -14,6 +14,7 @@ from pathlib import Path
 from urllib.parse import quote
 from xml.etree import ElementTree
 
+import process_logs
 from ports import free_port
 
 import prerequisites
@@ -70,6 +71,7 @@ class S3Server:
             self.process = subprocess.Popen(
                 command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
+        process_logs.announce(log_path, self.process)
 
     def __enter__(self) -> S3Server:
         try:
