@@ -86,7 +86,7 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
         needs.append("kafka")
     if TLS_WORKLOADS.keys() & arguments.cases:
         needs.append("openssl")
-    subprocess.run([ROOT / "scripts/test", "--install", *needs], check=True)
+    subprocess.run([ROOT / "scripts/install-test-tools", *needs], check=True)
     if "kafka" in needs:
         others["kafka"] = kafka_libs()
     if given := os.environ.get("CHRONIK_BINARY"):

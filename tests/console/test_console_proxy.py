@@ -16,7 +16,7 @@ from playwright.sync_api import sync_playwright
 from ports import free_port
 
 from cluster import eventually
-from prerequisites import CACHE, ROOT, installed, program
+from prerequisites import ROOT, program
 from security import PASSWORD, broker
 
 pytestmark = pytest.mark.chronik_only
@@ -45,8 +45,7 @@ def test_a_user_logs_in_through_nginx(binary: Path, tmp_path: Path, location: st
             "daemon off; master_process off; pid nginx.pid; events {}\n"
             f"http {{ access_log off; {paths} server {{ {server} }} }}\n"
         )
-        nginx = installed(CACHE / "nginx/usr/sbin/nginx", "console-proxy")
-        proxy = subprocess.Popen([nginx, "-e", "stderr", "-p", tmp_path, "-c", "nginx.conf"])
+        proxy = subprocess.Popen([program("nginx"), "-e", "stderr", "-p", tmp_path, "-c", "nginx.conf"])
         try:
             eventually("nginx listens", lambda: is_listening(port))
             browser = playwright.chromium.launch(

@@ -117,7 +117,7 @@ http {
     server { listen 127.0.0.1:8080; include $1; }
 }
 END
-    background "exec '$ROOT/.cache/nginx/usr/sbin/nginx' -e stderr -p '$PWD' -c nginx.conf"
+    background "exec nginx -e stderr -p '$PWD' -c nginx.conf"
 }
 
 # Check that the console's page and its endless event stream are served at this URL.

@@ -11,8 +11,10 @@ import shutil
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-# scripts/lib/install.sh installs everything here, except for Debian and npm packages.
+# scripts/install-test-tools installs everything here, except for npm packages.
 CACHE = ROOT / ".cache"
+# The programs that the script adds to .cache/bin if the machine lacks them, by program name or Debian package.
+INSTALLABLE = {"chromium", "curl", "e2fsprogs", "iproute2", "iptables", "kcat", "nginx", "openssl", "prometheus"}
 
 
 class MissingPrerequisite(Exception):
@@ -20,17 +22,24 @@ class MissingPrerequisite(Exception):
 
 
 def installed(path: Path, name: str) -> Path:
-    """Return `path`, which `scripts/test --install NAME` creates."""
+    """Return `path`, which `scripts/install-test-tools NAME` creates."""
     if not path.exists():
-        raise MissingPrerequisite(f"{path} does not exist; run `scripts/test --install {name}`")
+        raise MissingPrerequisite(f"{path} does not exist; run `scripts/install-test-tools {name}`")
     return path
 
 
+def search_path() -> str:
+    """Return PATH, followed by the directories of administration programs and of installed programs."""
+    return f"{os.environ['PATH']}:/usr/sbin:/sbin:{CACHE / 'bin'}"
+
+
 def program(name: str, package: str | None = None) -> str:
-    """Return the path of a system program. `package` is its Debian package, if that has another name."""
-    path = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
+    """Return the path of a program. `package` is its Debian package, if that has another name."""
+    path = shutil.which(name, path=search_path())
     if path is None:
-        raise MissingPrerequisite(f"{name} is not installed; run `apt-get install {package or name}`")
+        package = package or name
+        installer = "scripts/install-test-tools" if package in INSTALLABLE else "apt-get install"
+        raise MissingPrerequisite(f"{name} is not installed; run `{installer} {package}`")
     return path
 
 
@@ -39,7 +48,7 @@ def kafka_libs() -> Path:
     program("java", "default-jdk-headless")
     libs = Path(os.environ.get("KAFKA_LIBS") or CACHE / "kafka/libs").absolute()
     if not any(libs.glob("kafka*.jar")):
-        raise MissingPrerequisite(f"{libs} has no Kafka jars; run `scripts/test --install kafka` or set KAFKA_LIBS")
+        raise MissingPrerequisite(f"{libs} has no Kafka jars; run `scripts/install-test-tools kafka` or set KAFKA_LIBS")
     return libs
 
 
@@ -68,6 +77,11 @@ def minio() -> Path:
 def go_suite() -> Path:
     """Return the test program for franz-go and Sarama."""
     return installed(CACHE / "go-suite", "go")
+
+
+def go_share_member() -> Path:
+    """Return the share group member that uses franz-go."""
+    return installed(CACHE / "go-share-member", "go")
 
 
 def rskafka_suite() -> Path:

@@ -43,14 +43,11 @@ PROGRESS_TIMEOUT_S = 180.0
 
 @functools.cache
 def program(client: str) -> list[str]:
-    """Return the start of a member's command line, and build the program if necessary."""
+    """Return the start of a member's command line."""
     if client == "confluent":
         return [sys.executable, str(MEMBERS / "confluent_share_member.py")]
     if client == "franz":
-        path = prerequisites.CACHE / "go-share-member"
-        build = [prerequisites.program("go", "golang"), "build", "-o", str(path), "./share-member"]
-        subprocess.run(build, cwd=prerequisites.ROOT / "tests/clients/go", check=True)
-        return [str(path)]
+        return [str(prerequisites.go_share_member())]
     libs = prerequisites.kafka_libs()
     jars = ":".join(str(jar) for pattern in ("kafka-clients-*", "slf4j-*") for jar in libs.glob(pattern))
     options = [

@@ -1,0 +1,143 @@
+# shellcheck shell=bash
+# Installs libraries and builds test programs, with each language's own package manager.
+
+# Python
+
+# The first version of pip that can install into another environment.
+PIP_VERSION_MIN=22.3
+
+# Prints the source of pip. Distributions package pip and ensurepip separately from Python, so both may be missing.
+pip_source() {
+    if is_at_least "$(version_of python3 -c 'import pip; print(pip.__version__)')" $PIP_VERSION_MIN; then
+        echo machine
+    elif python3 -c 'import ensurepip' 2>/dev/null; then
+        echo ensurepip
+    else
+        echo conda
+    fi
+}
+
+# Installs one pip for all virtual environments, because a copy in each takes seconds to create.
+install_pip() (
+    begin "$CACHE/pip/installed" pip python
+    python3 -m venv --clear "$CACHE/pip"
+    touch "$CACHE/pip/installed"
+)
+
+# Creates .cache/venv/NAME with the packages of a requirements file: install_venv NAME FILE
+install_venv() (
+    local venv=$CACHE/venv/$1 python=python3 stamp
+    tests_need python
+    stamp=$venv/$(stamp_name <"$2")
+    if [ -e "$stamp" ]; then exit 0; fi
+    case $(pip_source) in
+        ensurepip)
+            install_pip
+            python=$CACHE/pip/bin/python
+            ;;
+        conda)
+            install_conda conda-pip pip "python=$PYTHON_VERSION_MIN"
+            python=$CACHE/conda-pip/bin/python
+            ;;
+    esac
+    begin "$stamp" "venv-$1" python
+    rm -rf "$venv"
+    python3 -m venv --without-pip "$venv"
+    "$python" -m pip --python "$venv/bin/python" install --quiet --disable-pip-version-check --requirement "$2"
+    touch "$stamp"
+)
+
+# Java
+
+# Downloads the dependencies of a POM into .cache/NAME/libs: install_jars NAME [POM]
+install_jars() (
+    local pom=${2:-tests/clients/java/$1/pom.xml} stamp
+    tests_need jdk
+    stamp=$CACHE/$1/$(stamp_name <"$pom")
+    # All POMs share a lock, because Maven's local repository is not safe for parallel downloads.
+    begin "$stamp" maven jdk maven
+    rm -rf "${CACHE:?}/$1"/{libs,installed-*}
+    # The optimizing compiler costs more CPU time than it saves in such a short run.
+    MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --define style.color=never \
+        --file "$pom" dependency:copy-dependencies "-DoutputDirectory=$CACHE/$1/libs"
+    touch "$stamp"
+)
+
+# Downloads Apache Kafka's tools and the reference broker, unless KAFKA_LIBS names another directory.
+install_kafka() {
+    tests_need jdk
+    if [[ -z ${KAFKA_LIBS:-} || $(realpath -m "$KAFKA_LIBS") = "$(realpath -m "$CACHE/kafka/libs")" ]]; then
+        install_jars kafka tests/clients/java/pom.xml
+    fi
+}
+
+# Node.js
+
+# Installs the packages in a directory's package-lock.json: install_node_packages DIRECTORY
+install_node_packages() (
+    local stamp
+    tests_need node
+    stamp=$1/node_modules/$(stamp_name <"$1/package-lock.json")
+    begin "$stamp" "npm-${1##*/}" node npm
+    npm ci --prefix "$1" --no-audit --no-fund --no-update-notifier --loglevel=error
+    touch "$stamp"
+)
+
+# Go
+
+# Builds a package of a module to .cache/NAME: build_go_program NAME MODULE PACKAGE
+build_go_program() (
+    local stamp
+    tests_need go
+    stamp=$CACHE/$1.$(stamp_name_of_sources "$2")
+    begin "$stamp" go go
+    rm -f "$CACHE/$1".installed-*
+    # Less garbage collection in the compiler, no cgo and no debug information make the first build cheaper.
+    GOGC=400 CGO_ENABLED=0 go build -C "$2" -buildvcs=false -gcflags=all=-dwarf=false -ldflags=-w -o "$CACHE/$1" "$3"
+    touch "$stamp"
+)
+
+build_go_clients() {
+    build_go_program go-suite tests/clients/go .
+    build_go_program go-share-member tests/clients/go ./share-member
+}
+
+# Rust
+
+# build_rskafka_suite [FEATURE]
+build_rskafka_suite() (
+    local target=$CACHE/target-rskafka feature=${1:-} stamp
+    stamp=$target/$(stamp_name_of_sources tests/clients/rust)
+    begin "$stamp$feature" rskafka rust cc
+    rm -f "$target"/installed-*
+    cargo build --quiet --locked --manifest-path tests/clients/rust/Cargo.toml --target-dir "$target" \
+        --features "$feature"
+    # A build with the feature also serves the tests that do not need it.
+    touch "$stamp" "$stamp$feature"
+)
+
+# Builds the server of OLD_COMMIT to .cache/old/target/debug/chronik-server, for upgrade tests.
+build_old_binary() (
+    local old=$CACHE/old commit
+    if [ -n "${CHRONIK_OLD_BINARY:-}" ]; then exit 0; fi
+    commit=$(git rev-parse --verify "$OLD_COMMIT^{commit}" 2>/dev/null) || commit=unknown
+    begin "$old/target/installed-$commit" old-binary rust cc git old-commit
+    rm -rf "$old/source" "$old"/target/installed-*
+    mkdir -p "$old/source"
+    # Cargo detects changes by modification time, so the files must be newer than the build of another commit.
+    git archive "$commit" | tar --extract --touch --directory "$old/source"
+    cd "$old/source" || exit
+    cargo build --quiet --locked --bin chronik-server --target-dir "$old/target"
+    touch "$old/target/installed-$commit"
+)
+
+# Installs Testcontainers for Python, Java, Node.js and Go.
+install_testcontainers() {
+    local programs=tests/docker/testcontainers
+    install_venv testcontainers $programs/requirements.txt
+    install_jars testcontainers $programs/java/pom.xml
+    install_node_packages $programs/node
+    build_go_program testcontainers-go $programs/go .
+    # The Node.js module needs version 22.
+    if ! is_at_least "$(version_of node --version)" 22; then install_conda node "nodejs>=22"; fi
+}

@@ -1,0 +1,109 @@
+# shellcheck shell=bash
+# Checks the toolchains, which the machine must provide. A check prints one line for each problem, with its remedy.
+
+PYTHON_VERSION_MIN=3.11
+JDK_VERSION_MIN=17
+MAVEN_VERSION_MIN=3.6.3
+NODE_VERSION_MIN=18
+
+# Prints the first version number in a command's output, or nothing if the command fails.
+version_of() {
+    local output
+    output=$("$@" 2>/dev/null </dev/null) || return 0
+    # A number after a bracket is a color code, which Maven prints even in batch mode.
+    if [[ $output =~ (^|[^[0-9])([0-9]+(\.[0-9]+)*) ]]; then echo "${BASH_REMATCH[2]}"; fi
+}
+
+# Compares versions: is_at_least VERSION MINIMUM
+is_at_least() { printf '%s\n' "$2" "$1" | sort --version-sort --check=quiet; }
+
+# check_version TITLE MINIMUM REMEDY COMMAND...
+check_version() {
+    local version
+    version=$(version_of "${@:4}")
+    if [ -z "$version" ]; then
+        echo "$1 $2 or later is not installed, or '${*:4}' fails; $3"
+    elif ! is_at_least "$version" "$2"; then
+        echo "$1 $version is older than $2; $3"
+    fi
+}
+
+# check_program PROGRAM REMEDY
+check_program() { machine_has "$1" || echo "$1 is not installed; $2"; }
+
+# Prints the remedy for a toolchain that distributions package: from_distribution DEBIAN-PACKAGE
+from_distribution() { echo "install your distribution's package (Debian: $1)"; }
+
+check_rust() (
+    local remedy="install rustup from https://rustup.rs, and add ~/.cargo/bin to PATH"
+    if machine_has rustup; then remedy="run 'rustup toolchain install' in the checkout"; fi
+    # rustup would otherwise download the toolchain of rust-toolchain.toml.
+    export RUSTUP_AUTO_INSTALL=0
+    check_version Rust "$(version_of grep ^rust-version Cargo.toml)" "$remedy" cargo --version
+    cargo --version &>/dev/null || exit 0
+    cargo fmt --version &>/dev/null || echo "rustfmt is not installed; run 'rustup component add rustfmt'"
+    cargo clippy --version &>/dev/null || echo "Clippy is not installed; run 'rustup component add clippy'"
+)
+
+check_jdk() {
+    local remedy
+    remedy=$(from_distribution default-jdk-headless)
+    check_version JDK $JDK_VERSION_MIN "$remedy" java --version
+    if machine_has java; then check_program javac "$remedy"; fi
+}
+
+check_old_commit() {
+    if ! machine_has git || git cat-file -e "$OLD_COMMIT^{commit}" 2>/dev/null; then return; fi
+    if [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" = true ]; then
+        echo "this shallow clone lacks commit $OLD_COMMIT; run 'git fetch --unshallow', or set CHRONIK_OLD_BINARY"
+    else
+        echo "this checkout lacks commit $OLD_COMMIT; use a full Git clone, or set OLD_COMMIT or CHRONIK_OLD_BINARY"
+    fi
+}
+
+# Checks that a Debian package can be downloaded and unpacked: check_apt PACKAGE
+check_apt() {
+    local remedy
+    remedy=$(from_distribution "$1")
+    if [ "$1" = chromium ]; then remedy="install Chromium or Chrome, or set CHROMIUM to its path"; fi
+    if ! machine_has apt-get dpkg-deb; then
+        echo "$1 is not installed, and unpacking it needs apt-get and dpkg-deb; $remedy"
+    elif [ "$1" = chromium ] && grep -qsx ID=ubuntu /etc/os-release; then
+        echo "chromium is not installed, and Ubuntu has it only as a snap; $remedy"
+    fi
+}
+
+check_toolchain() {
+    case $1 in
+        rust) check_rust ;;
+        cc | gcc) check_program "$1" "$(from_distribution build-essential)" ;;
+        python) check_version Python $PYTHON_VERSION_MIN "$(from_distribution python3)" python3 -V ;;
+        jdk) check_jdk ;;
+        maven) check_version Maven $MAVEN_VERSION_MIN "$(from_distribution maven)" mvn --batch-mode --version ;;
+        node) check_version Node.js $NODE_VERSION_MIN "$(from_distribution nodejs)" node --version ;;
+        npm | git) check_program "$1" "$(from_distribution "$1")" ;;
+        go)
+            check_version Go "$(version_of grep '^go ' tests/clients/go/go.mod)" \
+                "install it from https://go.dev/dl, and add its bin directory to PATH" go version
+            ;;
+        micromamba) check_program micromamba "install it as https://mamba.readthedocs.io describes, and add it to PATH" ;;
+        flock) check_program flock "$(from_distribution util-linux)" ;;
+        old-commit) check_old_commit ;;
+        apt:*) check_apt "${1#*:}" ;;
+        system:*) can_install_system_wide || echo "${1#*:} is not installed; as root, $(from_distribution "${1#*:}")" ;;
+        *) echo "toolchain '$1' has no check in ${BASH_SOURCE[0]}" ;;
+    esac
+}
+
+# Checks the toolchains that standard input names, in parallel. Reports all problems, and fails if there is one.
+check_toolchains() {
+    local toolchain problems
+    mapfile -t problems < <(
+        while read -r toolchain; do
+            if [ -n "$toolchain" ]; then check_toolchain "$toolchain" & fi
+        done | sort -f
+    )
+    if [ ${#problems[@]} = 0 ]; then return; fi
+    printf 'error: %s\n' "${problems[@]}" >&2
+    return 1
+}
