@@ -14,9 +14,10 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 
 import link_relay
+from namespaces import require_privileges
 from ports import claim
 
-from prerequisites import MissingPrerequisite
+from prerequisites import MissingPrerequisite, program
 
 # Reserved for benchmarking network devices (RFC 2544), so no real host has them. Each network claims one.
 SUBNETS = [f"198.{partition}.{number}" for partition in (18, 19) for number in range(256)]
@@ -88,6 +89,9 @@ class Network:
         self.relay_counters: list[str] = []
 
     def __enter__(self) -> Network:
+        require_privileges("create network namespaces")
+        program("ip", "iproute2")
+        program("iptables")
         try:
             run("ip", "link", "add", self.bridge, "type", "bridge")
             run("ip", "addr", "add", f"{self.clients}/24", "dev", self.bridge)
@@ -108,7 +112,7 @@ class Network:
             self.lose(self.nodes[0], 0.5)
         except (OSError, subprocess.TimeoutExpired) as error:
             self.close()
-            remedy = "run as root, after `scripts/test --install network`"
+            remedy = "the kernel needs the modules bridge, veth, nft_compat and xt_statistic"
             raise MissingPrerequisite(f"cannot create network namespaces ({error}); {remedy}") from error
         with contextlib.suppress(OSError):
             self.netem(self.nodes[0], Link(delay_ms=1))

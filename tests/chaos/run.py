@@ -10,8 +10,9 @@ continues until it has reached both `--faults` faults and `--records` acknowledg
 compares the replicas with each other and with the acknowledgements. SIGTERM ends the faults early, and the data is
 still checked.
 
-Each node runs in its own network namespace, and one has its own tmpfs. Both need root; `--unprivileged` omits the
-network and disk faults instead. With KEEP_CLUSTERS=1, a failed run keeps its directory, which `--check` can examine.
+Each node runs in its own network namespace, and one has its own tmpfs. Both need privileges, so start this program
+through `tests/lib/as-namespace-root`; `--unprivileged` omits the network and disk faults instead. With KEEP_CLUSTERS=1,
+a failed run keeps its directory, which `--check` can examine.
 """
 
 from __future__ import annotations
@@ -313,7 +314,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=int(time.time()))
     parser.add_argument("--only", default="")
     parser.add_argument("--long", action="store_true", help="also add and remove a fourth node")
-    parser.add_argument("--unprivileged", action="store_true", help="omit the network and disk faults, which need root")
+    parser.add_argument("--unprivileged", action="store_true", help="omit the network and disk faults")
     parser.add_argument("--check", metavar="DIRECTORY", type=Path, help="only check the files of an earlier run")
     options = parser.parse_args()
     if options.check:

@@ -16,6 +16,7 @@ from prerequisites import MissingPrerequisite
 
 
 @pytest.mark.parametrize("scenario", ["scaling", "features", "unauthenticated"])
+@pytest.mark.root
 def test_chart_keeps_one_cluster_and_every_record(scenario: str, binary: Path, pytestconfig: pytest.Config) -> None:
     if os.geteuid():
         raise MissingPrerequisite("pods run as another user; run this suite as root")

@@ -162,6 +162,7 @@ def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
         expect("and again", tool.json("status", "--wait", "90s")["is_well"], True)
 
 
+@pytest.mark.namespaces
 def test_doctor_reports_tmpfs_and_the_fastest_growing_topic(binary: Path) -> None:
     """doctor warns about a data directory on tmpfs, and names the topic that fills the disk."""
     with one_node(binary, InMemory, CHRONIK_BIND="127.0.0.1") as (_, tool):
@@ -311,6 +312,7 @@ class AtSecondAddress(Chronik):
         super().start()
 
 
+@pytest.mark.namespaces
 def test_doctor_reports_an_unreachable_bootstrap_address(binary: Path) -> None:
     """One of the given addresses works, and doctor reports the problem with the other."""
     with one_node(binary, AtSecondAddress) as (node, tool):

@@ -22,6 +22,7 @@ import kafka
 import pytest
 from kafka.admin import KafkaAdminClient, NewTopic
 from ports import free_ports
+from small_disk import SmallDisk
 
 import kafka_tools
 import log_messages
@@ -42,7 +43,6 @@ from cluster import (
     write_everywhere,
 )
 from daemon import Chronik
-from prerequisites import MissingPrerequisite
 
 pytestmark = pytest.mark.chronik_only
 
@@ -773,15 +773,11 @@ def test_torn_metadata_frame_is_truncated_and_a_corrupt_one_stops_the_node(clust
 @contextlib.contextmanager
 def small_disk(node: Chronik, size_mib: int) -> Iterator[None]:
     """Mount a small tmpfs as a node's data directory. At the end, kill the node and unmount it."""
-    node.data_dir.mkdir(parents=True)
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "tmpfs", str(node.data_dir)]
-    if subprocess.run(mount, capture_output=True, check=False).returncode != 0:
-        raise MissingPrerequisite("cannot mount a tmpfs; run the tests as root")
-    try:
-        yield
-    finally:
-        node.kill()
-        subprocess.run(["umount", str(node.data_dir)], check=True)
+    with SmallDisk(node.data_dir, size_mib << 20):
+        try:
+            yield
+        finally:
+            node.kill()
 
 
 def fill(directory: Path) -> None:
@@ -792,6 +788,7 @@ def fill(directory: Path) -> None:
 
 
 @pytest.mark.failure_detection
+@pytest.mark.privileged
 def test_node_follows_the_metadata_log_with_a_full_disk(binary: Path) -> None:
     with Cluster(binary) as cluster, small_disk(cluster.nodes[2], 16):
         node = cluster.nodes[2]
@@ -831,6 +828,7 @@ def accepts(connection: wire.Connection, records: bytes) -> bool:
     return wire.produce(connection, "filling", records, acks=1)[0] == 0
 
 
+@pytest.mark.privileged
 def test_node_killed_with_a_full_disk_frees_space_on_restart(binary: Path) -> None:
     records = wire.batch(bytes(50_000)).encode()
     with tempfile.TemporaryDirectory(prefix="chronik-full-") as directory:
@@ -860,6 +858,7 @@ def test_node_killed_with_a_full_disk_frees_space_on_restart(binary: Path) -> No
 
 
 @pytest.mark.failure_detection
+@pytest.mark.privileged
 def test_replica_killed_with_a_full_disk_rejoins_the_isr(binary: Path) -> None:
     records = wire.batch(bytes(50_000)).encode()
     with Cluster(binary, settings=FILL_SETTINGS) as cluster, small_disk(cluster.nodes[2], 32):
@@ -883,6 +882,7 @@ def test_replica_killed_with_a_full_disk_rejoins_the_isr(binary: Path) -> None:
 
 
 @pytest.mark.failure_detection
+@pytest.mark.privileged
 def test_all_nodes_killed_with_full_disks_free_space_on_restart(binary: Path) -> None:
     records = wire.batch(bytes(50_000)).encode()
     with Cluster(binary, settings=FILL_SETTINGS) as cluster, contextlib.ExitStack() as disks:

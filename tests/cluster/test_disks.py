@@ -269,6 +269,7 @@ def injected(cluster: Cluster, fault: str, path_contains: str) -> Fault:
 @pytest.mark.parametrize(
     "is_controller", [pytest.param(True, id="controller"), pytest.param(False, id="follower", marks=pytest.mark.long)]
 )
+@pytest.mark.privileged
 def test_other_nodes_take_over_from_a_full_disk(binary: Path, is_long: bool, is_controller: bool) -> None:
     with unstarted_cluster(binary, is_long) as cluster, small_disks(cluster, 32 << 20) as disks:
         assert_survives(cluster, lambda node: filled(disks[node.node_id]), "disk_full", is_controller)
@@ -295,6 +296,7 @@ def test_other_nodes_take_over_from_a_disk_fault(
 
 
 @pytest.mark.long
+@pytest.mark.root
 def test_other_nodes_take_over_from_a_frozen_file_system(binary: Path, is_long: bool) -> None:
     def run(*command: object) -> None:
         if subprocess.run([str(word) for word in command], capture_output=True, check=False).returncode:
@@ -356,6 +358,7 @@ def delete_records(cluster: Cluster, topic: str, index: int, offset: int) -> tup
     return reader.i64(), reader.i16()
 
 
+@pytest.mark.privileged
 def test_node_with_a_full_disk_serves_its_sole_replicas_even_after_a_restart(binary: Path, is_long: bool) -> None:
     with unstarted_cluster(binary, is_long) as cluster, small_disks(cluster, 32 << 20) as disks:
         start(cluster, {TOPIC: (3, 3), "single": (3, 1)})
@@ -374,6 +377,7 @@ def test_node_with_a_full_disk_serves_its_sole_replicas_even_after_a_restart(bin
         await_return(cluster, node)
 
 
+@pytest.mark.privileged
 def test_operators_can_free_space_if_all_disks_are_full(binary: Path, is_long: bool) -> None:
     with (
         unstarted_cluster(binary, is_long) as cluster,

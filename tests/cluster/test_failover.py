@@ -454,6 +454,7 @@ def drop_outgoing(network: Network, scenario: Scenario, victim: Any) -> None:
 @ON_ANY_LEADER
 @pytest.mark.parametrize("fault", [isolate_from_nodes, isolate_from_nodes_and_clients, drop_incoming, drop_outgoing])
 @pytest.mark.chronik_only
+@pytest.mark.privileged
 def test_producers_resume_during_a_network_partition(
     binary: Path, fault: Callable[[Network, Scenario, Any], None], is_controller: bool
 ) -> None:

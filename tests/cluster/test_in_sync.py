@@ -79,6 +79,7 @@ def await_unreached(node: Node, count: int) -> None:
     eventually("the metric changes", is_reached, CHANGE_S)
 
 
+@pytest.mark.privileged
 def test_lagging_follower_leaves_the_isr_and_rejoins(binary: Path) -> None:
     """Only its fetches to the leader are blocked, so the follower is not fenced. It logs a warning."""
     topic, settings = "lagging", SETTINGS | {"CHRONIK_REPLICA_LAG_TIME_MAX_MS": str(LAG_MS_MAX)}

@@ -255,6 +255,7 @@ class Run:
         )
 
 
+@pytest.mark.privileged
 def test_no_record_is_lost_through_kills_a_rolling_restart_and_a_full_disk(binary: Path, is_long: bool) -> None:
     size = LONG if is_long else SHORT
     settings = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_MEMORY_BYTES": str(size.memory_bytes)}

@@ -173,7 +173,32 @@ def test_control_characters_in_ids_do_not_reach_the_log(node: Node, log_format: 
     expect("raw characters", [char for char in controls if char in log], [])
 
 
+def test_read_only_data_is_reported_with_its_owner_and_works_once_it_is_writable(node: Node) -> None:
+    uid = os.geteuid()
+    if uid == 0:
+        # File permissions apply to root only without its capabilities.
+        node.binary = Path(shutil.copy(node.binary, node.data_dir.parent))
+        node.launcher = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"]
+    node.start()
+    expect("offset", produce(node), 0)
+    node.stop()
+
+    subprocess.run(["chmod", "-R", "a-w", *node.data_dir.iterdir()], check=True)
+    refused = subprocess.run(
+        node.command(), check=False, env=node.environment(), capture_output=True, text=True, timeout=TIMEOUT_S
+    )
+    for part in (str(node.data_dir), f"runs as uid {uid}", f"has uid {uid}", f"chown -R {uid}"):
+        assert part in refused.stderr, refused.stderr
+
+    subprocess.run(["chmod", "-R", "u+w", node.data_dir], check=True)
+    node.start()
+    expect("offset", produce(node), 1)
+
+
+@pytest.mark.long
+@pytest.mark.root
 def test_data_directory_of_another_user_works_if_the_group_can_write(node: Node) -> None:
+    """An unprivileged user namespace has only one uid, so this needs the real root."""
     assert os.geteuid() == 0, "this test changes users; run it as root"
     node.binary = Path(shutil.copy(node.binary, node.data_dir.parent))
     node.data_dir.mkdir()

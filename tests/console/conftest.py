@@ -22,7 +22,7 @@ def private_network() -> Iterator[None]:
 
     Chromium aborts its requests with ERR_NETWORK_CHANGED if another suite creates a bridge or starts a container.
     Threads and processes inherit the namespace of the thread that starts them. Without root privileges, the tests
-    run in the host's namespace instead.
+    run in the host's namespace instead, which other tests without root cannot change.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     with Path("/proc/thread-self/ns/net").open("rb") as original:

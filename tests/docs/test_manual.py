@@ -18,7 +18,7 @@ from namespaces import unshare
 from pages import PAGES, ROOT, RULES, Block, blocks, is_as_shown, prose
 
 from checks import expect
-from prerequisites import CACHE, kafka_libs, program
+from prerequisites import CACHE, kafka_libs, program, search_path
 
 PAGE_S_MAX = 900
 # Printed before each step, to separate their outputs.
@@ -116,10 +116,11 @@ def environment(binary: Path, is_long: bool) -> dict[str, str]:
         "AS_IN_CHECKOUT": shlex.join(f"{name}={value}" for name, value in os.environ.items() if for_cargo.match(name)),
         # Only the slow blocks use the jars.
         "KAFKA_LIBS": str(kafka_libs() if is_long else os.environ.get("KAFKA_LIBS", CACHE / "kafka/libs")),
-        "PATH": f"{Path(sys.executable).absolute().parent}:{os.environ['PATH']}:/usr/sbin",
+        "PATH": f"{Path(sys.executable).absolute().parent}:{search_path()}",
     }
 
 
+@pytest.mark.namespaces
 def test_inline_commands_run(environment: dict[str, str]) -> None:
     """Run each `chronik …` in a sentence or table against three nodes. Changes stop at their confirmation prompt."""
     found = {" ".join(line.split()): page for page in PAGES for line in re.findall(r"`(chronik\s[^`…]+)`", prose(page))}
@@ -144,6 +145,7 @@ def test_inline_commands_run(environment: dict[str, str]) -> None:
         if runnable_blocks(page, is_long=True)
     ],
 )
+@pytest.mark.namespaces
 def test_page_runs_as_shown(environment: dict[str, str], is_long: bool, page: str) -> None:
     # A page with only slow blocks gets here without --long if it was selected by name.
     run_steps(steps_of(runnable_blocks(page, is_long) or runnable_blocks(page, is_long=True)), environment)

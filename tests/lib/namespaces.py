@@ -1,4 +1,8 @@
-"""Linux namespaces, which give a test its own mounts, ports or processes."""
+"""Linux namespaces, which give a test its own mounts, ports or processes.
+
+A test that calls `unshare` has the marker `namespaces`. A test that mounts file systems or changes the network in its
+own process has the marker `privileged`, and runs through `tests/lib/as-namespace-root`.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +10,15 @@ import os
 import subprocess
 
 from prerequisites import MissingPrerequisite, program
+
+
+def require_privileges(operation: str) -> None:
+    """Fail with the remedy unless this process is root, on the machine or in a user namespace."""
+    if os.geteuid():
+        raise MissingPrerequisite(
+            f"cannot {operation} without privileges; run this command through `tests/lib/as-namespace-root`, "
+            "as scripts/test does for tests with the marker `privileged`"
+        )
 
 
 def unshare(*options: str) -> list[str]:

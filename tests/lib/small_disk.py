@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import shutil
 import subprocess
 from pathlib import Path
+
+from namespaces import require_privileges
 
 from prerequisites import MissingPrerequisite
 
@@ -23,25 +27,32 @@ def _mount(*arguments: str) -> None:
 class SmallDisk:
     """A tmpfs in place of a node's data directory. It is filled by removing its free space.
 
-    Enter it before the node starts. The process needs the privilege to mount file systems.
+    Enter it before the node starts. The test needs the marker `privileged`.
     """
 
     def __init__(self, directory: Path, size_bytes: int = DISK_BYTES) -> None:
         self.directory, self.size_bytes = directory, size_bytes
 
     def __enter__(self) -> SmallDisk:
-        self.directory.mkdir()
+        require_privileges("mount a tmpfs")
+        self.directory.mkdir(parents=True)
         try:
             _mount("-t", "tmpfs", "-o", f"size={self.size_bytes}", "tmpfs", str(self.directory))
         except (OSError, subprocess.TimeoutExpired) as error:
             self.directory.rmdir()
-            raise MissingPrerequisite(f"cannot mount a tmpfs ({error}); run as root") from error
+            raise MissingPrerequisite(f"cannot mount a tmpfs: {error}") from error
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
-        # The data of a failed test is kept with its cluster.
-        if kind is None or not os.environ.get("KEEP_CLUSTERS"):
-            subprocess.run(["umount", "--lazy", str(self.directory)], capture_output=True, check=False, timeout=60)
+        # The tmpfs disappears with its mount namespace, so a failed test's cluster keeps a copy of the data.
+        copy = self.directory.with_name(f"{self.directory.name}.copy")
+        if kind is not None and os.environ.get("KEEP_CLUSTERS"):
+            # A running node may delete files meanwhile.
+            with contextlib.suppress(OSError):
+                shutil.copytree(self.directory, copy)
+        subprocess.run(["umount", "--lazy", str(self.directory)], capture_output=True, check=False, timeout=60)
+        with contextlib.suppress(OSError):
+            copy.replace(self.directory)
 
     def resize(self, size_bytes: int) -> None:
         """Change the size immediately."""

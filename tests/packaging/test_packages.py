@@ -32,11 +32,13 @@ def packages(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory / "with space"
 
 
+@pytest.mark.root
 def test_deb_passes_lintian(packages: Path) -> None:
     [deb] = packages.glob("*.deb")
     subprocess.run([program("lintian"), "--allow-root", "--fail-on", "error,warning", deb], check=True)
 
 
+@pytest.mark.root
 def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp_path: Path) -> None:
     program("systemd-analyze", "systemd")
     script = f"""
@@ -64,6 +66,7 @@ def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp
     assert "orders-0" in run_in_new_root(tmp_path, packages, script)
 
 
+@pytest.mark.root
 def test_tarball_serves_a_client_and_its_commented_settings_are_valid(packages: Path, tmp_path: Path) -> None:
     script = f"""
         tar -xzf /packages/*.tar.gz -C /usr/local --strip-components 1 --no-overwrite-dir
@@ -86,6 +89,7 @@ def test_release_workflow_passes_actionlint() -> None:
 
 
 @pytest.mark.timeout(7200)
+@pytest.mark.root
 def test_git_install_gives_both_programs_and_names_the_commit(tmp_path: Path) -> None:
     """Installs the last commit, without uncommitted changes."""
     commit = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True).strip()
