@@ -56,7 +56,8 @@ class SmallDisk:
 
     def resize(self, size_bytes: int) -> None:
         """Change the size immediately."""
-        _mount("-o", f"remount,size={size_bytes}", str(self.directory))
+        # By default, mount repeats the current options, whose uid is not valid in a user namespace.
+        _mount("--options-mode=ignore", "-o", f"remount,size={size_bytes}", str(self.directory))
 
     def fill(self) -> None:
         """Leave no free space."""
