@@ -9,7 +9,7 @@ from collections import deque
 from typing import Any
 
 import confluent_kafka
-from consumers import close_consumer
+from consumers import NO_REBOOTSTRAP, close_consumer
 
 import wire
 from cluster import Node
@@ -23,10 +23,6 @@ RECORDS_PER_TRANSACTION = 6
 # error and reads nothing until the next rebalance: https://github.com/confluentinc/librdkafka/issues/5586
 OFFSET_FETCH_FAILED = "Failed to fetch committed offsets"
 COORDINATOR_MOVED = (confluent_kafka.KafkaError.NOT_COORDINATOR, confluent_kafka.KafkaError.COORDINATOR_NOT_AVAILABLE)
-# A librdkafka consumer can deadlock if it drops a broker for which it has queued OffsetForLeaderEpoch requests:
-# https://github.com/confluentinc/librdkafka/issues/5476
-# Version 2.16 drops all brokers to rebootstrap once it has lost each connection, as in a quick rolling restart.
-NO_REBOOTSTRAP = {"metadata.recovery.strategy": "none"}
 
 # Topic, partition and offset.
 Position = tuple[str, int, int]

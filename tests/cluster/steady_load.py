@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 import confluent_kafka
+from consumers import NO_REBOOTSTRAP
 from membership import add_node, await_removed, cli, start_with_http
 
 from checks import expect
@@ -154,6 +155,7 @@ class Reader(Worker):
             "auto.offset.reset": "earliest" if group else "error",
             "auto.commit.interval.ms": 500,
             "enable.auto.commit": group is not None,
+            **NO_REBOOTSTRAP,
         }
         self.next_numbers: dict[int, int] = {}
 

@@ -1,4 +1,4 @@
-"""Closes confluent-kafka consumers that have subscribed."""
+"""Avoids the hangs of confluent-kafka consumers."""
 
 from __future__ import annotations
 
@@ -6,6 +6,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from confluent_kafka import Consumer
+
+# A librdkafka consumer can deadlock if it drops a broker for which it has queued OffsetForLeaderEpoch requests:
+# https://github.com/confluentinc/librdkafka/issues/5476
+# Version 2.16 drops all brokers to rebootstrap once it has lost each connection, as in a quick rolling restart.
+NO_REBOOTSTRAP = {"metadata.recovery.strategy": "none"}
 
 
 def close_consumer(consumer: Consumer, unsubscribes: bool = True) -> None:

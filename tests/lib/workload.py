@@ -8,7 +8,7 @@ from collections import Counter
 from typing import Any
 
 import confluent_kafka
-from consumers import close_consumer
+from consumers import NO_REBOOTSTRAP, close_consumer
 
 from cluster import Cluster, Node, eventually
 
@@ -89,6 +89,7 @@ class Member:
                 "group.id": f"readers-of-{topic}",
                 "auto.offset.reset": "earliest",
                 "auto.commit.interval.ms": 200,
+                **NO_REBOOTSTRAP,
             }
         )
         self.consumer.subscribe([topic])
