@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from runner.plugin import tier_of
 
 import prerequisites
 from checks import expect, unwind_when_terminated
@@ -25,6 +26,12 @@ from prerequisites import ROOT, MissingPrerequisite
 
 # Replaces the timeout in pytest.ini for tests at full size.
 LONG_TIMEOUT_S = 4 * 3600
+FIXTURE_NEEDS = {
+    "kafka_libs": pytest.mark.needs("kafka"),
+    "old_binary": pytest.mark.needs("old-binary"),
+    "optional_old_binary": pytest.mark.needs(long=["old-binary"]),
+    "release_2_binary": pytest.mark.needs("release-2"),
+}
 # Set on a test, and on its class and module, when the test fails.
 HAS_FAILED = pytest.StashKey[bool]()
 
@@ -49,7 +56,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--keep-clusters",
         action="store_true",
-        help="Keep the data and logs of a failed test's cluster (default: on if KEEP_CLUSTERS is set)",
+        help="Keep the data of a failed test's cluster (default: on if KEEP_CLUSTERS is set)",
     )
     group.addoption(
         "--logs",
@@ -63,6 +70,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     # Python programs that tests start import the same helper modules.
     os.environ["PYTHONPATH"] = os.pathsep.join(map(str, config.getini("pythonpath")))
+    os.environ["PATH"] = prerequisites.search_path()
     if config.getoption("keep_clusters"):
         os.environ["KEEP_CLUSTERS"] = "1"
     # pytest runs the fixtures' teardown after KeyboardInterrupt, and then stops.
@@ -70,29 +78,31 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Apply the `long` and `chronik_only` markers, and skip upgrade tests unless an earlier release is given.
-
-    A test that is selected by its node id always runs.
-    """
+    """Apply `--long` and `--kafka`, and add the prerequisites that follow from a test's fixtures."""
     is_long = config.getoption("long")
-    named = {re.sub(r"^[^[]*::", "", argument) for argument in config.args if "::" in argument}
-
-    def is_required(item: pytest.Item) -> bool:
-        return is_long or item.name in named or getattr(item, "originalname", None) in named
-
-    def is_selected(item: pytest.Item) -> bool:
-        return is_required(item) or not item.get_closest_marker("long")
-
-    config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
-    items[:] = filter(is_selected, items)
     for item in items:
-        if is_long and not item.get_closest_marker("timeout"):
-            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
+        timeout = item.get_closest_marker("timeout")
+        if (is_long or tier_of(item) == "long") and (not timeout or timeout.args[0] < LONG_TIMEOUT_S):
+            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S), append=False)
         if config.getoption("kafka") and item.get_closest_marker("chronik_only"):
             item.add_marker(pytest.mark.skip(reason="tests Chronik only"))
-        needs_old_binary = "old_binary" in getattr(item, "fixturenames", ())
-        if needs_old_binary and not config.getoption("old_binary") and not is_required(item):
-            item.add_marker(pytest.mark.skip(reason="upgrade tests run with --long or CHRONIK_OLD_BINARY"))
+        for fixture in FIXTURE_NEEDS.keys() & getattr(item, "fixturenames", ()):
+            item.add_marker(FIXTURE_NEEDS[fixture])
+    # scripts/test makes its own selection.
+    if not (is_long or config.getoption("describe") or config.getoption("job")):
+        _deselect_long_tests(config, items)
+
+
+def _deselect_long_tests(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselect the long tier, except for tests that are selected by their node id, and unless nothing else is left."""
+    named = {re.sub(r"^[^[]*::", "", argument) for argument in config.args if "::" in argument}
+
+    def is_selected(item: pytest.Item) -> bool:
+        return item.name in named or getattr(item, "originalname", None) in named or tier_of(item) != "long"
+
+    if any(map(is_selected, items)):
+        config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
+        items[:] = filter(is_selected, items)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -129,18 +139,22 @@ def binary(pytestconfig: pytest.Config) -> Path:
 
 
 @pytest.fixture(scope="session")
-def optional_old_binary(pytestconfig: pytest.Config) -> Path | None:
-    """An earlier release of chronik-server, if one is given: for tests that also work without one."""
-    path = pytestconfig.getoption("old_binary")
-    return prerequisites.installed(Path(path).resolve(), "old-binary") if path else None
+def old_binary(pytestconfig: pytest.Config) -> Path:
+    """The last release of chronik-server, or the one that `--old-binary` gives."""
+    path = pytestconfig.getoption("old_binary") or prerequisites.CACHE / "old-binary/target/debug/chronik-server"
+    return prerequisites.installed(Path(path).resolve(), "old-binary")
 
 
 @pytest.fixture(scope="session")
-def old_binary(optional_old_binary: Path | None) -> Path:
-    """An earlier release of chronik-server."""
-    if optional_old_binary is None:
-        raise MissingPrerequisite("no earlier release is given; set CHRONIK_OLD_BINARY, or run `scripts/test --long`")
-    return optional_old_binary
+def optional_old_binary(request: pytest.FixtureRequest, is_long: bool) -> Path | None:
+    """`old_binary` with `--long` or `--old-binary`: for tests that also work without one."""
+    return request.getfixturevalue("old_binary") if is_long or request.config.getoption("old_binary") else None
+
+
+@pytest.fixture(scope="session")
+def release_2_binary() -> Path:
+    """The chronik-server of release 2, for upgrades from a build that lacks later formats and features."""
+    return prerequisites.installed(prerequisites.CACHE / "release-2/target/debug/chronik-server", "release-2")
 
 
 @pytest.fixture(scope="session")
@@ -226,7 +240,7 @@ def new_shared_cluster(request: pytest.FixtureRequest, binary: Path) -> Callable
 
 @pytest.fixture
 def cluster(new_cluster: Callable[..., Cluster]) -> Cluster:
-    """A running cluster of three nodes with default settings, for one test."""
+    """A running cluster of three nodes, for one test."""
     started = new_cluster()
     started.start()
     return started

@@ -14,6 +14,14 @@ from namespaces import unshare
 
 from prerequisites import MissingPrerequisite
 
+pytestmark = [
+    pytest.mark.suite("chart-cluster", area="ops"),
+    pytest.mark.long,
+    pytest.mark.needs("helm", "kubernetes", "iproute2", "curl", "openssl"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
+
 
 @pytest.mark.parametrize("scenario", ["scaling", "features", "unauthenticated"])
 @pytest.mark.root

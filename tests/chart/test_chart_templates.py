@@ -13,6 +13,13 @@ from control_plane import CHART, Object, helm_environment, helm_path
 
 from prerequisites import ROOT, program
 
+pytestmark = [
+    pytest.mark.suite("chart", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("helm", "prometheus"),
+    pytest.mark.no_server,
+]
+
 EVERYTHING = (
     "tls.existingSecret=certificate,external.enabled=true,rack.enabled=true,serviceMonitor.enabled=true,"
     "prometheusRule.enabled=true,remoteStorage.url=s3://bucket,remoteStorage.existingSecret=keys"
@@ -42,6 +49,7 @@ def render(directory: Path, *options: str | Path, release: str = "chronik") -> d
     return {f"{found['kind']}/{found['metadata']['name']}": found for found in parse(directory, result.stdout)}
 
 
+@pytest.mark.default(normal="chart")
 def test_chart_passes_lint_and_has_the_version_of_the_server(tmp_path: Path) -> None:
     result = helm(tmp_path, "lint", "--strict", CHART, "--set", EVERYTHING)
     assert result.returncode == 0, result.stdout
@@ -112,6 +120,7 @@ def test_alerts_are_those_of_the_manual_limited_to_the_release(tmp_path: Path) -
         ("prometheusRule.enabled=true", "serviceMonitor.enabled=true"),
     ],
 )
+@pytest.mark.default(failure="chart")
 def test_invalid_values_are_refused(tmp_path: Path, values: str, cause: str) -> None:
     result = helm(tmp_path, "template", CHART, "--set", values)
     assert result.returncode != 0 and cause in result.stderr

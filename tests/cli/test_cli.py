@@ -25,6 +25,8 @@ from daemon import Daemon
 from data import topic_name
 from prerequisites import ROOT
 
+pytestmark = [pytest.mark.suite("cli", area="cli", processes=2), pytest.mark.full]
+
 LARGE = 1152921504606846976
 # A timestamp in the past, and the setting that keeps retention from deleting such records.
 LONG_AGO_MS, KEEP = 1_700_000_040_000, "retention.ms=-1"
@@ -261,6 +263,7 @@ def test_produce_shows_progress_on_a_terminal(tool: Tool) -> None:
     expect("exit code", producer.returncode, 0)
 
 
+@pytest.mark.default(normal="cli")
 def test_topic_list_and_describe(tool: Tool) -> None:
     name = make_topic(tool, "cli-topics", "-p", "3", "retention=30d")
     tool.text("produce", name, given=b"x\n" * 1000)
@@ -399,6 +402,7 @@ def test_consume_follow_prints_new_records(tool: Tool) -> None:
         follower.wait()
 
 
+@pytest.mark.default(normal="cli")
 def test_consume_piped_to_produce_copies_a_topic(tool: Tool) -> None:
     """`produce` accepts the JSON output of `consume` and reproduces the records exactly."""
     source, target = (make_topic(tool, f"cli-{purpose}", "-p", "4", KEEP) for purpose in ("source", "target"))

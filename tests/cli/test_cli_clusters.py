@@ -19,6 +19,8 @@ from daemon import settings_of
 from kafka_cluster import KafkaCluster
 from prerequisites import kafka_libs
 
+pytestmark = [pytest.mark.suite("cli", area="cli", processes=2), pytest.mark.full]
+
 # Kafka's throttle lets the first fetch responses through, 1 MB each.
 MEGABYTES = 12
 
@@ -56,6 +58,7 @@ def test_standalone_console_shows_the_cluster(tool: Tool) -> None:
         console.wait()
 
 
+@pytest.mark.default(normal="reassignment")
 def test_throttled_reassignment_is_listed_and_cancelled(tool: Tool) -> None:
     """A throttled reassignment that adds a replica is listed, and cancelling it restores the original replicas."""
 

@@ -17,7 +17,11 @@ from cluster import eventually
 from daemon import Daemon
 from data import topic_name
 
-pytestmark = pytest.mark.broker_configs({"group.initial.rebalance.delay.ms": "0"})
+pytestmark = [
+    pytest.mark.suite("cli", area="cli", processes=2),
+    pytest.mark.full,
+    pytest.mark.broker_configs({"group.initial.rebalance.delay.ms": "0"}),
+]
 
 
 @pytest.fixture(scope="module")

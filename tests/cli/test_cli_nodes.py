@@ -26,6 +26,8 @@ from cluster import Cluster, eventually
 from daemon import Chronik
 from prerequisites import ROOT
 
+pytestmark = [pytest.mark.suite("cli-nodes", area="cli", processes=3), pytest.mark.full, pytest.mark.chronik_only]
+
 # The prefix of an ApiVersions request, and of the Produce entry in its response: all but the last byte of max_version.
 API_VERSIONS, PRODUCE_UP_TO = bytes([0, 18]), bytes(5)
 
@@ -97,6 +99,7 @@ class InMemory(Chronik):
 
 # The slowest test comes first, so that the others run beside it.
 @pytest.mark.failure_detection
+@pytest.mark.default(failure="cli")
 def test_status_follows_a_node_that_fails_and_recovers(binary: Path) -> None:
     """status reports whether a node can stop safely, that it is offline, and that it has recovered."""
     with Cluster(binary) as cluster:
@@ -380,6 +383,7 @@ def older_node(node_port: int) -> Iterator[int]:
             server.shutdown()
 
 
+@pytest.mark.default(failure="upgrades")
 def test_doctor_reports_an_unfinished_upgrade(binary: Path) -> None:
     with Cluster(binary) as cluster, older_node(cluster.nodes[1].port) as port:
         cluster.nodes[1].settings["CHRONIK_ADVERTISE"] = f"127.0.0.1:{port}"

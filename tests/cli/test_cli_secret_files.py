@@ -5,9 +5,12 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+import pytest
 from cli_tool import Tool
 
 from cluster import Cluster, eventually
+
+pytestmark = [pytest.mark.suite("cli", area="cli", processes=2), pytest.mark.full]
 
 SECRET = "a secret of more than sixteen characters"
 

@@ -16,10 +16,15 @@ from data import topic_name
 DLQ_TOPIC = "errors.deadletterqueue.topic.name"
 DLQ_ENABLE = "errors.deadletterqueue.group.enable"
 
-pytestmark = pytest.mark.broker_configs(
-    {"group.share.min.heartbeat.interval.ms": "100", "group.share.heartbeat.interval.ms": "300"},
-    kafka={"share.coordinator.state.topic.num.partitions": "2"},
-)
+pytestmark = [
+    pytest.mark.suite("cli-groups", area="cli", processes=2),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.broker_configs(
+        {"group.share.min.heartbeat.interval.ms": "100", "group.share.heartbeat.interval.ms": "300"},
+        kafka={"share.coordinator.state.topic.num.partitions": "2"},
+    ),
+]
 
 
 @pytest.fixture(scope="module")

@@ -18,14 +18,19 @@ from schema_codec import Message, Schemas
 LONG_TIMEOUT_MS = 900_000
 ROLES = ("ActiveTasks", "StandbyTasks", "WarmupTasks")
 
-pytestmark = pytest.mark.broker_configs(
-    {
-        "group.streams.initial.rebalance.delay.ms": "0",
-        "group.streams.assignment.interval.ms": "0",
-        "group.streams.session.timeout.ms": str(LONG_TIMEOUT_MS),
-        "group.streams.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
-    }
-)
+pytestmark = [
+    pytest.mark.suite("cli-groups", area="cli", processes=2),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.broker_configs(
+        {
+            "group.streams.initial.rebalance.delay.ms": "0",
+            "group.streams.assignment.interval.ms": "0",
+            "group.streams.session.timeout.ms": str(LONG_TIMEOUT_MS),
+            "group.streams.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
+        }
+    ),
+]
 
 
 class Member:

@@ -25,7 +25,7 @@ from checks import expect
 from cluster import create_topics, eventually, metadata
 from daemon import responds
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [pytest.mark.suite("cluster-script", area="cluster"), pytest.mark.full, pytest.mark.chronik_only]
 
 SCRIPT = Path(__file__).resolve().parents[2] / "scripts" / "cluster"
 NODES = (1, 2, 3)
@@ -117,6 +117,7 @@ def launcher(script: Launcher) -> Launcher:
     return script
 
 
+@pytest.mark.default(normal="cluster-script")
 def test_up_starts_three_nodes(script: Launcher) -> None:
     script.ok("down", "-v")
     output = script.ok("up")
@@ -134,6 +135,7 @@ def test_second_up_changes_nothing(launcher: Launcher) -> None:
     launcher.await_status(3)
 
 
+@pytest.mark.default(failure="cluster-script")
 def test_killed_node_can_be_started_again(launcher: Launcher) -> None:
     pid = launcher.pid(2)
     launcher.ok("kill", "2")

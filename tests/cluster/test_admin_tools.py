@@ -16,7 +16,12 @@ from checks import expect
 from cluster import Cluster, Node, await_same_segments, create_topics, eventually
 from kafka_tools import CONFIGS, DELETE_RECORDS, GET_OFFSETS, LEADER_ELECTION, REASSIGN, TOPICS
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-tools", area="cluster", processes=4),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.chronik_only,
+]
 
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2"}
 TOPIC = "orders"

@@ -14,7 +14,12 @@ from workload import Producer, read_all
 from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-balance", area="cluster"),
+    pytest.mark.full,
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
 
 TOPIC = "moved"
 PARTITIONS = 6
@@ -63,6 +68,7 @@ def finish(cluster: Cluster, producer: Producer) -> None:
     eventually("every acknowledged record is stored once", is_read_back)
 
 
+@pytest.mark.default(normal="balancing")
 def test_topic_created_before_the_last_node_joins_gets_its_third_replica(binary: Path) -> None:
     settings = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_NUM_PARTITIONS": str(PARTITIONS)}
     with Cluster(binary, settings=settings) as cluster:
@@ -86,6 +92,7 @@ def test_topic_created_before_the_last_node_joins_gets_its_third_replica(binary:
         finish(cluster, producer)
 
 
+@pytest.mark.default(failure="balancing")
 def test_other_nodes_take_over_the_replicas_of_a_node_that_stays_offline(binary: Path) -> None:
     settings = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_CLUSTER_REPLACE_AFTER_MS": "3000"}
     with Cluster(binary, ids=[1, 2, 3, 4], settings=settings) as cluster:

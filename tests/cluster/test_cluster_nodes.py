@@ -44,7 +44,12 @@ from cluster import (
 )
 from daemon import Chronik
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-nodes", area="cluster", processes=4),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.chronik_only,
+]
 
 NOT_LEADER, TOPIC_EXISTS, INVALID_FACTOR, UNKNOWN_TOPIC = 6, 36, 38, 3
 DELETE_RECORDS = 21
@@ -113,6 +118,7 @@ def assert_logged(node: Node, fragment: str, times: int) -> None:
 
 
 @pytest.mark.failure_detection
+@pytest.mark.default(mission="M12")
 def test_nodes_started_together_form_one_cluster(binary: Path) -> None:
     with Cluster(binary) as cluster:
         started = time.monotonic()
@@ -131,6 +137,7 @@ def test_nodes_started_together_form_one_cluster(binary: Path) -> None:
         cluster.stop()
 
 
+@pytest.mark.default(mission="M1 M7")
 def test_every_node_reports_the_round_robin_assignment(cluster: Cluster) -> None:
     with cluster.leader().connect() as leader:
         outcome = create_topics(leader, {"orders": (9, 3), "single": (3, 1)})
@@ -146,6 +153,7 @@ def test_every_node_reports_the_round_robin_assignment(cluster: Cluster) -> None
         expect("RF 1", topics["single"], [(1, [1], [1]), (2, [2], [2]), (3, [3], [3])])
 
 
+@pytest.mark.default(mission="M7")
 def test_kafka_python_sees_the_same_metadata_on_every_node(new_cluster: Callable[..., Cluster]) -> None:
     cluster = new_cluster(settings=STABLE_CONTROLLER)
     cluster.start()
@@ -177,6 +185,7 @@ def test_kafka_python_sees_the_same_metadata_on_every_node(new_cluster: Callable
         admin.close()
 
 
+@pytest.mark.default(mission="M3 M4")
 def test_required_log_lines_are_written_once(new_cluster: Callable[..., Cluster]) -> None:
     cluster = new_cluster(settings=STABLE_CONTROLLER)
     cluster.start()
@@ -222,6 +231,7 @@ def test_required_log_lines_are_written_once(new_cluster: Callable[..., Cluster]
             expect("followers propose nothing", lines_of(node.log(), log_messages.METADATA_PROPOSED), [])
 
 
+@pytest.mark.default(mission="M5")
 def test_any_node_handles_topic_requests(cluster: Cluster) -> None:
     for round_number in range(3):
         order = [*cluster.nodes[round_number:], *cluster.nodes[:round_number]]
@@ -249,6 +259,7 @@ def test_any_node_handles_topic_requests(cluster: Cluster) -> None:
             connection.socket.close()
 
 
+@pytest.mark.default(mission="M1")
 def test_leaders_of_small_topics_are_spread_over_all_nodes(cluster: Cluster) -> None:
     together = {f"together-{number}": (1, 3) for number in range(30)}
     with cluster.nodes[0].connect() as connection:
@@ -295,6 +306,7 @@ def test_deleted_records_are_logged_with_the_client(binary: Path) -> None:
         )
 
 
+@pytest.mark.default(normal="retention")
 def test_retention_logs_the_deleted_segments(binary: Path) -> None:
     with Cluster(binary, [1], settings={"CHRONIK_LOG_RETENTION_CHECK_INTERVAL_MS": "200"}) as cluster:
         cluster.start()
@@ -443,6 +455,7 @@ def test_config_change_through_a_follower_reaches_all_nodes(cluster: Cluster) ->
         expect(f"node {node.node_id} knows the config", "retention.ms=4321" in text, True)
 
 
+@pytest.mark.default(normal="metadata-quorum")
 def test_every_node_describes_the_quorum(cluster: Cluster) -> None:
 
     def describe_quorum(node: Node, what: str) -> str:
@@ -485,6 +498,7 @@ def test_only_leaders_serve_partitions(cluster: Cluster) -> None:
 # --- restarts
 
 
+@pytest.mark.default(mission="M3 M6", normal="cluster-identity log-storage")
 def test_restarts_keep_the_cluster_id_and_the_assignment(cluster: Cluster) -> None:
     with cluster.nodes[1].connect() as connection:
         expect("create", create_topics(connection, {"kept": (9, 3)})["kept"][0], 0)
@@ -528,6 +542,7 @@ def test_restarts_keep_the_cluster_id_and_the_assignment(cluster: Cluster) -> No
     check("after kill -9 of all")
 
 
+@pytest.mark.default(mission="M1 M2")
 def test_topics_are_created_and_extended_while_a_node_is_offline(cluster: Cluster) -> None:
     offline = cluster.nodes[1]
     offline.kill()
@@ -592,6 +607,7 @@ def test_nodes_started_far_apart_form_one_cluster(binary: Path) -> None:
 # --- faults
 
 
+@pytest.mark.default(failure="metadata-quorum")
 def test_all_200_topics_are_created_although_the_controller_is_killed(cluster: Cluster) -> None:
     leader, (target, _) = cluster.leader(), cluster.followers()
     outcomes: dict[str, int | None] = {}
@@ -965,6 +981,7 @@ def assert_start_fails(binary: Path, settings: dict[str, str], *parts: str) -> N
             raise AssertionError(f"{lines[0]!r} lacks {part!r}")
 
 
+@pytest.mark.default
 def test_incomplete_cluster_settings_fail_with_one_line(binary: Path) -> None:
     peers = "localhost:29092:29192,localhost:29093:29193,localhost:29094:29194"
     complete = {"CHRONIK_CLUSTER_ENABLED": "true", "CHRONIK_CLUSTER_PEERS": peers, "CHRONIK_NODE_ID": "1"}

@@ -16,7 +16,11 @@ import wire
 from checks import expect
 from cluster import Cluster, Node, eventually, reassign
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-compaction", area="production", processes=4),
+    pytest.mark.full,
+    pytest.mark.chronik_only,
+]
 
 TOPIC = "compacted"
 SETTINGS = {
@@ -201,6 +205,7 @@ def test_replica_that_was_offline_returns_no_aborted_record(binary: Path, is_lon
         topic.await_removal([aborted + 1], cluster.nodes)
 
 
+@pytest.mark.default(failure="compaction")
 def test_replica_that_was_offline_returns_no_deleted_key(binary: Path, is_long: bool) -> None:
     """The tombstone outlives a restart of the other replicas, and a change of their leader."""
     with Cluster(binary, settings=SETTINGS) as cluster:
@@ -241,6 +246,7 @@ def test_removal_resumes_when_the_offline_replica_is_replaced(binary: Path, is_l
         expect("the state", topic.state_from(offline), {})
 
 
+@pytest.mark.default(normal="compaction")
 def test_transaction_larger_than_the_dedupe_buffer_is_compacted(binary: Path, is_long: bool) -> None:
     """One transaction updates 100 keys over and over; the next one has more keys than the buffer holds."""
     buffer_bytes, record_count = (4 << 20, 300_000) if is_long else (1_050_000, 63_000)
@@ -265,9 +271,12 @@ def test_transaction_larger_than_the_dedupe_buffer_is_compacted(binary: Path, is
         expect("the state", topic.state_from(cluster.nodes[1]), expected)
 
 
-def test_tombstones_are_kept_until_an_older_replica_is_upgraded(binary: Path, old_binary: Path, is_long: bool) -> None:
+@pytest.mark.long
+def test_tombstones_are_kept_until_an_older_replica_is_upgraded(
+    binary: Path, release_2_binary: Path, is_long: bool
+) -> None:
     """The older release does not report how far it has compacted."""
-    with Cluster(old_binary, settings=SETTINGS) as cluster:
+    with Cluster(release_2_binary, settings=SETTINGS) as cluster:
         # In a new cluster, the newer nodes could raise the metadata format before the older one has registered.
         cluster.start()
         cluster.stop()

@@ -29,7 +29,14 @@ from checks import expect
 from cluster import Cluster, Node, create_topics, delete_topics, eventually
 from prerequisites import MissingPrerequisite
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-disks", area="production", processes=2),
+    pytest.mark.full,
+    pytest.mark.needs("gcc", long=["e2fsprogs"]),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
 
 SETTINGS = {
     "CHRONIK_MIN_INSYNC_REPLICAS": "2",

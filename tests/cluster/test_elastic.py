@@ -39,7 +39,11 @@ from cluster import (
     write_everywhere,
 )
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-elastic", area="cluster", processes=4),
+    pytest.mark.full,
+    pytest.mark.chronik_only,
+]
 
 INVALID_REQUEST, NOT_REGISTERED = 42, 102
 
@@ -230,6 +234,7 @@ def test_decommissioned_node_rejoins_only_with_an_empty_disk(cluster: Cluster) -
     create_and_write(cluster, "wide", 4, 4, fourth)
 
 
+@pytest.mark.default(failure="scaling")
 def test_dead_node_is_unregistered_and_rejected_when_it_returns(cluster: Cluster) -> None:
     fourth = add_node(cluster, 4)
     fourth.spawn()
@@ -244,6 +249,7 @@ def test_dead_node_is_unregistered_and_rejected_when_it_returns(cluster: Cluster
     await_removed(fourth)
 
 
+@pytest.mark.default(failure="reassignment")
 def test_dead_node_is_removed_although_a_reassignment_targets_it(binary: Path) -> None:
     with Cluster(binary, ids=[1, 2, 3, 4]) as cluster:
         start_with_http(cluster)

@@ -43,6 +43,14 @@ from checks import expect
 from cluster import Cluster, Node, await_leader, create_topics, eventually, metadata, topic_id
 from kafka_cluster import KafkaCluster, KafkaNode
 
+pytestmark = [
+    pytest.mark.suite("cluster-failover", area="cluster", processes=4),
+    pytest.mark.full,
+    pytest.mark.needs("network"),
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
+
 ROUNDS = int(os.environ.get("FAILOVER_ROUNDS", "1"))
 ROLLING_RESTARTS = int(os.environ.get("ROLLING_RESTARTS", "1"))
 TOPIC, PARTITIONS = "failover", 3

@@ -13,7 +13,13 @@ import wire
 from checks import expect
 from cluster import Cluster, Node, create_topics, eventually, reassign
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-growing", area="cluster"),
+    pytest.mark.full,
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
 
 
 def test_no_record_is_lost_while_a_cluster_grows_and_shrinks(binary: Path) -> None:

@@ -21,7 +21,12 @@ from cluster import Cluster, Node, await_same_segments, eventually, is_up, write
 from log_messages import READY
 from security import SECRET
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-identity", area="production", processes=4),
+    pytest.mark.full,
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
 
 TOPIC = "kept"
 
@@ -99,6 +104,7 @@ def plain_node(cluster: Cluster) -> Iterator[Node]:
 # --- wiped nodes
 
 
+@pytest.mark.default(failure="cluster-identity")
 def test_wiped_first_node_rejoins_the_cluster_that_grew_from_it(binary: Path) -> None:
     """The node was a plain single node first."""
     with Cluster(binary, [1]) as cluster:

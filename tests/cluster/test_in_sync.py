@@ -26,7 +26,13 @@ import wire
 from checks import expect
 from cluster import Cluster, Node, await_leader, await_same_segments, create_topics, eventually
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-in-sync", area="cluster", processes=4),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "network"),
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
 
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2"}
 # Well below the default of 30 s, to keep the test short, and well above the fetch time on a busy machine.

@@ -10,7 +10,13 @@ import pytest
 from checks import expect
 from cluster import Cluster, create_topics, eventually
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-leader-spread", area="cluster"),
+    pytest.mark.full,
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
 
 
 @pytest.mark.parametrize(("topic_count", "is_killed"), [(1, True), (48, False)])

@@ -27,7 +27,13 @@ from daemon import Chronik
 from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, authenticate, await_line, metric, set_quota, sized
 from wire import NO_TAGS, array, compact_array, compact_string, i8, i16, i32, i64, string, uvarint
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-limits", area="production"),
+    pytest.mark.full,
+    pytest.mark.needs("openssl"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 OFFSET_COMMIT, OFFSET_FETCH, DESCRIBE_GROUPS, DESCRIBE_CONFIGS, DELETE_GROUPS = 8, 9, 15, 32, 42
 INCREMENTAL_ALTER_CONFIGS, ALTER_USER_SCRAM_CREDENTIALS, DESCRIBE_PRODUCERS = 44, 51, 61
@@ -238,6 +244,7 @@ def set_dynamic(connection: wire.Connection, setting: str, value: int, broker: s
     expect(f"setting {setting}", reader.i16(), 0)
 
 
+@pytest.mark.default(failure="client-limits")
 def test_new_groups_are_refused_at_the_limit(binary: Path, is_long: bool) -> None:
     with limited_node(binary, is_long, "max.groups") as (node, connection, limit):
         expect_bounded(commit(connection, (f"g{number}" for number in range(limit + 1_000))), limit)

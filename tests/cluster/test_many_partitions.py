@@ -22,7 +22,13 @@ import wire
 from checks import expect
 from cluster import Cluster, Node, Partition, create_topics, eventually
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-many-partitions", area="production"),
+    pytest.mark.full,
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
 
 TOPIC = "many"
 PROBE = "probe"

@@ -25,7 +25,12 @@ from checks import expect
 from cluster import Cluster, Node, Partition, await_same_segments, eventually, topic_id
 from daemon import settings_of
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-mission", area="cluster"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.chronik_only,
+]
 
 Start = Callable[..., Cluster]
 TOPIC = "orders"
@@ -128,6 +133,7 @@ def stored_proposal(node: Node) -> list[str]:
     return commands
 
 
+@pytest.mark.default(mission="M2")
 def test_topic_is_assigned_by_three_commands_per_partition_in_one_proposal(start: Start) -> None:
     cluster = start()
     create(cluster, 9)
@@ -136,6 +142,7 @@ def test_topic_is_assigned_by_three_commands_per_partition_in_one_proposal(start
 
 
 @pytest.mark.parametrize("configs", [{}, {"replication.factor": "5"}], ids=["default", "clamped"])
+@pytest.mark.default(mission="M1 M3")
 def test_producer_auto_creates_three_partitions_with_three_replicas(start: Start, configs: dict[str, str]) -> None:
     cluster = start(configs)
     write(cluster, 3, b"first")
@@ -168,6 +175,7 @@ def id_and_retention(node: Node) -> tuple[bytes, str | None]:
         return topic_id(connection, TOPIC), reader.string()
 
 
+@pytest.mark.default(mission="M6")
 def test_topics_configs_and_coordinators_are_the_same_on_all_nodes_after_restarts(start: Start) -> None:
     cluster = start()
     create(cluster, 3, {"retention.ms": "987654321"})
@@ -193,6 +201,7 @@ def test_topics_configs_and_coordinators_are_the_same_on_all_nodes_after_restart
     expect_values(cluster, 3, b"kept")
 
 
+@pytest.mark.default(mission="M8 M11")
 def test_acks_all_waits_for_every_in_sync_replica_and_the_lag_is_a_metric(start: Start) -> None:
     cluster = start({"replica.lag.time.max.ms": "600000"})
     create(cluster, 3)
@@ -213,6 +222,7 @@ def test_acks_all_waits_for_every_in_sync_replica_and_the_lag_is_a_metric(start:
     await_value("the lag", lag, 0)
 
 
+@pytest.mark.default(mission="M8")
 def test_isr_follows_the_lag_and_min_insync_replicas_is_enforced(start: Start) -> None:
     cluster = start({"replica.lag.time.max.ms": "2000"})
     create(cluster, 3, {"min.insync.replicas": "2"})
@@ -253,6 +263,7 @@ def await_matching_metrics(cluster: Cluster) -> None:
     until_successful(check)
 
 
+@pytest.mark.default(mission="M9 M11")
 def test_dead_node_is_replaced_at_once_and_rejoins_as_the_metrics_show(start: Start) -> None:
     cluster = start({"min.insync.replicas": "2"})
     create(cluster, 3)
@@ -302,6 +313,7 @@ def await_shares(nodes: list[Node], partitions: int) -> None:
     until_successful(check)
 
 
+@pytest.mark.default(mission="M10", normal="scaling")
 def test_joining_node_takes_its_share_and_leaving_node_hands_its_share_over(start: Start) -> None:
     # A new node gets its share after this time, instead of a minute.
     configs = {"cluster.replace.after.ms": "1000"}

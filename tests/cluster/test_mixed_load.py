@@ -37,7 +37,13 @@ import log_messages
 from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-mixed-load", area="production"),
+    pytest.mark.full,
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+    pytest.mark.failure_detection,
+]
 
 PARTITIONS_PER_TOPIC = 100
 BURSTS, BURST_PARTITIONS = "bursts", 12

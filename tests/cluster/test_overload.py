@@ -32,7 +32,13 @@ from cluster import CLUSTERS_IN, Cluster, Node, eventually, metadata
 from daemon import Chronik
 from security import metric
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-overload", area="production"),
+    pytest.mark.full,
+    pytest.mark.needs("openssl"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 MB, MIB = 1_000_000, 1 << 20
 HEARTBEAT = 12

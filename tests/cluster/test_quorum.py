@@ -14,7 +14,11 @@ import wire
 from checks import expect
 from cluster import Cluster, Node, await_same_segments, create_topics, eventually, write_everywhere
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-quorum", area="cluster", processes=2),
+    pytest.mark.full,
+    pytest.mark.chronik_only,
+]
 
 
 def test_learner_replaces_a_voter_that_stays_offline(binary: Path) -> None:

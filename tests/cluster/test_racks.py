@@ -21,7 +21,7 @@ from workload import Producer, all_in_sync
 from checks import expect
 from cluster import Cluster, Node, await_leader, create_topics, eventually
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [pytest.mark.suite("cluster-racks", area="cluster"), pytest.mark.full, pytest.mark.chronik_only]
 
 TOPIC = "near"
 RACKS = {1: "east", 2: "north", 3: "west"}
@@ -84,6 +84,7 @@ def write_one(cluster: Cluster, number: int) -> None:
     expect("produce", producer.flush(60), 0)
 
 
+@pytest.mark.default(normal="racks", failure="racks")
 def test_consumer_fetches_from_its_rack_and_survives_the_loss_of_that_replica(binary: Path) -> None:
     settings = {
         "CHRONIK_MIN_INSYNC_REPLICAS": "2",

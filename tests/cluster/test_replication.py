@@ -38,7 +38,11 @@ import wire
 from checks import expect
 from cluster import Cluster, Node, await_same_segments, create_topics, eventually
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-replication", area="cluster", processes=4),
+    pytest.mark.full,
+    pytest.mark.chronik_only,
+]
 
 KILL_ROUNDS = int(os.environ.get("KILL_ROUNDS", "2"))
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2"}
@@ -59,6 +63,7 @@ RESUMED_S = 2.0
 FIRST_OF_OTHERS = 1_000_000_000
 
 
+@pytest.mark.default(normal="replication")
 def test_acknowledged_records_are_on_every_replica(binary: Path) -> None:
     with Cluster(binary, settings=SETTINGS) as cluster:
         start_with_topic(cluster, "quiet")
@@ -69,6 +74,7 @@ def test_acknowledged_records_are_on_every_replica(binary: Path) -> None:
         await_equal_replicas(cluster, "quiet")
 
 
+@pytest.mark.default(failure="replication")
 def test_killed_leaders_are_replaced_without_loss(binary: Path) -> None:
     slowest = 0.0
     with Cluster(binary, settings=SETTINGS) as cluster:
@@ -253,6 +259,7 @@ def write_to_paused_node(
     return acknowledged
 
 
+@pytest.mark.default(normal="upgrades")
 def test_rolling_restart_loses_no_record(binary: Path) -> None:
     with Cluster(binary, settings=SETTINGS) as cluster:
         start_with_topic(cluster, "rolled")
@@ -331,6 +338,7 @@ def test_initial_sync_of_a_replica_does_not_block_other_partitions(binary: Path)
         print(f"# the initial sync took {time.monotonic() - began:.1f} s", flush=True)
 
 
+@pytest.mark.default(failure="log-storage")
 def test_corrupt_records_are_repaired_from_other_replicas(binary: Path) -> None:
     """Records are corrupted on the leader's disk, and then on the disk of a stopped follower."""
     with Cluster(binary, settings=SETTINGS | {"CHRONIK_LOG_SEGMENT_BYTES": "1048576"}) as cluster:

@@ -20,7 +20,12 @@ import changes
 from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-rolling", area="cluster"),
+    pytest.mark.full,
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3"}
 

@@ -24,6 +24,14 @@ from compare import GROUPS
 from cluster import CLUSTERS_IN
 from prerequisites import ROOT, go_suite
 
+pytestmark = [
+    pytest.mark.suite("compare", area="cli"),
+    pytest.mark.full,
+    pytest.mark.needs("go", "openssl"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
+
 
 def result(case: str, samples: Samples) -> Results:
     return {case: {"run": "A test.", "is_standard": False, "samples": samples}}
@@ -135,6 +143,7 @@ def test_a_page_without_its_markers_is_rejected() -> None:
         compare_docs.replace_section("<!-- scripts/compare: node -->\nText", "node", "")
 
 
+@pytest.mark.default
 def test_the_documentation_matches_the_published_results() -> None:
     stale = [path.name for path, content in compare_docs.generate(ROOT, {}).items() if path.read_text() != content]
     assert not stale, "run scripts/compare --render docs/performance.json --update-docs"

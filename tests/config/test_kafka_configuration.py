@@ -18,7 +18,7 @@ from kafka import KafkaConsumer
 from checks import expect
 from daemon import Chronik
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [pytest.mark.suite("config", area="ops"), pytest.mark.full, pytest.mark.chronik_only]
 
 TIMEOUT_S = 60.0
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
@@ -84,6 +84,7 @@ def is_rejected(node: Node, user: str, password: str) -> bool:
     return False
 
 
+@pytest.mark.default(normal="kafka-settings", failure="kafka-settings")
 def test_provider_supplies_the_password_and_the_placeholder_is_rejected(node: Node) -> None:
     properties = node.data_dir.parent / "server.properties"
     properties.write_text(

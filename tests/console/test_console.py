@@ -42,7 +42,14 @@ from checks import expect
 from cluster import Cluster, catch_up, eventually
 from scene import LARGE_NUMBER, LARGE_VALUE_BYTES, Scene
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("console", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("console", "openssl", "kafka"),
+    pytest.mark.heavy,
+    pytest.mark.failure_detection,
+    pytest.mark.chronik_only,
+]
 
 PAGES = {
     "overview": "",
@@ -307,6 +314,7 @@ def test_markup_in_names_and_values_is_shown_as_text(console: Console, scene: Sc
         expect("images and title", (page.locator("img").count(), page.title()), (0, f"{evil} · Chronik"))
 
 
+@pytest.mark.default(normal="console")
 def test_keyboard_alone_navigates_from_the_overview_to_a_record(console: Console) -> None:
     with console.page() as page:
         for key in "gt":
@@ -502,6 +510,7 @@ def test_hung_node_does_not_hide_the_other_nodes(console: Console, cluster: Clus
     cluster.wait_until_ready()
 
 
+@pytest.mark.default(failure="console")
 def test_open_page_reports_a_killed_node_and_keeps_working(console: Console, cluster: Cluster) -> None:
     with console.page() as page:
         page.get_by_role("heading", name="All 3 nodes are ready").wait_for()

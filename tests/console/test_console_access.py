@@ -22,7 +22,13 @@ from checks import expect
 from cluster import eventually
 from daemon import Chronik
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("console", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("console", "openssl", "kafka"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 ADMIN_PASSWORD, PASSWORD = "the-admin-password", "pä ss&word"
 MARKUP = "<img src=x onerror=alert(1)>"

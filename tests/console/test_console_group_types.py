@@ -20,7 +20,13 @@ from cluster import eventually
 from daemon import Chronik
 from schema_codec import Message, Schemas
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("console", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("console", "openssl", "kafka"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 LONG_TIMEOUT_MS = 900_000
 ROLES = ("ActiveTasks", "StandbyTasks", "WarmupTasks")

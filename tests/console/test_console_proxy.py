@@ -19,7 +19,12 @@ from cluster import eventually
 from prerequisites import ROOT, program
 from security import PASSWORD, broker
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("console-proxy", area="ops"),
+    pytest.mark.long,
+    pytest.mark.needs("console", "nginx"),
+    pytest.mark.chronik_only,
+]
 
 HOST = "kafka.example"
 MINIMAL = "location /kafka/ { proxy_pass http://127.0.0.1:9644/; proxy_buffering off; }"

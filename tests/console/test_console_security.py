@@ -26,7 +26,13 @@ from cluster import Cluster, eventually, retried
 from daemon import Chronik
 from prerequisites import program
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("console", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("console", "openssl", "kafka"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 PASSWORD, TOKEN = "a pass:wörd", "token-of-the-scraper"
 LOCAL, OTHER = "127.0.0.1", "127.0.0.2"

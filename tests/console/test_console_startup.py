@@ -18,7 +18,13 @@ from checks import expect
 from cluster import eventually
 from daemon import Chronik
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("console", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("console", "openssl", "kafka"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 
 @contextlib.contextmanager

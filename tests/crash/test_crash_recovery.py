@@ -28,6 +28,14 @@ from crash_history import History, check
 from daemon import Chronik, Daemon
 from dumplog import check as check_dump
 
+pytestmark = [
+    pytest.mark.suite("crash", area="crash"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
+
 IDEMPOTENT, PLAIN = "crash-once", "crash-plain"
 PARTITION_COUNT = 4
 UNACKNOWLEDGED_MAX = 500

@@ -26,7 +26,14 @@ from checks import expect
 from cluster import catch_up, eventually, metadata
 from prerequisites import ROOT
 
-pytestmark = [pytest.mark.chronik_only, pytest.mark.root]
+pytestmark = [
+    pytest.mark.suite("docker", area="ops"),
+    pytest.mark.long,
+    pytest.mark.needs("docker"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+    pytest.mark.root,
+]
 NODES = (1, 2, 3)
 # Compose starts this node only if it is named.
 FOURTH = 4

@@ -17,7 +17,14 @@ from checks import expect
 from cluster import eventually
 from prerequisites import ROOT
 
-pytestmark = [pytest.mark.chronik_only, pytest.mark.root]
+pytestmark = [
+    pytest.mark.suite("docker", area="ops"),
+    pytest.mark.long,
+    pytest.mark.needs("docker"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+    pytest.mark.root,
+]
 COMPOSE_FILES = sorted(Path(__file__).with_name("compose").glob("*.yml"))
 WAIT_S = 120
 # Starts a container with the arguments of `docker run`, and returns its name.

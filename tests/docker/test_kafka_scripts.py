@@ -21,7 +21,12 @@ from checks import expect
 from cluster import eventually
 from daemon import Chronik
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("kafka-scripts", area="cli"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.chronik_only,
+]
 CLASSES = {
     "kafka-acls": "org.apache.kafka.tools.AclCommand",
     "kafka-broker-api-versions": "org.apache.kafka.tools.BrokerApiVersionsCommand",
@@ -176,6 +181,7 @@ def forwarding_once(target: str) -> Iterator[str]:
         yield f"127.0.0.1:{server.getsockname()[1]}"
 
 
+@pytest.mark.default(normal="image-scripts")
 def test_kafka_ready_counts_the_brokers(run: Run, bootstrap: str) -> None:
     expect("one broker", run("cub", "kafka-ready", "-b", bootstrap, "1", "60")[0], 0)
     # The deadline interrupts the second attempt, which must not hide the result of the first.
@@ -194,6 +200,7 @@ def test_kafka_ready_counts_the_brokers(run: Run, bootstrap: str) -> None:
         ("kafka-storage format -t x -c f --add-scram SCRAM-SHA-256=[name=a,password=hun,ter2]", "only the fields"),
     ],
 )
+@pytest.mark.default(failure="image-scripts")
 def test_unsupported_input_names_the_remedy(run: Run, command: str, remedy: str) -> None:
     code, output, errors = run(*command.split())
     expect("exit code and output", (code, output), (1, ""))

@@ -10,7 +10,14 @@ from docker_engine import NODE_IMAGE, Engine
 
 from prerequisites import CACHE, installed, program
 
-pytestmark = [pytest.mark.chronik_only, pytest.mark.root]
+pytestmark = [
+    pytest.mark.suite("testcontainers", area="ops"),
+    pytest.mark.long,
+    pytest.mark.needs("docker", "testcontainers", "openssl"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+    pytest.mark.root,
+]
 PROGRAMS = Path(__file__).with_name("testcontainers")
 # The modules read a tag as a version of Confluent's image, and choose their start script by it.
 OLD, RECENT, KRAFT_ONLY = (f"{NODE_IMAGE}:{tag}" for tag in ("7.2.0", "7.6.0", "8.0.0"))

@@ -56,7 +56,7 @@ class Block:
         return not (can_run or self.rule.file or self.is_left_out())
 
     def is_long(self) -> bool:
-        """Whether the block is too slow for the default test run, for example because it starts a JVM."""
+        """Whether the block is too slow for the full tier, for example because it starts a JVM."""
         return self.rule.long or bool(re.search(r"kafka-[a-z-]+\.sh", self.text))
 
     def commands(self) -> list[tuple[str, str]]:

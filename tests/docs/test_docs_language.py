@@ -8,7 +8,15 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
 from test_docs_links import ROOT, tracked_files
+
+pytestmark = [
+    pytest.mark.suite("docs", area="cli", processes=3),
+    pytest.mark.default,
+    pytest.mark.no_server,
+    pytest.mark.chronik_only,
+]
 
 # A regular expression for each phrase to avoid, and the standard term. A space also matches a line break.
 STANDARD_TERMS = {

@@ -6,6 +6,15 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
+pytestmark = [
+    pytest.mark.suite("docs", area="cli", processes=3),
+    pytest.mark.default,
+    pytest.mark.no_server,
+    pytest.mark.chronik_only,
+]
+
 ROOT = Path(__file__).resolve().parents[2]
 FENCED_BLOCK = re.compile(r"(?ms)^ *```.*?^ *```$")
 RELATIVE_LINK = re.compile(r"\]\((?![a-z]+:)([^)\s]+)\)")

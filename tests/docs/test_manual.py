@@ -20,6 +20,13 @@ from pages import PAGES, ROOT, RULES, Block, blocks, is_as_shown, prose
 from checks import expect
 from prerequisites import CACHE, kafka_libs, program, search_path
 
+pytestmark = [
+    pytest.mark.suite("docs", area="cli", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("iproute2", "curl", "kcat", "openssl", long=["kafka", "kafkajs", "go", "ssh", "nginx"]),
+    pytest.mark.chronik_only,
+]
+
 PAGE_S_MAX = 900
 # Printed before each step, to separate their outputs.
 MARK = "\x1e"
@@ -151,6 +158,7 @@ def test_page_runs_as_shown(environment: dict[str, str], is_long: bool, page: st
     run_steps(steps_of(runnable_blocks(page, is_long) or runnable_blocks(page, is_long=True)), environment)
 
 
+@pytest.mark.default
 def test_every_block_is_run_or_assigned_to_a_suite() -> None:
     """A block that cannot run has a `suite` or `file` rule, and blocks.toml has no unused entry."""
     suites = subprocess.check_output([ROOT / "scripts/test", "--list"], text=True).split()
@@ -163,6 +171,7 @@ def test_every_block_is_run_or_assigned_to_a_suite() -> None:
     assert not wrong, "\n".join(["tests/docs/blocks.toml:", *wrong])
 
 
+@pytest.mark.default
 def test_links_resolve() -> None:
     """Links name files and anchors that exist, and the README links to each page."""
     broken = [f"README.md lacks {page}" for page in PAGES[1:] if f"({page})" not in prose("README.md")]

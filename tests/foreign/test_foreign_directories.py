@@ -23,7 +23,13 @@ from ports import free_port
 from checks import expect
 from daemon import Chronik, Kafka
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("foreign-directories", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 COMPACTED, GROUP = "compacted", "readers"

@@ -27,19 +27,24 @@ GROUPS = "org.apache.kafka.tools.GroupsCommand"
 FEATURES = "org.apache.kafka.tools.FeatureCommand"
 
 # Chronik keeps its default intervals. Kafka's would make the tests slow.
-pytestmark = pytest.mark.broker_configs(
-    {
-        "offsets.topic.num.partitions": "1",
-        "transaction.state.log.num.partitions": "1",
-        "group.consumer.session.timeout.ms": str(LONG_TIMEOUT_MS),
-        "group.consumer.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
-    },
-    kafka={
-        "group.consumer.heartbeat.interval.ms": "500",
-        "group.consumer.min.heartbeat.interval.ms": "500",
-        "group.consumer.assignment.interval.ms": "0",
-    },
-)
+pytestmark = [
+    pytest.mark.suite("groups-consumer-protocol", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+    pytest.mark.broker_configs(
+        {
+            "offsets.topic.num.partitions": "1",
+            "transaction.state.log.num.partitions": "1",
+            "group.consumer.session.timeout.ms": str(LONG_TIMEOUT_MS),
+            "group.consumer.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
+        },
+        kafka={
+            "group.consumer.heartbeat.interval.ms": "500",
+            "group.consumer.min.heartbeat.interval.ms": "500",
+            "group.consumer.assignment.interval.ms": "0",
+        },
+    ),
+]
 
 Partitions = set[tuple[str, int]]
 
@@ -212,6 +217,7 @@ def test_regex_picks_up_a_new_topic_and_ignores_a_partial_match(group: Group) ->
     assert (member.owned, member.revoked) == ({(old, 0), (new, 0)}, set())
 
 
+@pytest.mark.default(normal="consumer-protocol")
 def test_added_partitions_are_assigned_and_consumed(group: Group) -> None:
     topic = group.new_topic("a", 1)
     member = group.join([topic])

@@ -20,6 +20,13 @@ from kafka_cluster import KafkaCluster
 from prerequisites import kafka_libs
 from schema_codec import Schemas
 
+pytestmark = [
+    pytest.mark.suite("groups-consumer-protocol", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+    pytest.mark.heavy,
+]
+
 CONFIGS = {
     "group.consumer.session.timeout.ms": "6000",
     "group.consumer.min.session.timeout.ms": "6000",

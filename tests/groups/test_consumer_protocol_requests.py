@@ -32,20 +32,25 @@ ALL = [0, 1, 2, 3]
 # `range` orders members by id, and this one precedes every id that a broker generates.
 FIRST = "!first"
 
-pytestmark = pytest.mark.broker_configs(
-    {
-        "offsets.topic.num.partitions": "1",
-        "group.initial.rebalance.delay.ms": "0",
-        "group.consumer.heartbeat.interval.ms": str(HEARTBEAT_INTERVAL_MS),
-        "group.consumer.min.heartbeat.interval.ms": "100",
-        "group.consumer.assignment.interval.ms": "0",
-        "group.consumer.session.timeout.ms": str(LONG_TIMEOUT_MS),
-        "group.consumer.min.session.timeout.ms": "1000",
-        "group.consumer.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
-        "group.consumer.max.size": str(MEMBERS_MAX),
-    },
-    kafka={"group.consumer.assignor.offload.enable": "false"},
-)
+pytestmark = [
+    pytest.mark.suite("groups-consumer-protocol", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+    pytest.mark.broker_configs(
+        {
+            "offsets.topic.num.partitions": "1",
+            "group.initial.rebalance.delay.ms": "0",
+            "group.consumer.heartbeat.interval.ms": str(HEARTBEAT_INTERVAL_MS),
+            "group.consumer.min.heartbeat.interval.ms": "100",
+            "group.consumer.assignment.interval.ms": "0",
+            "group.consumer.session.timeout.ms": str(LONG_TIMEOUT_MS),
+            "group.consumer.min.session.timeout.ms": "1000",
+            "group.consumer.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
+            "group.consumer.max.size": str(MEMBERS_MAX),
+        },
+        kafka={"group.consumer.assignor.offload.enable": "false"},
+    ),
+]
 
 
 @pytest.fixture(scope="module")
@@ -241,6 +246,7 @@ def test_static_member_is_replaced_only_after_it_has_left(group: RawGroup) -> No
     assert group.state() == ("Empty", 3, 3)
 
 
+@pytest.mark.default(failure="consumer-protocol")
 def test_member_that_does_not_revoke_is_removed(group: RawGroup) -> None:
     assert group.join("a", RebalanceTimeoutMs=500) == (2, ALL)
     assert group.join("b") == (3, [])

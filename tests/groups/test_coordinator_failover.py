@@ -19,7 +19,11 @@ import wire
 from checks import expect
 from cluster import Cluster
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("cluster-groups", area="cluster", processes=4),
+    pytest.mark.full,
+    pytest.mark.chronik_only,
+]
 
 SETTINGS = {
     "CHRONIK_MIN_INSYNC_REPLICAS": "2",
@@ -111,6 +115,7 @@ def run(kind: type[ReplicatedGroup], binary: Path, logs: Path, client_name: str,
         pytest.param("kafka-python", "range", marks=pytest.mark.long),
     ],
 )
+@pytest.mark.default(failure="classic-groups")
 def test_members_resume_and_keep_their_offsets_after_coordinator_kills(
     binary: Path, logs: Path, client_name: str, assignor: str
 ) -> None:

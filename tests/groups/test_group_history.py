@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
 from group_history import History, violations
+
+pytestmark = [pytest.mark.suite("groups-checker", area="groups"), pytest.mark.default, pytest.mark.no_server]
 
 
 def valid_history() -> History:

@@ -13,13 +13,19 @@ from group_driver import CLIENTS, Client, Group
 
 from daemon import Daemon
 
-pytestmark = pytest.mark.broker_configs(
-    {
-        "group.initial.rebalance.delay.ms": "500",
-        "group.min.session.timeout.ms": "1000",
-        "offsets.topic.num.partitions": "5",
-    }
-)
+pytestmark = [
+    pytest.mark.suite("groups-load", area="groups", processes=4),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "kafkajs", "go"),
+    pytest.mark.heavy,
+    pytest.mark.broker_configs(
+        {
+            "group.initial.rebalance.delay.ms": "500",
+            "group.min.session.timeout.ms": "1000",
+            "offsets.topic.num.partitions": "5",
+        }
+    ),
+]
 
 # The cases of the default run. The others need `--long`.
 FEW = {

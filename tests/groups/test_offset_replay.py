@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 from offset_commits import await_offsets, commit_offsets
 
 from daemon import Daemon
+
+pytestmark = [pytest.mark.suite("groups-replay", area="groups"), pytest.mark.full]
 
 GROUP_COUNT, PARTITION_COUNT = 1_000, 100
 

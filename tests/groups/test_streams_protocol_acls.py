@@ -17,7 +17,12 @@ from cluster import LONG_BROKER_SESSION, Cluster, eventually
 from data import topic_name
 from schema_codec import Message, Schemas, error_codes
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.chronik_only,
+]
 
 TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED = 29, 30
 LITERAL, ALLOW = 3, 3

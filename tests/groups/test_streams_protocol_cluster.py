@@ -23,6 +23,13 @@ from kafka_cluster import KafkaCluster
 from prerequisites import jars
 from schema_codec import Schemas
 
+pytestmark = [
+    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "streams", long=["streams-4.3.1"]),
+    pytest.mark.heavy,
+]
+
 CONFIGS = {
     "transaction.state.log.num.partitions": "3",
     "transaction.state.log.replication.factor": "3",

@@ -34,7 +34,12 @@ from schema_codec import Message, Schemas
 
 ALL = tasks(task_names(2))
 
-pytestmark = pytest.mark.broker_configs(SCRIPTED_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.broker_configs(SCRIPTED_CONFIGS),
+]
 
 
 @pytest.fixture(scope="module")
@@ -59,6 +64,7 @@ def make_stateful(group: StreamsGroup) -> None:
     group.configure({"streams.num.standby.replicas": 1})
 
 
+@pytest.mark.default(normal="streams-groups")
 def test_task_moves_only_after_its_owner_has_revoked_it(group: StreamsGroup) -> None:
     assert group.join("a") == (2, ALL)
     assert (group.response["HeartbeatIntervalMs"], group.response["Status"]) == (HEARTBEAT_INTERVAL_MS, [])
@@ -272,6 +278,7 @@ def test_static_member_is_replaced_only_after_it_has_left(group: StreamsGroup) -
     assert group.state() == ("Empty", 4, 4)
 
 
+@pytest.mark.default(failure="streams-groups")
 def test_member_that_does_not_revoke_is_removed(group: StreamsGroup) -> None:
     assert group.join("a", RebalanceTimeoutMs=300) == (2, ALL)
     assert group.join("b") == (3, NO_TASKS)

@@ -26,7 +26,12 @@ from schema_codec import Message, Schemas
 ALL = tasks(task_names(2))
 CLASSIC_GROUP_RECORD = 2
 
-pytestmark = pytest.mark.broker_configs(SCRIPTED_CONFIGS | {"log.cleaner.backoff.ms": "200"})
+pytestmark = [
+    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.broker_configs(SCRIPTED_CONFIGS | {"log.cleaner.backoff.ms": "200"}),
+]
 
 
 @pytest.fixture(scope="module")

@@ -46,7 +46,12 @@ CONFIGS = {
     "group.streams.session.timeout.ms": str(LONG_TIMEOUT_MS),
     "group.streams.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
 }
-pytestmark = pytest.mark.broker_configs(CONFIGS)
+pytestmark = [
+    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.broker_configs(CONFIGS),
+]
 
 
 @pytest.fixture(scope="module")

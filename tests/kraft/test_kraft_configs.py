@@ -10,6 +10,8 @@ from kraft_setups import NAMES, Setup
 
 from cluster import eventually
 
+pytestmark = [pytest.mark.suite("kraft", area="cluster"), pytest.mark.full, pytest.mark.needs("openssl")]
+
 
 def assert_is_rejected(settings: dict[str, str]) -> None:
     """The broker closes the connection of a client with these settings, and stores none of its records."""

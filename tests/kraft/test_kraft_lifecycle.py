@@ -16,6 +16,12 @@ import kafka_tools
 from cluster import eventually
 from daemon import responds
 
+pytestmark = [
+    pytest.mark.suite("kraft-lifecycle", area="cluster"),
+    pytest.mark.long,
+    pytest.mark.needs("openssl", "kafka"),
+]
+
 SetupOf = Callable[[str], Setup]
 CLUSTER_ID, OTHER_ID = "c2hvcC1kZXYtY2x1c3Rlcg", "YW5vdGhlci1jbHVzdGVyIQ"
 
@@ -24,6 +30,7 @@ def controller_of(setup: Setup, node: int) -> int:
     return int(setup.nodes[node].get("/health/ready")["metadata"]["controller_id"] or -1)
 
 
+@pytest.mark.default(normal="dedicated-controllers", failure="dedicated-controllers")
 def test_brokers_wait_for_controllers_and_survive_their_failover(setup_of: SetupOf) -> None:
     setup = setup_of("dedicated-controllers-file")
     setup.spawn(4, 5)
@@ -253,10 +260,11 @@ def test_empty_nodes_join_the_single_node_of_an_earlier_release(setup_of: SetupO
     assert setup.consume(3, "orders", 1) == ["kept"]
 
 
-def test_directory_of_a_release_that_ignored_the_variables_opens(setup_of: SetupOf, old_binary: Path) -> None:
+@pytest.mark.long
+def test_directory_of_a_release_that_ignored_the_variables_opens(setup_of: SetupOf, release_2_binary: Path) -> None:
     setup = setup_of("three-nodes-confluent")
     node = setup.nodes[3]
-    node.binary = old_binary
+    node.binary = release_2_binary
     node.settings = {"CHRONIK_BIND": "127.0.0.1", "CHRONIK_KAFKA_PORT": str(setup.places.port(3, 19092))}
     node.start()
     setup.produce(3, "orders", "kept")

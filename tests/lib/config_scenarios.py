@@ -109,6 +109,7 @@ class ConfigTests:
         )
 
     @pytest.mark.usefixtures("incremental_alter_configs")
+    @pytest.mark.default(failure="topic-configs")
     def test_invalid_topic_config_change_is_rejected(self, client: ConfigAdapter) -> None:
         topic = scenarios.create(client, "refusals")
         changes: list[tuple[str, int, Change]] = [

@@ -12,6 +12,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+import pytest
+
 from checks import expect
 from data import topic_name
 
@@ -134,6 +136,7 @@ def is_balanced(workers: list[Worker]) -> bool:
 class GroupTests:
     """A client's test module subclasses this and defines two fixtures: `client` (a `GroupAdapter`) and `assignor`."""
 
+    @pytest.mark.default(normal="classic-groups")
     def test_member_resumes_from_committed_offsets(self, client: GroupAdapter) -> None:
         topic = topic_name("group-one")
         client.create_topic(topic, PARTITION_COUNT)

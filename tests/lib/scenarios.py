@@ -127,6 +127,7 @@ class ClientTests:
         expect("offsets", client.produce(topic, records, compression), list(range(len(records))))
         compare(client.consume(topic, 0, 0, len(records)), records)
 
+    @pytest.mark.default(normal="idempotence")
     def test_idempotent_producer_writes_each_record_once(self, client: Adapter) -> None:
         if not client.idempotent:
             pytest.skip("this client has no idempotent producer")

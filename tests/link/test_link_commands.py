@@ -18,6 +18,13 @@ import security
 from checks import expect
 from daemon import Chronik
 
+pytestmark = [
+    pytest.mark.suite("link-behavior", area="link", processes=6),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "openssl"),
+    pytest.mark.chronik_only,
+]
+
 TOPIC_FIELDS = ("name", "state", "lag_records", "reason")
 
 

@@ -32,6 +32,13 @@ from link_tool import REFUSED, Link, expect_match
 import wire
 from checks import expect
 
+pytestmark = [
+    pytest.mark.suite("link-behavior", area="link", processes=6),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "openssl"),
+    pytest.mark.chronik_only,
+]
+
 NewLink = Callable[..., Link]
 NewSite = Callable[..., Site]
 NewSource = Callable[..., Source]

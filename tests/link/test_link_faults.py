@@ -24,6 +24,13 @@ from link_tool import POLL_PAUSE_S, REFUSED, SHORT_WAIT, UNHEALTHY, WAIT, Link, 
 import wire
 from checks import expect
 
+pytestmark = [
+    pytest.mark.suite("link-behavior", area="link", processes=6),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "openssl"),
+    pytest.mark.chronik_only,
+]
+
 NewLink = Callable[..., Link]
 NewSite = Callable[..., Site]
 
@@ -37,6 +44,7 @@ def expect_stopped(link: Link, topic: str, kept: list[list[bytes]], *reason: str
     expect(f"the records of {topic}", link.destination.contents(topic), kept)
 
 
+@pytest.mark.default(failure="links")
 def test_unreachable_source_is_named_and_the_link_recovers(link: Link, source: Source, destination: Site) -> None:
     source.fill("orders", 2)
     link.mirror("--topics", "orders")

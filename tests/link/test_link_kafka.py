@@ -15,6 +15,14 @@ from link_tool import Link
 import prerequisites
 from schema_codec import Schemas
 
+pytestmark = [
+    pytest.mark.suite("link-sources", area="link"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "streams", long=["kafka-3.9", "connect"]),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
+
 NewLink = Callable[..., Link]
 NewSite = Callable[..., Site]
 

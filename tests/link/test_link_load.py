@@ -18,6 +18,14 @@ from link_tool import Link
 import wire
 from checks import expect
 
+pytestmark = [
+    pytest.mark.suite("link-load", area="link"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
+
 NewLink = Callable[..., Link]
 NewSite = Callable[..., Site]
 MIB = 1 << 20

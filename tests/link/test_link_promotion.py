@@ -23,6 +23,13 @@ import wire
 from checks import expect
 from daemon import Daemon
 
+pytestmark = [
+    pytest.mark.suite("link-behavior", area="link", processes=6),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "openssl"),
+    pytest.mark.chronik_only,
+]
+
 NewLink = Callable[..., Link]
 NewSite = Callable[..., Site]
 QUIET_PERIOD_S = 3.0
@@ -46,6 +53,7 @@ def test_promotion_is_refused_while_a_producer_writes_to_the_source(
     link.expect_writable("orders", "idle")
 
 
+@pytest.mark.default(normal="links")
 def test_promotion_copies_the_last_records_and_offsets(link: Link, source: Source, destination: Site) -> None:
     for topic in ("orders", "clicks"):
         source.fill(topic, 2)

@@ -15,6 +15,14 @@ from link_tool import Link
 import prerequisites
 from schema_codec import Schemas
 
+pytestmark = [
+    pytest.mark.suite("link-sources", area="link"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "streams", long=["kafka-3.9", "connect"]),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
+
 # Each round kills a leader on each side.
 KILL_ROUNDS = int(os.environ.get("KILL_ROUNDS", "2"))
 # The clients of a move tolerate leader changes at any time.

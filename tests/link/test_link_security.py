@@ -30,6 +30,13 @@ from daemon import Chronik, settings_of
 from schema_codec import Schemas
 from security import PASSWORD, java_sasl_properties
 
+pytestmark = [
+    pytest.mark.suite("link-behavior", area="link", processes=6),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "openssl"),
+    pytest.mark.chronik_only,
+]
+
 NewLink = Callable[..., Link]
 NewSite = Callable[..., Site]
 NewSource = Callable[..., Source]

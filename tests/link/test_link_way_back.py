@@ -24,7 +24,13 @@ import wire
 from checks import expect
 from schema_codec import Schemas
 
-pytestmark = pytest.mark.long
+pytestmark = [
+    pytest.mark.suite("link-sources", area="link"),
+    pytest.mark.long,
+    pytest.mark.needs("kafka", "streams", long=["kafka-3.9", "connect"]),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 PAGE = ROOT / "docs/migration.md"
 TOPIC, GROUP = "orders", "billing"

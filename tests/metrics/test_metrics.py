@@ -26,7 +26,7 @@ from cluster import eventually
 from daemon import Chronik
 from kafka_python_join import resume_join
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [pytest.mark.suite("metrics", area="ops"), pytest.mark.full, pytest.mark.chronik_only]
 
 NAME = re.compile(r"^[a-z][a-z0-9_]*$")
 GROUP = 'a "group" \\ of\nlines'
@@ -197,6 +197,7 @@ def test_health_routes_report_live_and_ready(port: HttpPort) -> None:
     expect("missing", port.get("/nothing")[0], 404)
 
 
+@pytest.mark.default(normal="monitoring")
 def test_counters_follow_produced_records(node: Chronik, port: HttpPort) -> None:
     topic = "orders"
     before = port.samples()

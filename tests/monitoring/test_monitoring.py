@@ -21,7 +21,12 @@ from cluster import Cluster, Node, eventually
 from prerequisites import program
 from scene import Scene
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("monitoring", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("prometheus"),
+    pytest.mark.chronik_only,
+]
 
 DOCS = Path(__file__).parents[2] / "docs"
 DASHBOARD, ALERTS = DOCS / "monitoring/grafana.json", DOCS / "monitoring/alerts.yml"
@@ -198,6 +203,7 @@ def test_group_and_client_metrics_have_plausible_values(prometheus: Prometheus) 
         eventually(query, partial(prometheus.query, query))
 
 
+@pytest.mark.default(failure="monitoring")
 def test_alerts_fire_only_after_a_node_is_killed(cluster: Cluster, prometheus: Prometheus) -> None:
 
     def firing() -> set[str]:

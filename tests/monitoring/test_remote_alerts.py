@@ -10,7 +10,13 @@ import pytest
 
 from prerequisites import program
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("monitoring", area="ops"),
+    pytest.mark.default,
+    pytest.mark.needs("prometheus"),
+    pytest.mark.no_server,
+    pytest.mark.chronik_only,
+]
 
 ALERTS = Path(__file__).parents[2] / "docs/monitoring/alerts.yml"
 # One sample per minute, for 30 minutes, in promtool's notation: start, step and count. A quiet partition waits for its

@@ -9,7 +9,15 @@ from pathlib import Path
 import pytest
 from installed_root import run_in_new_root
 
-from prerequisites import CACHE, ROOT, installed, program
+from prerequisites import CACHE, ROOT, program
+
+pytestmark = [
+    pytest.mark.suite("packages", area="ops"),
+    pytest.mark.long,
+    pytest.mark.needs("packaging", "iproute2", "kcat"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 ROUND_TRIP = """
 chronik topic create orders
@@ -81,11 +89,6 @@ def test_tarball_serves_a_client_and_its_commented_settings_are_valid(packages: 
         chronik-server client-properties --config /etc/chronik/chronik.toml | grep security.protocol
     """
     assert "security.protocol=SASL_PLAINTEXT" in run_in_new_root(tmp_path, packages, script)
-
-
-def test_release_workflow_passes_actionlint() -> None:
-    actionlint = installed(CACHE / "actionlint/bin/actionlint", "actionlint")
-    subprocess.run([actionlint, ROOT / ".github/workflows/release.yml"], cwd=ROOT, check=True)
 
 
 @pytest.mark.timeout(7200)

@@ -12,7 +12,12 @@ from api_samples import LONG_SESSION_MS, Population
 from cluster import Cluster, eventually
 from schema_codec import Schemas, error_codes
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("protocol", area="clients"),
+    pytest.mark.default,
+    pytest.mark.needs("kafka"),
+    pytest.mark.chronik_only,
+]
 
 SETTINGS = {
     "CHRONIK_CLUSTER_SECRET": "a secret that only this test uses",

@@ -11,7 +11,13 @@ from cluster import eventually
 from daemon import Chronik, Daemon, Kafka
 from schema_codec import Message, Schemas, error_codes
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("protocol", area="clients"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 TOPIC, BROKER, GROUP = 2, 4, 32
 RESOURCES = [(BROKER, "1"), (BROKER, ""), (GROUP, "readers"), (TOPIC, "orders")]

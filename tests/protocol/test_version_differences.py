@@ -33,16 +33,21 @@ SOFTWARE = {"ClientSoftwareName": "tests", "ClientSoftwareVersion": "1"}
 OTHER_ID = "b3RoZXItY2x1c3Rlci1pZA"
 TRANSACTION_KEY_TYPE, SHARE_KEY_TYPE = 1, 2
 
-pytestmark = pytest.mark.broker_configs(
-    {
-        "offsets.topic.num.partitions": "1",
-        "transaction.state.log.num.partitions": "1",
-        "group.initial.rebalance.delay.ms": "0",
-        "group.consumer.assignment.interval.ms": "0",
-        "group.consumer.session.timeout.ms": str(LONG_TIMEOUT_MS),
-        "group.consumer.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
-    }
-)
+pytestmark = [
+    pytest.mark.suite("protocol", area="clients"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.broker_configs(
+        {
+            "offsets.topic.num.partitions": "1",
+            "transaction.state.log.num.partitions": "1",
+            "group.initial.rebalance.delay.ms": "0",
+            "group.consumer.assignment.interval.ms": "0",
+            "group.consumer.session.timeout.ms": str(LONG_TIMEOUT_MS),
+            "group.consumer.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
+        }
+    ),
+]
 
 
 class Client:

@@ -14,6 +14,13 @@ from s3_server import S3Server
 
 from cluster import eventually
 
+pytestmark = [
+    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "minio"),
+    pytest.mark.chronik_only,
+]
+
 NewSite = Callable[..., Site]
 
 HOUR_MS = 3_600_000
@@ -105,6 +112,7 @@ def test_topic_deleted_while_its_replica_is_down_leaves_no_objects(site: Site) -
         topic.verify()
 
 
+@pytest.mark.default(failure="retention")
 def test_denied_uploads_keep_retained_records_and_free_expired_ones(site: Site, proxy: S3Proxy) -> None:
     """KAFKA-19952"""
     topic = site.new_topic()

@@ -14,6 +14,12 @@ from daemon import Daemon
 from data import topic_name
 from schema_codec import Message, Schemas
 
+pytestmark = [
+    pytest.mark.suite("remote-topics", area="remote"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", kafka=["tiered-storage"]),
+]
+
 NewTopic = Callable[..., RemoteTopic]
 
 INVALID = {

@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from brokers import Error
 from remote_site import Site
 from remote_storage import S3Prefix
@@ -13,6 +14,14 @@ from remote_topic import MIB, TIERED, UNTIERED, RemoteTopic, fetch
 from s3_server import S3Server
 
 from cluster import eventually
+
+pytestmark = [
+    pytest.mark.suite("remote-lifecycle", area="remote", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "minio"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
 
 MEMORY_BYTES = 256 * MIB
 CONSUMERS, PARTITIONS = 200, 4

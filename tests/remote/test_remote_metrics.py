@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import pytest
 from brokers import await_value
 from remote_site import Site
 from remote_topic import MIB, UNTIERED
 from s3_proxy import S3Proxy
 
 from cluster import eventually
+
+pytestmark = [
+    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "minio"),
+    pytest.mark.chronik_only,
+]
 
 LAG_BYTES, LAG_SECONDS = "chronik_remote_upload_lag_bytes", "chronik_remote_upload_lag_seconds"
 CHECKPOINT_AGE = "chronik_remote_checkpoint_age_seconds"

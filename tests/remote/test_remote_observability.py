@@ -17,7 +17,12 @@ from remote_topic import MIB, UNTIERED
 from checks import expect
 from cluster import Cluster
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "minio"),
+    pytest.mark.chronik_only,
+]
 
 # The console is on by default, because only this machine reaches the port.
 LOCAL_HTTP = {"http.bind": "127.0.0.1"}

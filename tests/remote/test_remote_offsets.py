@@ -25,6 +25,12 @@ from workload import read_all
 from checks import expect
 from cluster import eventually
 
+pytestmark = [
+    pytest.mark.suite("remote-topics", area="remote"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", kafka=["tiered-storage"]),
+]
+
 NewTopic = Callable[..., RemoteTopic]
 
 
@@ -104,6 +110,7 @@ def test_delete_records_moves_the_start_within_the_remote_tier(new_topic: NewTop
     topic.verify(start)
 
 
+@pytest.mark.default(normal="tiered-storage")
 def test_consumer_reads_across_both_tiers(single: Brokers, new_topic: NewTopic) -> None:
     topic = new_topic(partitions=2)
     for partition in topic.partitions:

@@ -29,6 +29,13 @@ from checks import expect
 from cluster import eventually
 from data import topic_name
 
+pytestmark = [
+    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "minio"),
+    pytest.mark.chronik_only,
+]
+
 
 @pytest.fixture
 def topic(site: Site) -> RemoteTopic:
@@ -148,6 +155,7 @@ def test_corrupt_block_is_never_returned(proxy: S3Proxy, topic: RemoteTopic) -> 
     topic.verify()
 
 
+@pytest.mark.default(failure="tiered-storage")
 def test_consumer_keeps_its_position_through_a_bucket_outage(site: Site, proxy: S3Proxy, topic: RemoteTopic) -> None:
     settings = {"bootstrap.servers": site.bootstrap, "group.id": "unused", "enable.auto.commit": False}
     consumer = Consumer(settings | {"auto.offset.reset": "latest"})

@@ -12,6 +12,13 @@ import wire
 from cluster import eventually
 from schema_codec import Message
 
+pytestmark = [
+    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "minio"),
+    pytest.mark.chronik_only,
+]
+
 
 def end_of_epoch(topic: RemoteTopic, epoch: int) -> tuple[int, int]:
     """Return the epoch and the end offset of an OffsetForLeaderEpoch response."""

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import pytest
 from brokers import EARLIEST, GROUP_KEY, LATEST, TOPIC_RESOURCE, Brokers, Error, await_value, error_code
 from confluent_kafka import Consumer, KafkaException, Producer
 from remote_site import ONLY_FLUSHES, RETAINED, Site
@@ -23,6 +24,13 @@ import security
 from checks import expect
 from cluster import eventually
 from schema_codec import Message
+
+pytestmark = [
+    pytest.mark.suite("remote-lifecycle", area="remote", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "minio"),
+    pytest.mark.chronik_only,
+]
 
 NewSite = Callable[..., Site]
 
@@ -240,6 +248,7 @@ def test_three_nodes_erased_under_transactional_load_are_restored_onto_one(new_s
     await_value("records after a new transaction", lambda: read(restored, topics[0]), written)
 
 
+@pytest.mark.default(normal="restore")
 def test_restore_after_a_flush_is_exact_and_can_be_repeated(new_site: NewSite, directory: Directory) -> None:
     # Only the flush uploads the active segments.
     configs = RETAINED | {"remote.upload.interval.ms": "3600000"}
@@ -308,6 +317,7 @@ def test_flush_fails_while_the_bucket_does(new_site: NewSite, prefix: S3Prefix, 
     assert site.objects(topic)[-1].end_offset == BATCH_RECORDS
 
 
+@pytest.mark.default(failure="restore")
 def test_restore_refuses_a_running_cluster_a_wrong_id_and_an_empty_location(
     new_site: NewSite, prefix: S3Prefix, directory: Directory
 ) -> None:

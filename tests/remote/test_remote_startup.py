@@ -18,6 +18,13 @@ from s3_server import ACCESS_KEY, BUCKET, SECRET_KEY
 from cluster import eventually
 from log_messages import LOGS_NOT_CLOSED, SHUTDOWN_BLOCKED
 
+pytestmark = [
+    pytest.mark.suite("remote-lifecycle", area="remote", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "minio"),
+    pytest.mark.chronik_only,
+]
+
 NewSite = Callable[..., Site]
 
 WRONG_SECRET = "a-wrong-secret-key"

@@ -27,7 +27,12 @@ from cluster import Cluster, eventually, grow_topic
 from daemon import Chronik
 from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, SECRET, authenticate, await_line, sized
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("openssl", "kcat", "kafka"),
+    pytest.mark.chronik_only,
+]
 
 SETTINGS = {
     "CHRONIK_CLUSTER_SECRET": SECRET,
@@ -148,6 +153,7 @@ def send_and_close(address: str, data: bytes) -> bytes:
     return received
 
 
+@pytest.mark.default(failure="sasl")
 def test_malformed_sasl_exchanges_never_authenticate(binary: Path, rounds: int) -> None:
     rng = random.Random(1)
     with security.certificate_authority() as directory:
@@ -191,6 +197,7 @@ def test_malformed_sasl_exchanges_never_authenticate(binary: Path, rounds: int) 
                 expect("authentication afterwards", authenticate(connection, "admin", PASSWORD), 0)
 
 
+@pytest.mark.default(failure="tls")
 def test_malformed_tls_handshakes_do_not_harm_a_cluster(binary: Path, rounds: int) -> None:
     """Covers client TLS, and node handshakes on both ports. `Cluster` searches the logs for panics."""
     rng = random.Random(2)
@@ -290,6 +297,7 @@ def test_security_stays_off_once_it_is_disabled(binary: Path) -> None:
                 )
 
 
+@pytest.mark.default(normal="tls")
 def test_client_certificate_replaces_a_password(binary: Path) -> None:
     with (
         security.certificate_authority("server", "alice") as directory,

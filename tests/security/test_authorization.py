@@ -18,7 +18,12 @@ from checks import expect
 from cluster import Cluster, create_topics, eventually, metadata
 from daemon import Chronik
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("rights", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("openssl", "kafka"),
+    pytest.mark.chronik_only,
+]
 
 ACLS = "org.apache.kafka.tools.AclCommand"
 PRODUCER = "org.apache.kafka.tools.ConsoleProducer"
@@ -80,6 +85,7 @@ def tools(binary: Path, kafka_libs: Path, tmp_path: Path) -> Iterator[AclTools]:
         tools.broker.kill()
 
 
+@pytest.mark.default(normal="acls", failure="acls")
 def test_acls_set_with_kafka_acls_are_enforced(tools: AclTools) -> None:
     """A super user creates the first ACL, and a producer needs only Write on its topic."""
     expect("no ACL", "(principal=" in tools.acls("--list"), False)
@@ -117,6 +123,7 @@ def kafka_configs(kafka_libs: Path, open_broker: Chronik) -> Callable[..., str]:
     return partial(kafka_tools.run, kafka_libs, kafka_tools.CONFIGS, open_broker.bootstrap)
 
 
+@pytest.mark.default(normal="quotas")
 def test_quotas_are_managed_with_kafka_configs(kafka_configs: Callable[..., str]) -> None:
     """Covers users, clients and IP addresses, by name and as defaults."""
     for kind, name, quota in [
@@ -133,6 +140,7 @@ def test_quotas_are_managed_with_kafka_configs(kafka_configs: Callable[..., str]
     expect("removed", "consumer_byte_rate" in described, False)
 
 
+@pytest.mark.default(failure="quotas")
 def test_client_that_ignores_the_throttle_time_is_limited_anyway(
     open_broker: Chronik, kafka_configs: Callable[..., str]
 ) -> None:

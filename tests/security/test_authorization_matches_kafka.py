@@ -9,7 +9,15 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+import pytest
 from secured_brokers import SecuredChronik, SecuredKafka
+
+pytestmark = [
+    pytest.mark.suite("rights", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("openssl", "kafka"),
+    pytest.mark.heavy,
+]
 
 
 def test_responses_match_kafka_for_each_acl(binary: Path, kafka_libs: Path, is_long: bool, tmp_path: Path) -> None:

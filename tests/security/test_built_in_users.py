@@ -18,7 +18,12 @@ import wire
 from cluster import Cluster, eventually
 from security import JAAS, PASSWORD, SECRET, await_ready, broker, create_acl, start_cluster
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("sasl-listeners", area="ops"),
+    pytest.mark.full,
+    pytest.mark.needs("openssl"),
+    pytest.mark.chronik_only,
+]
 
 CLUSTER_AUTHORIZATION_FAILED = 31
 

@@ -16,7 +16,12 @@ from checks import expect
 from cluster import eventually
 from security import PASSWORD, broker, certificate_authority
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("openssl", "kcat", "kafka"),
+    pytest.mark.chronik_only,
+]
 
 
 def is_written(address: str, token: Callable[[], tuple[str, float]], value: str) -> bool:
@@ -45,6 +50,7 @@ def is_written(address: str, token: Callable[[], tuple[str, float]], value: str)
     return True
 
 
+@pytest.mark.default(normal="oauthbearer", failure="oauthbearer")
 def test_tokens_are_accepted_once_the_issuer_is_reachable(binary: Path) -> None:
     with certificate_authority("server") as directory:
         issuer = Issuer(directory)

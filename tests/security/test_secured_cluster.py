@@ -20,7 +20,12 @@ from checks import expect
 from cluster import Cluster, Node, eventually, metadata
 from security import SECRET, await_ready
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("openssl", "kcat", "kafka"),
+    pytest.mark.chronik_only,
+]
 
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3"}
 PARTITIONS = 3
@@ -107,6 +112,7 @@ def assert_start_fails(node: Node, pattern: str) -> None:
     expect(f"{pattern!r} in {log[-400:]!r}", re.search(pattern, log) is not None, True)
 
 
+@pytest.mark.default(normal="sasl")
 def test_cluster_secured_by_one_secret_survives_a_controller_kill(binary: Path) -> None:
     secret = {"CHRONIK_CLUSTER_SECRET": SECRET}
     with three_nodes(binary, secret) as cluster:

@@ -30,7 +30,14 @@ from cluster import eventually
 from daemon import Chronik
 from security import JAAS, PASSWORD, authentication_count, broker, certificate_authority, java_sasl_properties
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs(
+        "openssl", "kcat", "kafka", "kafka-python-2.0.2", "kafkajs", "go", "rskafka", long=["rskafka-tls"]
+    ),
+    pytest.mark.chronik_only,
+]
 
 SOURCES = Path(__file__).parent.parent / "clients"
 PYTHON_CLIENTS = ["confluent-kafka", "kafka-python", "kafka-python-2.0.2", "aiokafka"]

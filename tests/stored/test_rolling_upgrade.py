@@ -1,7 +1,4 @@
-"""Rolling upgrades from a released build (`CHRONIK_OLD_BINARY`) to the current one.
-
-Without `CHRONIK_OLD_BINARY`, these tests run only with `--long`, for which `scripts/test` builds the last release.
-"""
+"""Rolling upgrades to the current build from the last release, or from `CHRONIK_OLD_BINARY`."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 from security import CREATE_ACLS, PASSWORD, SECRET, authenticate, await_ready, create_acl, start_cluster
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [pytest.mark.suite("cluster-upgrade", area="upgrade"), pytest.mark.full, pytest.mark.chronik_only]
 
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3"}
 PARTITIONS = 6
@@ -151,9 +148,12 @@ def test_acls_are_rejected_until_the_last_node_is_upgraded(old_binary: Path, bin
         upgrade.check("when all nodes are upgraded")
 
 
-def test_consumer_groups_wait_for_the_last_node_so_that_others_can_roll_back(old_binary: Path, binary: Path) -> None:
+@pytest.mark.long
+def test_consumer_groups_wait_for_the_last_node_so_that_others_can_roll_back(
+    release_2_binary: Path, binary: Path
+) -> None:
     """The old build is one before format 5."""
-    old, new = old_binary, binary
+    old, new = release_2_binary, binary
 
     def set_config(node: Node) -> int:
         return set_group_config(node.bootstrap, "readers", "consumer.session.timeout.ms", "50000")

@@ -9,6 +9,8 @@ import pytest
 
 from prerequisites import ROOT
 
+pytestmark = [pytest.mark.suite("scripts", area="lint"), pytest.mark.default, pytest.mark.no_server]
+
 
 @pytest.fixture(autouse=True)
 def in_repository_root(monkeypatch: pytest.MonkeyPatch) -> None:

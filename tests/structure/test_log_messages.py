@@ -9,6 +9,8 @@ import pytest
 import log_messages
 from prerequisites import ROOT
 
+pytestmark = [pytest.mark.suite("scripts", area="lint"), pytest.mark.default, pytest.mark.no_server]
+
 # Matches comments and character literals too, so that a quote inside one does not start a string.
 TOKEN = re.compile(r"""//[^\n]*|'(?:[^'\\]|\\.)'|"((?:[^"\\]|\\.)*)\"""", re.DOTALL)
 LINE_CONTINUATION = re.compile(r"\\\n\s*")

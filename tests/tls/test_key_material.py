@@ -21,6 +21,13 @@ import wire
 from cluster import eventually
 from daemon import Chronik, Daemon, Kafka
 
+pytestmark = [
+    pytest.mark.suite("tls", area="ops"),
+    pytest.mark.long,
+    pytest.mark.needs("openssl", "kafka"),
+    pytest.mark.heavy,
+]
+
 TOPIC = "visible-to-super-users"
 TIMEOUTS = {"request.timeout.ms": "60000", "default.api.timeout.ms": "60000"}
 

@@ -5,6 +5,15 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+import pytest
+
+pytestmark = [
+    pytest.mark.suite("tls", area="ops"),
+    pytest.mark.long,
+    pytest.mark.needs("openssl", "kafka"),
+    pytest.mark.heavy,
+]
+
 HERE = Path(__file__).parent
 TABLE = HERE.parent.parent / "crates/chronik-net/tests/data/principal_rules.tsv"
 

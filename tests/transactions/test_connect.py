@@ -11,11 +11,19 @@ import json
 from contextlib import closing
 from typing import Any
 
+import pytest
 from pipeline import Pipeline
 from ports import free_port
 from readers import TIMEOUT_S
 
 import prerequisites
+
+pytestmark = [
+    pytest.mark.suite("transactions-connect", area="transactions"),
+    pytest.mark.long,
+    pytest.mark.needs("connect"),
+    pytest.mark.heavy,
+]
 
 WORKER = "org.apache.kafka.connect.cli.ConnectDistributed"
 BYTES = "org.apache.kafka.connect.converters.ByteArrayConverter"

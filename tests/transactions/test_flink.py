@@ -15,6 +15,13 @@ from pipeline import Pipeline
 
 import prerequisites
 
+pytestmark = [
+    pytest.mark.suite("transactions-flink", area="transactions"),
+    pytest.mark.long,
+    pytest.mark.needs("flink"),
+    pytest.mark.heavy,
+]
+
 JOB = Path(__file__).parents[1] / "clients/java/flink/Copy.java"
 
 

@@ -31,6 +31,13 @@ from cluster import Cluster, Node, eventually
 from data import topic_name
 from kafka_cluster import KafkaCluster, KafkaNode
 
+pytestmark = [
+    pytest.mark.suite("transactions-failover", area="transactions"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.heavy,
+]
+
 KILL_COUNT = 2 * int(os.environ.get("KILL_ROUNDS", "2"))
 CONFIGS = {
     "min.insync.replicas": "2",
@@ -274,6 +281,7 @@ def cluster(request: pytest.FixtureRequest, is_kafka: bool, kafka_libs: Path) ->
     return Cluster(request.getfixturevalue("binary"), settings=settings)
 
 
+@pytest.mark.default(failure="transactions")
 def test_each_record_is_copied_exactly_once_while_nodes_are_killed(
     kafka_libs: Path, cluster: Cluster | KafkaCluster
 ) -> None:

@@ -6,6 +6,9 @@
 # The first version of pip that can install into another environment.
 PIP_VERSION_MIN=22.3
 
+CONDA_PYTHON=$CACHE/conda-python/bin/python
+install_conda_python() { install_conda conda-python pip python=3.11; }
+
 # Prints the source of pip. Distributions package pip and ensurepip separately from Python, so both may be missing.
 pip_source() {
     if is_at_least "$(version_of python3 -c 'import pip; print(pip.__version__)')" $PIP_VERSION_MIN; then
@@ -24,7 +27,7 @@ install_pip() (
     touch "$CACHE/pip/installed"
 )
 
-# Creates .cache/venv/NAME with the packages of a requirements file: install_venv NAME FILE
+# Creates .cache/venv/NAME with the packages of a requirements file: install_venv NAME FILE [PYTHON]
 install_venv() (
     local venv=$CACHE/venv/$1 python=python3 stamp
     tests_need python
@@ -36,16 +39,26 @@ install_venv() (
             python=$CACHE/pip/bin/python
             ;;
         conda)
-            install_conda conda-pip pip "python=$PYTHON_VERSION_MIN"
-            python=$CACHE/conda-pip/bin/python
+            install_conda_python
+            python=$CONDA_PYTHON
             ;;
     esac
     begin "$stamp" "venv-$1" python
     rm -rf "$venv"
-    python3 -m venv --without-pip "$venv"
+    "${3:-python3}" -m venv --without-pip "$venv"
     "$python" -m pip --python "$venv/bin/python" install --quiet --disable-pip-version-check --requirement "$2"
     touch "$stamp"
 )
+
+# kafka-python 2.0.2 cannot be imported from Python 3.12 on.
+install_old_kafka_python() {
+    local python=python3
+    if is_at_least "$(version_of python3 -V)" 3.12; then
+        install_conda_python
+        python=$CONDA_PYTHON
+    fi
+    install_venv kafka-python-2.0.2 tests/clients/kafka-python/requirements-2.0.2.txt "$python"
+}
 
 # Java
 
@@ -116,18 +129,21 @@ build_rskafka_suite() (
     touch "$stamp" "$stamp$feature"
 )
 
-# Builds the server of OLD_COMMIT to .cache/old/target/debug/chronik-server, for upgrade tests.
-build_old_binary() (
-    local old=$CACHE/old commit
-    if [ -n "${CHRONIK_OLD_BINARY:-}" ]; then exit 0; fi
-    commit=$(git rev-parse --verify "$OLD_COMMIT^{commit}" 2>/dev/null) || commit=unknown
-    begin "$old/target/installed-$commit" old-binary rust cc git old-commit
+build_old_binary() {
+    if [ -z "${CHRONIK_OLD_BINARY:-}" ]; then build_release old-binary "$OLD_COMMIT"; fi
+}
+
+# Builds an earlier server to .cache/NAME/target/debug/chronik-server, for upgrade tests: build_release NAME COMMIT
+build_release() (
+    local old=$CACHE/$1 commit
+    commit=$(git rev-parse --verify "$2^{commit}" 2>/dev/null) || commit=unknown
+    begin "$old/target/installed-$commit" "$1" rust cc git "commit:$2"
     rm -rf "$old/source" "$old"/target/installed-*
     mkdir -p "$old/source"
     # Cargo detects changes by modification time, so the files must be newer than the build of another commit.
     git archive "$commit" | tar --extract --touch --directory "$old/source"
     cd "$old/source" || exit
-    cargo build --quiet --locked --bin chronik-server --target-dir "$old/target"
+    CARGO_INCREMENTAL=0 cargo build --quiet --locked --bin chronik-server --target-dir "$old/target"
     touch "$old/target/installed-$commit"
 )
 

@@ -52,12 +52,13 @@ check_jdk() {
     if machine_has java; then check_program javac "$remedy"; fi
 }
 
-check_old_commit() {
-    if ! machine_has git || git cat-file -e "$OLD_COMMIT^{commit}" 2>/dev/null; then return; fi
+# check_commit COMMIT
+check_commit() {
+    if ! machine_has git || git cat-file -e "$1^{commit}" 2>/dev/null; then return; fi
     if [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" = true ]; then
-        echo "this shallow clone lacks commit $OLD_COMMIT; run 'git fetch --unshallow', or set CHRONIK_OLD_BINARY"
+        echo "this shallow clone lacks commit $1; run 'git fetch --unshallow'"
     else
-        echo "this checkout lacks commit $OLD_COMMIT; use a full Git clone, or set OLD_COMMIT or CHRONIK_OLD_BINARY"
+        echo "this checkout lacks commit $1; use a full Git clone"
     fi
 }
 
@@ -88,7 +89,7 @@ check_toolchain() {
             ;;
         micromamba) check_program micromamba "install it as https://mamba.readthedocs.io describes, and add it to PATH" ;;
         flock) check_program flock "$(from_distribution util-linux)" ;;
-        old-commit) check_old_commit ;;
+        commit:*) check_commit "${1#*:}" ;;
         apt:*) check_apt "${1#*:}" ;;
         system:*) can_install_system_wide || echo "${1#*:} is not installed; as root, $(from_distribution "${1#*:}")" ;;
         *) echo "toolchain '$1' has no check in ${BASH_SOURCE[0]}" ;;

@@ -16,7 +16,11 @@ from aiokafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitio
 from aiokafka.errors import CommitFailedError, IllegalStateError
 from group_scenarios import GROUP_CONFIGS, GroupTests, Position
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("groups-aiokafka", area="groups"),
+    pytest.mark.full,
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 
 ASSIGNORS = {"roundrobin": RoundRobinPartitionAssignor, "sticky": StickyPartitionAssignor}
 TIMEOUT_S = 60.0

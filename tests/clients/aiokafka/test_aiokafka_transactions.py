@@ -12,7 +12,11 @@ import wire
 from checks import expect
 from data import topic_name
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("transactions-aiokafka", area="transactions"),
+    pytest.mark.full,
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 
 TIMEOUT_S = 180
 VALUES = [f"record {number}".encode() for number in range(8)]

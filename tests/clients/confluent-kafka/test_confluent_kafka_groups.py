@@ -11,7 +11,11 @@ from group_scenarios import GROUP_CONFIGS, GroupTests, Position
 
 from data import Record
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("groups-confluent-kafka", area="groups"),
+    pytest.mark.full,
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 
 
 class ConfluentMember:

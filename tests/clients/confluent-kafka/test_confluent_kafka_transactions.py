@@ -14,6 +14,8 @@ from confluent_kafka_adapter import TIMEOUT_S, Confluent, translate_errors
 from checks import expect
 from data import topic_name
 
+pytestmark = [pytest.mark.suite("transactions-confluent-kafka", area="transactions"), pytest.mark.full]
+
 PARTITIONS = 3
 
 
@@ -136,6 +138,7 @@ def test_new_producer_fences_the_old_one(bootstrap: str, admin: Confluent) -> No
     expect("read", read_all(bootstrap, topic, "read_committed"), Counter({b"newer": 1}))
 
 
+@pytest.mark.default(normal="transactions")
 def test_consume_transform_produce_is_exactly_once(bootstrap: str, admin: Confluent) -> None:
     """Each transaction copies records and commits their offsets. Every fourth transaction is aborted."""
     source, target, group = new_topic(admin, "source"), new_topic(admin, "target"), topic_name("copiers")

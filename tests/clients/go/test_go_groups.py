@@ -8,7 +8,12 @@ from group_scenarios import GROUP_CONFIGS
 
 from prerequisites import go_suite
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("groups-go", area="groups"),
+    pytest.mark.full,
+    pytest.mark.needs("go"),
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 TESTS = [
     "franz_group_range",
     "franz_group_roundrobin",

@@ -8,7 +8,12 @@ from group_scenarios import GROUP_CONFIGS
 
 from prerequisites import go_suite
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("transactions-go", area="transactions"),
+    pytest.mark.full,
+    pytest.mark.needs("go"),
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 TESTS = [
     "franz_transactions",
     "franz_consume_transform_produce",

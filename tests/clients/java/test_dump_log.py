@@ -12,6 +12,8 @@ import wire
 from checks import expect
 from daemon import Daemon
 
+pytestmark = [pytest.mark.suite("dump-log", area="clients"), pytest.mark.full, pytest.mark.needs("kafka")]
+
 # Compaction leaves gaps between offsets, which the tool reports as errors.
 SUITES_WITH_COMPACTION = ("log-compaction-tester", "groups-")
 
@@ -30,6 +32,7 @@ def test_log_of_a_new_topic_is_valid(new_broker: Callable[[Path], Daemon], tmp_p
     assert dumplog.check([broker.data_dir]) == []
 
 
+@pytest.mark.last
 def test_logs_written_by_other_suites_are_valid(pytestconfig: pytest.Config) -> None:
     """scripts/test gives all suites a `--keep-data` prefix in the same directory, and runs this suite last."""
     prefix = pytestconfig.getoption("keep_data")

@@ -14,7 +14,12 @@ from java_tools import Tools, assert_matches
 
 from checks import expect
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("groups-java-tools", area="groups"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 
 
 def filled(tools: Tools, purpose: str, count: int) -> str:

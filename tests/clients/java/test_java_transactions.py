@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import time
 
+import pytest
 from java_tools import Tools, assert_matches
 
 import kafka_tools
@@ -12,6 +13,12 @@ import wire
 from checks import expect
 from cluster import eventually
 from daemon import Daemon
+
+pytestmark = [
+    pytest.mark.suite("transactions-java-tools", area="transactions"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+]
 
 # The attribute of a batch that belongs to a transaction.
 TRANSACTIONAL = 0x10

@@ -15,14 +15,20 @@ import pytest
 from scenarios import CODECS
 
 # Small segments and a tiny dirty ratio give the cleaner plenty to do while the tool waits.
-pytestmark = pytest.mark.broker_configs(
-    {
-        "log.segment.bytes": "1048576",
-        "log.cleaner.backoff.ms": "200",
-        "log.cleaner.min.cleanable.ratio": "0.01",
-        "log.cleaner.delete.retention.ms": "1000",
-    }
-)
+pytestmark = [
+    pytest.mark.suite("log-compaction-tester", area="clients"),
+    pytest.mark.full,
+    pytest.mark.needs("kafka"),
+    pytest.mark.heavy,
+    pytest.mark.broker_configs(
+        {
+            "log.segment.bytes": "1048576",
+            "log.cleaner.backoff.ms": "200",
+            "log.cleaner.min.cleanable.ratio": "0.01",
+            "log.cleaner.delete.retention.ms": "1000",
+        }
+    ),
+]
 REDUCTION_PERCENT_MIN = 20
 
 

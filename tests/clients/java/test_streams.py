@@ -11,9 +11,18 @@ import tempfile
 import time
 from pathlib import Path
 
+import pytest
+
 import wire
 from kafka_tools import JAVA
 from prerequisites import jars
+
+pytestmark = [
+    pytest.mark.suite("transactions-streams", area="transactions"),
+    pytest.mark.long,
+    pytest.mark.needs("streams"),
+    pytest.mark.heavy,
+]
 
 SMOKE_TEST = "org.apache.kafka.streams.tests.StreamsSmokeTest"
 # The topics that the driver writes to and reads from.

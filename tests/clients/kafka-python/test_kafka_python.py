@@ -8,6 +8,12 @@ from kafka_python_adapter import KafkaPython
 from config_scenarios import ConfigTests
 from scenarios import ClientTests
 
+pytestmark = [
+    pytest.mark.suite("kafka-python", area="clients"),
+    pytest.mark.default(normal="produce-and-fetch topic-configs"),
+    pytest.mark.also_in("kafka-python-2.0.2"),
+]
+
 
 @pytest.fixture(scope="module")
 def client(bootstrap: str) -> KafkaPython:

@@ -17,7 +17,11 @@ from kafka_python_adapter import OLD, KafkaPython
 from data import Record
 from kafka_python_join import resume_join
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("groups-kafka-python", area="groups"),
+    pytest.mark.full,
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 
 PARTITIONS_MOVED = (CommitFailedError, IllegalGenerationError, RebalanceInProgressError, UnknownMemberIdError)
 

@@ -12,7 +12,11 @@ from checks import expect
 from cluster import eventually
 from data import topic_name
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("transactions-kafka-python", area="transactions"),
+    pytest.mark.full,
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 
 TIMEOUT_S = 60
 

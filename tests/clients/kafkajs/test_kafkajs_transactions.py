@@ -8,7 +8,12 @@ from group_scenarios import GROUP_CONFIGS
 
 from prerequisites import kafkajs
 
-pytestmark = pytest.mark.broker_configs(GROUP_CONFIGS)
+pytestmark = [
+    pytest.mark.suite("transactions-kafkajs", area="transactions"),
+    pytest.mark.full,
+    pytest.mark.needs("kafkajs"),
+    pytest.mark.broker_configs(GROUP_CONFIGS),
+]
 TESTS = ["commits_and_aborts"]
 
 

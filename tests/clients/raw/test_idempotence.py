@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from checks import expect
 from data import topic_name
 from wire import INIT_PRODUCER_ID, Connection, batch, fetch, i32, new_topic, produce, string
+
+pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
 
 OUT_OF_ORDER_SEQUENCE, DUPLICATE_SEQUENCE, INVALID_PRODUCER_EPOCH = 45, 46, 47
 
@@ -34,6 +38,7 @@ def test_producer_ids_are_unique(bootstrap: str) -> None:
     expect("different ids", len(seen), 50)
 
 
+@pytest.mark.default(failure="idempotence")
 def test_duplicates_are_ignored_and_sequence_gaps_rejected(bootstrap: str) -> None:
     topic = topic_name("raw-sequences")
     with Connection(bootstrap) as connection:

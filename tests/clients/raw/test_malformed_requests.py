@@ -8,6 +8,8 @@ import random
 import socket
 import time
 
+import pytest
+
 from checks import expect
 from data import topic_name
 from wire import (
@@ -37,6 +39,8 @@ from wire import (
     uvarint,
     varint,
 )
+
+pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
 
 INT32_MAX = 0x7FFF_FFFF
 
@@ -207,6 +211,7 @@ def test_pipelined_responses_keep_request_order(bootstrap: str) -> None:
         expect("correlation ids", [connection.receive().i32() for _ in sent], sent)
 
 
+@pytest.mark.default(failure="client-limits")
 def test_client_that_never_reads_does_not_block_others(bootstrap: str) -> None:
     topic, batch_count = topic_name("raw-unread"), 20
     large, small = batch(b"x" * 500_000).encode(), batch(b"small").encode()
@@ -231,6 +236,7 @@ def test_client_that_never_reads_does_not_block_others(bootstrap: str) -> None:
         expect("responses of the stalled connection", [stalled.receive().i32() for _ in range(5)], sent[:5])
 
 
+@pytest.mark.default(normal="client-limits")
 def test_broker_serves_500_connections(bootstrap: str) -> None:
     connections = [Connection(bootstrap) for _ in range(500)]
     try:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 import wire
 from checks import expect
 from data import topic_name
 from scenarios import eventually
 from wire import CREATE_TOPICS, DELETE_TOPICS, Connection, array, i8, i16, i32, string
+
+pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
 
 DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS = 32, 44
 wire.FIRST_FLEXIBLE |= {DESCRIBE_CONFIGS: 4, INCREMENTAL_ALTER_CONFIGS: 1}

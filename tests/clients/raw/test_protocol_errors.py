@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 import uuid
 
+import pytest
+
 from checks import expect
 from data import topic_name
 from wire import (
@@ -37,6 +39,8 @@ from wire import (
     string,
     uvarint,
 )
+
+pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.default(failure="produce-and-fetch")]
 
 CREATE_PARTITIONS, ELECT_LEADERS = 37, 43
 OFFSET_OUT_OF_RANGE, CORRUPT_MESSAGE, UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT = 1, 2, 3, 7

@@ -10,6 +10,7 @@ import struct
 import time
 from dataclasses import replace
 
+import pytest
 from record_helpers import CODECS, GOOD, produce_v8, topic_with
 
 from checks import expect
@@ -32,6 +33,8 @@ from wire import (
     string,
     varint,
 )
+
+pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
 
 UNKNOWN_SERVER_ERROR, MESSAGE_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD = -1, 10, 32, 87
 

@@ -20,6 +20,13 @@ from share_load import CLIENTS, PERIOD, REJECTED_REMAINDER, Load
 
 from cluster import eventually
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+    pytest.mark.heavy,
+]
+
 GROUPS = [
     pytest.param(CLIENTS, id="mixed"),
     *(pytest.param((name,) * 3, id=name, marks=pytest.mark.long) for name in CLIENTS),

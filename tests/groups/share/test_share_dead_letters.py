@@ -24,6 +24,12 @@ from share_session import ACCEPT, GAP, REJECT, RELEASE, deliveries
 import wire
 from data import topic_name
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 COPY = "errors.deadletterqueue.copy.record.enable"
 REJECTED = "Offset rejected by client."
 EXHAUSTED = "Offset delivery count exceeded the threshold."
@@ -50,6 +56,7 @@ def reject_and_await_archiving(group: ShareGroup) -> None:
     assert session.available() == {}
 
 
+@pytest.mark.default(normal="dead-letters")
 def test_only_rejected_records_become_dead_letters(group: ShareGroup, topic: Topic, dlq: Topic) -> None:
     topic.produce(6)
     session = group.start({DLQ_NAME: dlq.name}).session()
@@ -104,6 +111,7 @@ def test_copying_adds_the_key_and_value(group: ShareGroup, topic: Topic, dlq: To
     assert [[key for key, _ in letter.headers if not key.startswith("__dlq.")] for letter in letters] == [[]] * 3
 
 
+@pytest.mark.default(failure="dead-letters")
 def test_record_that_is_too_large_to_copy_becomes_a_dead_letter_without_its_value(
     group: ShareGroup, topic: Topic, dlq: Topic
 ) -> None:

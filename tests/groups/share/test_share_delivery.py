@@ -26,10 +26,17 @@ from share_session import (
 import wire
 from cluster import eventually
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 WINDOW = "share.partition.max.record.locks"
 
 
 @pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.default(normal="share-groups")
 def test_only_released_records_are_delivered_again(group: ShareGroup, topic: Topic, version: int) -> None:
     values = [f"value {offset}".encode() for offset in range(8)]
     topic.append(wire.batch(*values))

@@ -35,6 +35,12 @@ from cluster import eventually
 from daemon import Daemon
 from data import topic_name
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 NewGroup = Callable[[Topic], ShareGroup]
 
 
@@ -157,6 +163,7 @@ def test_missing_dead_letter_topic_is_not_created_by_default(group: ShareGroup, 
     assert error_code(nodes.metadata(name)) == Error.UNKNOWN_TOPIC_OR_PARTITION
 
 
+@pytest.mark.default(failure="share-groups")
 def test_locks_and_members_survive_the_loss_of_their_coordinators(
     new_group: NewGroup, topic: Topic, nodes: Brokers
 ) -> None:

@@ -6,6 +6,12 @@ import pytest
 from share_history import Delivery, violations
 from share_session import ACCEPT, REJECT, RELEASE
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 # The deliveries of one record as (count, acknowledgement, time, time of confirmation), and the expected violation.
 HISTORIES: dict[str, tuple[list[tuple[int, int, int, int | None]], str | None]] = {
     "accepted": ([(1, ACCEPT, 1, 2)], None),

@@ -15,6 +15,12 @@ import wire
 from cluster import eventually
 from data import topic_name
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 HOUR_MS = 3_600_000
 
 

@@ -14,6 +14,12 @@ from cluster import eventually
 from data import topic_name
 from schema_codec import Message
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 # The broker's `group.share.heartbeat.interval.ms` and `group.share.max.size`.
 HEARTBEAT_INTERVAL_MS = 700
 MEMBERS_MAX = 4

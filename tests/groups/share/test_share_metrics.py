@@ -12,7 +12,12 @@ from share_session import ACCEPT, REJECT, RELEASE, RENEW, deliveries
 from cluster import Node
 from daemon import Daemon
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+    pytest.mark.chronik_only,
+]
 
 PREFIX = "chronik_sharegroup_"
 

@@ -9,6 +9,12 @@ from share_session import ACCEPT, REJECT, RELEASE, Session, deliveries
 
 from cluster import eventually
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 
 def consume_all(group: ShareGroup, last: int) -> None:
     """Accept the records of partition 0 in a session that then ends."""

@@ -18,7 +18,12 @@ from daemon import settings_of
 from data import topic_name
 from schema_codec import Message, Schemas
 
-pytestmark = pytest.mark.chronik_only
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+    pytest.mark.chronik_only,
+]
 
 USER, USER_PASSWORD = "alice", "her-password"
 TOPIC, GROUP = 2, 3

@@ -10,6 +10,12 @@ from share_session import ACCEPT, CLOSE, Deliveries, Fetched, Session, deliverie
 from cluster import eventually
 from schema_codec import Message
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 # The broker's `group.share.max.share.sessions`.
 SESSIONS_MAX = 12
 

@@ -9,6 +9,12 @@ from share_session import ACCEPT, REJECT, RELEASE, deliveries
 
 import wire
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 
 def initialize(group: ShareGroup, state_epoch: int, start: int) -> int:
     """Send InitializeShareGroupState, and return the error code."""

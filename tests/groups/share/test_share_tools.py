@@ -20,6 +20,12 @@ from cluster import eventually
 from daemon import Daemon
 from schema_codec import Message
 
+pytestmark = [
+    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.full,
+    pytest.mark.needs("kafka", "go"),
+]
+
 TOOLS = "org.apache.kafka.tools."
 SHARE_GROUPS = f"{TOOLS}consumer.group.ShareGroupCommand"
 SHARE_CONSUMER = f"{TOOLS}consumer.ConsoleShareConsumer"

@@ -1,0 +1,50 @@
+"""The Cargo builds that tests need. All test builds share one profile, so each crate compiles once (ADR 28)."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from prerequisites import ROOT
+
+TARGET = ROOT / (os.environ.get("CARGO_TARGET_DIR") or "target")
+# The names in `needs` markers that Cargo builds.
+BUILDS = frozenset({"server", "simulator", "rust-tests"})
+
+# `--package` would resolve other features, and compile the dependencies again. Incremental compilation only slows down
+# a build that is made for a single run.
+_TEST_BUILD = [
+    "env",
+    f"CARGO_INCREMENTAL={os.environ.get('CARGO_INCREMENTAL', '0')}",
+    f"RUSTC_WORKSPACE_WRAPPER={ROOT}/scripts/lib/compile.sh",
+    *("cargo", "test", "--workspace", "--locked", "--no-run"),
+]
+# Builds and lints every target.
+BUILD_ALL = [*_TEST_BUILD, "--all-targets"]
+# Builds the server and the simulator through two tests that run them, because tests enable features that a plain build
+# does not. chronik-bench shares a dependency with build scripts, which would differ without it.
+_BUILD_PROGRAMS = [*_TEST_BUILD, "--test=launcher", "--test=command", "--bin=chronik-bench"]
+
+
+def program(name: str, is_release: bool) -> Path:
+    """Return the path of a built program."""
+    return TARGET / ("release" if is_release else "debug") / name
+
+
+def build_commands(needs: set[str], released: set[str]) -> list[list[str]]:
+    """Return the commands that build the members of `BUILDS` among `needs`; those in `released` as release builds."""
+    tested = (needs & BUILDS) - released
+    commands = [BUILD_ALL if "rust-tests" in tested else _BUILD_PROGRAMS] if tested else []
+    return commands + [
+        ["cargo", "build", "--release", "--locked", f"--bin={name}"]
+        for need, name in (("server", "chronik-server"), ("simulator", "chronik-sim"))
+        if need in needs & released
+    ]
+
+
+def defines_test(name: str) -> bool:
+    """Return whether a crate has a function or a planted bug with this name, which may have a module path."""
+    function = re.escape(name.rpartition("::")[2])
+    definition = re.compile(rf"\bfn {function}\(| {function}: .* breaks ")
+    return any(definition.search(path.read_text()) for path in ROOT.glob("crates/**/*.rs"))

@@ -1,0 +1,64 @@
+"""Describes the collected tests, and selects them by tier and name."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field
+
+# Each tier includes those before it.
+TIERS = ("default", "full", "long")
+
+
+@dataclass
+class Case:
+    """One test, as its markers describe it."""
+
+    node_id: str
+    suite: str
+    area: str
+    tier: str
+    # Whether the tier is the test's own, instead of its module's.
+    has_own_tier: bool = False
+    # The names of all its markers.
+    markers: list[str] = field(default_factory=list)
+    # Prerequisites, and the names in `cargo.BUILDS`.
+    needs: list[str] = field(default_factory=list)
+    # The reasons for its place in the default tier, such as "mission M1" or "failure links".
+    covers: list[str] = field(default_factory=list)
+    # The number of processes among which its suite may be split.
+    processes: int = 1
+    # The Python environment, under .cache/venv.
+    environment: str = "tests"
+    timeout_s: float = 0
+
+    def is_in(self, tier: str) -> bool:
+        """Return whether a run of `tier` includes this test."""
+        return TIERS.index(self.tier) <= TIERS.index(tier)
+
+    def is_named(self, name: str) -> bool:
+        """Return whether `name` is this test's node id or function, with or without parameters, or its parameters."""
+        qualified, _, parameters = self.node_id.partition("[")
+        function = qualified.rpartition("::")[2]
+        parameters = parameters.removesuffix("]")
+        return name in (self.node_id, qualified, function, f"{function}[{parameters}]", parameters)
+
+    def belongs_to(self, name: str) -> bool:
+        """Return whether `name` is this test's area, suite, directory, file or class, or `mission` if it covers it."""
+        if name == "mission":
+            return any(reason.startswith("mission ") for reason in self.covers)
+        path = os.path.relpath(name)
+        return name in (self.area, self.suite) or self.node_id.startswith((f"{path}/", f"{path}::"))
+
+
+def select(cases: list[Case], name: str, tier: str | None) -> list[Case]:
+    """Return the tests that a name on the command line refers to.
+
+    A single test runs whatever its tier. Without a tier, a group of tests runs its full tier. If all its modules are in
+    the long tier, it leaves out only the tests that are also marked `long` individually.
+    """
+    group = [case for case in cases if case.belongs_to(name)]
+    if not group:
+        return [case for case in cases if case.is_named(name)]
+    if tier is None and all("long" in case.markers for case in group):
+        return [case for case in group if case.is_in("full") or not case.has_own_tier] or group
+    return [case for case in group if case.is_in(tier or "full")]

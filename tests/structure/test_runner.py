@@ -1,0 +1,152 @@
+"""Runs the runner's scheduler on small test modules that pass, fail, crash and hang."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+from runner import job, machine
+from runner.__main__ import runnable
+from runner.cases import Case, select
+from runner.report import Report
+from runner.scheduler import divide, run_tests
+from runner.steps import StepFailed, collect
+
+pytestmark = [pytest.mark.suite("runner", area="lint"), pytest.mark.default, pytest.mark.no_server]
+
+HEADER = 'import os, pytest\npytestmark = [pytest.mark.suite("sample", area="samples"), pytest.mark.full]\n'
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p runner.plugin\ntimeout = 300\n")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
+
+
+def collect_module(source: str, header: str = HEADER) -> list[Case]:
+    Path("test_sample.py").write_text(header + textwrap.dedent(source))
+    return collect(Path(sys.executable))
+
+
+def run_module(source: str, *options: str) -> Report:
+    cases, report = collect_module(source), Report()
+    report.expected_count = len(cases)
+    run_tests(cases, lambda *_: [sys.executable, "-m", "pytest", *options], Path("logs").absolute(), 1, report)
+    return report
+
+
+def outcomes(report: Report) -> list[tuple[str, str]]:
+    return [(result.name.rpartition("::")[2], result.outcome) for result in report.results]
+
+
+def test_each_test_runs_once_whatever_its_neighbours_do() -> None:
+    report = run_module("""
+        @pytest.fixture
+        def broken():
+            yield
+            raise OSError("teardown")
+        def test_fails(): assert 1 == 2
+        def test_skips(): pytest.skip("a reason")
+        def test_teardown_fails(broken): pass
+        def test_exits(): os._exit(0)
+        def test_passes(): pass
+    """)
+    assert outcomes(report) == [
+        ("test_fails", "failed"),
+        ("test_skips", "skipped"),
+        ("test_teardown_fails", "failed"),
+        ("test_exits", "failed"),
+        ("test_passes", "passed"),
+    ]
+    assert not report.summarize(Path("times.tsv"))
+
+
+def test_deadlock_that_holds_the_gil_is_killed_with_stacks_and_logs() -> None:
+    """The module starts a detached process that holds a file lock, like a broker. `PyDLL` keeps the GIL."""
+    report = run_module("""
+        import ctypes, fcntl, pathlib, subprocess
+        def test_starts_broker():
+            log = open("broker.log", "w")
+            fcntl.flock(log, fcntl.LOCK_EX)
+            subprocess.run(["sh", "-c", "echo started; setsid sleep 900 &"], stdout=log)
+            pathlib.Path(os.environ["TEST_LOG_INDEX"]).write_text(os.path.abspath("broker.log"))
+        @pytest.mark.timeout(5)
+        def test_deadlocks():
+            mutex, libc = ctypes.create_string_buffer(64), ctypes.PyDLL(None)
+            libc.pthread_mutex_lock(mutex), libc.pthread_mutex_lock(mutex)
+        def test_passes(): pass
+    """)
+    assert outcomes(report)[1:] == [("test_deadlocks", "failed"), ("test_passes", "passed")]
+    for expected in ("timed out after 5 s", "in test_deadlocks", "sleep 900"):
+        assert expected in report.results[1].detail
+    assert [path.read_text() for path in Path("logs/sample").glob("*broker.log")] == ["started\n"]
+    with Path("broker.log").open() as log:
+        fcntl.flock(log, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def test_hang_at_exit_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    add = Report.add
+
+    def add_and_shorten_timeout(*arguments: object) -> None:
+        add(*arguments)  # type: ignore[arg-type]
+        monkeypatch.setattr(job, "BETWEEN_TESTS_TIMEOUT_S", 1)
+
+    monkeypatch.setattr(Report, "add", add_and_shorten_timeout)
+    report = run_module("""
+        import threading
+        def test_leaves_a_thread(): threading.Thread(target=threading.Event().wait).start()
+    """)
+    assert outcomes(report) == [("test_leaves_a_thread", "passed"), ("sample, outside its tests", "failed")]
+
+
+def test_run_passes_only_if_every_selected_test_has_run() -> None:
+    source = "def test_one(): pass\ndef test_two(): pass"
+    assert not run_module(source, "-k", "one").summarize(Path("times.tsv"))
+    Path("logs").rename("earlier-logs")
+    assert run_module(source).summarize(Path("times.tsv"))
+
+
+@pytest.mark.parametrize("marker", ["full", 'suite("sample", area="samples")'])
+def test_module_without_suite_or_tier_is_rejected(marker: str) -> None:
+    with pytest.raises(StepFailed, match="test_forgotten would never run"):
+        collect_module("def test_forgotten(): pass", f"import pytest\npytestmark = pytest.mark.{marker}\n")
+
+
+def test_closest_tier_marker_decides_what_a_name_selects() -> None:
+    cases = collect_module("""
+        @pytest.mark.default(mission="M1")
+        @pytest.mark.parametrize("size", ["small", pytest.param("large", marks=pytest.mark.long)])
+        def test_sizes(size): pass
+        def test_other(): pass
+    """)
+    small, large, other = cases
+    assert [case.tier for case in cases] == ["default", "long", "full"]
+    for name in ("sample", "samples", "test_sample.py", "./test_sample.py"):
+        assert [select(cases, name, tier) for tier in ("default", None, "long")] == [[small], [small, other], cases]
+    assert select(cases, "test_sizes", None) == [small, large]
+    assert select(cases, "large", None) == select(cases, large.node_id, None) == [large]
+    assert select(cases, "mission", None) == [small]
+    assert select(cases, "test_size", None) == []
+
+
+def test_jobs_have_each_test_once_and_do_not_mix_privileges() -> None:
+    cases = [Case(f"t{n}", "s", "a", "full", markers=["privileged"] * (n == 4), processes=3) for n in range(11)]
+    jobs = divide(cases)
+    assert sorted((case for tests in jobs for case in tests), key=cases.index) == cases
+    assert [len(tests) for tests in jobs] == [4, 4, 2, 1] and jobs[-1] == [cases[4]]
+
+
+@pytest.mark.parametrize(("ci", "outcome"), [("", "skipped"), ("true", "failed")])
+def test_missing_privilege_is_a_skip_that_fails_in_ci(ci: str, outcome: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CI", ci)
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(machine, "_namespace_error", lambda: "needs user namespaces")
+    cases = [Case(marker, "s", "a", "full", markers=[marker]) for marker in ("heavy", "root", "privileged")]
+    report = Report()
+    assert runnable(cases, report) == cases[:1]
+    assert outcomes(report) == [("root", outcome), ("privileged", outcome)]

@@ -1,0 +1,64 @@
+"""Every test is in a tier, the workflow runs every area, and the default tier covers the mission and each feature."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+
+import pytest
+from runner import cargo
+from runner.cases import TIERS, Case
+from runner.programs import PROGRAMS
+from runner.steps import collect, known_prerequisites
+
+from prerequisites import ROOT
+
+pytestmark = [pytest.mark.suite("runner", area="lint"), pytest.mark.default, pytest.mark.no_server]
+
+# Each needs a test marked `default(normal=NAME)`, and one marked `default(failure=NAME)`.
+FEATURES = """
+    produce-and-fetch idempotence topic-configs retention compaction log-storage client-limits
+    replication metadata-quorum dedicated-controllers cluster-identity scaling reassignment balancing racks upgrades
+    classic-groups consumer-protocol share-groups dead-letters streams-groups transactions
+    tiered-storage restore links
+    tls sasl oauthbearer acls quotas
+    kafka-settings cli console monitoring chart image-scripts cluster-script
+"""
+MISSION = [f"M{number}" for number in range(1, 13)]
+
+
+@pytest.fixture(scope="module")
+def cases() -> list[Case]:
+    """All tests. The collection fails if one lacks a suite or a tier."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(ROOT)
+        patch.delenv("PYTEST_ADDOPTS", raising=False)
+        return collect(Path(sys.executable), ["--long", "--kafka"])
+
+
+def test_every_test_file_is_collected_into_the_tiers(cases: list[Case]) -> None:
+    files = {path for path in ROOT.glob("tests/**/test_*.py") if "node_modules" not in path.parts}
+    assert {ROOT / case.node_id.partition("::")[0] for case in cases} == files
+    assert {case.tier for case in cases} == set(TIERS)
+
+
+def test_default_tier_covers_the_mission_and_each_feature(cases: list[Case]) -> None:
+    required = {f"mission {behaviour}" for behaviour in MISSION}
+    required |= {f"{kind} {feature}" for feature in FEATURES.split() for kind in ("normal", "failure")}
+    assert {reason for case in cases if case.tier == "default" for reason in case.covers} == required
+
+
+def test_default_tier_needs_no_privilege_and_only_the_long_tier_needs_root(cases: list[Case]) -> None:
+    forbidden = {"default": {"root", "privileged", "namespaces"}, "full": {"root"}, "long": set()}
+    assert [case.node_id for case in cases if forbidden[case.tier].intersection(case.markers)] == []
+
+
+def test_every_prerequisite_can_be_installed(cases: list[Case]) -> None:
+    needs = {need for case in cases for need in case.needs} | {need for it in PROGRAMS.values() for need in it.needs}
+    assert needs - cargo.BUILDS <= known_prerequisites()
+
+
+def test_nightly_workflow_runs_the_long_tier_of_each_area_once(cases: list[Case]) -> None:
+    listed = re.findall(r'"--long ([^"]+)"', (ROOT / ".github/workflows/test.yml").read_text())
+    assert sorted(" ".join(listed).split()) == sorted({case.area for case in cases})

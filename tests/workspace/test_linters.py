@@ -1,0 +1,89 @@
+"""The formatters, linters and the type checker."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from commands import run
+
+from prerequisites import CACHE, ROOT, installed
+
+pytestmark = [pytest.mark.suite("scripts", area="lint"), pytest.mark.default, pytest.mark.no_server]
+
+SHELL_SCRIPTS = [
+    ".ci/run",
+    *(f"scripts/{name}" for name in ("test", "install-test-tools", "cluster", "compare", "package", "check-macos")),
+    *(f"docker/{name}" for name in ("entrypoint", "health", "install", "run-as-owner", "start", "storage")),
+    "scripts/lib/**/*.sh",
+    "tests/docs/stage.sh",
+    "tests/lib/as-namespace-root",
+    "packaging/debian/p*",
+    "charts/chronik/files/*.sh",
+]
+
+
+def files(*patterns: str) -> list[Path]:
+    return [path.relative_to(ROOT) for pattern in patterns for path in sorted(ROOT.glob(pattern))]
+
+
+def linter(name: str) -> Path:
+    return installed(CACHE / "venv/tools/bin" / name, "linters")
+
+
+@pytest.mark.suite("fmt", area="lint")
+@pytest.mark.needs("rust")
+def test_rust_is_formatted() -> None:
+    run("cargo", "fmt", "--all", "--check")
+    run("cargo", "fmt", "--check", "--manifest-path=tests/clients/rust/Cargo.toml")
+
+
+@pytest.mark.suite("clippy", area="lint")
+@pytest.mark.needs("rust-tests")
+def test_rustc_and_clippy_have_no_warnings(cargo_messages: list[dict[str, Any]]) -> None:
+    warnings = {it["message"]["rendered"] for it in cargo_messages if it["reason"] == "compiler-message"}
+    if warnings:
+        pytest.fail("".join(sorted(warnings)), pytrace=False)
+
+
+@pytest.mark.suite("deny", area="lint")
+@pytest.mark.needs("rust", "cargo-deny")
+def test_dependencies_have_accepted_licences_and_sources() -> None:
+    run("cargo", "deny", "--locked", "check", "--hide-inclusion-graph", "bans", "licenses", "sources")
+
+
+@pytest.mark.suite("macos", area="lint")
+@pytest.mark.long
+@pytest.mark.heavy
+@pytest.mark.needs("rust-macos")
+def test_workspace_type_checks_for_macos() -> None:
+    run(ROOT / "scripts/check-macos")
+
+
+@pytest.mark.needs("shellcheck")
+def test_shell_scripts_pass_shellcheck() -> None:
+    run("shellcheck", "--external-sources", *files(*SHELL_SCRIPTS))
+
+
+@pytest.mark.needs("linters")
+def test_python_passes_ruff() -> None:
+    run(linter("ruff"), "check", "--no-cache", "tests")
+    run(linter("ruff"), "format", "--no-cache", "--check", "tests")
+
+
+@pytest.mark.needs("linters")
+def test_python_passes_mypy() -> None:
+    # mypy needs unique module names. The client libraries are not installed in its environment.
+    sources = [path for path in files("tests/*/*.py", "tests/*/*/*.py") if path.stem not in ("conftest", "secured")]
+    run(linter("mypy"), f"--cache-dir={CACHE / 'mypy'}", "--disable-error-code=import-not-found", *sources)
+
+
+@pytest.mark.needs("go")
+def test_go_is_formatted() -> None:
+    assert run("gofmt", "-l", "tests/clients/go", "tests/docker/testcontainers/go") == ""
+
+
+@pytest.mark.needs("actionlint", "shellcheck")
+def test_workflows_pass_actionlint() -> None:
+    run(installed(CACHE / "actionlint/bin/actionlint", "actionlint"), *files(".github/workflows/*.yml"))

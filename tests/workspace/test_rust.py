@@ -1,0 +1,82 @@
+"""Runs the Rust tests of each crate, including those that plain `cargo test` ignores because they need Kafka's jars.
+
+The test programs run without Cargo, so that crates can run in parallel. There are no doctests.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+from commands import run
+
+from prerequisites import ROOT
+
+pytestmark = [
+    pytest.mark.suite("cargo-test", area="rust", processes=8),
+    pytest.mark.default,
+    pytest.mark.heavy,
+    pytest.mark.no_server,
+    pytest.mark.needs("rust-tests", "kafka"),
+]
+
+CRATES = [
+    crate.name
+    for crate in sorted((ROOT / "crates").iterdir())
+    if any(re.search(rb"#\[(\w+::)?test\b", path.read_bytes()) for path in crate.rglob("*.rs"))
+]
+PLANTED_BUGS = "planted_bugs"
+FULL_SIZE = {"CHRONIK_EVERY_CASE": "1", "CHRONIK_SIMULATION_SEEDS": "2000", "CHRONIK_SIM_SEEDS": "3000"}
+
+
+@dataclass
+class Target:
+    """A compiled test program."""
+
+    name: str
+    crate: Path
+    executable: str
+    variables: dict[str, str]
+
+    def run(self, *arguments: str) -> str:
+        variables = {"CARGO_MANIFEST_DIR": str(self.crate), **self.variables}
+        return run(self.executable, "--include-ignored", *arguments, cwd=self.crate, variables=variables)
+
+    def count_passed(self, *arguments: str) -> int:
+        return int(re.findall(r"test result: ok\. (\d+) passed", self.run("--quiet", *arguments))[-1])
+
+
+@pytest.fixture(scope="module")
+def targets(cargo_messages: list[dict[str, Any]], is_long: bool) -> list[Target]:
+    return [
+        Target(it["target"]["name"], Path(it["manifest_path"]).parent, it["executable"], FULL_SIZE if is_long else {})
+        for it in cargo_messages
+        if it.get("executable") and it["profile"]["test"] and it["target"]["test"]
+    ]
+
+
+@pytest.mark.parametrize("crate", CRATES)
+def test_crate_passes(targets: list[Target], crate: str) -> None:
+    assert sum(it.count_passed() for it in targets if it.crate.name == crate and it.name != PLANTED_BUGS) > 0
+
+
+@pytest.mark.full
+@pytest.mark.timeout(3600)
+def test_planted_bugs_are_detected(targets: list[Target]) -> None:
+    assert sum(target.count_passed() for target in targets if target.name == PLANTED_BUGS) > 0
+
+
+# `scripts/test NAME` sets this variable for single Rust tests.
+if NAMES := os.environ.get("RUST_TEST_NAMES", "").split():
+
+    @pytest.mark.parametrize("name", NAMES)
+    def test_named_test_passes(targets: list[Target], name: str) -> None:
+        passed_count = 0
+        for target in targets:
+            if tests := re.findall(rf"(?m)^((?:\S+::)?{re.escape(name)}): test$", target.run("--list", name)):
+                passed_count += target.count_passed("--exact", *tests)
+        assert passed_count > 0, f"no Rust test is named '{name}'"
