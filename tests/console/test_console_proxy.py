@@ -46,8 +46,9 @@ def test_a_user_logs_in_through_nginx(binary: Path, tmp_path: Path, location: st
     with broker(binary, tmp_path, {"CHRONIK_ADMIN_PASSWORD": PASSWORD}) as node, sync_playwright() as playwright:
         paths = " ".join(f"{kind}_temp_path .;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         server = f"listen 127.0.0.1:{port}; {location.replace('9644', node.settings['CHRONIK_HTTP_PORT'])}"
+        # As root, nginx looks up a default group that not every distribution has. Otherwise it ignores `user`.
         (tmp_path / "nginx.conf").write_text(
-            "daemon off; master_process off; pid nginx.pid; events {}\n"
+            "user root; daemon off; master_process off; pid nginx.pid; events {}\n"
             f"http {{ access_log off; {paths} server {{ {server} }} }}\n"
         )
         proxy = subprocess.Popen([program("nginx"), "-e", "stderr", "-p", tmp_path, "-c", "nginx.conf"])

@@ -87,12 +87,13 @@ from_checkout() {
 other_host() {
     mkdir -m 700 home home/.ssh
     # The SSH client and server read the home directory from /etc/passwd, not from HOME.
-    echo "root:x:0:0::$PWD/home:/bin/sh" >passwd
+    printf '%s\n' {root:x:0:0,operator:x:1000:1000}"::$PWD/home:/bin/sh" >passwd
     mount --bind passwd /etc/passwd
     ssh-keygen -q -t ed25519 -N "" -f home/.ssh/id_ed25519
     cp home/.ssh/id_ed25519.pub home/.ssh/authorized_keys
     # RemoteCommand keeps the session open, as an interactive user would.
-    printf '%s\n' "Host $1" "HostName 10.0.0.2" "StrictHostKeyChecking no" "RemoteCommand sleep 600" >home/.ssh/config
+    printf '%s\n' "Host $1" "HostName 10.0.0.2" "Port 2222" "User operator" "StrictHostKeyChecking no" \
+        "RemoteCommand sleep 600" >home/.ssh/config
     dropbearkey -t ed25519 -f host-key
     mount -t tmpfs tmpfs /run
     ip netns add "$1"
@@ -103,14 +104,15 @@ other_host() {
     ip -n "$1" link set there up
     ip -n "$1" link set lo up
     background "exec ip netns exec $1 chronik-server"
-    background "exec ip netns exec $1 dropbear -F -E -s -r host-key"
+    # As root, the server would set the groups of each session, which a user namespace forbids.
+    background "exec ip netns exec $1 unshare --map-user=1000 --map-group=1000 dropbear -F -E -s -r host-key -p 2222"
     await ssh -o RemoteCommand=none "$1" true
 }
 
 # Start nginx on port 8080 with the settings in the given file.
 nginx_with() {
     cat >nginx.conf <<END
-daemon off; master_process off; pid nginx.pid; events {}
+user root; daemon off; master_process off; pid nginx.pid; events {}
 http {
     access_log off;
     client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
