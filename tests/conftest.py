@@ -77,6 +77,7 @@ def pytest_configure(config: pytest.Config) -> None:
     unwind_when_terminated(KeyboardInterrupt())
 
 
+@pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Apply `--long` and `--kafka`, and add the prerequisites that follow from a test's fixtures."""
     is_long = config.getoption("long")

@@ -25,7 +25,12 @@ from checks import expect
 from cluster import create_topics, eventually, metadata
 from daemon import responds
 
-pytestmark = [pytest.mark.suite("cluster-script", area="cluster"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [
+    pytest.mark.suite("cluster-script", area="cluster"),
+    pytest.mark.full,
+    pytest.mark.needs("ps"),
+    pytest.mark.chronik_only,
+]
 
 SCRIPT = Path(__file__).resolve().parents[2] / "scripts" / "cluster"
 NODES = (1, 2, 3)

@@ -157,6 +157,7 @@ def test_30_mb_offset_fetch_is_refused_with_an_error_code(binary: Path) -> None:
         expect_reported(node, "max.request.memory.bytes")
 
 
+@pytest.mark.default(normal="client-limits")
 def test_requests_for_100_000_partitions_are_served(binary: Path) -> None:
     with single_node(binary) as node, wire.Connection(node.bootstrap) as connection:
         await_coordinators(connection)

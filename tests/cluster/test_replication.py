@@ -259,7 +259,7 @@ def write_to_paused_node(
     return acknowledged
 
 
-@pytest.mark.default(normal="upgrades")
+@pytest.mark.default(normal="replication")
 def test_rolling_restart_loses_no_record(binary: Path) -> None:
     with Cluster(binary, settings=SETTINGS) as cluster:
         start_with_topic(cluster, "rolled")

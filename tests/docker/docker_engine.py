@@ -1,7 +1,7 @@
 """A real Docker engine, and the image under test.
 
 The tests use the running engine, or start their own if they run as root. They are skipped on a machine that cannot run
-an engine, such as an unprivileged container.
+an engine, such as an unprivileged container, unless `CI` is set.
 """
 
 from __future__ import annotations
@@ -67,7 +67,10 @@ class Engine:
             time.sleep(0.3)
         tail = (self.directory / "dockerd.log").read_text(errors="replace").splitlines()[-3:]
         self.stop()
-        pytest.skip("this machine cannot run dockerd: " + " | ".join(tail))
+        reason = "this machine cannot run dockerd: " + " | ".join(tail)
+        if os.environ.get("CI"):
+            raise MissingPrerequisite(reason)
+        pytest.skip(reason)
 
     def is_running(self) -> bool:
         """Whether the engine responds."""

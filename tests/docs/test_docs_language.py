@@ -14,6 +14,7 @@ from test_docs_links import ROOT, tracked_files
 pytestmark = [
     pytest.mark.suite("docs", area="cli", processes=3),
     pytest.mark.default,
+    pytest.mark.needs("git"),
     pytest.mark.no_server,
     pytest.mark.chronik_only,
 ]

@@ -11,6 +11,7 @@ import pytest
 pytestmark = [
     pytest.mark.suite("docs", area="cli", processes=3),
     pytest.mark.default,
+    pytest.mark.needs("git"),
     pytest.mark.no_server,
     pytest.mark.chronik_only,
 ]

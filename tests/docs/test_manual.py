@@ -161,7 +161,9 @@ def test_page_runs_as_shown(environment: dict[str, str], is_long: bool, page: st
 @pytest.mark.default
 def test_every_block_is_run_or_assigned_to_a_suite() -> None:
     """A block that cannot run has a `suite` or `file` rule, and blocks.toml has no unused entry."""
-    suites = subprocess.check_output([ROOT / "scripts/test", "--list"], text=True).split()
+    suites = subprocess.check_output(
+        ["env", "-u", "PYTEST_ADDOPTS", ROOT / "scripts/test", "--list"], text=True
+    ).split()
     wrong = [f"there is no page {page}" for page in RULES if page not in PAGES]
     for page in PAGES:
         found = blocks(page)

@@ -223,13 +223,14 @@ def test_doctor_reports_separate_clusters(setup_of: SetupOf) -> None:
 
 
 @pytest.mark.parametrize("name", ["three-nodes-file", "bootstrap-servers-file", "one-voter-two-brokers-file"])
+@pytest.mark.long
 def test_single_nodes_of_an_earlier_release_open_whole_and_stay_separate(
-    setup_of: SetupOf, old_binary: Path, name: str
+    setup_of: SetupOf, release_2_binary: Path, name: str
 ) -> None:
     setup = setup_of(name)
     cluster_ids = {}
     for node in setup.nodes.values():
-        node.binary = old_binary
+        node.binary = release_2_binary
         node.start()
         setup.produce(node.node_id, "orders", f"only on {node.node_id}")
         cluster_ids[node.node_id] = setup.metadata(node.node_id).cluster_id
@@ -245,11 +246,12 @@ def test_single_nodes_of_an_earlier_release_open_whole_and_stay_separate(
     assert all("earlier release" in node.log_path.read_text() for node in setup.nodes.values())
 
 
-def test_empty_nodes_join_the_single_node_of_an_earlier_release(setup_of: SetupOf, old_binary: Path) -> None:
+@pytest.mark.long
+def test_empty_nodes_join_the_single_node_of_an_earlier_release(setup_of: SetupOf, release_2_binary: Path) -> None:
     setup = setup_of("three-nodes-file")
     for node in setup.nodes.values():
         node.replace(f"cluster.id={CLUSTER_ID}\n", "")
-    setup.nodes[2].binary = old_binary
+    setup.nodes[2].binary = release_2_binary
     setup.start(2)
     setup.produce(2, "orders", "kept")
     setup.nodes[2].stop()

@@ -175,6 +175,7 @@ def await_in_sync(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("name", FORMATS)
+@pytest.mark.default(normal="upgrades")
 def test_data_of_a_stopped_cluster_opens_unchanged(binary: Path, name: str) -> None:
     stored = HERE / name
     expected = read_file(stored / "cluster.json")

@@ -9,7 +9,12 @@ import pytest
 
 from prerequisites import ROOT
 
-pytestmark = [pytest.mark.suite("scripts", area="lint"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [
+    pytest.mark.suite("scripts", area="lint"),
+    pytest.mark.default,
+    pytest.mark.needs("git"),
+    pytest.mark.no_server,
+]
 
 
 @pytest.fixture(autouse=True)

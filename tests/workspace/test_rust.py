@@ -21,7 +21,7 @@ pytestmark = [
     pytest.mark.default,
     pytest.mark.heavy,
     pytest.mark.no_server,
-    pytest.mark.needs("rust-tests", "kafka"),
+    pytest.mark.needs("rust-tests", "kafka", "openssl"),
 ]
 
 CRATES = [

@@ -88,6 +88,8 @@ check_toolchain() {
                 "install it from https://go.dev/dl, and add its bin directory to PATH" go version
             ;;
         micromamba) check_program micromamba "install it as https://mamba.readthedocs.io describes, and add it to PATH" ;;
+        ps) check_program ps "$(from_distribution procps)" ;;
+        checkout) [ -e .git ] || echo "this directory is not a Git checkout; run the tests in a clone" ;;
         flock) check_program flock "$(from_distribution util-linux)" ;;
         commit:*) check_commit "${1#*:}" ;;
         apt:*) check_apt "${1#*:}" ;;

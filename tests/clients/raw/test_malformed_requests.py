@@ -236,7 +236,6 @@ def test_client_that_never_reads_does_not_block_others(bootstrap: str) -> None:
         expect("responses of the stalled connection", [stalled.receive().i32() for _ in range(5)], sent[:5])
 
 
-@pytest.mark.default(normal="client-limits")
 def test_broker_serves_500_connections(bootstrap: str) -> None:
     connections = [Connection(bootstrap) for _ in range(500)]
     try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import shutil
 import signal
@@ -34,13 +35,13 @@ from prerequisites import CACHE
 # The data of single brokers, which the `dump-log` suite checks at the end.
 RUNS = CACHE / "runs"
 # Prerequisites that together need every toolchain of the default tier. The exact list is known only after collection.
-ALL_TOOLCHAINS = ("rust", "python", "kafka", "kafkajs", "go", "minio", "console", "prometheus")
+ALL_TOOLCHAINS = ("rust", "python", "git", "ps", "kafka", "kafkajs", "go", "minio", "console", "prometheus")
 # The defaults of these variables with --long.
 LONG_ROUNDS = {"FAILOVER_ROUNDS": "3", "KILL_ROUNDS": "5"}
 
 
 class UsageError(Exception):
-    """The command line selects no test."""
+    """The command line selects no test, or cannot run now."""
 
 
 def pytest_options(arguments: Namespace) -> list[str]:
@@ -101,6 +102,17 @@ def runnable(cases: list[Case], report: Report) -> list[Case]:
     return [case for case in cases if not machine.missing_privilege(case)]
 
 
+def claim_logs() -> None:
+    """Reserve the log directory until this process exits, and empty it."""
+    try:
+        fcntl.flock(os.open(CACHE / "run.lock", os.O_WRONLY | os.O_CREAT), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise UsageError(f"another run is using {LOGS}; wait for it, or use another checkout") from None
+    for directory in (LOGS, RUNS):
+        shutil.rmtree(directory, ignore_errors=True)
+        directory.mkdir(parents=True, exist_ok=True)
+
+
 def execute(arguments: Namespace, cases: list[Case], programs: list[str], report: Report) -> bool:
     """Install and build, and then run the tests and the programs. Return whether all have passed."""
     is_release = arguments.tier == "long" or any(name in BENCHMARKS for name in programs)
@@ -115,9 +127,7 @@ def execute(arguments: Namespace, cases: list[Case], programs: list[str], report
     needs = needs_of(cases, programs, arguments.kafka)
     prerequisites = sorted(needs - cargo.BUILDS)
     check_toolchains(prerequisites)
-    for directory in (LOGS, RUNS):
-        shutil.rmtree(directory, ignore_errors=True)
-        directory.mkdir(parents=True, exist_ok=True)
+    claim_logs()
 
     def pytest_command(case: Case, logs: Path) -> list[str | Path]:
         wrapper = [machine.AS_NAMESPACE_ROOT] if "privileged" in case.markers else []
@@ -129,7 +139,7 @@ def execute(arguments: Namespace, cases: list[Case], programs: list[str], report
     run_steps({"build": cargo.build_commands(needs, released), "install": [[INSTALLER, *prerequisites]]}, report)
     # The summary of an interrupted run counts the unfinished tests, and fails.
     with contextlib.suppress(KeyboardInterrupt):
-        with contextlib.nullcontext() if is_release else machine.clusters_in_memory(arguments.cores):
+        with machine.data_directories(arguments.cores, may_use_memory=not is_release):
             run_tests(cases, pytest_command, LOGS, arguments.cores, report)
         for name in programs:
             run_program(name, binary, report)

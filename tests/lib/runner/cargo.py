@@ -44,7 +44,7 @@ def build_commands(needs: set[str], released: set[str]) -> list[list[str]]:
 
 
 def defines_test(name: str) -> bool:
-    """Return whether a crate has a function or a planted bug with this name, which may have a module path."""
+    """Return whether this name, which may have a module path, looks like a Rust test or a planted bug."""
     function = re.escape(name.rpartition("::")[2])
-    definition = re.compile(rf"\bfn {function}\(| {function}: .* breaks ")
+    definition = re.compile(rf"\]\s+(async )?fn {function}\(| {function}: .* breaks ")
     return any(definition.search(path.read_text()) for path in ROOT.glob("crates/**/*.rs"))

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from .cases import Case
-from .processes import ProcessTree
+from .processes import POLL_INTERVAL_S, ProcessTree
 from .report import Report, Result, totals
 
 # The time that pytest may take to start, and to exit after its last test.
@@ -50,8 +50,13 @@ class Job:
             timeout_s = self._current.timeout_s if self._current else BETWEEN_TESTS_TIMEOUT_S
             if time.monotonic() - self._changed < timeout_s:
                 return False
+            self._save_logs()
             self._abort(f"timed out after {timeout_s:.0f} s\n{self._stacks()}")
-        elif self._current or self.waiting or code != int(self._has_failed()):
+        elif not self._current and code == 1 and self._has_failed():
+            # With an option such as `-x`, the remaining tests must not run.
+            self.waiting.clear()
+        elif self._current or self.waiting or code:
+            self._save_logs()
             self._abort(f"pytest exited unexpectedly with code {code}\n{self.tree.log_tail()}")
         self.tree.kill()
         has_passed = any(result.outcome == "passed" for result in self._results)
@@ -88,20 +93,28 @@ class Job:
         path = self.directory / "stacks.log"
         self.tree.send(signal.SIGUSR1)
         deadline = time.monotonic() + STACKS_TIMEOUT_S
-        while not path.stat().st_size and self.tree.exit_code() is None and time.monotonic() < deadline:
-            time.sleep(0.2)
+        while self.tree.exit_code() is None and time.monotonic() < deadline:
+            size = path.stat().st_size
+            time.sleep(POLL_INTERVAL_S)
+            if 0 < size == path.stat().st_size:
+                break
+        # A test that is only slow would continue, and start the next one.
+        self.tree.send(signal.SIGSTOP)
         native = self.tree.native_stacks()
         with path.open("a") as stacks:
             print(native, file=stacks)
         return path.read_text(errors="replace")
 
-    def _abort(self, reason: str) -> None:
-        """Fail the current test, and save the logs of the brokers, because no fixture will."""
+    def _save_logs(self) -> None:
+        """Save the logs of the brokers, because pytest no longer can."""
         logs = dict.fromkeys((self.directory / "log-index").read_text().splitlines())
         for number, log in enumerate(map(Path, logs), 1):
             # The logs of earlier tests are deleted.
             with contextlib.suppress(FileNotFoundError):
                 shutil.copy(log, self.directory / f"{number:02}-{log.parent.name}-{log.name}")
+
+    def _abort(self, reason: str) -> None:
+        """Fail the current test, or the job if there is none."""
         if self._current is None:
             # No test is the cause, so another process would fail in the same way.
             self.waiting.clear()

@@ -40,16 +40,24 @@ def missing_privilege(case: Case) -> str | None:
 
 
 @contextlib.contextmanager
-def clusters_in_memory(cores: int) -> Iterator[None]:
-    """Keep the data of clusters in memory, if it fits. See CLUSTERS_IN in cluster.py."""
-    if not os.access(SHARED_MEMORY, os.W_OK) or shutil.disk_usage(SHARED_MEMORY).free < cores * DATA_PER_CORE_BYTES:
-        # The kernel would otherwise write back the build's files while the first clusters wait for their fsyncs.
-        os.sync()
+def data_directories(cores: int, may_use_memory: bool) -> Iterator[None]:
+    """Give the tests temporary directories, and delete them afterwards with all that killed tests have left there.
+
+    The data of clusters is in memory if it fits. See CLUSTERS_IN in cluster.py.
+    """
+    parents = {"TMPDIR": Path(tempfile.gettempdir())}
+    is_writable = may_use_memory and os.access(SHARED_MEMORY, os.W_OK)
+    if is_writable and shutil.disk_usage(SHARED_MEMORY).free >= cores * DATA_PER_CORE_BYTES:
+        parents["CLUSTERS_IN"] = SHARED_MEMORY
+    # The kernel would otherwise write back the build's files while the first brokers wait for their fsyncs.
+    os.sync()
+    with contextlib.ExitStack() as cleanup:
+        for variable, parent in parents.items():
+            # The name is short, because the paths of Unix sockets are limited.
+            directory = os.environ[variable] = tempfile.mkdtemp(prefix="ck", dir=parent)
+            # Some tests run programs as other users.
+            Path(directory).chmod(0o1777)
+            cleanup.callback(os.environ.update, {variable: str(parent)})
+            if not os.environ.get("KEEP_CLUSTERS"):
+                cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
         yield
-        return
-    directory = os.environ["CLUSTERS_IN"] = tempfile.mkdtemp(prefix="chronik-clusters-", dir=SHARED_MEMORY)
-    try:
-        yield
-    finally:
-        if not os.environ.get("KEEP_CLUSTERS"):
-            shutil.rmtree(directory, ignore_errors=True)
