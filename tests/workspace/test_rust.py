@@ -52,8 +52,11 @@ class Target:
 
 @pytest.fixture(scope="module")
 def targets(cargo_messages: list[dict[str, Any]], is_long: bool) -> list[Target]:
+    # The tests of a procedural macro link the standard library dynamically.
+    libraries = [run("rustc", "--print=target-libdir").splitlines()[-1], os.environ.get("LD_LIBRARY_PATH")]
+    variables = {"LD_LIBRARY_PATH": ":".join(filter(None, libraries)), **(FULL_SIZE if is_long else {})}
     return [
-        Target(it["target"]["name"], Path(it["manifest_path"]).parent, it["executable"], FULL_SIZE if is_long else {})
+        Target(it["target"]["name"], Path(it["manifest_path"]).parent, it["executable"], variables)
         for it in cargo_messages
         if it.get("executable") and it["profile"]["test"] and it["target"]["test"]
     ]
