@@ -5,6 +5,9 @@ use crate::schema::{Field, Message, Struct};
 use crate::text::{line, lower_first, mentions, snake_case};
 use crate::types::{field_name, is_not_default, is_option};
 
+/// With this attribute, the tests that use a conversion compile it. `scripts/test` does not optimize them (ADR 28).
+const INLINE: &str = "#[inline]";
+
 /// Generates `messages_json.rs`, which implements `JsonValue` for every structure.
 pub fn json_module(messages: &[Message]) -> String {
     let mut out = String::new();
@@ -36,11 +39,13 @@ fn structure(out: &mut String, message: &Message, owner: &Struct) {
         line(&mut from, 2, &format!("if let Some(value) = {value} {{ m.{} = value; }}", field_name(field)));
     }
     let used = |body: &str| if mentions(body, "v") { "v" } else { "_v" };
+    line(out, 1, INLINE);
     line(out, 1, &format!("fn to_json(&self, {}: i16) -> Result<Value, JsonError> {{", used(&to)));
     line(out, 2, if to.is_empty() { "let o = Map::new();" } else { "let mut o = Map::new();" });
     out.push_str(&to);
     line(out, 2, "Ok(Value::Object(o))");
     line(out, 1, "}");
+    line(out, 1, INLINE);
     line(out, 1, &format!("fn from_json(node: &Value, {}: i16) -> Result<Self, JsonError> {{", used(&from)));
     line(out, 2, "let node = object(node)?;");
     line(out, 2, if from.is_empty() { "let m = Self::default();" } else { "let mut m = Self::default();" });

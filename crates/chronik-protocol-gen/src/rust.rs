@@ -11,7 +11,7 @@ use crate::types::{
 };
 
 /// With this attribute a release build compiles a codec only if a crate uses it. Most codecs are used in one direction
-/// or not at all, and optimizing all of them takes longer than optimizing the broker (ADR 36).
+/// or not at all, and optimizing all of them takes longer than optimizing the broker (ADR 54).
 const INLINE_IN_RELEASE: &str = "#[cfg_attr(not(debug_assertions), inline)]";
 
 /// Generates `messages.rs`: a module and a re-export for each message, the macro that lists all messages, and the API

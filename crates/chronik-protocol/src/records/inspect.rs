@@ -202,7 +202,7 @@ struct RecordSummary {
 
 impl RecordSummary {
     /// Parses a complete record body, which starts after the length prefix.
-    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO does not inline it")]
+    #[expect(clippy::inline_always, reason = "called for each record, and the optimizer does not inline it")]
     #[inline(always)]
     fn parse(body: &[u8]) -> Result<Self, BatchError> {
         match Self::parse_fast(body) {
@@ -213,7 +213,7 @@ impl RecordSummary {
 
     /// The fast path, for a valid record without headers whose varints have at most 3 bytes. Returns `None` for any
     /// other record; the slow path then parses it and reports any error.
-    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO does not inline it")]
+    #[expect(clippy::inline_always, reason = "called for each record, and the optimizer does not inline it")]
     #[inline(always)]
     fn parse_fast(body: &[u8]) -> Option<Self> {
         let (_attributes, rest) = body.split_first()?;
@@ -289,7 +289,7 @@ impl<'h> RecordValidator<'h> {
         Self { rules, header, next_index: 0, facts }
     }
 
-    #[expect(clippy::inline_always, reason = "called for each record, and thin LTO does not inline it")]
+    #[expect(clippy::inline_always, reason = "called for each record, and the optimizer does not inline it")]
     #[inline(always)]
     fn add(&mut self, summary: RecordSummary) -> Result<(), BatchError> {
         let index = self.next_index;

@@ -400,18 +400,10 @@ impl<'a> Reader<'a> {
         if count == 0 {
             return Ok(Some(Vec::new()));
         }
-        let element_cost = if size_of::<T>() <= size_of::<i64>() {
-            NUMBER_COST_BYTES
-        } else {
-            size_of::<T>().saturating_add(ELEMENT_COST_BYTES)
-        };
-        let name_cost = self.cost.as_ref().map_or(0, |cost| cost.name_bytes.saturating_mul(2));
-        if !self.add_cost(count.saturating_mul(element_cost.saturating_add(name_cost))) {
+        if !self.charge_array(count, size_of::<T>())? {
             self.discard(count, &mut |reader| read(reader).map(drop))?;
             return Ok(Some(Vec::new()));
         }
-        // Charge the whole array up front: if any element is missing, the message is rejected anyway.
-        self.charge(count.saturating_mul(size_of::<T>()))?;
         let mut elements = Vec::with_capacity(count.min(ARRAY_PREALLOCATED_COUNT_MAX));
         for index in 0..count {
             if index == elements.capacity() {
@@ -422,6 +414,23 @@ impl<'a> Reader<'a> {
             elements.push(read(self)?);
         }
         Ok(Some(elements))
+    }
+
+    /// Accounts for an array, and returns whether it is within the cost limit. This is not generic, because hundreds of
+    /// element types share it.
+    fn charge_array(&mut self, count: usize, element_bytes: usize) -> Result<bool, DecodeError> {
+        let element_cost = if element_bytes <= size_of::<i64>() {
+            NUMBER_COST_BYTES
+        } else {
+            element_bytes.saturating_add(ELEMENT_COST_BYTES)
+        };
+        let name_cost = self.cost.as_ref().map_or(0, |cost| cost.name_bytes.saturating_mul(2));
+        if !self.add_cost(count.saturating_mul(element_cost.saturating_add(name_cost))) {
+            return Ok(false);
+        }
+        // Charge the whole array up front: if any element is missing, the message is rejected anyway.
+        self.charge(count.saturating_mul(element_bytes))?;
+        Ok(true)
     }
 
     /// Reads and discards `count` elements.
