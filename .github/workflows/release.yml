@@ -34,7 +34,7 @@ jobs:
         run: scripts/package --output dist
       - name: Check that the tag is the version
         if: github.ref_type == 'tag'
-        run: test "v$(target/release/chronik-server --version | cut -d' ' -f2)" = "$GITHUB_REF_NAME"
+        run: test "v$(target/dist/chronik-server --version | cut -d' ' -f2)" = "$GITHUB_REF_NAME"
       - name: Serve a client from the tarball
         run: |
           cd "$RUNNER_TEMP"
@@ -48,7 +48,7 @@ jobs:
       - name: Build the image
         if: runner.os == 'Linux'
         run: |
-          install -D target/release/chronik-server target/image/chronik-server
+          install -D target/dist/chronik-server target/image/chronik-server
           docker build --tag "chronik:$(dpkg --print-architecture)" --build-arg BINARY=target/image/chronik-server \
             --build-arg BUILD_BASE=debian:bookworm-slim \
             --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
