@@ -10,17 +10,35 @@
 ARG BASE=debian:bookworm-slim
 ARG BUILD_BASE=rust:1.95-slim-bookworm
 
-FROM ${BUILD_BASE} AS build
-ARG BINARY=
-# The commit that --version names; .git is not in the build context.
-ARG SOURCE_COMMIT=
+# The workspace with empty sources. It changes only with the manifests, so the layer that compiles the dependencies stays
+# cached. A cache mount would need BuildKit, which docker-compose 1 does not use.
+FROM ${BUILD_BASE} AS manifests
 WORKDIR /source
 COPY . .
+RUN rm -rf docker target \
+    && find crates/chronik-* -type f ! -name Cargo.toml \
+           ! -regex 'crates/[^/]*/\(build\|src/lib\|src/main\|src/bin/.*\|benches/.*\)\.rs' -delete \
+    && find crates -type d -empty -delete \
+    && for file in $(find crates/chronik-* -name '*.rs'); do echo '#![allow(warnings)] fn main() {}' >"$file"; done
+
+FROM ${BUILD_BASE} AS build
+ARG BINARY=
+# The Cargo profile. `dist` adds link-time optimization, and takes about twice as long.
+ARG PROFILE=release
+WORKDIR /source
+COPY --from=manifests /source .
+RUN [ -n "$BINARY" ] || cargo build --profile "$PROFILE" --locked --bin chronik-server
+# The commit that --version names; .git is not in the build context.
+ARG SOURCE_COMMIT=
+COPY . .
+# Cargo compares modification times, and the real sources may be older than the build of the empty ones.
 RUN mkdir -p /out \
     && if [ -n "$BINARY" ]; then \
            cp "$BINARY" /out/chronik-server; \
        else \
-           cargo build --release --locked --bin chronik-server && cp target/release/chronik-server /out/; \
+           find crates/chronik-* -type f -exec touch {} + \
+           && cargo build --profile "$PROFILE" --locked --bin chronik-server \
+           && cp "target/$PROFILE/chronik-server" /out/; \
        fi \
     && chmod 755 /out/chronik-server
 
