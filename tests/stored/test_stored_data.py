@@ -7,13 +7,13 @@ of every kind, and keep those across a restart. The `release-COMMIT` directories
 
 from __future__ import annotations
 
-import tarfile
 import tempfile
 from pathlib import Path
 
 import generate_secured as secured
 import pytest
 import streams_client
+from archives import unpack
 from batch_client import Client, Producer, Record, encode
 from generate import (
     LIVE_GROUP,
@@ -53,12 +53,6 @@ RELEASES = sorted(path.name for path in HERE.glob("release-*"))
 def clusters_on_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep the data on a real file system, even if `scripts/test` puts other clusters in memory."""
     monkeypatch.setattr("cluster.CLUSTERS_IN", None)
-
-
-def unpack(archive: Path, directory: Path) -> None:
-    """Extract an archive into a directory."""
-    with tarfile.open(archive) as tar:
-        tar.extractall(directory, filter="data")
 
 
 def resume_member(address: str, stored: Contents) -> None:

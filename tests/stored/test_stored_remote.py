@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from archives import unpack
 from cli_tool import LONG_TIMEOUTS, Tool
 from generate_remote import COMMITTED_OFFSET, GROUP, TOPICS, VALUES, with_bucket
 from kafka.admin import KafkaAdminClient
@@ -24,8 +24,7 @@ ARCHIVES = sorted(Path(__file__).resolve().parent.glob("format-*/remote.tar.xz")
 @pytest.fixture(params=ARCHIVES, ids=[archive.parent.name for archive in ARCHIVES])
 def node(request: pytest.FixtureRequest, binary: Path, tmp_path: Path) -> Iterator[Chronik]:
     """The stored node, which is not started."""
-    with tarfile.open(request.param) as tar:
-        tar.extractall(tmp_path, filter="data")
+    unpack(request.param, tmp_path)
     stored = with_bucket(binary, tmp_path)
     yield stored
     stored.kill()
