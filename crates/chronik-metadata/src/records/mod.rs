@@ -197,6 +197,7 @@ records! {
         42 SetMirror,
         43 BeginLeaderEpoch,
     }
+    format 9 {}
 }
 
 macro_rules! sections {
