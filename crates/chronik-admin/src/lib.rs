@@ -73,8 +73,8 @@ pub use records::{
     is_binary, last_records, schema_id,
 };
 pub use remote_status::{
-    BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteReport, RemoteStatus,
-    RemoteSummary,
+    BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteHold, RemoteReport,
+    RemoteStatus, RemoteSummary,
 };
 pub use snapshot::{Retention, Snapshot, TopicSettings};
 pub use text::{counted, format_span, shell_quote, with_separators};

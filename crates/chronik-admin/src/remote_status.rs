@@ -37,10 +37,10 @@ impl RemoteReport {
     /// The value of `topic` that requests all topics.
     pub const ALL_TOPICS: &'static str = "*";
 
-    /// Removes the location and the error text, which are as sensitive as the node's events.
+    /// Removes the location and the error texts, which are as sensitive as the node's events.
     #[must_use]
     pub fn without_details(mut self) -> Self {
-        self.bucket.location = None;
+        (self.bucket.location, self.node.first_damage) = (None, None);
         if let Some(error) = &mut self.node.last_error {
             error.message = None;
         }
@@ -110,6 +110,24 @@ pub struct NodeUploads {
     pub error_count: u64,
     /// The latest failure.
     pub last_error: Option<RemoteError>,
+    /// Why the node neither evicts records nor deletes objects.
+    pub hold: Option<RemoteHold>,
+    /// The partitions led by the node that have records which are lost from both tiers.
+    pub damaged_count: usize,
+    /// The offsets, the object and the remedy for the first of them. `None` if the node does not disclose them.
+    pub first_damage: Option<String>,
+}
+
+/// A node's doubt about its bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RemoteHold {
+    /// The name of the cause, as in the metric `chronik_remote_hold`.
+    pub cause: String,
+    /// The cause, and after a semicolon the remedy.
+    pub message: String,
+    /// Whether it lasts until an operator acts.
+    pub needs_operator: bool,
 }
 
 impl NodeUploads {

@@ -18,6 +18,10 @@ impl Random {
         self.0.lock().next_u32()
     }
 
+    pub(crate) fn next_u64(&self) -> u64 {
+        u64::from(self.next_u32()) << 32 | u64::from(self.next_u32())
+    }
+
     pub(crate) fn next_u128(&self) -> u128 {
         let mut generator = self.0.lock();
         (u128::from(generator.next_u64()) << 64) | u128::from(generator.next_u64())

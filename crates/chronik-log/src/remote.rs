@@ -1,7 +1,7 @@
 //! What a log knows about remote storage: which of its records are uploaded, and what an upload needs from it.
 //!
-//! To the log, eviction is ordinary retention. Nothing here is stored: until the broker has set the bounds, a tiered log
-//! deletes nothing.
+//! A tiered log never applies its local retention itself: the broker evicts, once it has found the records in the bucket.
+//! Nothing here is stored.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -21,7 +21,7 @@ const NOT_TIERED: i64 = -1;
 pub struct RemoteBounds {
     /// The log start offset across both tiers, if the partition is tiered.
     pub tiered_start: Option<Offset>,
-    /// Records below this offset may be evicted.
+    /// A checkpoint covers the records below this offset, so they may be evicted.
     pub evictable_below: Offset,
     /// The end of the uploaded records, if there are any. Tombstones and markers from here on are kept until they are
     /// uploaded too, or a restore would revive deleted keys.
@@ -90,9 +90,6 @@ impl Log {
             .tiered_start
             .store(bounds.tiered_start.map_or(NOT_TIERED, Offset::get), Ordering::Release);
         drop(current);
-        if before.evictable_below != bounds.evictable_below {
-            self.mark_for(&[Visitor::Retention]);
-        }
         if before.tiered_start != bounds.tiered_start {
             self.notify_change();
         }
@@ -138,18 +135,43 @@ impl Log {
         })
     }
 
-    /// Evicts all closed segments that may be evicted, regardless of the local retention. Returns whether there were
-    /// any.
-    pub fn evict_early(&self) -> Result<bool, LogError> {
-        let bound = self.remote_bounds().evictable_below.min(self.high_watermark()).get();
-        let base_offset = {
-            let view = self.view.lock();
-            view.segments.iter().map(|segment| segment.base_offset).rfind(|base_offset| *base_offset <= bound)
-        };
-        match base_offset.map(Offset).filter(|offset| self.log_start_offset() < *offset) {
-            Some(offset) if self.config().is_tiered => self.delete_records(offset).map(|_| true),
-            Some(_) | None => Ok(false),
+    /// The end of the checkpointed segments that are past the local retention, if there are any. With `is_early`, all
+    /// closed segments count as past it.
+    pub fn evictable_end(&self, now: Now, is_early: bool) -> Option<Offset> {
+        let config = Some(self.config()).filter(|config| config.is_tiered && !self.is_unclaimed())?;
+        let (start, bound) =
+            (self.log_start_offset(), self.remote_bounds().evictable_below.min(self.high_watermark()));
+        let (view, mut size_left, mut evictable) = (self.view.lock(), self.size_bytes(), start);
+        for (at, segment) in view.segments.iter().enumerate() {
+            let next = view.segments.get(at + 1);
+            let end = Offset(next.map_or(segment.next_offset, |next| next.base_offset));
+            size_left = size_left.saturating_sub(segment.size_bytes);
+            let is_old = |limit| segment.eviction_ms(now).saturating_add_unsigned(limit) < now.wall.get();
+            let is_due = is_early && next.is_some()
+                || config.retention_bytes.is_some_and(|limit| limit <= size_left)
+                || config.retention_ms.is_some_and(is_old);
+            if start < end && (bound < end || !is_due) {
+                break;
+            }
+            evictable = end;
         }
+        (start < evictable).then_some(evictable)
+    }
+
+    /// Moves the local start to the end of a segment. The next maintenance deletes the segments below it.
+    pub fn evict(&self, now: Now, end: Offset) -> Result<(), LogError> {
+        let mut writer = self.writer.lock();
+        self.check_usable()?;
+        let is_active = self.view.lock().segments.last().is_some_and(|last| last.base_offset < end.get());
+        if is_active {
+            // Otherwise the next append would keep the evicted records on the disk.
+            match self.roll(&mut writer, now, self.log_end_offset().get()) {
+                Err(LogError::DiskFull { .. }) => {}
+                rolled => rolled?,
+            }
+        }
+        drop(writer);
+        self.delete_records(end).map(drop)
     }
 
     /// Keeps compaction from starting a pass. A running one removes only records that are replaced below the current

@@ -107,11 +107,15 @@ impl Expired {
     fn log_deletion(&self, log: &Log, deleted: &Deleted) {
         let Reasons { below_start, over_size, over_age } = self.reasons;
         let limit = |limit: Option<u64>| limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string());
-        let (tier, place) = if self.config.is_tiered { ("local.", " locally") } else { ("", "") };
+        let (below, place) = if self.config.is_tiered {
+            ("are evicted or below the log start offset", " locally")
+        } else {
+            ("are below the log start offset", "")
+        };
         let reasons = [
-            (below_start, "are below the log start offset".to_owned()),
-            (over_size, format!("exceed {tier}retention.bytes={}", limit(self.config.retention_bytes))),
-            (over_age, format!("are older than {tier}retention.ms={}", limit(self.config.retention_ms))),
+            (below_start, below.to_owned()),
+            (over_size, format!("exceed retention.bytes={}", limit(self.config.retention_bytes))),
+            (over_age, format!("are older than retention.ms={}", limit(self.config.retention_ms))),
         ];
         let reasons: Vec<String> = reasons
             .iter()
@@ -201,23 +205,22 @@ impl Log {
             return Some(i64::MIN);
         }
         let retention_ms =
-            config.retention_ms.filter(|_| config.cleanup_policy.delete || config.is_tiered)?;
+            config.retention_ms.filter(|_| config.cleanup_policy.delete && !config.is_tiered)?;
         let view = self.view.lock();
         let first = view.segments.first().filter(|first| first.size_bytes > 0 || view.segments.len() > 1)?;
-        let is_warning_due = !config.is_tiered
-            && now.wall.get() < first.max_timestamp
-            && !self.is_ahead_of_clock.load(Ordering::Relaxed);
+        let is_warning_due =
+            now.wall.get() < first.max_timestamp && !self.is_ahead_of_clock.load(Ordering::Relaxed);
         Some(if is_warning_due {
             i64::MIN
         } else {
-            newest_ms(&config, first, now).saturating_add_unsigned(retention_ms)
+            first.retention_ms().saturating_add_unsigned(retention_ms)
         })
     }
 
     fn deletable(&self, config: &LogConfig, apply_retention: bool, now: Now) -> Reasons {
         let log_start_offset = self.log_start_offset().get();
         let high_watermark = self.high_watermark().get();
-        let evictable_below = config.is_tiered.then(|| self.remote_bounds().evictable_below.get());
+        let may_delete = apply_retention && config.cleanup_policy.delete && !config.is_tiered;
         let view = self.view.lock();
         let mut size_left = self.size_bytes();
         let mut reasons = Reasons::default();
@@ -232,15 +235,11 @@ impl Log {
             let end = view.segments.get(at + 1).map_or(segment.next_offset, |next| next.base_offset);
             let exceeds_size =
                 |limit: u64| size_left.checked_sub(segment.size_bytes).is_some_and(|rest| limit <= rest);
-            let may_delete =
-                apply_retention && evictable_below.map_or(config.cleanup_policy.delete, |below| end <= below);
             if end <= log_start_offset {
                 reasons.below_start += 1;
             } else if may_delete && config.retention_bytes.is_some_and(exceeds_size) {
                 reasons.over_size += 1;
-            } else if may_delete
-                && config.retention_ms.is_some_and(|limit| limit < age_ms(config, segment, now))
-            {
+            } else if may_delete && config.retention_ms.is_some_and(|limit| limit < age_ms(segment, now)) {
                 reasons.over_age += 1;
             } else {
                 break;
@@ -272,11 +271,6 @@ impl Log {
     }
 }
 
-/// The time from which the log's retention time counts for a segment.
-fn newest_ms(config: &LogConfig, segment: &Segment, now: Now) -> i64 {
-    if config.is_tiered { segment.eviction_ms(now) } else { segment.retention_ms() }
-}
-
-fn age_ms(config: &LogConfig, segment: &Segment, now: Now) -> u64 {
-    u64::try_from(now.wall.get().saturating_sub(newest_ms(config, segment, now))).unwrap_or(0)
+fn age_ms(segment: &Segment, now: Now) -> u64 {
+    u64::try_from(now.wall.get().saturating_sub(segment.retention_ms())).unwrap_or(0)
 }

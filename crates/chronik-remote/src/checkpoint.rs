@@ -9,9 +9,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use chronik_metadata::{MetadataImage, SnapshotError};
+use chronik_metadata::{Lineage, MetadataImage, SnapshotError};
 use prost::Message;
 
+use crate::audit::read_checked;
 use crate::bucket::Store;
 use crate::envelope::{Magic, open, seal};
 use crate::error::RemoteError;
@@ -24,8 +25,6 @@ pub const PREFIX: &str = "checkpoints/";
 const HEADER_BYTES_MAX: u64 = 1 << 10;
 /// The largest snapshot that is decompressed. A million partitions need a quarter of it.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
-/// How often a checkpoint is downloaded before it counts as corrupt. The damage may have happened in transit.
-const READ_ATTEMPTS_MAX: u32 = 3;
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// Identifies a checkpoint. A greater one is newer.
@@ -43,6 +42,12 @@ impl CheckpointId {
     /// The id of an image's checkpoint.
     pub fn of(image: &MetadataImage) -> Self {
         Self { generation: image.remote_generation(), index: image.applied_index().get() }
+    }
+
+    /// The id of the latest checkpoint that an image has recorded.
+    pub fn last_noted(image: &MetadataImage) -> Option<Self> {
+        let state = image.remote_state().filter(|state| 0 < state.checkpointed_index)?;
+        Some(Self { generation: state.generation, index: state.checkpointed_index })
     }
 
     /// The id in a key. `None` if Chronik writes no such key.
@@ -89,6 +94,9 @@ struct Header {
     /// The size of the snapshot before compression. The snapshot has its own checksum.
     #[prost(uint64, tag = "3")]
     snapshot_bytes: u64,
+    /// That of the image. Release 3 neither writes nor reads it.
+    #[prost(message, optional, tag = "4")]
+    lineage: Option<Lineage>,
 }
 
 impl Header {
@@ -124,7 +132,9 @@ impl Checkpoint {
     /// Encodes the checkpoint.
     pub fn encode(&self) -> std::io::Result<Bytes> {
         let snapshot = self.image.without_link_settings().encode_snapshot();
-        let header = Header { id: self.id(), info: self.info, snapshot_bytes: snapshot.len() as u64 };
+        let lineage = Some(self.image.lineage()).filter(|lineage| *lineage != Lineage::default());
+        let header =
+            Header { id: self.id(), info: self.info, snapshot_bytes: snapshot.len() as u64, lineage };
         let header = seal(MAGIC, &header);
         let size = u32::try_from(header.len()).map_err(std::io::Error::other)?.to_be_bytes();
         Ok([&size[..], &header, &zstd::bulk::compress(&snapshot, COMPRESSION_LEVEL)?].concat().into())
@@ -158,13 +168,7 @@ pub async fn list(store: &Store) -> Result<Vec<CheckpointId>, RemoteError> {
 
 /// Downloads a checkpoint.
 pub async fn read(store: &Store, id: CheckpointId) -> Result<Checkpoint, RemoteError> {
-    let (key, mut attempt) = (id.key(), 1);
-    loop {
-        match Checkpoint::decode(&key, &store.get(&key, None).await?) {
-            Err(RemoteError::Corrupt { .. }) if attempt < READ_ATTEMPTS_MAX => attempt += 1,
-            result => return result,
-        }
-    }
+    read_checked(store, &id.key(), None, Checkpoint::decode).await
 }
 
 /// Downloads the newest of these checkpoints that is intact. Also returns why the newer ones were skipped.
@@ -184,6 +188,15 @@ pub async fn read_newest(
 
 /// Downloads only a checkpoint's header.
 pub async fn read_info(store: &Store, id: CheckpointId) -> Result<CheckpointInfo, RemoteError> {
-    let key = id.key();
-    Ok(Header::split(&key, &store.get(&key, Some(0..HEADER_BYTES_MAX)).await?)?.0.info)
+    Ok(read_header(store, id).await?.info)
+}
+
+/// Downloads only the lineage of a checkpoint's image.
+pub(crate) async fn read_lineage(store: &Store, id: CheckpointId) -> Result<Lineage, RemoteError> {
+    Ok(read_header(store, id).await?.lineage.unwrap_or_default())
+}
+
+async fn read_header(store: &Store, id: CheckpointId) -> Result<Header, RemoteError> {
+    read_checked(store, &id.key(), Some(0..HEADER_BYTES_MAX), |key, bytes| Ok(Header::split(key, bytes)?.0))
+        .await
 }

@@ -37,7 +37,7 @@ impl RemoteError {
     }
 
     /// Whether the object is missing or corrupt, as opposed to a failure of the bucket.
-    pub(crate) fn is_unusable(&self) -> bool {
+    pub fn is_unusable(&self) -> bool {
         self.is_not_found() || matches!(self, Self::Corrupt { .. })
     }
 

@@ -9,6 +9,8 @@ use crate::checkpoint::CheckpointId;
 
 /// The config with the [`FlushRequest`] in progress.
 pub const REQUEST_CONFIG: &str = "remote.flush.request";
+/// The config with the id of the `chronik remote reclaim` in progress, whose outcome is a [`FlushResult`] too.
+pub const RECLAIM_CONFIG: &str = "remote.reclaim.request";
 /// The config with the latest [`FlushResult`].
 pub const RESULT_CONFIG: &str = "remote.flush.result";
 /// The maximum number of causes in a broker's report, and in a result.

@@ -51,11 +51,21 @@ pub fn object_name(generation: u64, version: u64, random: u64, kind: Kind) -> St
 
 /// The generation and the version in a name. `None` if Chronik writes no such name.
 pub fn commit_of(name: &str) -> Option<(u64, u64)> {
-    let (stem, extension) = name.split_once('.')?;
+    let (stem, _) = name.split_once('.')?;
     let mut parts = stem.splitn(3, '-');
     let (generation, version) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
     u64::from_str_radix(parts.next()?, 16).ok()?;
-    ["data", "manifest", "page"].contains(&extension).then_some((generation, version))
+    kind_of(name).map(|_| (generation, version))
+}
+
+/// The kind that a name's extension stands for.
+pub fn kind_of(name: &str) -> Option<Kind> {
+    match name.split_once('.')?.1 {
+        "data" => Some(Kind::Data),
+        "manifest" => Some(Kind::Manifest),
+        "page" => Some(Kind::Page),
+        _ => None,
+    }
 }
 
 /// The topic of a key or a prefix.

@@ -5,13 +5,16 @@
 //! goes through the [`Bucket`] trait, and all waiting is in futures that an [`Executor`] polls, so the simulator can
 //! run this code deterministically.
 
+pub mod audit;
 mod bucket;
 pub mod checkpoint;
 pub mod cleanup;
 mod envelope;
 mod error;
+pub mod evidence;
 mod executor;
 pub mod flush;
+pub mod hold;
 pub mod inspect;
 pub mod keys;
 mod manifest;
@@ -21,6 +24,7 @@ pub mod owner;
 mod reader;
 pub mod restore;
 pub mod rollback;
+mod salvage;
 pub mod takeover;
 
 pub use bucket::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, Store};

@@ -120,6 +120,9 @@ pub struct Manifest {
     /// The state of the producers whose batches are all uploaded, as a producer snapshot in Kafka's format.
     #[prost(bytes = "bytes", tag = "3")]
     pub producers: Bytes,
+    /// The name of the manifest whose retained objects this one has kept, or empty. It spares the cleanup a listing.
+    #[prost(string, tag = "4")]
+    pub extended: String,
 }
 
 impl Manifest {
@@ -188,7 +191,12 @@ mod tests {
 
     fn manifest() -> Manifest {
         let pages = vec![PageEntry { name: "1-1-0.page".to_owned(), span: object(10).span }];
-        Manifest { pages, objects: vec![object(25)], producers: Bytes::from_static(b"ids") }
+        Manifest {
+            pages,
+            objects: vec![object(25)],
+            producers: Bytes::from_static(b"ids"),
+            extended: String::new(),
+        }
     }
 
     #[test]

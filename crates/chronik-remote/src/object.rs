@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use chronik_protocol::records::BatchHeader;
+use chronik_metadata::RemoteContents;
+use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchAttributes, BatchHeader, BatchIter, empty_batch};
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use prost::Message;
 
 use crate::envelope::{Magic, open, seal};
@@ -88,6 +90,36 @@ impl Trailer {
     }
 }
 
+impl ObjectEntry {
+    /// Checks all bytes of the object `key`.
+    pub fn verify(&self, key: &str, bytes: &[u8]) -> Result<(), RemoteError> {
+        let part = |range: Range<u64>| {
+            bytes.get(usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?)
+        };
+        let trailer = Trailer::decode(key, self, part(self.trailer_range()).unwrap_or_default())?;
+        trailer.blocks.iter().try_for_each(|block| block.verify(key, part(block.range()).unwrap_or_default()))
+    }
+
+    /// Derives the entry of the object `key` from its bytes, and checks them.
+    pub(crate) fn describe(key: &str, name: &str, bytes: &[u8], now_ms: i64) -> Result<Self, RemoteError> {
+        let mut builder = ObjectBuilder::default();
+        // The trailer's magic number is no possible base offset.
+        for batch in
+            BatchIter::new(bytes).map_while(Result::ok).take_while(|it| !it.bytes.starts_with(&MAGIC))
+        {
+            let end_offset = batch.header.last_offset().and_then(|last| last.get().checked_add(1));
+            builder.add(
+                &batch.header,
+                end_offset.ok_or_else(|| RemoteError::corrupt(key, "a batch is invalid"))?,
+            );
+        }
+        let span = builder.span(now_ms).ok_or_else(|| RemoteError::corrupt(key, "it has no batch"))?;
+        let trailer_bytes = (bytes.len() as u64).saturating_sub(span.size_bytes);
+        let entry = Self { name: name.to_owned(), span, trailer_bytes, last_epoch: builder.last_epoch };
+        entry.verify(key, bytes).map(|()| entry)
+    }
+}
+
 /// Indexes the batches of a new object.
 #[derive(Default)]
 pub struct ObjectBuilder {
@@ -97,6 +129,39 @@ pub struct ObjectBuilder {
 }
 
 impl ObjectBuilder {
+    /// Covers uploaded offsets with empty batches, such as compaction leaves, and returns their bytes too. They have their
+    /// leader epochs in `contents`, or `earlier_epoch` if these are forgotten.
+    pub fn without_records(
+        offsets: Range<i64>,
+        contents: &RemoteContents,
+        earlier_epoch: LeaderEpoch,
+    ) -> (Self, Vec<u8>) {
+        let (mut builder, mut batches, mut next) = (Self::default(), Vec::new(), offsets.start);
+        while next < offsets.end {
+            let epoch_end = contents.epochs.iter().map(|it| it.start_offset).find(|start| next < *start);
+            let count =
+                i32::try_from(epoch_end.unwrap_or(i64::MAX).min(offsets.end) - next).unwrap_or(i32::MAX);
+            let header = BatchHeader {
+                base_offset: Offset(next),
+                size_bytes: BATCH_HEADER_BYTES,
+                partition_leader_epoch: contents.epoch_at(next).unwrap_or(earlier_epoch),
+                crc: 0,
+                attributes: BatchAttributes(0),
+                last_offset_delta: count - 1,
+                base_timestamp: TimestampMs::NONE,
+                max_timestamp: TimestampMs::NONE,
+                producer_id: ProducerId::NONE,
+                producer_epoch: ProducerEpoch::NONE,
+                base_sequence: -1,
+                record_count: 0,
+            };
+            next += i64::from(count);
+            builder.add(&header, next);
+            batches.extend_from_slice(&empty_batch(&header));
+        }
+        (builder, batches)
+    }
+
     /// Adds the next batch, which ends before `end_offset`.
     pub fn add(&mut self, header: &BatchHeader, end_offset: i64) {
         let size_bytes = header.size_bytes as u64;
@@ -129,14 +194,7 @@ impl ObjectBuilder {
             block.crc =
                 crc32c::crc32c(batches.get(usize::try_from(start).ok()?..usize::try_from(end).ok()?)?);
         }
-        let max_timestamp = self.blocks.iter().map(|block| block.max_timestamp).max()?;
-        let span = Span {
-            base_offset: self.base_offset,
-            end_offset: self.blocks.last()?.end_offset,
-            size_bytes: batches.len() as u64,
-            max_timestamp,
-            retention_ms: if max_timestamp < 0 { now_ms } else { max_timestamp },
-        };
+        let span = self.span(now_ms)?;
         aborted.sort_unstable();
         aborted.dedup();
         let trailer = seal(MAGIC, &Trailer { blocks: self.blocks, aborted });
@@ -145,6 +203,18 @@ impl ObjectBuilder {
         let entry =
             ObjectEntry { name, span, trailer_bytes: trailer.len() as u64, last_epoch: self.last_epoch };
         Some((entry, batches.into()))
+    }
+
+    fn span(&self, now_ms: i64) -> Option<Span> {
+        let (last, max_timestamp) =
+            (self.blocks.last()?, self.blocks.iter().map(|block| block.max_timestamp).max()?);
+        Some(Span {
+            base_offset: self.base_offset,
+            end_offset: last.end_offset,
+            size_bytes: last.range().end,
+            max_timestamp,
+            retention_ms: if max_timestamp < 0 { now_ms } else { max_timestamp },
+        })
     }
 }
 

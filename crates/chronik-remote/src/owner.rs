@@ -4,9 +4,10 @@
 //! An owner object is written with a create-only PUT and never changes, so each generation has one owner.
 
 use bytes::Bytes;
-use chronik_metadata::reported_cluster_id;
+use chronik_metadata::{MetadataImage, reported_cluster_id};
 use prost::Message;
 
+use crate::audit::{read_checked, unless_lost};
 use crate::bucket::{PutMode, Store};
 use crate::checkpoint;
 use crate::envelope::{Magic, open, seal};
@@ -28,6 +29,14 @@ pub struct Owner {
 }
 
 impl Owner {
+    /// The object that an image expects in the bucket. Its generation is 0 if the cluster has no claim.
+    pub fn of(image: &MetadataImage) -> Self {
+        Self {
+            generation: image.remote_generation(),
+            identity: image.cluster_identity().unwrap_or_default().to_owned(),
+        }
+    }
+
     /// The id that the cluster reports.
     pub fn cluster_id(&self) -> &str {
         reported_cluster_id(&self.identity)
@@ -47,11 +56,10 @@ pub fn key(generation: u64) -> String {
 /// Reads the owner of a generation, if it has one.
 pub async fn read(store: &Store, generation: u64) -> Result<Option<Owner>, RemoteError> {
     let key = key(generation);
-    let bytes = match store.get(&key, None).await.map_err(RemoteError::from) {
+    let owner: Owner = match read_checked(store, &key, None, |key, bytes| open(MAGIC, key, bytes)).await {
         Err(error) if error.is_not_found() => return Ok(None),
         other => other?,
     };
-    let owner: Owner = open(MAGIC, &key, &bytes)?;
     if owner.generation != generation {
         return Err(RemoteError::corrupt(&key, "it belongs to another generation"));
     }
@@ -65,6 +73,15 @@ pub async fn generations(store: &Store) -> Result<Vec<u64>, RemoteError> {
         listed.iter().filter_map(|it| parse_number(it.key.strip_prefix(PREFIX)?)).collect();
     generations.sort_unstable();
     Ok(generations)
+}
+
+/// Reads all intact owners, oldest first.
+pub async fn all(store: &Store) -> Result<Vec<Owner>, RemoteError> {
+    let mut owners = Vec::new();
+    for generation in generations(store).await? {
+        owners.extend(unless_lost(read(store, generation).await)?.flatten());
+    }
+    Ok(owners)
 }
 
 /// Reads the newest owner, if the bucket has one.
@@ -83,20 +100,6 @@ pub async fn create(store: &Store, generation: u64, identity: &str) -> Result<Ow
         // The object may be this cluster's: from this write, whose response was lost, or from an earlier controller.
         Err(error) => read(store, generation).await?.ok_or(error.into()),
     }
-}
-
-/// Reads the owner of a cluster's generation. If that object is missing, but the newest checkpoint is the cluster's own,
-/// it is written again.
-pub async fn read_or_repair(store: &Store, own: &Owner) -> Result<Option<Owner>, RemoteError> {
-    if let Some(found) = read(store, own.generation).await? {
-        return Ok(Some(found));
-    }
-    let newest = checkpoint::list(store).await?.pop().filter(|id| id.generation == own.generation);
-    let Some(id) = newest else { return Ok(None) };
-    if checkpoint::read(store, id).await?.image.cluster_identity() != Some(&own.identity) {
-        return Ok(None);
-    }
-    create(store, own.generation, &own.identity).await.map(Some)
 }
 
 /// Claims a generation above `above` for a cluster, unless the bucket belongs to another one. Returns the newest owner.

@@ -1,5 +1,7 @@
 //! The `remote` check: finds reasons why records do not reach the bucket, or cannot be read from it.
 
+use std::collections::BTreeMap;
+
 use super::{Finding, Subject};
 use crate::remote_status::{BucketState, BucketStatus, NodeUploads, RemoteError, RemoteSummary};
 use crate::snapshot::Snapshot;
@@ -18,10 +20,14 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let Some(remote) = &snapshot.remote else { return Vec::new() };
     let Some(summary) = &remote.summary else { return Vec::new() };
     let bucket = &summary.bucket;
-    let mut findings = check_urls(bucket);
-    findings.extend(check_claim(summary));
+    let mut findings = check_holds(&remote.nodes);
+    if findings.is_empty() {
+        findings.extend(check_claim(summary));
+    }
+    findings.extend(check_urls(bucket));
     for node in &remote.nodes {
-        let found = check_adoption(node).into_iter().chain(check_uploads(bucket, node));
+        let found =
+            check_damage(node).into_iter().chain(check_adoption(node)).chain(check_uploads(bucket, node));
         findings.extend(found.map(|finding| finding.about(Subject::Node(node.node))));
     }
     if let Some(full) = summary.disk_full {
@@ -34,6 +40,35 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         findings.push(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(full.node)));
     }
     findings
+}
+
+/// An error for each doubt that only an operator can end. The other checks cover an unavailable bucket.
+fn check_holds(nodes: &[NodeUploads]) -> Vec<Finding> {
+    let mut by_message = BTreeMap::<&str, Vec<i32>>::new();
+    for node in nodes {
+        if let Some(hold) = node.hold.as_ref().filter(|hold| hold.needs_operator) {
+            by_message.entry(&hold.message).or_default().push(node.node);
+        }
+    }
+    let finding = |(message, ids): (&str, Vec<i32>)| {
+        let (cause, remedy) = message.split_once("; ").unwrap_or((message, CHECK_ACCESS));
+        let (noun, names) = (if ids.len() == 1 { "node" } else { "nodes" }, abbreviated_list(&ids));
+        Finding::error(
+            CHECK,
+            format!("eviction and the bucket's cleanup have stopped on {noun} {names}: {cause}"),
+        )
+        .advise(remedy)
+    };
+    by_message.into_iter().map(finding).collect()
+}
+
+fn check_damage(node: &NodeUploads) -> Option<Finding> {
+    let details = node.first_damage.as_deref().and_then(|message| message.split_once("; "));
+    let (cause, remedy) =
+        details.unwrap_or(("see its log", "put the objects back, or give their records up"));
+    let partitions = counted(node.damaged_count, "partition");
+    let sentence = format!("the bucket has lost records of {partitions} led by node {}: {cause}", node.node);
+    (0 < node.damaged_count).then(|| Finding::error(CHECK, sentence).advise(remedy))
 }
 
 fn check_urls(bucket: &BucketStatus) -> Vec<Finding> {
@@ -103,7 +138,12 @@ fn check_uploads(bucket: &BucketStatus, node: &NodeUploads) -> Option<Finding> {
     let has_url = !bucket.nodes_without_url.contains(&id) && !bucket.nodes_with_other_url.contains(&id);
     let failure = node.last_error.as_ref().filter(|_| node.is_failing()).or_else(|| current_error(node));
     let cause = failure.map(|error| format!(": {}", error.message.as_deref().unwrap_or("see its log")));
-    let (problem, advice) = if !node.is_writable && bucket.state == BucketState::Claimed && has_url {
+    let is_explained = node.hold.as_ref().is_some_and(|hold| hold.needs_operator);
+    let (problem, advice) = if !node.is_writable
+        && bucket.state == BucketState::Claimed
+        && has_url
+        && !is_explained
+    {
         (
             format!(
                 "node {id} uploads nothing, because it has not verified that this cluster owns the bucket"

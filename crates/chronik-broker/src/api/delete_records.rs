@@ -115,20 +115,25 @@ fn delete(
         }
         other => other?,
     };
-    partition.check_leader()?;
+    let stalled = broker.remote.offsets_if_stalled(&partition);
+    if stalled.is_none() {
+        partition.check_leader()?;
+    }
     let log = partition.log();
     // A compact-only topic always retains the last record of every key, and a mirror follows its source.
     let policy = log.config().cleanup_policy;
     if policy.compact && !policy.delete || partition.is_mirror() {
         return Err(ErrorCode::PolicyViolation);
     }
-    let high_watermark = partition.high_watermark();
+    let high_watermark = stalled.as_ref().map_or_else(|| partition.high_watermark(), |offsets| offsets.end);
     let before = if before == HIGH_WATERMARK { high_watermark } else { Offset(before) };
     if before < Offset::ZERO || high_watermark < before {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let requester = Arc::clone(requester);
-    if log.config().is_tiered {
+    if stalled.is_some() {
+        broker.remote.raise_start(&partition, before, done);
+    } else if log.config().is_tiered {
         // The start offset of a tiered partition is in the metadata. The local logs follow it.
         broker.remote.raise_start(&Arc::clone(&partition), before, move |raised| match raised {
             Ok(start) => {

@@ -210,8 +210,16 @@ fn find(
     }
     let partition = broker.partitions.partition_of(topic, PartitionIndex(wanted.partition_index))?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
-    if requester.replica_id != DEBUGGING {
-        partition.check_leader()?;
+    if let Some(error) = partition.check_leader().err().filter(|_| requester.replica_id != DEBUGGING) {
+        // Tools need these two before they delete the records that the partition waits for.
+        let offset = match (broker.remote.offsets_if_stalled(&partition), spec) {
+            (Some(offsets), OffsetSpec::Earliest) => offsets.start,
+            (Some(offsets), OffsetSpec::Latest) => offsets.end,
+            _ => return Err(error),
+        };
+        let found =
+            TimestampAndOffset { timestamp: TimestampMs::NONE, offset, leader_epoch: LeaderEpoch::NONE };
+        return Ok(Lookup::Done(Some(found)));
     }
     // A new leader does not know the true high watermark yet (KIP-207). Results below its current one are still
     // correct.

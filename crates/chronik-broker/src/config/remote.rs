@@ -1,9 +1,12 @@
 //! The settings of remote storage.
 
 use chronik_remote::Store;
-use chronik_remote::flush::{REQUEST_CONFIG, RESULT_CONFIG};
+use chronik_remote::flush::{RECLAIM_CONFIG, REQUEST_CONFIG, RESULT_CONFIG};
 
 use super::{AllowedValues, BrokerConfigEntry, ConfigType};
+
+/// The dynamic configs through which `chronik remote` talks to a cluster with a bucket.
+const COMMAND_CONFIGS: [&str; 3] = [REQUEST_CONFIG, RESULT_CONFIG, RECLAIM_CONFIG];
 
 /// The settings of remote storage.
 #[derive(Clone, Debug)]
@@ -27,9 +30,9 @@ pub struct RemoteConfig {
 }
 
 impl RemoteConfig {
-    /// The dynamic configs through which `chronik remote flush` talks to a cluster with a bucket.
+    /// The configs of `chronik remote`, if this node has a bucket.
     pub(crate) fn flush_entries(&self) -> impl Iterator<Item = BrokerConfigEntry> {
-        let names = self.store.iter().flat_map(|_| [REQUEST_CONFIG, RESULT_CONFIG]);
+        let names = self.store.iter().flat_map(|_| COMMAND_CONFIGS);
         names.map(|name| BrokerConfigEntry {
             name: name.to_owned(),
             value: Some(String::new()),
@@ -38,15 +41,15 @@ impl RemoteConfig {
             is_sensitive: false,
             config_type: ConfigType::String,
             dynamic: Some(AllowedValues::Text),
-            documentation: "Used by the command 'chronik remote flush'. Do not set it.".to_owned(),
+            documentation: "Used by the command 'chronik remote'. Do not set it.".to_owned(),
         })
     }
 }
 
-/// Whether there are config names, and all belong to `chronik remote flush`.
+/// Whether there are config names, and all belong to `chronik remote`.
 pub(crate) fn are_flush_configs<'a>(names: impl Iterator<Item = &'a String>) -> bool {
     let mut names = names.peekable();
-    names.peek().is_some() && names.all(|name| name == REQUEST_CONFIG || name == RESULT_CONFIG)
+    names.peek().is_some() && names.all(|name| COMMAND_CONFIGS.contains(&name.as_str()))
 }
 
 impl Default for RemoteConfig {
@@ -55,7 +58,7 @@ impl Default for RemoteConfig {
             store: None,
             restore: None,
             task_interval_ms: 30_000,
-            checkpoint_retention_ms: 3_600_000,
+            checkpoint_retention_ms: 86_400_000,
             upload_interval_ms: 600_000,
             retention_check_interval_ms: 300_000,
             cache_bytes: 128 << 20,

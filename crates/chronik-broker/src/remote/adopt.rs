@@ -4,6 +4,7 @@
 //! A leader lacks records after an unclean election, after a power loss, and in a restored cluster.
 
 use std::future::poll_fn;
+use std::ops::Range;
 use std::sync::Arc;
 
 use chronik_controller::is_internal_topic;
@@ -15,7 +16,7 @@ use chronik_types::{LeaderEpoch, Offset};
 use futures_channel::oneshot;
 
 use super::retention::abandon;
-use super::{Failure, Remote, yield_now};
+use super::{Failure, Remote, is_backup_declined, yield_now};
 use crate::partition::{AdoptionError, Partition};
 
 /// How much is appended to the log before other tasks run.
@@ -37,7 +38,7 @@ impl Remote {
             return Ok(());
         }
         let settings = self.settings(&image, &partition.topic);
-        let is_unwanted = !settings.keeps_objects() || self.access.is_none() && !settings.is_tiered;
+        let is_unwanted = !settings.keeps_objects() && is_backup_declined(&image, &partition.topic);
         if head.contents.is_some() && is_unwanted {
             // This is also the operator's remedy if the objects are lost.
             self.propose(vec![abandon(&image, &partition, epoch, &head)]).await?;
@@ -46,6 +47,9 @@ impl Remote {
         }
         if !partition.has_uploaded_records(&head) {
             let own_end = partition.log().log_end_offset();
+            if head.contents.is_some() && !self.is_replaceable(&partition, epoch, &head).await? {
+                return Ok(());
+            }
             let from = partition.truncate_for_adoption(self.now(), epoch, &head)?;
             tracing::info!(
                 "Adopting the uploaded records of {}-{} before leading it: they end at offset {}, the local log ended \
@@ -76,6 +80,34 @@ impl Remote {
         }
     }
 
+    /// Fails if the adoption would discard local records in favour of ones that it cannot download. Returns false if the
+    /// check has changed the head.
+    async fn is_replaceable(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        epoch: LeaderEpoch,
+        head: &RemoteHead,
+    ) -> Result<bool, Failure> {
+        self.access()?;
+        let (key, log) = (partition.key(), partition.log());
+        // Other logs keep the records that they have in common with the bucket.
+        if log.config().cleanup_policy.compact && log.log_start_offset() < log.log_end_offset() {
+            Arc::clone(self).audit(Arc::clone(partition), epoch).await?;
+            if let Some(damage) = self.audits.lock().damage(key) {
+                return Err(damage.message.clone().into());
+            }
+        }
+        Ok(self.head(key).version == head.version)
+    }
+
+    /// The uploaded offsets of a partition whose adoption waits for lost objects. `DeleteRecords` can pass these.
+    pub(crate) fn offsets_if_stalled(&self, partition: &Partition) -> Option<Range<Offset>> {
+        partition.adopts_in()?;
+        self.audits.lock().damage(partition.key())?;
+        let head = self.head(partition.key());
+        Some(Offset(head.start_offset)..Offset(head.end_offset()))
+    }
+
     async fn download(
         &self,
         partition: &Arc<Partition>,
@@ -103,7 +135,9 @@ impl Remote {
                     (offset, failure_count) = (read.next_offset, 0);
                     yield_now().await;
                 }
-                Err(error) if READ_ATTEMPTS_MAX <= failure_count + 1 => return Err(error.into()),
+                Err(error) if error.is_not_found() || READ_ATTEMPTS_MAX <= failure_count + 1 => {
+                    return Err(self.read_failure(partition.key(), offset, error));
+                }
                 Err(_) => {
                     failure_count += 1;
                     self.sleep_ms(READ_RETRY_MS).await;
@@ -123,9 +157,10 @@ impl Remote {
     ) -> Result<Vec<(ProducerSummary, ControlType)>, Failure> {
         let (key, reader) = (partition.key(), &self.access()?.reader);
         let contents = head.contents.as_ref().ok_or("nothing is uploaded")?;
-        let manifest = reader.manifest(key, &contents.manifest).await?;
-        let trailer =
-            reader.trailer(key, manifest.objects.last().ok_or("the manifest has no object")?).await?;
+        let failed = |error| self.read_failure(key, contents.end_offset - 1, error);
+        let manifest = reader.manifest(key, &contents.manifest).await.map_err(failed)?;
+        let last = manifest.objects.last().ok_or("the manifest has no object")?;
+        let trailer = reader.trailer(key, last).await.map_err(failed)?;
         let outcome = |open: ProducerSummary| {
             let mut later = trailer.aborted.iter().filter(|it| contents.end_offset <= it.marker_offset);
             let is_aborted = later.any(|it| it.producer_id == open.producer_id.get());

@@ -32,8 +32,8 @@ impl Remote {
             let mut causes = Vec::new();
             let mut may_finish = false;
             left.retain(|(end, partition)| {
-                let Some((cause, is_final)) = self.why_not_uploaded(partition, *end) else { return false };
-                causes.push(format!("{}-{} {cause}", partition.topic, partition.index));
+                let Some((cause, is_final)) = self.why_incomplete(partition, *end) else { return false };
+                causes.push(cause);
                 may_finish |= !is_final;
                 true
             });
@@ -42,6 +42,20 @@ impl Remote {
             }
             self.sleep_ms(self.tick_ms()).await;
         }
+    }
+
+    /// Why the bucket may lack records of a partition below `end`, and whether waiting cannot help.
+    fn why_incomplete(&self, partition: &Arc<Partition>, end: Offset) -> Option<(String, bool)> {
+        let (key, not_uploaded) = (partition.key(), self.why_not_uploaded(partition, end));
+        let audits = self.audits.lock();
+        let (cause, is_final) = match audits.damage(key) {
+            _ if audits.is_requested(key) => {
+                not_uploaded.unwrap_or(("is still being checked for lost objects", false))
+            }
+            Some(damage) => return Some((damage.message.clone(), true)),
+            None => not_uploaded?,
+        };
+        Some((format!("{}-{} {cause}", partition.topic, partition.index), is_final))
     }
 
     /// Why a partition is not uploaded up to `end`, and whether waiting cannot help.

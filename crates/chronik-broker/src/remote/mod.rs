@@ -5,16 +5,20 @@
 //! no request thread ever waits for it.
 //!
 //! Eviction follows two commits (ADR 51). The leader uploads records and commits the partition's new head. The
-//! controller then writes a checkpoint to the bucket, and marks the heads that it covers. Each replica's retention
-//! deletes segments below that mark. Followers also follow the leader's local start, so a new replica begins there.
+//! controller then writes a checkpoint to the bucket, and marks the heads that it covers. `eviction` deletes segments
+//! below that mark, if `proof` allows it (ADR 55).
 
 mod adopt;
+mod audits;
 mod backlog;
 mod budget;
+mod eviction;
 mod flush;
 mod lookup;
 mod pace;
+mod proof;
 mod read;
+mod repair;
 mod retention;
 mod schedule;
 mod spare_buffer;
@@ -22,7 +26,7 @@ mod stats;
 mod upload;
 
 use std::error::Error;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{META_TOPIC, TRANSACTIONS_TOPIC};
@@ -48,13 +52,15 @@ const UPLOAD_OBJECTS_MAX: u64 = 4;
 const ADOPTIONS_MAX: u64 = 16;
 /// The maximum number of partitions that read their manifests for retention or for producer state at once.
 const MANIFEST_READS_MAX: u64 = 16;
+/// The maximum number of partitions that check their objects at once, for audits and for eviction each.
+const CHECKS_MAX: u64 = 16;
 
 /// Why background work has failed. It is logged, and the work is repeated.
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// The bucket, as this broker uses it.
 struct Access {
-    /// Counts its requests.
+    /// Counts its requests, and deletes only with proof.
     store: Store,
     reader: Arc<Reader>,
 }
@@ -66,8 +72,11 @@ pub struct Remote {
     partitions: Arc<Partitions>,
     /// `None` if this node has no URL.
     access: Option<Access>,
-    /// The generation whose owner object this node has found in its bucket, or 0.
-    verified_generation: AtomicU64,
+    pub(crate) proof: Arc<proof::Proof>,
+    audits: Mutex<audits::Audits>,
+    evictions: Mutex<eviction::Evictions>,
+    audit_permits: Arc<Budget>,
+    eviction_checks: Arc<Budget>,
     schedule: Mutex<Schedule>,
     /// Whether partitions are to be visited before the next tick.
     has_news: AtomicBool,
@@ -88,9 +97,9 @@ pub struct Remote {
 impl Remote {
     pub(crate) fn new(partitions: &Arc<Partitions>) -> Arc<Self> {
         let (cluster, counters) = (Arc::clone(&partitions.cluster), Arc::<Counters>::default());
-        let config = &cluster.config.remote;
+        let (config, proof) = (&cluster.config.remote, proof::Proof::new(&cluster));
         let access = config.store.as_ref().map(|store| {
-            let (store, clock) = (counters.count_requests_to(store), Arc::clone(&cluster.clock));
+            let (store, clock) = (counters.count_requests_to(store, &proof), Arc::clone(&cluster.clock));
             let reader =
                 Reader::new(store.clone(), Box::new(move || clock.now().monotonic), config.cache_bytes);
             Access { store, reader }
@@ -99,7 +108,11 @@ impl Remote {
             executor: Arc::default(),
             partitions: Arc::clone(partitions),
             access,
-            verified_generation: AtomicU64::new(0),
+            proof,
+            audits: Mutex::default(),
+            evictions: Mutex::default(),
+            audit_permits: Budget::new(CHECKS_MAX),
+            eviction_checks: Budget::new(CHECKS_MAX),
             schedule: Mutex::default(),
             has_news: AtomicBool::new(false),
             wake: OnceLock::new(),
@@ -154,28 +167,16 @@ impl Remote {
         if self.executor.run() { Some(now.monotonic) } else { next_tick }
     }
 
-    /// Allows uploads in a generation, or with 0 forbids them.
-    pub(crate) fn set_verified_generation(&self, generation: u64) {
-        self.verified_generation.store(generation, Ordering::Release);
-    }
-
-    /// The generation that was last allowed, or 0.
-    pub(crate) fn verified_generation(&self) -> u64 {
-        self.verified_generation.load(Ordering::Acquire)
-    }
-
-    /// The generation in which this node may write to the bucket, if it may.
-    pub(crate) fn writable_generation(&self, image: &MetadataImage) -> Option<u64> {
-        let generation =
-            image.remote_state().filter(|state| !state.is_rolled_back && state.restore.is_none())?.generation;
-        (generation == self.verified_generation.load(Ordering::Acquire)).then_some(generation)
-    }
-
     /// A topic's effective remote storage configs.
     pub fn settings(&self, image: &MetadataImage, topic: &Arc<str>) -> RemoteSettings {
         let (none, values) = (TopicOverrides::new(), self.cluster.configs.values());
         let overrides = image.configs(&ConfigResource::Topic(Arc::clone(topic)));
         let mut settings = RemoteSettings::resolve(overrides.map_or(&none, |set| set), &values);
+        if !settings.is_backed_up && !is_backup_declined(image, topic) {
+            // The setting of one node must not end a backup that the others keep.
+            let mut others = image.brokers().filter(|broker| broker.id != self.cluster.node_id());
+            settings.is_backed_up = others.any(|broker| image.bucket_report(broker.id).backs_up);
+        }
         // A restored cluster has other nodes, and no open transactions.
         settings.is_backed_up &= ![META_TOPIC, TRANSACTIONS_TOPIC].contains(&&**topic);
         settings
@@ -199,6 +200,13 @@ impl Remote {
     pub(crate) fn now(&self) -> Now {
         self.cluster.clock.now()
     }
+}
+
+/// Whether a config of the topic or of the whole cluster turns its backup off, as opposed to the setting of a node.
+fn is_backup_declined(image: &MetadataImage, topic: &Arc<str>) -> bool {
+    let own = image.config(&ConfigResource::Topic(Arc::clone(topic)), "remote.backup.enable");
+    let value = own.or_else(|| image.config(&ConfigResource::BrokerDefault, "log.remote.backup.enable"));
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
 }
 
 /// Lets the other tasks run.

@@ -139,6 +139,9 @@ impl Remote {
                 if let Some(waker) = waker {
                     waker.failed.lock().insert(partition.key());
                 }
+                if error.is_unusable() {
+                    self.suspect_loss(partition.key(), offset.get());
+                }
                 return Err(failed(&error));
             }
             Poll::Ready(Ok(found)) => found.ok_or_else(|| failed(&"the manifest ends before its head"))?,

@@ -125,13 +125,14 @@ impl Remote {
         let (key, reader) = (partition.key(), &self.access()?.reader);
         let head = self.head(key);
         let Some(contents) = &head.contents else { return Ok(()) };
-        let mut rest = Manifest::clone(&*reader.manifest(key, &contents.manifest).await?);
+        let failed = |error| self.read_failure(key, head.start_offset, error);
+        let mut rest = Manifest::clone(&*reader.manifest(key, &contents.manifest).await.map_err(failed)?);
         let mut start_offset = head.start_offset;
         rest.remove_below(start_offset);
         let (spans, is_tiered) = loop {
             // Of the pages, only the first is read.
             let objects = match rest.pages.first() {
-                Some(first) => reader.page(key, &first.name).await?.objects.clone(),
+                Some(first) => reader.page(key, &first.name).await.map_err(failed)?.objects.clone(),
                 None => std::mem::take(&mut rest.objects),
             };
             rest.pages.drain(..rest.pages.len().min(1));
@@ -169,7 +170,7 @@ impl Remote {
         Ok(())
     }
 
-    /// Commits a new start offset of a tiered partition, for `DeleteRecords`. `done` gets the start offset.
+    /// Commits a new start offset of a tiered or stalled partition, for `DeleteRecords`. `done` gets the start offset.
     pub(crate) fn raise_start(
         self: &Arc<Self>,
         partition: &Partition,
@@ -178,7 +179,8 @@ impl Remote {
     ) {
         let (remote, key) = (Arc::clone(self), partition.key());
         let start_offset = before.max(partition.log().retained_start_offset()).get();
-        let command = set_start(partition, partition.leader_epoch(), start_offset, true);
+        let command =
+            set_start(partition, partition.leader_epoch(), start_offset, partition.log().config().is_tiered);
         let applied = Box::new(move |result: Result<_, _>| {
             let start = Offset(remote.head(key).start_offset);
             done(match result {

@@ -11,6 +11,7 @@ use chronik_metadata::{Command, Delta, MetadataImage, PartitionKey, REMOTE_FORMA
 use chronik_types::{LeaderEpoch, MonotonicMs, Now};
 
 use super::backlog::{Backlog, Conditions, Extent, Position};
+use super::repair::remedies;
 use super::retention::{StartChange, plan_start};
 use super::{Failure, Remote, RemoteStats};
 use crate::config::RemoteSettings;
@@ -22,10 +23,6 @@ const TICK_MS: (u64, u64) = (20, 500);
 const RETRY_MS: (u64, u64) = (250, 10_000);
 /// The maximum number of partitions in one proposal.
 const COMMANDS_MAX: usize = 2_000;
-/// How often the free disk space is checked.
-const DISK_CHECK_MS: u64 = 2_000;
-/// Tiered logs are evicted early once less than a fifth of the disk, and less than this, is free.
-const AMPLE_FREE_BYTES: u64 = 32 << 30;
 
 /// The kinds of a partition's tasks. One of each kind runs at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +34,8 @@ pub(super) enum Work {
     /// Applies retention to the objects in the manifest.
     Retention,
     Producers,
+    /// Checks and repairs the objects. It never runs beside an adoption or an upload.
+    Audit,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -62,11 +61,13 @@ struct Tracked {
     /// The leader epoch of the last visit as leader.
     leader_epoch: Option<LeaderEpoch>,
     is_adopting: bool,
-    activities: [Activity; 5],
+    activities: [Activity; 6],
     position: Position,
     pending: Option<Pending>,
     /// Whether the pending records were written under an earlier leader, so that their age is unknown.
     is_inherited: bool,
+    /// Until then, only their size makes records due.
+    next_timed_upload: MonotonicMs,
     retention_at: MonotonicMs,
     deadline: Option<MonotonicMs>,
 }
@@ -80,7 +81,6 @@ pub(super) struct Schedule {
     /// The current and the writable generation when all partitions were last visited.
     visited_all_in: Option<(u64, Option<u64>)>,
     next_tick: MonotonicMs,
-    next_disk_check: MonotonicMs,
 }
 
 impl Schedule {
@@ -93,6 +93,11 @@ impl Schedule {
                 stats.upload_overdue_ms = stats.upload_overdue_ms.max(now.since_ms(due_since.unwrap_or(now)));
             }
         }
+    }
+
+    /// Makes the next round visit a partition.
+    pub(super) fn visit(&mut self, key: PartitionKey) {
+        self.changed.insert(key);
     }
 
     /// Makes the next round visit all partitions that this broker leads.
@@ -162,17 +167,12 @@ impl Remote {
         if std::mem::replace(&mut schedule.visited_all_in, generations) != generations {
             keys.extend(self.led_partitions(&image));
         }
-        let checks_disk = schedule.next_disk_check <= now.monotonic;
-        if checks_disk {
-            schedule.next_disk_check = now.monotonic.plus_ms(DISK_CHECK_MS);
-        }
         drop(schedule);
         if is_tick {
             keys.extend(self.partitions.take_scheduled(Check::Remote).iter().map(|it| it.key()));
             self.access.iter().for_each(|access| access.reader.tick());
-        }
-        if checks_disk {
-            self.evict_if_disk_is_filling(&image);
+            self.start_evictions(now, &image);
+            self.queue_all_audits();
         }
         let mut commands = Vec::new();
         for key in keys {
@@ -200,10 +200,15 @@ impl Remote {
         led.collect()
     }
 
+    fn is_elected(&self, image: &MetadataImage, key: PartitionKey) -> bool {
+        let state = image.topic_by_id(key.topic_id).and_then(|topic| topic.partition(key.index));
+        state.is_some_and(|state| state.leader == Some(self.cluster.node_id()))
+    }
+
     /// Returns a partition. It is opened if this broker leads it, unless it never had a record.
     pub(super) fn partition(&self, image: &MetadataImage, key: PartitionKey) -> Option<Arc<Partition>> {
         let topic = image.topic_by_id(key.topic_id)?;
-        let is_led = topic.partition(key.index)?.leader == Some(self.cluster.node_id());
+        let is_led = self.is_elected(image, key);
         let was_used = || image.remote_head(key).is_some() || self.partitions.log_of(image, key).is_some();
         let open = || (is_led && was_used()).then(|| self.partitions.partition_of(topic, key.index).ok())?;
         self.partitions.get(key.topic_id, key.index).or_else(open)
@@ -220,6 +225,10 @@ impl Remote {
                 Visit { remote: self, now, image: &image, partition, tracked: &mut tracked, commands }.run();
             }
             None => tracked = Tracked { activities: tracked.activities, ..Tracked::default() },
+        }
+        if image.remote_head(key).is_none_or(|head| head.contents.is_none()) || !self.is_elected(&image, key)
+        {
+            self.audits.lock().forget(key);
         }
         let mut schedule = self.schedule.lock();
         if let Some(at) = earlier_deadline {
@@ -258,30 +267,16 @@ impl Remote {
         self.wake_if_in_use(&self.cluster.metadata.image());
     }
 
-    /// Records that all records that were written before `at` are uploaded.
-    pub(super) fn caught_up(&self, key: PartitionKey, at: MonotonicMs) {
-        if let Some(tracked) = self.schedule.lock().tracked.get_mut(&key) {
+    /// Records an upload that began `at`, and whether it had all stable records and was due by time.
+    pub(super) fn note_upload(&self, key: PartitionKey, at: MonotonicMs, is_caught_up: bool, is_timed: bool) {
+        let mut schedule = self.schedule.lock();
+        let Some(tracked) = schedule.tracked.get_mut(&key) else { return };
+        if is_caught_up {
             tracked.is_inherited = false;
             tracked.pending = tracked.pending.map(|it| Pending { since: at, due_since: None, ..it });
         }
-    }
-
-    fn evict_if_disk_is_filling(&self, image: &MetadataImage) {
-        let space = self.partitions.logs.space();
-        if space.is_none_or(|space| (space.total_bytes / 5).min(AMPLE_FREE_BYTES) <= space.usable_bytes) {
-            return;
-        }
-        let tiered = image.remote_heads().filter(|(_, head)| head.is_tiered);
-        let logs = tiered.filter_map(|(key, _)| self.partitions.log_of(image, key));
-        let evicts = |log: &Arc<chronik_log::Log>| {
-            !self.settings(image, &log.topic_partition().topic).is_copy_disabled
-                && log.evict_early().unwrap_or(false)
-        };
-        let count = logs.filter(evicts).count();
-        if 0 < count {
-            tracing::info!(
-                "Evicted uploaded segments of {count} partitions early, because the disk is filling up"
-            );
+        if is_timed && self.flush_count.load(Ordering::Acquire) == 0 {
+            tracked.next_timed_upload = at.plus_ms(self.cluster.config.remote.upload_interval_ms);
         }
     }
 }
@@ -293,6 +288,7 @@ impl Visit<'_> {
         self.tracked.is_adopting = adopts_in.is_some();
         if let Some(epoch) = adopts_in {
             self.revisit_after(RETRY_MS.1);
+            self.check_audit(epoch, &head, &self.remote.settings(self.image, &self.partition.topic));
             if self.may_start(Work::Adoption) {
                 self.start(Work::Adoption, |remote, partition| remote.adopt(partition, epoch));
             }
@@ -322,7 +318,19 @@ impl Visit<'_> {
                 && log.epoch_before(backlog.from.next()).is_some_and(is_old);
         }
         self.check_start(epoch, &head, &settings, &backlog);
+        self.check_audit(epoch, &head, &settings);
         self.check_upload(epoch, &head, &settings, &backlog);
+    }
+
+    fn check_audit(&mut self, epoch: LeaderEpoch, head: &RemoteHead, settings: &RemoteSettings) {
+        let due_at = self.remote.audits.lock().due_at(self.partition.key(), remedies(head, settings));
+        match due_at.filter(|_| self.remote.writable_generation(self.image).is_some()) {
+            Some(at) if self.now.monotonic < at => self.revisit_at(at),
+            Some(_) if self.may_start(Work::Audit) => {
+                self.start(Work::Audit, |remote, partition| remote.audit(partition, epoch));
+            }
+            Some(_) | None => {}
+        }
     }
 
     fn check_start(
@@ -380,6 +388,7 @@ impl Visit<'_> {
             last_stable_offset,
             object_bytes: config.object_bytes,
             has_waited: self.tracked.is_inherited || interval_end <= now.monotonic,
+            is_recent: now.monotonic < self.tracked.next_timed_upload,
             is_flushing: 0 < self.remote.flush_count.load(Ordering::Acquire),
         };
         let extent = backlog.due(now, &conditions).filter(|_| 0 < size_bytes);
@@ -390,8 +399,11 @@ impl Visit<'_> {
             let is_unstable = last_stable_offset < self.partition.log().log_end_offset();
             let by_age_ms = backlog.due_at_ms(settings).map(|at_ms| at_ms.saturating_sub(now.wall.get()));
             let by_interval_ms = settings.copy_lag.is_none().then(|| interval_end.since_ms(now.monotonic));
-            let waits_ms =
-                [is_unstable.then_some(0), by_age_ms.map(|ms| ms.max(0).cast_unsigned()), by_interval_ms];
+            let by_age_ms = match self.tracked.next_timed_upload.since_ms(now.monotonic) {
+                0 => by_age_ms.map(|ms| ms.max(0).cast_unsigned()),
+                paused_ms => Some(paused_ms),
+            };
+            let waits_ms = [is_unstable.then_some(0), by_age_ms, by_interval_ms];
             if let Some(wait_ms) = waits_ms.into_iter().flatten().min() {
                 self.revisit_after(wait_ms.max(self.remote.tick_ms()));
             }
@@ -417,7 +429,13 @@ impl Visit<'_> {
         if self.now.monotonic < retry_at {
             self.revisit_at(retry_at);
         }
-        !is_running && retry_at <= self.now.monotonic
+        let rivals: &[Work] = match work {
+            Work::Audit => &[Work::Adoption, Work::Upload],
+            Work::Adoption | Work::Upload => &[Work::Audit],
+            Work::Start | Work::Retention | Work::Producers => &[],
+        };
+        let has_rival = rivals.iter().any(|rival| self.tracked.activities[*rival as usize].is_running);
+        !is_running && !has_rival && retry_at <= self.now.monotonic
     }
 
     fn start<F>(&mut self, work: Work, task: impl FnOnce(Arc<Remote>, Arc<Partition>) -> F)
@@ -438,6 +456,7 @@ impl Visit<'_> {
                     Work::Adoption => "download the records needed to lead",
                     Work::Upload => "upload",
                     Work::Start | Work::Retention => "apply retention to the uploaded records of",
+                    Work::Audit => "check and repair the objects of",
                     Work::Producers => "load the idle producers of",
                 };
                 remote

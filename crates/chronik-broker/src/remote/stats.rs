@@ -6,11 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_remote::{Bucket, BucketDone, BucketErrorKind, Listed, PutMode, ReaderStats, Store, keys};
+use chronik_remote::hold::Hold;
+use chronik_remote::{
+    Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, ReaderStats, Store, keys,
+};
 use chronik_types::{MonotonicMs, TimestampMs};
 use parking_lot::Mutex;
 
 use super::Remote;
+use super::proof::Proof;
 
 /// The least time between two warnings. An outage fails the work of thousands of partitions again and again.
 const WARNING_INTERVAL_MS: u64 = 10_000;
@@ -57,6 +61,12 @@ pub struct RemoteFailure {
 pub struct RemoteStats {
     /// Whether this node may write to the bucket: the cluster has claimed it, and this node has verified that.
     pub is_writable: bool,
+    /// Why this node evicts and deletes nothing, if the cluster has claimed a bucket.
+    pub hold: Option<Hold>,
+    /// The partitions led by this broker that have records which are lost from both tiers.
+    pub damaged_count: usize,
+    /// One line about the first of them.
+    pub first_damage: Option<String>,
     /// The bytes that wait for their upload, in the partitions that this broker leads.
     pub upload_lag_bytes: u64,
     /// How long the oldest of them have waited at most.
@@ -99,14 +109,19 @@ struct Failures {
 }
 
 impl Counters {
-    pub(super) fn count_requests_to(self: &Arc<Self>, store: &Store) -> Store {
-        Store::new(Arc::new(Counted { bucket: Arc::clone(store.bucket()), counters: Arc::clone(self) }))
+    pub(super) fn count_requests_to(self: &Arc<Self>, store: &Store, proof: &Arc<Proof>) -> Store {
+        Store::new(Arc::new(Counted {
+            bucket: Arc::clone(store.bucket()),
+            counters: Arc::clone(self),
+            proof: Arc::clone(proof),
+        }))
     }
 }
 
 struct Counted {
     bucket: Arc<dyn Bucket>,
     counters: Arc<Counters>,
+    proof: Arc<Proof>,
 }
 
 impl Counted {
@@ -161,6 +176,9 @@ impl Bucket for Counted {
     }
 
     fn delete(&self, keys: Vec<String>, done: BucketDone<()>) {
+        if let Some(hold) = self.proof.hold() {
+            return done(Err(BucketError::new(BucketErrorKind::Failed, hold.to_string())));
+        }
         self.bucket.delete(keys, self.count((RemoteOperation::Delete, ""), done, |_, ()| ()));
     }
 }
@@ -199,9 +217,13 @@ impl Remote {
             downloaded_bytes: read(&self.counters.downloaded_bytes),
             reader: self.access.as_ref().map(|access| access.reader.stats()).unwrap_or_default(),
             last_failure,
+            hold: image.remote_state().and_then(|_| self.proof.hold()),
             ..RemoteStats::default()
         };
         self.schedule.lock().add_backlogs_to(self.now().monotonic, &mut stats);
+        let audits = self.audits.lock();
+        stats.damaged_count = audits.damages().count();
+        stats.first_damage = audits.damages().next().map(|damage| damage.message.clone());
         Some(stats)
     }
 }

@@ -11,10 +11,10 @@ use chronik_metadata::{
 };
 use chronik_protocol::records::BatchIter;
 use chronik_remote::keys::{Kind, object_key, object_name};
-use chronik_remote::{Aborted, Manifest, ObjectBuilder, ObjectEntry, PutMode, RemoteError};
+use chronik_remote::{Aborted, Manifest, ObjectBuilder, ObjectEntry, PutMode};
 use chronik_types::{LeaderEpoch, Now, Offset};
 
-use super::backlog::{Backlog, Extent, Position};
+use super::backlog::{Backlog, Extent, Position, object_end};
 use super::{Failure, Remote, yield_now};
 use crate::partition::Partition;
 
@@ -28,25 +28,23 @@ const TRAILER_BYTES: usize = 4 << 10;
 const PUT_ATTEMPTS_MAX: u64 = 3;
 /// The delay before the second attempt.
 const PUT_RETRY_MS: u64 = 100;
-/// After this many failed uploads in a row, an unreadable manifest is replaced if the log still has all records.
-const MANIFEST_FAILURES_MAX: u32 = 5;
 /// How often failed uploads halve the size of the next objects.
 const HALVINGS_MAX: u32 = 4;
 /// The age at which the backup of a compacted log is replaced, so that deleted keys leave the bucket too.
 const FULL_UPLOAD_AGE_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// One attempt at a commit.
-struct Upload<'a> {
-    remote: &'a Remote,
-    partition: &'a Partition,
+pub(super) struct Upload<'a> {
+    pub(super) remote: &'a Remote,
+    pub(super) partition: &'a Partition,
     epoch: LeaderEpoch,
     generation: u64,
     version: u64,
-    manifest: Manifest,
+    pub(super) manifest: Manifest,
     /// The new contents, without their manifest's name.
-    contents: Option<RemoteContents>,
+    pub(super) contents: Option<RemoteContents>,
     /// The next offset to upload.
-    next: Offset,
+    pub(super) next: Offset,
 }
 
 impl Remote {
@@ -82,13 +80,13 @@ impl Remote {
         let limit_bytes = (limit_bytes >> failure_count.min(HALVINGS_MAX)).max(1);
         let _pause = is_compacted.then(|| log.pause_cleaning());
         let (began, head) = (self.now(), self.head(key));
-        let Some(generation) = self.writable_generation(&self.cluster.metadata.image()) else {
-            return Ok(());
-        };
-        let base = if self.is_backup_outdated(began, &partition, &head) {
+        let Ok(mut upload) = Upload::begin(&self, &partition, epoch, &head) else { return Ok(()) };
+        let settings = self.settings(&self.cluster.metadata.image(), &partition.topic);
+        let is_timed = extent == Extent::All || settings.copy_lag.is_some();
+        let base = if extent == Extent::Replacement || self.is_backup_outdated(began, &partition, &head) {
             None
         } else {
-            self.base_manifest(&partition, &head, failure_count).await?
+            self.base_manifest(&partition, &head).await?
         };
         let (stable, local_start) = (partition.last_stable_offset(), log.log_start_offset());
         // If the topic has become tiered meanwhile, the records below the local start may be evicted, not deleted.
@@ -105,27 +103,20 @@ impl Remote {
         }
         let start_offset =
             if head.is_tiered { head.start_offset } else { head.start_offset.max(local_start.get()) };
-        let mut upload = Upload {
-            remote: &self,
-            partition: &partition,
-            epoch,
-            generation,
-            version: head.version + 1,
-            next: local_start.max(Offset(if base.is_some() { head.end_offset() } else { start_offset })),
-            contents: head.contents.clone().filter(|_| base.is_some()),
-            manifest: base.unwrap_or_default(),
-        };
+        upload.next = local_start.max(Offset(if base.is_some() { head.end_offset() } else { start_offset }));
+        upload.contents = head.contents.clone().filter(|_| base.is_some());
+        upload.manifest = base.unwrap_or_default();
         upload.manifest.remove_below(start_offset);
-        let (Extent::Until(end) | Extent::WholeObjects(end)) = extent;
+        let end = extent.end(stable);
         if end <= upload.next {
             // Retention has passed these records while the upload waited.
             return Ok(());
         }
         let mut object_count = 0;
         while upload.next < end && (is_indivisible || object_count < COMMIT_OBJECTS_MAX) {
-            // The objects of a tiered log end with its segments, which keeps retention as fine as Kafka's.
-            let segments = if head.is_tiered { log.segments_from(began, upload.next) } else { Vec::new() };
-            let until = segments.first().map_or(end, |segment| segment.end_offset.min(end));
+            let interval_ms = self.cluster.config.remote.upload_interval_ms;
+            let until = head.is_tiered.then(|| object_end(began, log, upload.next, interval_ms));
+            let until = until.flatten().map_or(end, |until| until.min(end));
             let needs_whole = 0 < object_count && until == end && extent == Extent::WholeObjects(end);
             if !upload.add_object(until, limit_bytes, needs_whole).await? {
                 break;
@@ -135,43 +126,24 @@ impl Remote {
         if object_count == 0 {
             return Err("the log has no batch where its index expects one".into());
         }
-        let is_caught_up = stable <= upload.next;
         upload.commit(&head, start_offset).await?;
-        if is_caught_up && stable.get() <= self.head(key).end_offset() {
-            self.caught_up(key, began.monotonic);
-        }
+        let reached = Offset(self.head(key).end_offset());
+        self.note_upload(key, began.monotonic, stable <= reached, is_timed && end <= reached);
         Ok(())
     }
 
-    /// The manifest that the next one extends, or `None` to upload the log from its start.
+    /// The manifest that the next one extends, if there is one.
     async fn base_manifest(
         &self,
         partition: &Partition,
         head: &RemoteHead,
-        failure_count: u32,
     ) -> Result<Option<Manifest>, Failure> {
         let Some(contents) = &head.contents else { return Ok(None) };
-        let is_lost =
-            |error: &RemoteError| error.is_not_found() || matches!(error, RemoteError::Corrupt { .. });
-        match self.access()?.reader.manifest(partition.key(), &contents.manifest).await {
-            Ok(manifest) => {
-                self.add_idle_producers(partition, contents, &manifest);
-                Ok(Some(Manifest::clone(&manifest)))
-            }
-            Err(error)
-                if MANIFEST_FAILURES_MAX <= failure_count
-                    && is_lost(&error)
-                    && may_replace(partition, head) =>
-            {
-                tracing::warn!(
-                    "Uploading {}-{} again from its start: {error}",
-                    partition.topic,
-                    partition.index
-                );
-                Ok(None)
-            }
-            Err(error) => Err(error.into()),
-        }
+        let manifest = self.access()?.reader.manifest(partition.key(), &contents.manifest).await;
+        let manifest =
+            manifest.map_err(|error| self.read_failure(partition.key(), contents.end_offset - 1, error))?;
+        self.add_idle_producers(partition, contents, &manifest);
+        Ok(Some(Manifest { extended: contents.manifest.clone(), ..Manifest::clone(&manifest) }))
     }
 
     /// Adds the producers of a manifest to a log that has all later records.
@@ -188,33 +160,45 @@ impl Remote {
 }
 
 /// Whether the log has everything that the head refers to.
-fn may_replace(partition: &Partition, head: &RemoteHead) -> bool {
+pub(super) fn may_replace(partition: &Partition, head: &RemoteHead) -> bool {
     !partition.has_led_with_holes()
         && partition.log().log_start_offset().get() <= head.start_offset
         && head.end_offset() <= partition.last_stable_offset().get()
 }
 
-impl Upload<'_> {
+impl<'a> Upload<'a> {
+    /// Begins the commit after `head`, with an empty manifest.
+    pub(super) fn begin(
+        remote: &'a Remote,
+        partition: &'a Partition,
+        epoch: LeaderEpoch,
+        head: &RemoteHead,
+    ) -> Result<Self, &'static str> {
+        let generation = remote.writable_generation(&remote.cluster.metadata.image());
+        let generation = generation.ok_or("this node may not write to the bucket")?;
+        let (version, manifest, next) = (head.version + 1, Manifest::default(), Offset(head.start_offset));
+        Ok(Self { remote, partition, epoch, generation, version, manifest, contents: None, next })
+    }
+
     fn key(&self) -> PartitionKey {
         self.partition.key()
     }
 
-    fn new_name(&self, kind: Kind) -> String {
-        let random = &self.remote.cluster.random;
-        let random = u64::from(random.next_u32()) << 32 | u64::from(random.next_u32());
-        object_name(self.generation, self.version, random, kind)
+    pub(super) fn new_name(&self, kind: Kind) -> String {
+        object_name(self.generation, self.version, self.remote.cluster.random.next_u64(), kind)
     }
 
     /// Fails if the commit would be rejected. A deposed leader's log may also have changed during a read.
     fn check_leader(&self) -> Result<(), Failure> {
-        let is_leader = self.partition.check_role().is_ok() && self.partition.leader_epoch() == self.epoch;
+        let is_leader = self.partition.check_role().is_ok() && self.partition.leader_epoch() == self.epoch
+            || self.partition.adopts_in() == Some(self.epoch);
         let generation = self.remote.writable_generation(&self.remote.cluster.metadata.image());
         (is_leader && generation == Some(self.generation))
             .then_some(())
             .ok_or("this broker may no longer upload it".into())
     }
 
-    async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
+    pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
         let (remote, key) = (self.remote, object_key(self.key(), name));
         while let delay_ms @ 1.. = remote.upload_pace.delay_ms(&remote.cluster, remote.now().monotonic) {
             remote.sleep_ms(delay_ms.min(remote.tick_ms())).await;
@@ -233,7 +217,7 @@ impl Upload<'_> {
     }
 
     /// Uploads the next batches below `until`. Returns false if there are none, or too few for `needs_whole`.
-    async fn add_object(
+    pub(super) async fn add_object(
         &mut self,
         until: Offset,
         limit_bytes: u64,
@@ -261,13 +245,26 @@ impl Upload<'_> {
         self.put(&entry.name, bytes.clone()).await?;
         self.remote.spare_buffer.keep(&self.remote.cluster, bytes);
         self.next = next;
-        self.record(now, &entry, epochs);
+        self.add_entry(entry, epochs).await?;
+        Ok(true)
+    }
+
+    /// Appends an object to the manifest.
+    pub(super) async fn add_entry(
+        &mut self,
+        entry: ObjectEntry,
+        epochs: Vec<EpochStart>,
+    ) -> Result<(), Failure> {
+        if self.manifest.objects.last().is_some_and(|last| entry.span.base_offset < last.span.end_offset) {
+            return Err(format!("the object {} overlaps the one before it", entry.name).into());
+        }
+        self.record(self.remote.now(), &entry, epochs);
         self.manifest.objects.push(entry);
         let name = self.new_name(Kind::Page);
         if let Some((name, page)) = self.manifest.spill(|| name) {
             self.put(&name, page.encode()).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Adds an object to the totals.
@@ -292,13 +289,15 @@ impl Upload<'_> {
         contents.epochs.dedup_by_key(|it| it.epoch);
     }
 
-    async fn commit(mut self, head: &RemoteHead, start_offset: i64) -> Result<(), Failure> {
+    pub(super) async fn commit(mut self, head: &RemoteHead, start_offset: i64) -> Result<(), Failure> {
         let Some(mut contents) = self.contents.take() else { return Ok(()) };
         let outdated_count =
             contents.epochs.partition_point(|it| it.start_offset <= start_offset).saturating_sub(1);
         contents.epochs.drain(..outdated_count.max(contents.epochs.len().saturating_sub(EPOCHS_MAX)));
         // Also for a topic that is not tiered yet, because no upload precedes its first eviction then.
-        self.manifest.producers = self.partition.log().idle_producers(Offset(contents.end_offset)).into();
+        if self.partition.adopts_in().is_none() {
+            self.manifest.producers = self.partition.log().idle_producers(Offset(contents.end_offset)).into();
+        }
         let name = self.new_name(Kind::Manifest);
         self.put(&name, self.manifest.encode()).await?;
         contents.manifest.clone_from(&name);

@@ -1,9 +1,11 @@
 //! The controller's checkpoints, which allow replicas to evict the records that they cover.
 
-use chronik_metadata::{Command, MarkCheckpointed, MetadataImage, NoteCheckpoint};
-use chronik_remote::checkpoint::{Checkpoint, CheckpointId, CheckpointInfo};
+use chronik_metadata::{
+    AddCheckpointWriter, Command, MarkCheckpointed, MetadataImage, NoteCheckpoint, REMOTE_TRUST_FORMAT,
+};
+use chronik_remote::checkpoint::{self, Checkpoint, CheckpointId, CheckpointInfo};
 use chronik_remote::flush::is_complete;
-use chronik_remote::{PutMode, Store, owner};
+use chronik_remote::{BucketErrorKind, PutMode, Store};
 use chronik_types::Term;
 
 use super::{COMMANDS_MAX, RemoteControl, own_claim};
@@ -31,7 +33,10 @@ impl RemoteControl {
         store: &Store,
     ) -> Result<(CheckpointId, CheckpointInfo), Failure> {
         let own = own_claim(&self.image());
-        self.check_successor(store, &own).await?;
+        if let Some(doubt) = self.examine(store).await?.filter(|doubt| !doubt.allows_writes()) {
+            return Err(doubt.into());
+        }
+        self.add_writer(term).await?;
         let (image, config) = (self.image(), &self.cluster.config.remote);
         if self.remote.writable_generation(&image) != Some(own.generation) {
             return Err("the cluster's claim on the bucket has changed".into());
@@ -44,9 +49,12 @@ impl RemoteControl {
         };
         let checkpoint = Checkpoint { info, image: MetadataImage::clone(&image) };
         let id @ CheckpointId { generation, index } = checkpoint.id();
-        store.put(&id.key(), checkpoint.encode()?, PutMode::Overwrite).await?;
-        // A restore needs the owner object, which is the first that a lifecycle rule expires.
-        owner::read_or_repair(store, &own).await?;
+        if !self.put_checkpoint(store, &checkpoint).await? {
+            // A command without an effect gives the next attempt another key.
+            self.propose_in(term, vec![NoteCheckpoint::default().into()]).await?;
+            return Err(format!("{id} exists, and is not from this cluster").into());
+        }
+        self.remote.confirm_bucket().await?;
         let advanced = image.remote_heads().filter_map(|(key, head)| {
             let end_offset = head.contents.as_ref()?.end_offset;
             let mark =
@@ -59,5 +67,28 @@ impl RemoteControl {
             self.propose_in(term, batch.to_vec()).await?;
         }
         Ok((id, info))
+    }
+
+    /// Commits this controller's token, once the format allows it.
+    async fn add_writer(&self, term: Term) -> Result<(), Failure> {
+        if REMOTE_TRUST_FORMAT <= self.image().format_version() && *self.writer_term.lock() != Some(term) {
+            let token = self.cluster.random.next_u64();
+            self.propose_in(term, vec![AddCheckpointWriter { token }.into()]).await?;
+            *self.writer_term.lock() = Some(term);
+        }
+        Ok(())
+    }
+
+    /// Returns false if a copy of the cluster has used the key. An earlier attempt of this one has the same image.
+    async fn put_checkpoint(&self, store: &Store, new: &Checkpoint) -> Result<bool, Failure> {
+        let put = store.put(&new.id().key(), new.encode()?, PutMode::Create);
+        match put.await {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind != BucketErrorKind::Exists => Err(error.into()),
+            Err(_) => match checkpoint::read(store, new.id()).await {
+                Err(error) if error.is_unusable() => Ok(false),
+                found => Ok(found?.image.lineage() == new.image.lineage()),
+            },
+        }
     }
 }

@@ -4,18 +4,22 @@
 //! |---|---|---|
 //! | none | one location | claim it, or restore from it |
 //! | restoring | anything | import the checkpoints |
-//! | rolled back | anything | adopt the newer heads |
+//! | rolled back | anything | adopt the newer heads, unless a copy of the cluster was running |
 //! | some | no location | end the claim, unless a topic is tiered |
 //! | some | one other location | move the claim |
 //! | some | anything else | write checkpoints and clean up |
+//!
+//! A request of `chronik remote reclaim` precedes all of these.
 
-use chronik_metadata::{MetadataImage, RemoteState, RestoreSource, SetRemoteState};
+use chronik_metadata::{MetadataImage, RestoreSource, SetRemoteState};
+use chronik_remote::evidence::Doubt;
 use chronik_remote::takeover::Activity;
 use chronik_remote::{Store, owner};
 use chronik_types::Term;
 use futures_util::future::join3;
 
 use super::admission::{Admission, owned_by_another};
+use super::reclaim::reclaim_request;
 use super::{RemoteControl, own_claim, replace_claim};
 use crate::remote::Failure;
 
@@ -27,7 +31,10 @@ enum Step {
     Move,
     Restore(Activity),
     Import(RestoreSource),
+    /// The bucket is ahead of the metadata.
+    Suspend,
     Recover,
+    Reclaim(String),
     /// In this generation.
     Maintain(u64),
 }
@@ -40,6 +47,10 @@ impl RemoteControl {
             let is_next = |image: &MetadataImage| self.next_step(image) == step;
             let (work, result) = match (&step, self.remote.store()) {
                 (Step::End, _) => ("end the use of remote storage", self.end_claim(term).await),
+                (Step::Reclaim(request), _) => {
+                    ("reclaim the bucket", self.reclaim(term, request.clone()).await)
+                }
+                (Step::Suspend, _) => ("suspend uploads", self.suspend(term).await),
                 (Step::Wait, _) | (_, None) => {
                     self.wait_until(|image| !is_next(image)).await;
                     continue;
@@ -64,15 +75,23 @@ impl RemoteControl {
     }
 
     fn next_step(&self, image: &MetadataImage) -> Step {
+        if let Some(request) = reclaim_request(image) {
+            return Step::Reclaim(request.to_owned());
+        }
         let own = self.remote.store().map(Store::location);
         let is_registered = image.registration(self.cluster.node_id()).is_some();
         let is_agreed =
             is_registered && image.registrations().all(|node| image.remote_location_of(node.id) == own);
         let state = image.remote_state();
         if let Some(state) = state.filter(|state| Some(&*state.location) == own) {
+            let evidence = self.remote.proof.evidence();
             return match state.restore {
                 Some(source) => Step::Import(source),
+                None if state.is_contested => Step::Wait,
                 None if state.is_rolled_back => Step::Recover,
+                None if (evidence.generation, evidence.doubt) == (state.generation, Some(Doubt::Ahead)) => {
+                    Step::Suspend
+                }
                 None => self.remote.writable_generation(image).map_or(Step::Wait, Step::Maintain),
             };
         }
@@ -102,14 +121,18 @@ impl RemoteControl {
     }
 
     /// Claims a bucket that has no other owner. An earlier claim ends, and its heads are removed.
-    async fn claim(&self, term: Term, store: &Store) -> Result<(), Failure> {
+    pub(super) async fn claim(&self, term: Term, store: &Store) -> Result<(), Failure> {
         let own = own_claim(&self.image());
+        if owner::newest(store).await?.is_some_and(|owner| owner.identity == own.identity) {
+            // This cluster may be a copy of the owner.
+            self.wait_for_silence(store, None).await?;
+        }
         let owner = owner::claim(store, &own.identity, own.generation).await?;
         if owner.identity != own.identity {
             return Err(owned_by_another(store, &owner).into());
         }
         let (location, generation) = (store.location(), owner.generation);
-        let state = RemoteState { location: location.to_owned(), generation, ..RemoteState::default() };
+        let state = self.new_claim(store, generation).await?;
         self.propose_in(term, replace_claim(&self.image(), state)).await?;
         tracing::info!("This cluster owns {location} in generation {generation}");
         Ok(())
@@ -129,34 +152,5 @@ impl RemoteControl {
         self.propose_in(term, vec![end.into()]).await?;
         tracing::info!("This cluster no longer uses remote storage. The bucket keeps its objects");
         Ok(())
-    }
-
-    async fn move_claim(&self, term: Term, store: &Store) -> Result<(), Failure> {
-        let own = own_claim(&self.image());
-        let is_copy = owner::read(store, own.generation).await?.as_ref() == Some(&own);
-        let image = self.image();
-        let Some(state) = image.remote_state() else { return Ok(()) };
-        let (old, new) = (&state.location, store.location());
-        if is_copy {
-            let state = Some(RemoteState { location: new.to_owned(), ..RemoteState::clone(state) });
-            self.propose_in(term, vec![SetRemoteState { expected_generation: own.generation, state }.into()])
-                .await?;
-            tracing::info!("This cluster now uses {new}, which is a copy of {old}");
-            return Ok(());
-        }
-        let mut evictable = image
-            .remote_heads()
-            .filter(|(_, head)| head.is_tiered && head.start_offset < head.checkpointed_end_offset);
-        let topic = evictable.find_map(|(key, _)| image.topic_by_id(key.topic_id));
-        drop(evictable);
-        match topic {
-            None => self.claim(term, store).await,
-            Some(topic) => Err(format!(
-                "{new} is not a copy of {old}, which may have the only copy of records of topic '{}'; copy all objects, \
-                 or set remote.storage.url back",
-                topic.name
-            )
-            .into()),
-        }
     }
 }

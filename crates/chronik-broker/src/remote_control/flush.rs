@@ -1,6 +1,6 @@
 //! Serves `chronik remote flush`.
 //!
-//! 1. Each broker uploads its records, and reports that.
+//! 1. Each broker checks its objects, uploads its records, and reports that.
 //! 2. Once all have, each checks that it has nothing to upload, and reports a digest of the heads and leaders.
 //! 3. If the digests agree, the bucket had all records of the cluster at the first of these checks. The controller
 //!    records the heads, so that every checkpoint with them is complete, writes one, and publishes the result.
@@ -11,6 +11,7 @@ use chronik_remote::flush::{
     CAUSES_MAX, FlushRequest, FlushResult, REPORT_WAIT_MS, REQUEST_CONFIG, RESULT_CONFIG,
     heads_and_leaders_digest, heads_digest,
 };
+use chronik_remote::hold::Hold;
 use chronik_types::Term;
 
 use super::RemoteControl;
@@ -64,6 +65,7 @@ impl RemoteControl {
     async fn upload_and_report(&self, request: FlushRequest) -> Result<(), Failure> {
         let node_id = self.cluster.node_id().get();
         let mut report = ReportFlush { node_id, flush_id: request.id, ..ReportFlush::default() };
+        self.remote.request_all_audits();
         self.remote.upload_all(self.remote.now().monotonic.plus_ms(request.wait_ms)).await;
         self.remote.propose(vec![report.clone().into()]).await?;
         self.wait_until(|image| {
@@ -128,6 +130,7 @@ impl RemoteControl {
     fn why_incomplete(&self, image: &MetadataImage, flush_id: u64) -> Vec<String> {
         let (mut causes, mut unlisted_count) = (Vec::new(), 0);
         let (digest, mut has_changed) = (heads_and_leaders_digest(image), false);
+        causes.extend(self.remote.proof.hold().filter(Hold::needs_operator).map(|hold| hold.to_string()));
         for broker in image.live_brokers() {
             let Some(report) = image.flush_report(broker.id, flush_id) else {
                 causes.push(format!("node {} has not responded", broker.id));

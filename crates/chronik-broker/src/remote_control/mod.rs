@@ -8,6 +8,7 @@ mod checkpoints;
 mod claim;
 mod cleanup;
 mod flush;
+mod reclaim;
 mod restore;
 mod rollback;
 mod silence;
@@ -20,10 +21,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_metadata::{
     Command, CommandBatch, MetadataImage, ProposeError, REMOTE_FORMAT, RemoteState, SetRemoteState,
 };
+use chronik_remote::evidence::Examiner;
 use chronik_remote::owner::Owner;
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use futures_channel::oneshot;
-use futures_util::future::{join3, select};
+use futures_util::future::{join4, select};
 use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
@@ -56,6 +58,9 @@ pub(crate) struct RemoteControl {
     is_started: AtomicBool,
     waiters: Mutex<Waiters>,
     admission: Mutex<Admission>,
+    examiner: futures_util::lock::Mutex<Examiner>,
+    /// The term for whose checkpoints this node has committed a token.
+    writer_term: Mutex<Option<Term>>,
 }
 
 impl RemoteControl {
@@ -67,6 +72,8 @@ impl RemoteControl {
             is_started: AtomicBool::new(false),
             waiters: Mutex::default(),
             admission: Mutex::default(),
+            examiner: futures_util::lock::Mutex::default(),
+            writer_term: Mutex::default(),
         })
     }
 
@@ -99,7 +106,13 @@ impl RemoteControl {
         self.admit().await;
         if self.is_admitted() {
             self.wait_until(|image| image.cluster_identity().is_some()).await;
-            join3(self.report_location(), self.verify_ownership(), self.join_flushes()).await;
+            join4(
+                self.report_bucket(),
+                self.watch_bucket(),
+                self.join_flushes(),
+                self.remote.audit_in_turn(),
+            )
+            .await;
         }
     }
 
@@ -195,8 +208,5 @@ fn replace_claim(image: &MetadataImage, state: RemoteState) -> Vec<Command> {
 
 /// The owner object that an image expects in the bucket. Its generation is 0 if the cluster has no claim.
 fn own_claim(image: &MetadataImage) -> Owner {
-    Owner {
-        generation: image.remote_generation(),
-        identity: image.cluster_identity().unwrap_or_default().to_owned(),
-    }
+    Owner::of(image)
 }

@@ -4,15 +4,17 @@
 //! new controller that finds a checkpoint ahead of its image. The controller then adopts the newer heads, and clears
 //! the flag in a new generation.
 
-use chronik_metadata::{Command, MetadataImage, RemoteState, SetRemoteState};
+use chronik_metadata::{Command, MetadataImage, REMOTE_TRUST_FORMAT, RemoteState, SetRemoteState};
 use chronik_remote::Store;
 use chronik_remote::checkpoint::{self, Checkpoint};
+use chronik_remote::evidence::Doubt;
 use chronik_remote::keys::topic_prefix;
-use chronik_remote::rollback::{adopt_heads, is_ahead, unknown_topics};
+use chronik_remote::rollback::{adopt_heads, is_ahead};
 use chronik_remote::takeover::{Activity, TakeoverError};
-use chronik_types::Term;
+use chronik_types::{Term, TopicId};
 
 use super::admission::owned_by_another;
+use super::reclaim::reclaim_request;
 use super::{COMMANDS_MAX, RemoteControl, own_claim};
 use crate::remote::Failure;
 
@@ -59,22 +61,46 @@ impl RemoteControl {
         self.wait_until_or(deadline, |image| !is_rolled_back(image)).await;
     }
 
-    /// Sets the flag if the bucket is ahead of the metadata. Returns whether it is.
+    /// Sets the flag if the latest checkpoint is ahead of the metadata, which its header may not show. Returns whether it is.
     pub(super) async fn detect_rollback(&self, term: Term, store: &Store) -> Result<bool, Failure> {
         let generation = self.image().remote_generation();
         let latest = latest_checkpoint(store, generation).await?;
-        let image = self.image();
-        let Some(latest) =
-            latest.filter(|it| it.id().generation == generation && is_ahead(&it.image, &image))
-        else {
+        let is_lost =
+            latest.is_some_and(|it| it.id().generation == generation && is_ahead(&it.image, &self.image()));
+        // The uploads of a copy are never adopted.
+        if !is_lost || self.examine(store).await? == Some(Doubt::Forked) {
             return Ok(false);
-        };
-        self.propose_in(term, mark(&image).into_iter().collect()).await?;
+        }
+        self.suspend(term).await.map(|()| true)
+    }
+
+    /// Sets the flag.
+    pub(super) async fn suspend(&self, term: Term) -> Result<(), Failure> {
+        self.propose_in(term, mark(&self.image()).into_iter().collect()).await?;
         tracing::warn!(
-            "{} has changes that this cluster's metadata lacks. Uploads are suspended until the cluster has adopted them",
-            latest.id()
+            "The bucket has changes that this cluster's metadata lacks. Uploads are suspended until the cluster has \
+             adopted them"
         );
-        Ok(true)
+        Ok(())
+    }
+
+    /// Leaves the bucket to the running cluster that this one is a copy of, even if that one has an outage later.
+    async fn concede(&self, term: Term, store: &Store) -> Result<(), Failure> {
+        let cause = "this cluster is a copy of one that still uses it; stop this one, or give it the URL of a copy of the \
+                     prefix, or stop the other one and run 'chronik remote reclaim'";
+        tracing::error!("Cannot write to {}: {cause}", store.location());
+        while self.image().format_version() < REMOTE_TRUST_FORMAT {
+            if reclaim_request(&self.image()).is_some() {
+                return Ok(());
+            }
+            self.remote.report_failure(format_args!("write to {}", store.location()), cause);
+            self.pause().await;
+        }
+        let image = self.image();
+        let state =
+            image.remote_state().map(|state| RemoteState { is_contested: true, ..RemoteState::clone(state) });
+        let command = SetRemoteState { expected_generation: image.remote_generation(), state };
+        Ok(self.propose_in(term, vec![command.into()]).await?)
     }
 
     /// Adopts the bucket's newer heads, and clears the flag in a new generation.
@@ -89,20 +115,14 @@ impl RemoteControl {
             activity = match self.wait_for_silence(store, None).await {
                 Ok(activity) => activity,
                 Err(TakeoverError::Remote(error)) => return Err(error.into()),
-                // The original keeps the bucket, even if it has an outage later.
-                Err(_) => loop {
-                    let cause = "this cluster is a copy of one that still uses it; stop one of them, and restart the other";
-                    self.remote.report_failure(format_args!("write to {}", store.location()), cause);
-                    self.remote.sleep_ms(self.interval_ms()).await;
-                },
+                Err(_) => return self.concede(term, store).await,
             };
         }
         let generation = activity.take_over(store, &own.identity, own.generation).await?;
         let latest = self.adopt_newer_heads(term, store).await?;
-        let kept = unknown_topics(store, &self.image()).await?;
-        let (location, kept_topics) =
-            (store.location().to_owned(), kept.iter().map(|id| id.0.to_be_bytes().into()).collect());
-        let state = Some(RemoteState { location, generation, kept_topics, ..RemoteState::default() });
+        let state = self.new_claim(store, generation).await?;
+        let id = |bytes: &Vec<u8>| Some(TopicId(u128::from_be_bytes(bytes[..].try_into().ok()?)));
+        let (kept, state): (Vec<_>, _) = (state.kept_topics.iter().filter_map(id).collect(), Some(state));
         self.propose_in(term, vec![SetRemoteState { expected_generation: own.generation, state }.into()])
             .await?;
         tracing::info!(

@@ -42,6 +42,8 @@ mod quota_entity;
 pub(crate) mod remote;
 mod remote_flush;
 mod remote_inspect;
+mod remote_reclaim;
+mod remote_request;
 pub(crate) mod status;
 pub(crate) mod topic;
 pub(crate) mod topic_alter;

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::{remote_flush, remote_inspect};
+use super::{remote_flush, remote_inspect, remote_reclaim};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
 
@@ -11,11 +11,13 @@ use crate::session::Session;
 pub(crate) enum Command {
     Inspect(remote_inspect::Arguments),
     Flush(remote_flush::Arguments),
+    Reclaim(remote_reclaim::Arguments),
 }
 
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
     match command {
         Command::Inspect(arguments) => remote_inspect::run(session, &arguments),
         Command::Flush(arguments) => remote_flush::run(session, &arguments),
+        Command::Reclaim(arguments) => remote_reclaim::run(session, &arguments),
     }
 }

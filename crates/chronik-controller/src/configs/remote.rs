@@ -17,6 +17,7 @@ pub struct TimeAndSize {
 
 /// How a topic uses remote storage, if the cluster has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a config")]
 pub struct RemoteSettings {
     /// `remote.storage.enable`: whether uploaded records are evicted, and read from the bucket.
     pub is_tiered: bool,
@@ -24,6 +25,8 @@ pub struct RemoteSettings {
     pub is_backed_up: bool,
     /// `remote.log.copy.disable`, for a tiered topic: whether uploads and eviction are suspended.
     pub is_copy_disabled: bool,
+    /// `remote.lost.objects.skip`: whether records that are lost from both tiers are given up.
+    pub skips_lost_objects: bool,
     /// `retention.ms` and `retention.bytes`, which cover both tiers.
     pub retention: TimeAndSize,
     /// `local.retention.ms` and `local.retention.bytes`.
@@ -59,6 +62,7 @@ impl RemoteSettings {
             is_tiered,
             is_backed_up: flag("remote.backup.enable"),
             is_copy_disabled: is_tiered && flag("remote.log.copy.disable"),
+            skips_lost_objects: flag("remote.lost.objects.skip"),
             retention,
             local_retention,
             copy_lag: has_lag.then_some(lag),

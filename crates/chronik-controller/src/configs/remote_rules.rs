@@ -1,14 +1,16 @@
 //! Constraints on the remote storage configs of a topic. The order of the checks and the messages are those of Kafka
 //! 4.4's `LogConfig`.
 
-use chronik_metadata::{ConfigResource, MetadataImage, REMOTE_FORMAT};
+use chronik_metadata::{ConfigResource, MetadataImage, REMOTE_FORMAT, REMOTE_TRUST_FORMAT};
 
 use super::topic::number;
 use super::{BrokerValues, TopicOverrides};
 use crate::topics::is_internal_topic;
 
 const ENABLE: &str = "remote.storage.enable";
-/// The topic config that Kafka does not have.
+/// A topic config that Kafka does not have.
+pub(super) const SKIP_LOST: &str = "remote.lost.objects.skip";
+/// Another one.
 pub(super) const BACKUP_ENABLE: &str = "remote.backup.enable";
 /// Its broker synonym.
 pub(super) const BROKER_BACKUP_ENABLE: &str = "log.remote.backup.enable";
@@ -74,7 +76,10 @@ pub(crate) fn check_remote_constraints(
     let flag = |name| number::<bool>(name, next, broker);
     if next.contains_key(BACKUP_ENABLE) {
         // An older node would reject every later change of the topic's configs.
-        check_format(image, BACKUP_ENABLE)?;
+        check_format(image, BACKUP_ENABLE, REMOTE_FORMAT)?;
+    }
+    if next.contains_key(SKIP_LOST) {
+        check_format(image, SKIP_LOST, REMOTE_TRUST_FORMAT)?;
     }
     if !flag(ENABLE) {
         let current = image.configs(&ConfigResource::Topic(topic.into()));
@@ -95,7 +100,7 @@ pub(crate) fn check_remote_constraints(
                     storage."
             .to_owned());
     }
-    check_format(image, ENABLE)?;
+    check_format(image, ENABLE, REMOTE_FORMAT)?;
     if is_compacted(next, broker) {
         return Err(DELETE_POLICY_ONLY.to_owned());
     }
@@ -139,10 +144,10 @@ fn is_compacted(overrides: &TopicOverrides, broker: &BrokerValues) -> bool {
     number::<String>("cleanup.policy", overrides, broker).split(',').any(|policy| policy.trim() == "compact")
 }
 
-fn check_format(image: &MetadataImage, name: &str) -> Result<(), String> {
+fn check_format(image: &MetadataImage, name: &str, first: u32) -> Result<(), String> {
     match image.format_version() {
-        format if format < REMOTE_FORMAT => Err(format!(
-            "The topic config {name} requires metadata format {REMOTE_FORMAT}, but the cluster uses format {format}. \
+        format if format < first => Err(format!(
+            "The topic config {name} requires metadata format {first}, but the cluster uses format {format}. \
              Upgrade all nodes and try again."
         )),
         _ => Ok(()),

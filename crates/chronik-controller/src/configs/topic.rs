@@ -320,6 +320,14 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "Must be true to turn remote.storage.enable off, which deletes the records that are only in remote storage."
     ),
     def!(
+        "remote.lost.objects.skip",
+        None,
+        "false",
+        AllowedValues::Boolean,
+        "Whether records are given up if the bucket has lost their object and the leader lacks them. Otherwise consumers \
+         wait at these records until the object is put back."
+    ),
+    def!(
         "remote.storage.enable",
         None,
         "false",

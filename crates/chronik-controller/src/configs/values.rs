@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
 
-use super::remote_rules::{BACKUP_ENABLE, BROKER_BACKUP_ENABLE};
+use super::remote_rules::{BACKUP_ENABLE, BROKER_BACKUP_ENABLE, SKIP_LOST};
 use super::{ConfigSource, TopicOverrides, ignored};
 
 /// Broker config values in three layers, in order of precedence: dynamic per-broker, dynamic cluster-wide, and static.
@@ -44,7 +44,7 @@ impl BrokerValues {
     /// listed only if they are set, because tools copy the listed configs to other clusters.
     pub fn lists(&self, name: &str, overrides: &TopicOverrides) -> bool {
         self.has_remote_storage
-            || ![BACKUP_ENABLE, BROKER_BACKUP_ENABLE].contains(&name)
+            || ![BACKUP_ENABLE, BROKER_BACKUP_ENABLE, SKIP_LOST].contains(&name)
             || overrides.contains_key(name)
             || self.get(BROKER_BACKUP_ENABLE).is_some()
     }

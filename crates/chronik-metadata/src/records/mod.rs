@@ -21,6 +21,7 @@ mod remote;
 mod remote_flush;
 mod remote_head;
 mod remote_restore;
+mod remote_trust;
 mod roles;
 mod topic;
 
@@ -53,6 +54,7 @@ pub use remote_head::{
     RemoteHead, RemoteSize, RestoreHead, SetLogStart,
 };
 pub use remote_restore::{RaiseLeaderEpoch, RaiseProducerId, RestoreSource, SetRestoredEnds};
+pub use remote_trust::{AddCheckpointWriter, Lineage, REMOTE_TRUST_FORMAT, ReportBucket};
 pub use roles::Roles;
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 
@@ -197,7 +199,10 @@ records! {
         42 SetMirror,
         43 BeginLeaderEpoch,
     }
-    format 9 {}
+    format 9 {
+        44 AddCheckpointWriter,
+        45 ReportBucket,
+    }
 }
 
 macro_rules! sections {
@@ -237,6 +242,7 @@ sections! {
     quotas: quota::Quotas,
     remote: remote::Remote,
     links: link::Links,
+    remote_trust: remote_trust::RemoteTrust,
 }
 
 macro_rules! topic_id_field {

@@ -46,6 +46,9 @@ pub struct RemoteState {
     /// A digest of the heads after a flush that left no record out, unless records have arrived since.
     #[prost(fixed32, optional, tag = "8")]
     pub flushed_digest: Option<u32>,
+    /// Whether a running copy of the cluster has caused `is_rolled_back`. Only an operator knows which is the original.
+    #[prost(bool, tag = "9")]
+    pub is_contested: bool,
 }
 
 impl RemoteState {
@@ -90,6 +93,14 @@ pub struct SetRemoteState {
 }
 
 impl Record for SetRemoteState {
+    fn format_version(&self, first: u32) -> u32 {
+        if self.state.as_ref().is_some_and(|state| state.is_contested) {
+            super::REMOTE_TRUST_FORMAT
+        } else {
+            first
+        }
+    }
+
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         if draft.next.remote_generation() == self.expected_generation {
             if self.state.is_none() {

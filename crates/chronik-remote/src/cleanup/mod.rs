@@ -1,29 +1,33 @@
-//! Deletes expired checkpoints, and then the objects that no retained checkpoint can refer to.
+//! Deletes expired and redundant checkpoints, and then the objects that no retained checkpoint can refer to.
 //!
 //! The oldest retained checkpoint is the newest one that is a whole retention period older than the newest of all. A
-//! checkpoint that lands late and precedes it has therefore expired too. Nothing but checkpoints is deleted until the
-//! oldest belongs to the current generation, because a restore or a rollback may return to earlier heads.
+//! checkpoint that lands late and precedes it has therefore expired too. Everything of earlier generations stays until
+//! the current one has such a checkpoint, so that a restore or a takeover can be undone.
 //!
 //! A pass visits the partitions whose heads have changed since the previous oldest checkpoint. A sweep visits all.
 
 mod partition;
+mod thinning;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_metadata::{MetadataImage, PartitionKey};
+use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead};
 use chronik_types::MonotonicMs;
 use futures_util::future::join_all;
 
+use crate::audit::unless_lost;
 use crate::bucket::Store;
-use crate::checkpoint::{self, Checkpoint, CheckpointId};
+use crate::checkpoint::{self, Checkpoint, CheckpointId, CheckpointInfo};
 use crate::error::RemoteError;
 
 use topics::DeletedTopics;
 
 /// The number of retention periods between sweeps.
 const PERIODS_PER_SWEEP: u64 = 24;
+/// The longest time between sweeps.
+const SWEEP_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// The maximum number of partitions that are visited at once. Each holds its listing in memory.
 const VISITS_MAX: usize = 8;
 
@@ -32,10 +36,6 @@ const VISITS_MAX: usize = 8;
 pub struct Report {
     /// The number of deleted objects, without checkpoints.
     pub deleted_count: usize,
-    /// The number of objects that a retained checkpoint refers to, but that do not exist.
-    pub missing_count: usize,
-    /// The key of one of them.
-    pub missing: Option<String>,
     /// Why a partition or a topic was skipped. The next pass tries again.
     pub failure: Option<RemoteError>,
 }
@@ -44,8 +44,6 @@ impl Report {
     fn add(&mut self, other: Result<Self, RemoteError>) {
         let other = other.unwrap_or_else(|error| Self { failure: Some(error), ..Self::default() });
         self.deleted_count += other.deleted_count;
-        self.missing_count += other.missing_count;
-        self.missing = self.missing.take().or(other.missing);
         self.failure = self.failure.take().or(other.failure);
     }
 }
@@ -54,8 +52,8 @@ impl Report {
 pub struct Cleanup {
     store: Store,
     retention_ms: u64,
-    /// When the checkpoints whose headers were read were taken.
-    times_ms: BTreeMap<CheckpointId, i64>,
+    /// The headers of the listed checkpoints that were read.
+    infos: BTreeMap<CheckpointId, CheckpointInfo>,
     /// The oldest checkpoint of the last pass that visited partitions.
     previous: Option<Checkpoint>,
     /// The partitions that may have garbage even by that checkpoint.
@@ -70,7 +68,7 @@ impl Cleanup {
         Self {
             store,
             retention_ms,
-            times_ms: BTreeMap::new(),
+            infos: BTreeMap::new(),
             previous: None,
             unfinished: BTreeSet::new(),
             next_sweep: MonotonicMs(0),
@@ -88,43 +86,41 @@ impl Cleanup {
     ) -> Result<Report, RemoteError> {
         let (generation, mut report) = (image.remote_generation(), Report::default());
         let mut expired = checkpoint::list(&self.store).await?;
-        let Some(oldest_id) = self.find_oldest(&expired, generation).await? else { return Ok(report) };
-        let retained = expired.split_off(expired.partition_point(|id| *id < oldest_id));
+        self.infos.retain(|id, _| expired.binary_search(id).is_ok());
+        let first_own = expired.partition_point(|id| id.generation < generation);
+        if expired.last().is_none_or(|newest| newest.generation != generation) {
+            return Ok(report);
+        }
+        let oldest_id = self.find_oldest(expired.split_at(first_own).1).await?;
+        let mut retained = expired.split_off(expired.partition_point(|id| Some(*id) < oldest_id));
+        self.thin(&mut retained, generation).await?;
+        let Some(oldest_id) = oldest_id else { return Ok(report) };
         let oldest = match self.previous.clone().filter(|previous| previous.id() == oldest_id) {
             Some(previous) => previous,
             None => checkpoint::read(&self.store, oldest_id).await?,
         };
-        if !expired.is_empty() {
-            self.store.delete(expired.iter().map(|id| id.key()).collect()).await?;
-        }
-        self.times_ms = self.times_ms.split_off(&oldest_id);
-        if oldest_id.generation != generation {
-            return Ok(report);
-        }
+        delete(&self.store, expired.iter().map(|id| id.key()).collect()).await?;
         let is_sweep = self.next_sweep <= now;
         self.visit_partitions(oldest, is_sweep, &mut report).await;
         if is_sweep {
-            self.next_sweep = now.plus_ms(self.retention_ms.saturating_mul(PERIODS_PER_SWEEP));
+            self.next_sweep =
+                now.plus_ms(self.retention_ms.saturating_mul(PERIODS_PER_SWEEP).min(SWEEP_MS_MAX));
         }
         report.add(self.topics.clean(&self.store, &retained, image, barrier).await);
         Ok(report)
     }
 
     /// The oldest checkpoint to retain, once one is old enough.
-    async fn find_oldest(
-        &mut self,
-        ids: &[CheckpointId],
-        generation: u64,
-    ) -> Result<Option<CheckpointId>, RemoteError> {
-        let Some(&newest) = ids.last().filter(|id| id.generation == generation) else { return Ok(None) };
-        let newest_ms = self.time_ms(newest).await?;
+    async fn find_oldest(&mut self, ids: &[CheckpointId]) -> Result<Option<CheckpointId>, RemoteError> {
+        let Some(&newest) = ids.last() else { return Ok(None) };
+        let newest_ms = self.info(newest).await?.taken_at_ms;
         let (expiry_ms, plausible_ms) = (
             newest_ms.saturating_sub_unsigned(self.retention_ms),
             newest_ms.saturating_add_unsigned(self.retention_ms),
         );
         let mut oldest = self.previous.as_ref().map(Checkpoint::id);
         for &id in ids {
-            match self.time_ms(id).await {
+            match self.info(id).await.map(|info| info.taken_at_ms) {
                 Ok(time_ms) if time_ms <= expiry_ms => oldest = oldest.max(Some(id)),
                 Ok(time_ms) if time_ms <= plausible_ms && oldest < Some(id) => break,
                 Err(error) if !error.is_unusable() => return Err(error),
@@ -135,13 +131,24 @@ impl Cleanup {
         Ok(oldest)
     }
 
-    async fn time_ms(&mut self, id: CheckpointId) -> Result<i64, RemoteError> {
-        if let Some(time_ms) = self.times_ms.get(&id) {
-            return Ok(*time_ms);
+    async fn info(&mut self, id: CheckpointId) -> Result<CheckpointInfo, RemoteError> {
+        if let Some(info) = self.infos.get(&id) {
+            return Ok(*info);
         }
-        let time_ms = checkpoint::read_info(&self.store, id).await?.taken_at_ms;
-        self.times_ms.insert(id, time_ms);
-        Ok(time_ms)
+        let info = checkpoint::read_info(&self.store, id).await?;
+        self.infos.insert(id, info);
+        Ok(info)
+    }
+
+    /// Deletes the redundant ones of a generation's retained checkpoints.
+    async fn thin(&mut self, retained: &mut Vec<CheckpointId>, generation: u64) -> Result<(), RemoteError> {
+        let mut readable = Vec::new();
+        for &id in retained.split_at(retained.partition_point(|id| id.generation < generation)).1 {
+            readable.extend(unless_lost(self.info(id).await)?.map(|info| (id, info)));
+        }
+        let redundant = thinning::redundant(&readable);
+        retained.retain(|id| redundant.binary_search(id).is_err());
+        delete(&self.store, redundant.iter().map(|id| id.key()).collect()).await.map(drop)
     }
 
     async fn visit_partitions(&mut self, oldest: Checkpoint, is_sweep: bool, report: &mut Report) {
@@ -154,6 +161,18 @@ impl Cleanup {
                 due.push((key, Arc::clone(head), cleaned.cloned()));
             }
         }
+        // A partition without a head may have objects of an earlier generation, which no checkpoint had.
+        let empty = Arc::new(RemoteHead { generation: oldest.id().generation, ..RemoteHead::default() });
+        if 1 < empty.generation {
+            let mut keys = self.unfinished.clone();
+            for topic in oldest.image.topics().take_while(|_| is_sweep) {
+                keys.extend(topic.partitions().map(|(index, _)| PartitionKey { topic_id: topic.id, index }));
+            }
+            keys.retain(|key| {
+                oldest.image.topic_by_id(key.topic_id).is_some() && oldest.image.remote_head(*key).is_none()
+            });
+            due.extend(keys.into_iter().map(|key| (key, Arc::clone(&empty), None)));
+        }
         let mut unfinished = BTreeSet::new();
         for chunk in due.chunks(VISITS_MAX) {
             let mut visits = Vec::new();
@@ -162,7 +181,10 @@ impl Cleanup {
             }
             for (result, (key, ..)) in join_all(visits).await.into_iter().zip(chunk) {
                 unfinished.extend(result.is_err().then_some(*key));
-                report.add(result);
+                // The leader repairs or reports a lost manifest. Its successor allows deletions again.
+                if !result.as_ref().is_err_and(RemoteError::is_not_found) {
+                    report.add(result);
+                }
             }
         }
         (self.previous, self.unfinished) = (Some(oldest), unfinished);

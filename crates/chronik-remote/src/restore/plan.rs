@@ -25,11 +25,12 @@ const PARTITIONS_MAX: usize = 500;
 /// A batch is complete at this size.
 const BATCH_BYTES: usize = 256 << 10;
 /// The configs that name the lost cluster's nodes, or that concern only its operation.
-const SKIPPED_CONFIGS: [&str; 6] = [
+const SKIPPED_CONFIGS: [&str; 7] = [
     NODES_LEAVING_CONFIG,
     "cluster.nodes.joining",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
+    flush::RECLAIM_CONFIG,
     flush::REQUEST_CONFIG,
     flush::RESULT_CONFIG,
 ];

@@ -183,7 +183,7 @@ fn pass_reads_only_the_changed_partition_and_none_of_its_old_pages() {
     controller.settle();
     let mut requests = controller.cluster.bucket.requests.lock().clone();
     requests.retain(|request| request.contains(" data/0"));
-    assert_eq!(requests.len(), 3, "the manifest, the listing and the deletion: {requests:?}");
+    assert_eq!(requests.len(), 3, "both manifests and the deletion: {requests:?}");
     assert_eq!(controller.garbage(), BTreeSet::new());
 }
 
@@ -235,12 +235,48 @@ fn corrupt_oldest_checkpoint_stops_deletions_only_until_the_next_one_is_the_olde
 }
 
 #[test]
-fn sweep_reports_a_missing_object() {
-    let controller = Controller::new();
-    let key = controller.cluster.bucket.keys(DATA).pop_first().unwrap();
-    controller.cluster.bucket.memory.objects().remove(&key);
-    let report = Controller::of(controller.cluster).pass().unwrap();
-    assert_eq!((report.missing_count, report.missing), (1, Some(key)));
+fn requests_for_a_partition_with_thousands_of_objects_follow_what_has_expired() {
+    let mut controller = Controller::new();
+    controller.cluster.upload(ORDERS, 12 * PAGE);
+    controller.settle();
+    controller.cluster.bucket.requests.lock().clear();
+    for round in 1..=10 {
+        (0..3).for_each(|_| controller.cluster.upload(ORDERS, 1));
+        controller.cluster.set_start(ORDERS, round * 30 * RECORDS);
+        controller.tick().unwrap();
+    }
+    controller.settle();
+    let requests = controller.cluster.bucket.requests.lock().clone();
+    let count = |start| requests.iter().filter(|request| request.starts_with(start)).count();
+    // Four manifests and one page in each round, and the second page once the start crosses into it.
+    assert_eq!(["list data/0", "get data/0", "delete data/0"].map(count), [0, 51, 10]);
+    assert_eq!(controller.garbage(), BTreeSet::new());
+}
+
+#[test]
+fn earlier_generation_stays_whole_for_a_retention_period_and_then_leaves_even_partitions_without_a_head() {
+    let bucket = Controller::new().cluster.bucket;
+    let earlier = bucket.keys("");
+    let mut controller = Controller::of(Cluster::claiming(bucket, "new", 2));
+    controller.cluster.now_ms = 1_000 * INTERVAL_MS;
+    controller.cluster.create_topic("orders", 1, 1);
+    (0..RETAINED).for_each(|_| drop(controller.tick().unwrap()));
+    assert!(earlier.is_subset(&controller.cluster.bucket.keys("")));
+    controller.tick().unwrap();
+    assert_eq!(controller.garbage(), BTreeSet::new());
+}
+
+#[test]
+fn checkpoints_are_thinned_before_the_first_one_expires() {
+    let mut cluster = Cluster::new();
+    let mut cleanup = Cleanup::new(cluster.store(), 86_400_000);
+    let first = cluster.checkpoint(0);
+    for _ in 0..1_000 {
+        cluster.checkpoint(30_000);
+    }
+    run(cleanup.pass(MonotonicMs(0), &cluster.image(), async { None })).unwrap();
+    let left = run(checkpoint::list(&cluster.store())).unwrap();
+    assert!((150..200).contains(&left.len()) && left.contains(&first), "{}", left.len());
 }
 
 proptest! {
@@ -265,6 +301,9 @@ proptest! {
         }
         (0..2).for_each(|index| controller.cluster.upload(partition(1, index), 1));
         controller.settle();
+        // In large partitions, only a sweep finds the leftovers of failed uploads.
+        controller = Controller::of(controller.cluster);
+        controller.tick().unwrap();
         prop_assert_eq!(controller.garbage(), BTreeSet::new());
     }
 }

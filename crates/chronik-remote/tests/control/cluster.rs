@@ -134,6 +134,7 @@ pub(crate) struct Cluster {
     pub(crate) bucket: Arc<TestBucket>,
     pub(crate) now_ms: i64,
     log: InMemoryMetadata,
+    history: Mutex<Vec<Vec<Command>>>,
     name_count: u64,
 }
 
@@ -142,8 +143,25 @@ impl Cluster {
         Self::claiming(Arc::default(), "old", 1)
     }
 
+    fn empty(bucket: Arc<TestBucket>) -> Self {
+        Self {
+            bucket,
+            now_ms: 0,
+            log: InMemoryMetadata::new(NodeId(1)),
+            history: Mutex::default(),
+            name_count: 0,
+        }
+    }
+
+    /// A cluster from copies of the data directories, with the same bucket.
+    pub(crate) fn copy(&self) -> Self {
+        let copy = Self::empty(Arc::clone(&self.bucket));
+        self.history.lock().iter().for_each(|commands| copy.apply(commands.clone()));
+        copy
+    }
+
     pub(crate) fn claiming(bucket: Arc<TestBucket>, identity: &str, generation: u64) -> Self {
-        let cluster = Self { bucket, now_ms: 0, log: InMemoryMetadata::new(NodeId(1)), name_count: 0 };
+        let cluster = Self::empty(bucket);
         run(chronik_remote::owner::create(&cluster.store(), generation, identity)).unwrap();
         let state = Some(RemoteState { generation, ..RemoteState::default() });
         let endpoint = Endpoint {
@@ -178,6 +196,7 @@ impl Cluster {
     }
 
     pub(crate) fn apply(&self, commands: Vec<Command>) {
+        self.history.lock().push(commands.clone());
         self.log.propose(CommandBatch::new(commands), Box::new(|outcome| drop(outcome.unwrap())));
     }
 
@@ -199,12 +218,13 @@ impl Cluster {
             |base: &RemoteContents| Manifest::decode("", &self.bucket.read(&object_key(key, &base.manifest)));
         let mut manifest = base.as_ref().map(read).transpose().unwrap().unwrap_or_default();
         manifest.remove_below(head.start_offset);
+        manifest.extended = base.as_ref().map(|base| base.manifest.clone()).unwrap_or_default();
         let mut end_offset = head.end_offset();
         for _ in 0..object_count {
             let span = Span { base_offset: end_offset, end_offset: end_offset + RECORDS, ..Span::default() };
             let name = new_name(Kind::Data);
             self.bucket.write(&object_key(key, &name), "batches");
-            manifest.objects.push(ObjectEntry { name, span, ..ObjectEntry::default() });
+            manifest.objects.push(ObjectEntry { name, span, trailer_bytes: 7, ..ObjectEntry::default() });
             if let Some((name, page)) = manifest.spill(|| new_name(Kind::Page)) {
                 self.bucket.write(&object_key(key, &name), page.encode());
             }
@@ -240,6 +260,13 @@ impl Cluster {
     /// Writes a checkpoint after a delay.
     pub(crate) fn checkpoint(&mut self, delay_ms: i64) -> CheckpointId {
         self.now_ms += delay_ms;
+        let id @ CheckpointId { generation, index } = self.put_checkpoint();
+        self.apply(vec![NoteCheckpoint { generation, index, taken_at_ms: self.now_ms }.into()]);
+        id
+    }
+
+    /// Writes a checkpoint without recording it.
+    pub(crate) fn put_checkpoint(&self) -> CheckpointId {
         let image = MetadataImage::clone(&self.image());
         let info = CheckpointInfo {
             taken_at_ms: self.now_ms,
@@ -248,9 +275,8 @@ impl Cluster {
             upload_interval_ms: UPLOAD_INTERVAL_MS.cast_unsigned(),
         };
         let checkpoint = Checkpoint { info, image };
-        let id @ CheckpointId { generation, index } = checkpoint.id();
+        let id = checkpoint.id();
         self.bucket.write(&id.key(), checkpoint.encode().unwrap());
-        self.apply(vec![NoteCheckpoint { generation, index, taken_at_ms: self.now_ms }.into()]);
         id
     }
 }

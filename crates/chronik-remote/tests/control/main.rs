@@ -4,6 +4,7 @@
 mod checkpoints;
 mod cleanup;
 mod cluster;
+mod evidence;
 mod owners;
 mod restore;
 mod rollback;

@@ -37,19 +37,6 @@ fn own_claim_is_reused_only_while_it_has_no_checkpoint() {
 }
 
 #[test]
-fn missing_owner_is_written_again_only_by_the_cluster_of_the_newest_checkpoint() {
-    let mut cluster = Cluster::new();
-    let store = cluster.store();
-    let repair = |identity| run(owner::read_or_repair(&store, &owner(1, identity))).unwrap();
-    run(store.delete(vec![owner::key(1)])).unwrap();
-    assert_eq!(repair("old"), None, "this may be another bucket");
-    cluster.checkpoint(0);
-    assert_eq!(repair("other"), None);
-    assert_eq!(repair("old"), Some(owner(1, "old")));
-    assert_eq!(run(owner::newest(&store)), Ok(Some(owner(1, "old"))));
-}
-
-#[test]
 fn successor_is_another_cluster_or_a_copy_that_writes_checkpoints() {
     let cluster = Cluster::new();
     let successor = || run(owner::successor(&cluster.store(), &owner(1, "old"))).unwrap();

@@ -595,9 +595,9 @@ with_group_options! {
         /// How often the controller writes a checkpoint of the metadata to the bucket, in milliseconds. Records can be
         /// restored, and evicted from disk, once a checkpoint covers them.
         "remote.log.manager.task.interval.ms" remote_log_manager_task_interval_ms: u64 = "30000" in 1..=LONG;
-        /// How long checkpoints are kept after a newer one, in milliseconds. Objects are deleted from the bucket only when
-        /// no retained checkpoint needs them.
-        "remote.checkpoint.retention.ms" remote_checkpoint_retention_ms: Option<u64> = "" in 0..=LONG, shown "120 times `remote.log.manager.task.interval.ms`";
+        /// How far back a restore or `chronik topic undelete` can reach, in milliseconds. Checkpoints are kept this long,
+        /// fewer with age, and objects are deleted from the bucket only when none of them needs them.
+        "remote.checkpoint.retention.ms" remote_checkpoint_retention_ms: u64 = "86400000" in 0..=LONG;
         /// The memory for records and indexes that are read from the bucket, in bytes. The default is lowered to an eighth
         /// of `memory.bytes`.
         "remote.cache.bytes" remote_cache_bytes: u64 = "134217728" in 1_048_576..=LONG;

@@ -12,8 +12,6 @@ pub(crate) const REMOTE_URL: &str = "remote.storage.url";
 const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 /// The section of the table with these settings.
 const SECTION: &str = "Remote storage";
-/// The default of `remote.checkpoint.retention.ms`, in checkpoint intervals.
-const CHECKPOINTS_RETAINED: u64 = 120;
 /// How many objects a node uploads at once.
 const UPLOADS_MAX: u64 = 4;
 /// Kafka's dynamic settings that the broker reads by name, in addition to the defaults of topic configs.
@@ -43,7 +41,6 @@ impl Config {
             self.values.warn(format!("{disabled} has no effect: {written} turns remote storage on"));
         }
         self.values.set_effective(SYSTEM_ENABLE, true.to_string());
-        self.values.choose("remote.checkpoint.retention.ms", self.checkpoint_retention_ms().to_string());
         self.check_local_retention(
             "log.local.retention.ms",
             self.log_local_retention_ms,
@@ -98,18 +95,13 @@ impl Config {
         !self.is_unused(spec) || (self.values.is_set(spec.name) && !is_inherited())
     }
 
-    fn checkpoint_retention_ms(&self) -> u64 {
-        let default = self.remote_log_manager_task_interval_ms.saturating_mul(CHECKPOINTS_RETAINED);
-        self.remote_checkpoint_retention_ms.unwrap_or(default.min(i64::MAX.unsigned_abs()))
-    }
-
     /// The broker's settings. The store is added when the node opens.
     pub(super) fn remote(&self) -> RemoteConfig {
         let defaults = RemoteConfig::default();
         RemoteConfig {
             restore: self.restore.clone(),
             task_interval_ms: self.remote_log_manager_task_interval_ms,
-            checkpoint_retention_ms: self.checkpoint_retention_ms(),
+            checkpoint_retention_ms: self.remote_checkpoint_retention_ms,
             upload_interval_ms: self.remote_upload_interval_ms,
             retention_check_interval_ms: self.log_retention_check_interval_ms,
             cache_bytes: self.remote_cache_bytes,

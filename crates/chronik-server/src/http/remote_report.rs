@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_admin::{BucketState, BucketStatus, NodeUploads, RemoteError, RemoteReport};
+use chronik_admin::{BucketState, BucketStatus, NodeUploads, RemoteError, RemoteHold, RemoteReport};
 use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionKey, REMOTE_FORMAT, RemoteHead};
 use chronik_types::{NodeId, Now};
 
@@ -30,6 +30,13 @@ pub(super) fn describe(telemetry: &Telemetry, topic: Option<&str>) -> Option<Rem
             adopting_count: stats.adopting_count,
             error_count: stats.error_counts.iter().sum(),
             last_error,
+            hold: stats.hold.map(|hold| RemoteHold {
+                cause: hold.name().to_owned(),
+                message: hold.to_string(),
+                needs_operator: hold.needs_operator(),
+            }),
+            damaged_count: stats.damaged_count,
+            first_damage: stats.first_damage,
         },
         partitions: topic.map(|topic| led_partitions(&image, own, topic)).unwrap_or_default(),
     })

@@ -58,6 +58,19 @@ fn collect_uploads(into: &mut Exposition<'_>, stats: &RemoteStats) -> fmt::Resul
         "1 if the cluster has claimed the bucket, and this node has verified that and may upload.",
         u64::from(stats.is_writable),
     )?;
+    into.gauges(
+        "chronik_remote_hold",
+        "1 if this node neither evicts records nor deletes objects, because it cannot trust the bucket.",
+        |sample| match &stats.hold {
+            Some(hold) => sample(&[("cause", hold.name())], 1_u64),
+            None => sample(&[("cause", "none")], 0),
+        },
+    )?;
+    into.gauge(
+        "chronik_remote_damaged_partitions",
+        "Partitions led by this node with records that the bucket has lost, and that the node cannot upload again.",
+        stats.damaged_count,
+    )?;
     into.gauge(
         "chronik_remote_upload_lag_bytes",
         "Bytes that are not uploaded yet, in the partitions led by this node.",

@@ -10,7 +10,7 @@ use crate::clock::Clock as _;
 use crate::partition::{Partition, marker_batch};
 
 /// Makes the replica lose its records from an offset on, and elects it again.
-fn lose_from(setup: &Setup, offset: i64) {
+pub(super) fn lose_from(setup: &Setup, offset: i64) {
     lose_of(setup, &setup.fixture.partition(TOPIC, 0), offset);
 }
 

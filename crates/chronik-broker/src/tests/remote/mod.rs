@@ -1,7 +1,10 @@
 //! Remote storage on one node, with a bucket in memory.
 
 mod adoption;
+mod lost_objects;
+mod proof;
 mod reads;
+mod request_counts;
 mod retention;
 mod uploads;
 
@@ -10,12 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use chronik_metadata::{REMOTE_FORMAT, RemoteHead, SetFormatVersion, SetPartitionLeader};
+use chronik_metadata::{FORMAT_VERSION_MAX, RemoteHead, SetFormatVersion, SetPartitionLeader};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
 use chronik_protocol::records::{BatchIter, BatchOptions};
+use chronik_remote::keys::{commit_of, split_key};
 use chronik_remote::{
     Bucket, BucketDone, BucketError, BucketErrorKind, Listed, MemoryBucket, PutMode, Store,
 };
@@ -27,6 +31,7 @@ use crate::clock::Clock as _;
 use crate::config::{BrokerConfig, RemoteConfig};
 use crate::node::Task;
 use crate::partition::Partition;
+use crate::remote::RemoteStats;
 
 const TOPIC: &str = "a";
 const UPLOAD_INTERVAL_MS: u64 = 10_000;
@@ -40,6 +45,8 @@ const TIERED: [(&str, &str); 3] =
 struct TestBucket {
     inner: MemoryBucket,
     is_down: AtomicBool,
+    /// While this is set, each write of a partition's object completes only when a test takes it from here.
+    held_puts: parking_lot::Mutex<Option<Vec<BucketDone<()>>>>,
 }
 
 impl TestBucket {
@@ -58,6 +65,10 @@ impl Bucket for TestBucket {
     }
 
     fn put(&self, key: &str, bytes: Bytes, mode: PutMode, done: BucketDone<()>) {
+        if let Some(held) = self.held_puts.lock().as_mut().filter(|_| split_key(key).is_some()) {
+            held.push(done);
+            return self.inner.put(key, bytes, mode, Box::new(drop));
+        }
         self.unless_down(done, |done| self.inner.put(key, bytes, mode, done));
     }
 
@@ -99,7 +110,7 @@ impl Setup {
             fixture: Fixture::with_config(BrokerConfig { remote, ..BrokerConfig::default() }),
             bucket,
         };
-        apply(&setup.fixture, vec![SetFormatVersion::new(REMOTE_FORMAT).into()]);
+        apply(&setup.fixture, vec![SetFormatVersion::new(FORMAT_VERSION_MAX).into()]);
         setup.pass(1_000);
         setup.fixture.create_topic(TOPIC, 1, configs);
         setup
@@ -124,6 +135,33 @@ impl Setup {
 
     fn set_down(&self, is_down: bool) {
         self.bucket.is_down.store(is_down, Ordering::Relaxed);
+    }
+
+    fn stats(&self) -> RemoteStats {
+        self.fixture.broker.remote.stats().unwrap()
+    }
+
+    /// The keys with an extension, in the order of their commits.
+    fn keys(&self, extension: &str) -> Vec<String> {
+        let mut keys: Vec<_> =
+            self.bucket.inner.objects().keys().filter(|key| key.ends_with(extension)).cloned().collect();
+        keys.sort_by_key(|key| split_key(key).and_then(|(_, name)| commit_of(name)));
+        keys
+    }
+
+    /// Has objects of two records each uploaded.
+    fn upload(&self, object_count: usize) {
+        for _ in 0..object_count {
+            self.append(2);
+            self.pass(2 * UPLOAD_INTERVAL_MS);
+        }
+    }
+
+    /// Kills the process, and starts one with changed settings.
+    fn restart_with(self, change: impl FnOnce(&mut BrokerConfig)) -> Self {
+        let mut stopped = self.fixture.crash(chronik_disk::Crash::Process);
+        change(&mut stopped.config);
+        Self { fixture: stopped.start(), bucket: self.bucket }
     }
 
     fn now_ms(&self) -> i64 {

@@ -7,7 +7,7 @@ use chronik_types::ErrorCode;
 
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS, apply, code};
 
-fn set_config(setup: &Setup, name: &str, value: &str) {
+pub(super) fn set_config(setup: &Setup, name: &str, value: &str) {
     let command =
         SetConfig::new(&ConfigResource::Topic(TOPIC.into()), name.to_owned(), Some(value.to_owned()));
     apply(&setup.fixture, vec![command.into()]);
@@ -25,7 +25,7 @@ fn evicted() -> Setup {
     setup
 }
 
-fn delete_records(setup: &Setup, offset: i64) -> i64 {
+pub(super) fn delete_records(setup: &Setup, offset: i64) -> i64 {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
     let response: DeleteRecordsResponse =

@@ -88,12 +88,12 @@ fn copy_lag_postpones_the_upload() {
 fn manifest_with_pages_serves_every_record() {
     let setup = Setup::new(&[&TIERED[..], &[("segment.ms", "1")]].concat());
     for timestamp in 1..=300 {
-        setup.fixture.append(TOPIC, 0, &[10 * timestamp], BatchOptions::default());
+        setup.fixture.append(TOPIC, 0, &[10_001 * timestamp], BatchOptions::default());
     }
     setup.pass(EVICTION_MS);
     assert!(setup.bucket.inner.objects().keys().any(|key| key.contains(".page")));
     assert_eq!((setup.local_offsets(), setup.consume(0)), (300..300, (0..300).collect()));
-    assert_eq!(setup.list_offset(995), Ok((99, 0)));
+    assert_eq!(setup.list_offset(995_000), Ok((99, 0)));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn lost_manifest_is_replaced_while_the_log_has_all_records() {
     );
 }
 
-fn put(setup: &Setup, key: &str, value: Option<&[u8]>) {
+pub(super) fn put(setup: &Setup, key: &str, value: Option<&[u8]>) {
     setup.fixture.advance(10);
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(TimestampMs(setup.now_ms()), Some(key.as_bytes()), value, &[]).unwrap();

@@ -76,7 +76,10 @@ fn bucket_in_the_data_directory_causes_a_warning() {
 
 #[test]
 fn defaults_follow_the_interval_and_the_memory() {
-    assert_eq!(with_url("remote.log.manager.task.interval.ms=10").remote().checkpoint_retention_ms, 1_200);
+    assert_eq!(
+        with_url("remote.log.manager.task.interval.ms=10").remote().checkpoint_retention_ms,
+        86_400_000
+    );
     let sizes = |properties: &str, memory_mib: u64| {
         let mut config = with_url(properties);
         config.fit_to_memory(memory_mib * MIB);

@@ -59,7 +59,7 @@ impl World {
                 let bounds = log.remote_bounds();
                 let bounds = match bug {
                     PlantedBug::EvictEarly => {
-                        RemoteBounds { evictable_below: log.high_watermark(), ..bounds }
+                        RemoteBounds { evictable_below: bounds.uploaded_end.unwrap_or_default(), ..bounds }
                     }
                     PlantedBug::NeverEvict => RemoteBounds { evictable_below: Offset::ZERO, ..bounds },
                     PlantedBug::DropTombstonesEarly => RemoteBounds { uploaded_end: None, ..bounds },

@@ -1,0 +1,93 @@
+//! Evicts the segments of tiered logs. A replica does so only with proof of its bucket, and directly after it has found
+//! the objects with their records there (TIER-5). Followers also follow their leader's local start.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_log::Log;
+use chronik_metadata::{MetadataImage, PartitionKey};
+use chronik_remote::audit::first_lost_offset;
+use chronik_types::{MonotonicMs, Now, Offset};
+
+use super::{Failure, Remote};
+
+/// How often the free disk space is checked.
+const DISK_CHECK_MS: u64 = 2_000;
+/// Tiered logs are evicted early once less than a fifth of the disk, and less than this, is free.
+const AMPLE_FREE_BYTES: u64 = 32 << 30;
+
+#[derive(Default)]
+pub(super) struct Evictions {
+    running: BTreeSet<PartitionKey>,
+    next_round: MonotonicMs,
+    next_disk_check: MonotonicMs,
+}
+
+impl Remote {
+    /// Starts the evictions that the local retention or a filling disk demands.
+    pub(super) fn start_evictions(self: &Arc<Self>, now: Now, image: &MetadataImage) {
+        if self.proof.hold().is_some() {
+            return;
+        }
+        let is_due = |next: &mut MonotonicMs, interval_ms| {
+            (*next <= now.monotonic).then(|| *next = now.monotonic.plus_ms(interval_ms)).is_some()
+        };
+        let mut evictions = self.evictions.lock();
+        let is_early = is_due(&mut evictions.next_disk_check, DISK_CHECK_MS) && self.is_disk_filling();
+        if !is_due(&mut evictions.next_round, self.cluster.config.remote.retention_check_interval_ms)
+            && !is_early
+        {
+            return;
+        }
+        let mut count = 0;
+        for (key, _) in image.remote_heads().filter(|(_, head)| head.is_tiered) {
+            let Some(log) = self.partitions.log_of(image, key) else { continue };
+            if self.evictable_end(key, &log, is_early).is_none() || !evictions.running.insert(key) {
+                continue;
+            }
+            count += 1;
+            let remote = Arc::clone(self);
+            self.executor.spawn(async move {
+                if let Err(cause) = remote.evict(key, &log, is_early).await
+                    && remote.partitions.log_of(&remote.cluster.metadata.image(), key).is_some()
+                {
+                    remote.report_failure(format_args!("evict records of {}", log.topic_partition()), cause);
+                }
+                remote.evictions.lock().running.remove(&key);
+            });
+        }
+        if is_early && 0 < count {
+            tracing::info!(
+                "Evicting uploaded segments of {count} partitions early, because the disk is filling up"
+            );
+        }
+    }
+
+    fn is_disk_filling(&self) -> bool {
+        let space = self.partitions.logs.space();
+        space.is_some_and(|space| space.usable_bytes < (space.total_bytes / 5).min(AMPLE_FREE_BYTES))
+    }
+
+    fn evictable_end(&self, key: PartitionKey, log: &Log, is_early: bool) -> Option<Offset> {
+        let end = log.evictable_end(self.now(), is_early)?;
+        let settings = self.settings(&self.cluster.metadata.image(), &log.topic_partition().topic);
+        // The cause of a lost object, such as a lifecycle rule, may hit the partition's other objects next.
+        (!settings.is_copy_disabled && self.audits.lock().damage(key).is_none()).then_some(end)
+    }
+
+    async fn evict(&self, key: PartitionKey, log: &Log, is_early: bool) -> Result<(), Failure> {
+        let _permit = self.eviction_checks.acquire(1).await;
+        let Some(end) = self.evictable_end(key, log, is_early) else { return Ok(()) };
+        let (head, store) = (self.head(key), &self.access()?.store);
+        let offsets = log.log_start_offset().get().max(head.start_offset)..end.get();
+        if let Some(offset) = first_lost_offset(store, key, &head, offsets).await? {
+            self.suspect_loss(key, offset);
+        } else if self.proof.hold().is_none()
+            && self.head(key).cleared_version == head.cleared_version
+            && let Some(allowed) = self.evictable_end(key, log, is_early)
+        {
+            log.evict(self.now(), end.min(allowed))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,166 @@
+//! Objects that disappear from the bucket, or change in it.
+
+use bytes::Bytes;
+use chronik_protocol::records::BatchOptions;
+use chronik_remote::audit::Audit;
+use chronik_types::ErrorCode;
+use futures_util::FutureExt as _;
+
+use super::adoption::lose_from;
+use super::retention::{delete_records, set_config};
+use super::uploads::put;
+use super::{EVICTION_MS, Setup, TIERED, TOPIC, code};
+
+/// Long enough for a routine check and for the retries of an adoption.
+const REPAIR_MS: u64 = 120_000;
+
+/// Deletes the object at a position among those with an extension.
+fn lose(setup: &Setup, extension: &str, position: usize) -> (String, Bytes) {
+    let key = setup.keys(extension).remove(position);
+    setup.bucket.inner.objects().remove_entry(&key).unwrap()
+}
+
+fn lost_count(setup: &Setup) -> usize {
+    let (store, key) =
+        (setup.fixture.broker.remote.store().unwrap(), setup.fixture.partition(TOPIC, 0).key());
+    Audit::run(store, key, &setup.head()).now_or_never().unwrap().unwrap().lost.len()
+}
+
+/// Five objects, and a process that has not cached them.
+fn uploaded(configs: &[(&str, &str)]) -> Setup {
+    let setup = Setup::new(configs);
+    setup.upload(5);
+    setup.restart_with(|_| ())
+}
+
+/// An empty leader that waits for the object at a position, and that object.
+fn stalled(position: usize) -> (Setup, (String, Bytes)) {
+    let setup = uploaded(&[]);
+    let object = lose(&setup, ".data", position);
+    lose_from(&setup, 0);
+    setup.pass(REPAIR_MS);
+    assert_eq!((setup.stats().adopting_count, setup.stats().damaged_count), (1, 1));
+    (setup, object)
+}
+
+#[test]
+fn only_the_lost_object_of_an_idle_backup_is_uploaded_again() {
+    for position in [0, 2, 4] {
+        let setup = uploaded(&[]);
+        let before = setup.head().contents.clone().unwrap();
+        lose(&setup, ".data", position);
+        setup.pass(REPAIR_MS);
+        let after = setup.head().contents.clone().unwrap();
+        assert_eq!((lost_count(&setup), setup.keys(".data").len()), (0, 5));
+        assert_eq!((after.size, after.epochs), (before.size, before.epochs));
+        lose_from(&setup, 0);
+        setup.pass(5_000);
+        assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn compacted_backup_with_a_lost_object_is_replaced_as_a_whole() {
+    let setup = Setup::new(&[("cleanup.policy", "compact")]);
+    for key in ["a", "b"] {
+        put(&setup, key, Some(b"value"));
+        setup.pass(20_000);
+    }
+    lose(&setup, ".data", 1);
+    setup.pass(REPAIR_MS);
+    lose(&setup, ".data", 0);
+    assert_eq!((lost_count(&setup), setup.head().end_offset()), (0, 2));
+}
+
+#[test]
+fn records_are_evicted_only_after_their_deleted_or_overwritten_object_is_replaced() {
+    for is_overwritten in [false, true] {
+        let setup = uploaded(&[("remote.storage.enable", "true")]);
+        let (key, bytes) = lose(&setup, ".data", 2);
+        if is_overwritten {
+            setup.bucket.inner.objects().insert(key, vec![7; bytes.len()].into());
+        }
+        set_config(&setup, "local.retention.ms", "1");
+        setup.pass(10_000);
+        assert_eq!((setup.local_offsets(), setup.consume(0)), (10..10, (0..10).collect()));
+    }
+}
+
+#[test]
+fn lost_manifests_of_evicted_records_are_rebuilt_from_the_objects_since_the_last_intact_one() {
+    for lost in [1, 2, 5] {
+        let setup = uploaded(&TIERED);
+        assert_eq!(setup.local_offsets(), 10..10);
+        (0..lost).for_each(|_| drop(lose(&setup, ".manifest", 5 - lost)));
+        setup.pass(REPAIR_MS);
+        assert_eq!((setup.consume(0), setup.keys(".data").len()), ((0..10).collect(), 5 + lost));
+    }
+}
+
+#[test]
+fn lost_page_of_evicted_records_is_rebuilt() {
+    let setup = Setup::new(&[&TIERED[..], &[("segment.ms", "1")]].concat());
+    for timestamp in 1..=260 {
+        setup.fixture.append(TOPIC, 0, &[10_001 * timestamp], BatchOptions::default());
+    }
+    setup.pass(EVICTION_MS);
+    assert_eq!(setup.local_offsets(), 260..260);
+    lose(&setup, ".page", 0);
+    setup.pass(EVICTION_MS);
+    assert_eq!(setup.consume(0), (0..260).collect::<Vec<_>>());
+}
+
+#[test]
+fn lost_evicted_records_are_reported_and_stop_eviction_until_their_object_returns() {
+    let setup = uploaded(&TIERED);
+    let (key, bytes) = lose(&setup, ".data", 2);
+    setup.pass(REPAIR_MS);
+    let message = setup.stats().first_damage.unwrap();
+    assert!(message.starts_with("a-0 lacks offsets 4 to 5") && message.contains(&key), "{message}");
+    setup.upload(1);
+    assert_eq!((setup.local_offsets(), setup.head().end_offset()), (10..12, 12));
+    setup.bucket.inner.objects().insert(key, bytes);
+    setup.pass(REPAIR_MS);
+    assert_eq!((setup.stats().damaged_count, setup.local_offsets()), (0, 12..12));
+    assert_eq!(setup.consume(0), (0..12).collect::<Vec<_>>());
+}
+
+#[test]
+fn waiting_leader_continues_when_the_object_is_put_back() {
+    let (setup, (key, bytes)) = stalled(2);
+    assert_eq!(code(setup.fetch(0).error_code), ErrorCode::NotLeaderOrFollower);
+    setup.bucket.inner.objects().insert(key, bytes);
+    setup.pass(REPAIR_MS);
+    assert_eq!((setup.consume(0), setup.stats().damaged_count), ((0..10).collect(), 0));
+}
+
+#[test]
+fn waiting_leader_can_be_trimmed_past_the_object() {
+    let (setup, _) = stalled(2);
+    assert_eq!([setup.list_offset(-2), setup.list_offset(-1)], [Ok((0, -1)), Ok((10, -1))]);
+    assert_eq!(delete_records(&setup, 6), 6);
+    setup.pass(15_000);
+    assert_eq!((setup.consume(6), setup.stats().damaged_count), (vec![6, 7, 8, 9], 0));
+}
+
+#[test]
+fn skipping_gives_up_only_the_lost_records_and_reuses_no_offset() {
+    for (position, inside) in [(0, 1), (2, 5), (4, 9)] {
+        let (setup, _) = stalled(position);
+        set_config(&setup, "remote.lost.objects.skip", "true");
+        setup.pass(15_000);
+        setup.append(1);
+        // One empty batch has both offsets.
+        assert_eq!(setup.consume(0), (0..11).filter(|offset| *offset != inside).collect::<Vec<_>>());
+        assert_eq!((setup.stats().damaged_count, lost_count(&setup)), (0, 0));
+    }
+}
+
+#[test]
+fn empty_leader_rebuilds_a_lost_manifest() {
+    let setup = uploaded(&[]);
+    lose(&setup, ".manifest", 4);
+    lose_from(&setup, 0);
+    setup.pass(15_000);
+    assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
+}
