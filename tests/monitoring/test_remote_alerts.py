@@ -20,7 +20,7 @@ pytestmark = [
 
 ALERTS = Path(__file__).parents[2] / "docs/monitoring/alerts.yml"
 # One sample per minute, for 30 minutes, in promtool's notation: start, step and count. A quiet partition waits for its
-# upload, and one request in 1,000 fails.
+# upload, and one request in 1,000 fails. A second word in a name is the label `cause`.
 HEALTHY = {
     "upload_lag_seconds": "590+0x30",
     "upload_overdue_seconds": "2+0x30",
@@ -31,6 +31,8 @@ HEALTHY = {
     "corrupt_reads_total": "0+0x30",
     "writable": "1+0x30",
     "adopting_partitions": "0+0x30",
+    "damaged_partitions": "0+0x30",
+    "hold none": "0+0x30",
 }
 
 
@@ -47,12 +49,17 @@ HEALTHY = {
         ({"corrupt_reads_total": "0+0x25 1+0x4"}, ["RemoteCorrupt"]),
         ({"writable": "0+0x30"}, ["RemoteNotWritable"]),
         ({"adopting_partitions": "3+0x30"}, ["RemotePartitionsWaiting"]),
+        ({"damaged_partitions": "1+0x30"}, ["RemoteRecordsLost"]),
+        ({"hold taken_over": "0+0x25 1+0x4"}, ["RemoteBucketNotTrusted"]),
+        ({"hold unverified": "0+0x25 1+0x4"}, []),
+        ({"hold unverified": "1+0x30"}, ["RemoteEvictionPaused"]),
     ],
 )
 def test_only_the_alert_for_a_problem_fires(tmp_path: Path, changed: dict[str, str], firing: list[str]) -> None:
     series = [
-        {"series": f'chronik_remote_{name}{{job="chronik", instance="node1"}}', "values": values}
-        for name, values in (HEALTHY | changed).items()
+        {"series": f'chronik_remote_{name}{{job="chronik", instance="node1", cause="{cause}"}}', "values": values}
+        for key, values in (HEALTHY | changed).items()
+        for name, _, cause in [key.partition(" ")]
     ]
     query = {
         "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',

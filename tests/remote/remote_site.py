@@ -215,6 +215,12 @@ class Site(Brokers):
         expect(f"{name} is reported", bool(values), True)
         return sum(values)
 
+    def chronik(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Run a command against the nodes."""
+        command = [str(self.node(1).binary), *arguments, "-b", self.bootstrap, *LONG_TIMEOUTS]
+        environment = {"HOME": str(self.cluster.directory)}
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=300)
+
     def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run `chronik remote` with the variables of the location."""
         environment = {"PATH": "/usr/bin:/bin", "HOME": str(self.cluster.directory)} | self.storage.variables

@@ -198,6 +198,8 @@ def test_enabling_tiering_during_an_upload_keeps_the_evicted_records(
         site.start()
         topic.write_batch()
         fault.await_hits()
+        # The eviction reads the manifest too.
+        fault.methods = "NONE"
         topic.configure(dict(TIERED))
         assert topic.await_evicted() == end
     topic.await_uploaded()

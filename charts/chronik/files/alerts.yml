@@ -167,6 +167,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has downloaded corrupt data from the bucket"
           runbook: docs/troubleshooting.md#remote
+      - alert: RemoteBucketNotTrusted
+        expr: count by (job, cause) (chronik_remote_hold{cause!~"starting|unverified"} == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} neither evicts records nor deletes objects: {{ $labels.cause }}"
+          runbook: docs/troubleshooting.md#remote-hold
+      - alert: RemoteEvictionPaused
+        expr: chronik_remote_hold{cause=~"starting|unverified"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} evicts no records until it has examined the bucket: {{ $labels.cause }}"
+          runbook: docs/troubleshooting.md#remote-hold
+      - alert: RemoteRecordsLost
+        expr: sum by (job) (chronik_remote_damaged_partitions) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The bucket has lost the only copy of records of {{ $value }} partitions"
+          runbook: docs/troubleshooting.md#remote-lost
       - alert: RemoteNotWritable
         expr: chronik_remote_writable == 0
         for: 10m
