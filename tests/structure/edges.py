@@ -27,7 +27,7 @@ BROKER = [
     ["authorization", "fetch_session", "partitions", "peer", "producer_ids", "waiting"],
     ["authentication", "coordination", "replication"],
     ["remote"],
-    ["share_state"],
+    ["partition_reader", "share_state"],
     ["groups", "quotas"],
     ["transactions"],
     ["controller"],

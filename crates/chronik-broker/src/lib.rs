@@ -26,6 +26,7 @@ mod groups;
 mod link;
 pub mod node;
 mod partition;
+mod partition_reader;
 mod partitions;
 mod peer;
 mod producer_ids;

@@ -63,6 +63,7 @@ mod topic_id_sync;
 mod truncate;
 mod txn_index;
 mod validate;
+mod visibility;
 
 pub use append::{
     AppendOrigin, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
@@ -86,3 +87,4 @@ pub use stats::{LogCounters, LogStats};
 pub use tail_ring::MemoryBudget;
 pub use txn_index::AbortedTransaction;
 pub use validate::ValidatedBatch;
+pub use visibility::has_visible_records;

@@ -8,6 +8,7 @@ use crate::config::group_configs::{
     DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, SHARE_DELIVERY_COUNT_LIMIT, SHARE_ISOLATION_LEVEL,
     SHARE_LOCK_DURATION, SHARE_OFFSET_RESET, SHARE_RECORD_LOCKS, SHARE_RENEWAL,
 };
+use crate::partition::Isolation;
 
 /// The level of `share.version` that enables dead-letter queues.
 const DEAD_LETTER_LEVEL: i16 = 2;
@@ -27,6 +28,12 @@ pub(crate) struct ShareSettings {
     pub(crate) dead_letter_topic: Option<String>,
     /// `errors.deadletterqueue.copy.record.enable`.
     pub(crate) copies_dead_letters: bool,
+}
+
+impl ShareSettings {
+    pub(crate) fn isolation(&self) -> Isolation {
+        if self.reads_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
+    }
 }
 
 /// Returns a group's settings. Costs at most one lookup of the group, so every request can call it.

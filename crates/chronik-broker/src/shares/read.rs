@@ -4,14 +4,9 @@
 //! without a copy. Batches from a file are verified first, because a corrupt one would be archived: by this leader if its
 //! header says so, or by a client that rejects it.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use chronik_log::{
-    AbortedTransaction, FileRegion, LogError, OffsetQuery, ReadData, ReadRequest, ReadResult, ReadSource,
-};
-use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+use chronik_log::{OffsetQuery, ReadRequest};
 use chronik_share::{Acquired, Batch, Demand};
 use chronik_types::{ErrorCode, Now, Offset, TimestampMs};
 use futures_util::FutureExt as _;
@@ -20,19 +15,18 @@ use super::ShareLeader;
 use super::leader::Position;
 use crate::groups::share_settings::{OffsetReset, ShareSettings};
 use crate::partition::Partition;
-use crate::remote::{DownloadWaker, EvictedRead, Remote};
+use crate::partition_reader::{self, PartitionReader};
+use crate::remote::{DownloadWaker, Remote};
 use crate::reply::{RecordMemory, ResponsePart};
 
 /// The least that is read, because the size of the records is only an estimate.
 const READ_BYTES_MIN: u64 = 256 << 10;
-/// The size of the chunks in which small batches are read from a file.
-const CHUNK_BYTES: usize = 64 << 10;
 /// How often one fetch reads a partition that has only records to skip, or whose records others acquire first.
 const ROUNDS_MAX: usize = 16;
 
 /// The offset up to which a group may read.
 pub(crate) fn readable_end(partition: &Partition, settings: &ShareSettings) -> i64 {
-    if settings.reads_committed { partition.last_stable_offset() } else { partition.high_watermark() }.get()
+    partition_reader::readable_end(partition, settings.isolation()).get()
 }
 
 /// The start offset of a share partition that has none.
@@ -119,8 +113,10 @@ pub(crate) fn fetch(
         let mut read = match read_batches(partition, position, end, settings, budget) {
             Ok(read) if read.batches.is_empty() => return Ok(nothing),
             Ok(read) => read,
-            // The offset was deleted or evicted just now.
+            // The offset was deleted just now.
             Err(ErrorCode::OffsetOutOfRange) => continue,
+            // All corrupt batches get the same error, whichever check has found them.
+            Err(ErrorCode::CorruptMessage) => return Err(ErrorCode::KafkaStorageError),
             Err(error) => return Err(error),
         };
         // A leader that was deposed during the read may have truncated its log, which invalidates the result.
@@ -212,149 +208,22 @@ fn read_batches(
         .saturating_add(estimate / 4)
         .max(READ_BYTES_MIN)
         .min(budget.max_bytes.saturating_sub(budget.used_bytes));
-    let mut request = request(from, end, max_bytes, budget.used_bytes == 0);
-    let log = partition.log();
-    if (log.retained_start_offset()..log.log_start_offset()).contains(&request.start_offset) {
-        match budget.remote.read(
-            partition,
-            request,
-            (Some(budget.memory), budget.used_bytes),
-            budget.download_waker,
-        )? {
-            EvictedRead::Pending => return Ok(Read::default()),
-            EvictedRead::Gap(end) => request.start_offset = end,
-            EvictedRead::Found { read, aborted, lease } => {
-                let aborted = if settings.reads_committed { &aborted[..] } else { &[] };
-                let read = list_batches(partition, read, aborted, from..wanted_end)
-                    .ok_or(ErrorCode::KafkaStorageError)?;
-                return Ok(Read { lease, ..read });
-            }
-        }
-    }
-    let read_from = |source| {
-        let (result, aborted) = if settings.reads_committed {
-            log.read_committed_from(request, source)
-        } else {
-            log.read_from(request, source).map(|result| (result, Vec::new()))
-        }
-        .map_err(|error| read_error(partition, from, &error))?;
-        list_batches(partition, result, &aborted, from..wanted_end).ok_or_else(|| {
-            log.report_suspected_corruption(Offset(from));
-            ErrorCode::KafkaStorageError
-        })
+    let reader = PartitionReader {
+        partition,
+        isolation: settings.isolation(),
+        remote: Some(budget.remote),
+        memory: Some(budget.memory),
+        preceding_bytes: budget.used_bytes,
+        download_waker: budget.download_waker,
     };
-    let mut read = read_from(ReadSource::Any)?;
-    let in_memory =
-        |part: &ResponsePart| if let ResponsePart::Bytes(bytes) = part { Some(bytes.clone()) } else { None };
-    let batches: Vec<Bytes> = read.parts.iter().filter_map(in_memory).collect();
-    if !batches.is_empty() {
-        read.lease = budget.memory.try_reserve(&batches, budget.used_bytes);
-        if read.lease.is_none() {
-            read = read_from(ReadSource::File)?;
-        }
-    }
-    partition.record_read(true);
-    Ok(read)
-}
-
-fn read_error(partition: &Partition, offset: i64, error: &LogError) -> ErrorCode {
-    if matches!(error, LogError::OffsetOutOfRange { .. }) {
-        return ErrorCode::OffsetOutOfRange;
-    }
-    // Clients retry, so log only the first failure.
-    if partition.record_read(false) {
-        let (topic, partition) = (&*partition.topic, partition.index.get());
-        tracing::warn!(topic, partition, offset, "cannot serve a share fetch: {error}");
-    }
-    ErrorCode::KafkaStorageError
-}
-
-/// Lists the first batch, and the others that start within `offsets`. Returns `None` if one is corrupt.
-fn list_batches(
-    partition: &Partition,
-    result: ReadResult,
-    aborted: &[AbortedTransaction],
-    offsets: Range<i64>,
-) -> Option<Read> {
     let mut read = Read::default();
-    let mut next = offsets.start;
-    // Returns whether more batches are wanted.
-    let mut add = |header: &BatchHeader, part| {
-        let (first, last) =
-            (header.base_offset, header.last_offset().filter(|last| *last < result.next_offset)?);
-        if last.get() < next || last < first || !read.batches.is_empty() && first.get() < next {
-            return None;
-        }
-        let is_aborted = |found: &AbortedTransaction| {
-            found.producer_id == header.producer_id
-                && (found.first_offset..found.marker_offset).contains(&first)
-        };
-        let is_skipped = header.attributes.is_control()
-            || header.record_count == 0
-            || header.attributes.is_transactional() && aborted.iter().any(is_aborted);
-        read.batches.push(Batch { first: first.get(), last: last.get(), is_skipped });
-        read.parts.push(part);
-        next = last.get() + 1;
-        Some(next < offsets.end)
-    };
-    match result.data {
-        ReadData::Empty => {}
-        ReadData::Memory(chunks) => {
-            'chunks: for mut chunk in chunks {
-                while !chunk.is_empty() {
-                    let header =
-                        BatchHeader::parse(&chunk).ok().filter(|header| header.size_bytes <= chunk.len())?;
-                    if !add(&header, ResponsePart::Bytes(chunk.split_to(header.size_bytes)))? {
-                        break 'chunks;
-                    }
-                }
-            }
-        }
-        ReadData::File(mut region) => {
-            partition.log().hold_for_response(&mut region);
-            let mut headers = BatchReader { region: &region, chunk: Vec::new(), chunk_position: 0 };
-            let (mut position, region_end) = (region.position, region.position + region.len_bytes);
-            while position < region_end {
-                let header = headers.header_at(position)?;
-                let len_bytes = header.size_bytes as u64;
-                if !add(&header, ResponsePart::File { file: Arc::clone(&region.file), position, len_bytes })?
-                {
-                    break;
-                }
-                position += len_bytes;
-            }
-        }
+    if let Some(records) = reader.read(request(from, end, max_bytes, budget.used_bytes == 0))? {
+        records.visit_batches(partition, |batch| {
+            read.batches.push(Batch { first: batch.first, last: batch.last, is_skipped: !batch.is_visible });
+            read.parts.push(batch.part);
+            batch.last + 1 < wanted_end
+        })?;
+        read.lease = records.lease;
     }
-    Some(read)
-}
-
-/// Reads and verifies the batches of a file region in ascending order, several at a time if they are small.
-struct BatchReader<'a> {
-    region: &'a FileRegion,
-    chunk: Vec<u8>,
-    chunk_position: u64,
-}
-
-impl BatchReader<'_> {
-    /// The header of the batch at a position, if the batch is within the region and its checksum is right.
-    fn header_at(&mut self, position: u64) -> Option<BatchHeader> {
-        let header = BatchHeader::parse(self.bytes_at(position, BATCH_HEADER_BYTES)?).ok()?;
-        header.check_crc(self.bytes_at(position, header.size_bytes)?).ok()?;
-        Some(header)
-    }
-
-    fn bytes_at(&mut self, position: u64, length: usize) -> Option<&[u8]> {
-        if self.chunk_position + (self.chunk.len() as u64) < position + length as u64 {
-            let rest = self.region.position + self.region.len_bytes - position;
-            self.chunk.resize(usize::try_from(rest).ok()?.min(length.max(CHUNK_BYTES)), 0);
-            self.chunk_position = position;
-            let mut filled = 0;
-            while filled < self.chunk.len() {
-                let read =
-                    self.region.file.read_at(&mut self.chunk[filled..], position + filled as u64).ok()?;
-                filled += Some(read).filter(|read| 0 < *read)?;
-            }
-        }
-        self.chunk.get(usize::try_from(position - self.chunk_position).ok()?..)?.get(..length)
-    }
+    Ok(read)
 }

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use chronik_log::{AbortedTransaction, EpochEndOffset, LogError, ReadData, ReadRequest, ReadSource};
+use chronik_log::{AbortedTransaction, EpochEndOffset, ReadData, ReadRequest};
 use chronik_replication::FollowerFetch;
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
 use crate::cluster::ControllerChannel;
 use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
 use crate::partition::{Isolation, Partition, Reader};
-use crate::remote::{DownloadWaker, EvictedRead, Remote};
+use crate::partition_reader::{PartitionReader, Records, readable_end};
+use crate::remote::{DownloadWaker, Remote};
 use crate::reply::{RecordLease, RecordMemory};
 
 use super::rack::Rack;
@@ -48,10 +49,21 @@ impl FetchLimits {
         self.download_waker.as_ref().is_some_and(|waker| waker.is_awaited())
     }
 
-    /// Returns the log start offset for this fetch. Other brokers replicate only the local log.
-    fn start_of(&self, partition: &Partition) -> Offset {
-        let is_client = self.replica.is_none() && !self.any_replica;
-        if is_client { partition.log().retained_start_offset() } else { partition.log().log_start_offset() }
+    /// Returns whether this fetch is from a client, and not from another broker.
+    fn is_client(&self) -> bool {
+        self.replica.is_none() && !self.any_replica
+    }
+
+    fn partition_reader<'a>(&'a self, partition: &'a Partition, preceding_bytes: u64) -> PartitionReader<'a> {
+        PartitionReader {
+            partition,
+            isolation: self.isolation,
+            remote: self.is_client().then_some(&*self.remote),
+            // The number of followers and `replica.fetch.response.max.bytes` bound their responses.
+            memory: self.replica.is_none().then_some(&self.record_memory),
+            preceding_bytes,
+            download_waker: self.download_waker.as_ref(),
+        }
     }
 
     /// Fails if this broker's role does not allow it to serve this fetch.
@@ -65,10 +77,9 @@ impl FetchLimits {
 
     /// Returns the offset up to which this fetch may currently read a partition.
     pub(crate) fn end_of(&self, partition: &Partition) -> Offset {
-        match (self.replica, self.isolation) {
-            (Some(_), _) => partition.log().log_end_offset(),
-            (None, Isolation::ReadUncommitted) => partition.high_watermark(),
-            (None, Isolation::ReadCommitted) => partition.last_stable_offset(),
+        match self.replica {
+            Some(_) => partition.log().log_end_offset(),
+            None => readable_end(partition, self.isolation),
         }
     }
 
@@ -256,8 +267,7 @@ fn read_one(
 ) -> Outcome {
     let read = try_read(limits, partition, fetch, max_bytes, preceding_bytes);
     let has_records = read.as_ref().is_ok_and(|outcome| outcome.len_bytes > 0);
-    let is_client = limits.replica.is_none() && !limits.any_replica;
-    if is_client && !has_records && partition.may_be_deposed() {
+    if limits.is_client() && !has_records && partition.may_be_deposed() {
         // Committed records are always safe to return, but only the current leader can report that there are no more.
         return Outcome::error(ErrorCode::NotLeaderOrFollower);
     }
@@ -290,7 +300,7 @@ fn try_read(
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
     limits.check_role(partition)?;
     check_follower(limits, partition, fetch)?;
-    let log = partition.log();
+    let (log, reader) = (partition.log(), limits.partition_reader(partition, preceding_bytes));
     let preferred_replica = limits.preferred_replica(partition, Offset(fetch.fetch_offset));
     let diverging_epoch = match preferred_replica {
         Some(_) => None,
@@ -303,7 +313,7 @@ fn try_read(
         error: ErrorCode::None,
         high_watermark: high_watermark.get(),
         last_stable_offset: last_stable_offset.get(),
-        log_start_offset: limits.start_of(partition).get(),
+        log_start_offset: reader.start_offset().get(),
         diverging_epoch,
         preferred_replica,
         data: ReadData::Empty,
@@ -322,7 +332,7 @@ fn try_read(
         partition.check_leader_epoch(fetch.current_leader_epoch)?;
         return Ok(outcome);
     }
-    let mut request = ReadRequest {
+    let request = ReadRequest {
         start_offset: Offset(fetch.fetch_offset),
         max_bytes: usize::try_from(max_bytes).unwrap_or(usize::MAX),
         at_least_one_batch: preceding_bytes == 0,
@@ -332,79 +342,17 @@ fn try_read(
             None => high_watermark,
         },
     };
-    let read_from = |request, source| match limits.isolation {
-        Isolation::ReadUncommitted => log.read_from(request, source).map(|read| (read, None)),
-        Isolation::ReadCommitted => {
-            log.read_committed_from(request, source).map(|(read, aborted)| (read, Some(aborted)))
-        }
-    };
-    let mut read = read_from(request, ReadSource::Any);
-    if read.is_ok() && fetch.fetch_offset < outcome.log_start_offset {
-        // The start offset of a tiered partition was raised, and the local log has not followed yet.
-        return Err(ErrorCode::OffsetOutOfRange);
-    }
-    while let Err(LogError::OffsetOutOfRange { log_start_offset: local_start, .. }) = read
-        && (limits.start_of(partition)..local_start).contains(&request.start_offset)
-    {
-        let memory = (Some(&limits.record_memory), preceding_bytes);
-        match limits.remote.read(partition, request, memory, limits.download_waker.as_ref())? {
-            EvictedRead::Pending => return Ok(outcome),
-            EvictedRead::Gap(end) => {
-                request.start_offset = end;
-                read = read_from(request, ReadSource::Any);
-            }
-            EvictedRead::Found { read: found, aborted, lease } => {
-                outcome.lease = lease;
-                read = Ok((found, (limits.isolation == Isolation::ReadCommitted).then_some(aborted)));
-            }
-        }
-    }
-    // Followers need no reservation: their number and `replica.fetch.response.max.bytes` bound their responses.
-    if let (Ok((result, _)), None) = (&read, limits.replica)
-        && let ReadData::Memory(batches) = &result.data
-        && outcome.lease.is_none()
-    {
-        outcome.lease = limits.record_memory.try_reserve(batches, preceding_bytes);
-        if outcome.lease.is_none() {
-            read = read_from(request, ReadSource::File);
-            if matches!(read, Err(LogError::OffsetOutOfRange { .. })) {
-                // The records were evicted or deleted just now. The next fetch finds out which.
-                return Ok(outcome);
-            }
-        }
-    }
+    let read = reader.read(request);
     // A leader that was deposed during the read may have truncated its log, which invalidates the result.
     limits.check_role(partition)?;
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
-    match read {
-        Ok((read, aborted)) => {
-            outcome.aborted = aborted;
-            outcome.log_start_offset = limits.start_of(partition).min(request.start_offset).get();
-            outcome.len_bytes = read.len_bytes;
-            outcome.is_at_end = request.upper_bound_offset <= request.start_offset;
-            outcome.has_more = read.len_bytes > 0 && read.next_offset < request.upper_bound_offset;
-            outcome.data = read.data;
-            if let ReadData::File(region) = &mut outcome.data {
-                log.hold_for_response(region);
-            }
-            partition.record_read(true);
-            Ok(outcome)
-        }
-        Err(error) => {
-            // Clients retry, so log only the first failure.
-            if !matches!(error, LogError::OffsetOutOfRange { .. }) && partition.record_read(false) {
-                tracing::warn!(
-                    topic = &*partition.topic,
-                    partition = partition.index.get(),
-                    fetch_offset = fetch.fetch_offset,
-                    "cannot serve a fetch: {error}"
-                );
-            }
-            // Corrupt data is repaired from another replica, so return a retriable error.
-            let is_repaired = matches!(error, LogError::Corrupt { .. }) && partition.is_replicated();
-            Err(if is_repaired { ErrorCode::KafkaStorageError } else { error.error_code() })
-        }
+    if let Some(Records { start_offset, read, aborted, lease }) = read? {
+        outcome.aborted = outcome.aborted.and(Some(aborted));
+        outcome.is_at_end = request.upper_bound_offset <= start_offset;
+        outcome.has_more = read.len_bytes > 0 && read.next_offset < request.upper_bound_offset;
+        (outcome.data, outcome.len_bytes, outcome.lease) = (read.data, read.len_bytes, lease);
     }
+    Ok(outcome)
 }
 
 /// Checks that a follower is a replica, because only replicas may read uncommitted records. As on Kafka, an unknown

@@ -8,7 +8,7 @@ use chronik_types::Now;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::share_settings::ShareSettings;
-use crate::partition::{Isolation, Reader, Subscriber, Subscription, Watcher};
+use crate::partition::{Reader, Subscriber, Subscription, Watcher};
 use crate::shares::ShareLeader;
 use crate::shares::read::readable_end;
 use crate::waiting::Waiting;
@@ -60,9 +60,7 @@ pub(super) fn park(
     (awaited, missing_bytes): (Vec<Awaited>, u64),
 ) {
     let (now, deadline, connection) = (context.now, plan.deadline, Arc::clone(&context.connection));
-    let isolation =
-        if settings.reads_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
-    let subscriber = Subscriber::new(now.monotonic, Reader::Consumer(isolation));
+    let subscriber = Subscriber::new(now.monotonic, Reader::Consumer(settings.isolation()));
     let download_waker = plan.download_waker.clone();
     let pending =
         |id| (context, plan, Watch { id, subscriber, subscriptions: Vec::new(), leaders: Vec::new() });

@@ -1,0 +1,118 @@
+//! Visits the batches of a read, for callers that act on their contents. Batches from a file are verified first.
+
+use std::sync::Arc;
+
+use chronik_log::{FileRegion, ReadData, has_visible_records};
+use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+use chronik_types::ErrorCode;
+
+use super::Records;
+use crate::partition::Partition;
+use crate::reply::ResponsePart;
+
+/// The size of the chunks in which small batches are read from a file.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// One intact batch.
+pub(crate) struct VerifiedBatch<'a> {
+    pub(crate) first: i64,
+    /// The last offset, inclusive.
+    pub(crate) last: i64,
+    /// Whether it has records for applications at the reader's isolation level.
+    pub(crate) is_visible: bool,
+    pub(crate) bytes: &'a [u8],
+    /// The same bytes for a response, without a copy.
+    pub(crate) part: ResponsePart,
+}
+
+impl Records {
+    /// Calls `visit` for each batch, until it returns false. Fails at a corrupt batch, and requests its repair.
+    pub(crate) fn visit_batches(
+        &self,
+        partition: &Partition,
+        visit: impl FnMut(VerifiedBatch<'_>) -> bool,
+    ) -> Result<(), ErrorCode> {
+        self.visit_intact(visit).ok_or_else(|| {
+            if matches!(self.read.data, ReadData::File(_)) {
+                partition.log().report_suspected_corruption(self.start_offset);
+            }
+            ErrorCode::KafkaStorageError
+        })
+    }
+
+    fn visit_intact(&self, mut visit: impl FnMut(VerifiedBatch<'_>) -> bool) -> Option<()> {
+        let mut previous_last = None;
+        // The checksum does not cover the base offset.
+        let mut check_and_visit = |header: &BatchHeader, bytes: &[u8], part| {
+            let (first, last) = (header.base_offset, header.last_offset()?);
+            let is_in_order = (self.start_offset.max(first)..self.read.next_offset).contains(&last)
+                && previous_last.replace(last) < Some(first);
+            let is_visible = has_visible_records(header, &self.aborted);
+            is_in_order.then(|| {
+                visit(VerifiedBatch { first: first.get(), last: last.get(), is_visible, bytes, part })
+            })
+        };
+        match &self.read.data {
+            ReadData::Empty => {}
+            ReadData::Memory(chunks) => {
+                for chunk in chunks {
+                    let mut rest = &chunk[..];
+                    while !rest.is_empty() {
+                        let header = BatchHeader::parse(rest).ok()?;
+                        let (bytes, after) = rest.split_at_checked(header.size_bytes)?;
+                        if !check_and_visit(&header, bytes, ResponsePart::Bytes(chunk.slice_ref(bytes)))? {
+                            return Some(());
+                        }
+                        rest = after;
+                    }
+                }
+            }
+            ReadData::File(region) => {
+                let mut reader = BatchReader { region, chunk: Vec::new(), chunk_position: 0 };
+                let mut position = region.position;
+                while position < region.position + region.len_bytes {
+                    let (header, bytes) = reader.batch_at(position)?;
+                    let len_bytes = bytes.len() as u64;
+                    let part = ResponsePart::File { file: Arc::clone(&region.file), position, len_bytes };
+                    if !check_and_visit(&header, bytes, part)? {
+                        break;
+                    }
+                    position += len_bytes;
+                }
+            }
+        }
+        Some(())
+    }
+}
+
+/// Reads and verifies the batches of a file region in ascending order, several at a time if they are small.
+struct BatchReader<'a> {
+    region: &'a FileRegion,
+    chunk: Vec<u8>,
+    chunk_position: u64,
+}
+
+impl BatchReader<'_> {
+    /// The batch at a position, if it is within the region and its checksum is right.
+    fn batch_at(&mut self, position: u64) -> Option<(BatchHeader, &[u8])> {
+        let header = BatchHeader::parse(self.bytes_at(position, BATCH_HEADER_BYTES)?).ok()?;
+        let bytes = self.bytes_at(position, header.size_bytes)?;
+        header.check_crc(bytes).ok()?;
+        Some((header, bytes))
+    }
+
+    fn bytes_at(&mut self, position: u64, length: usize) -> Option<&[u8]> {
+        if self.chunk_position + (self.chunk.len() as u64) < position + length as u64 {
+            let rest = self.region.position + self.region.len_bytes - position;
+            self.chunk.resize(usize::try_from(rest).ok()?.min(length.max(CHUNK_BYTES)), 0);
+            self.chunk_position = position;
+            let mut filled = 0;
+            while filled < self.chunk.len() {
+                let read =
+                    self.region.file.read_at(&mut self.chunk[filled..], position + filled as u64).ok()?;
+                filled += Some(read).filter(|read| 0 < *read)?;
+            }
+        }
+        self.chunk.get(usize::try_from(position - self.chunk_position).ok()?..)?.get(..length)
+    }
+}

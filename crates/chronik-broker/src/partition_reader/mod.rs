@@ -1,0 +1,130 @@
+//! Reads a partition for `Fetch`, `ShareFetch` and dead letters, from its log or from the bucket.
+//!
+//! The log is always tried first. Its error says whether the records were evicted, so an eviction during a read needs
+//! no other handling. A reader only borrows: it adds no lock and no allocation to those of the log.
+//!
+//! A leader that is deposed during a read may truncate its log, so the caller must check its role afterwards.
+
+mod batches;
+
+use std::sync::Arc;
+
+use chronik_log::{AbortedTransaction, LogError, ReadData, ReadRequest, ReadResult, ReadSource};
+use chronik_types::{ErrorCode, Offset};
+
+use crate::partition::{Isolation, Partition};
+use crate::remote::{DownloadWaker, EvictedRead, Remote};
+use crate::reply::{RecordLease, RecordMemory};
+
+/// How one request reads one partition.
+pub(crate) struct PartitionReader<'a> {
+    pub(crate) partition: &'a Partition,
+    pub(crate) isolation: Isolation,
+    /// `None` reads only the local log, as other brokers do.
+    pub(crate) remote: Option<&'a Remote>,
+    /// Where batches in memory are reserved. If it is `None`, the caller must bound them.
+    pub(crate) memory: Option<&'a Arc<RecordMemory>>,
+    /// The bytes that earlier partitions have put into the response.
+    pub(crate) preceding_bytes: u64,
+    /// Set if the request may wait for evicted records.
+    pub(crate) download_waker: Option<&'a Arc<DownloadWaker>>,
+}
+
+/// The result of a read.
+pub(crate) struct Records {
+    /// The requested offset, or the end of a gap that both tiers have there.
+    pub(crate) start_offset: Offset,
+    pub(crate) read: ReadResult,
+    /// The aborted transactions among the batches. Empty with `read_uncommitted`.
+    pub(crate) aborted: Vec<AbortedTransaction>,
+    /// The reservation for batches in memory.
+    pub(crate) lease: Option<RecordLease>,
+}
+
+/// The offset up to which a consumer may currently read.
+pub(crate) fn readable_end(partition: &Partition, isolation: Isolation) -> Offset {
+    match isolation {
+        Isolation::ReadUncommitted => partition.high_watermark(),
+        Isolation::ReadCommitted => partition.last_stable_offset(),
+    }
+}
+
+impl PartitionReader<'_> {
+    /// The first offset that this reader can read.
+    pub(crate) fn start_offset(&self) -> Offset {
+        let log = self.partition.log();
+        if self.remote.is_some() { log.retained_start_offset() } else { log.log_start_offset() }
+    }
+
+    /// Reads from one tier, and never waits. Returns `None` while the records are being downloaded. Evicted records
+    /// never cause `OFFSET_OUT_OF_RANGE`.
+    pub(crate) fn read(&self, mut request: ReadRequest) -> Result<Option<Records>, ErrorCode> {
+        // The local log follows the start offset of a tiered partition with a delay.
+        if request.start_offset < self.start_offset() {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        loop {
+            let start_offset = request.start_offset;
+            let local_start = match self.read_log(request) {
+                Ok(records) => return Ok(Some(records)),
+                Err(LogError::OffsetOutOfRange { log_start_offset, .. }) => log_start_offset,
+                Err(error) => return Err(self.report(start_offset, &error)),
+            };
+            let is_evicted = (self.start_offset()..local_start).contains(&start_offset);
+            let remote = self.remote.filter(|_| is_evicted).ok_or(ErrorCode::OffsetOutOfRange)?;
+            match remote.read(
+                self.partition,
+                request,
+                (self.memory, self.preceding_bytes),
+                self.download_waker,
+            )? {
+                EvictedRead::Pending => return Ok(None),
+                EvictedRead::Gap(end) => request.start_offset = end,
+                EvictedRead::Found { read, mut aborted, lease } => {
+                    if self.isolation == Isolation::ReadUncommitted {
+                        aborted.clear();
+                    }
+                    return Ok(Some(Records { start_offset, read, aborted, lease }));
+                }
+            }
+        }
+    }
+
+    /// Reads from the tail ring if the batches are there and can be reserved, and otherwise locates them in a file.
+    fn read_log(&self, request: ReadRequest) -> Result<Records, LogError> {
+        let log = self.partition.log();
+        let read_from = |source| match self.isolation {
+            Isolation::ReadUncommitted => log.read_from(request, source).map(|read| (read, Vec::new())),
+            Isolation::ReadCommitted => log.read_committed_from(request, source),
+        };
+        let (mut read, mut aborted) = read_from(ReadSource::Any)?;
+        let mut lease = None;
+        if let (ReadData::Memory(batches), Some(memory)) = (&read.data, self.memory) {
+            lease = memory.try_reserve(batches, self.preceding_bytes);
+            if lease.is_none() {
+                (read, aborted) = read_from(ReadSource::File)?;
+            }
+        }
+        if let ReadData::File(region) = &mut read.data {
+            log.hold_for_response(region);
+        }
+        self.partition.record_read(true);
+        Ok(Records { start_offset: request.start_offset, read, aborted, lease })
+    }
+
+    /// Returns the error for the client. Clients retry, so only the first failure in a row is logged.
+    fn report(&self, offset: Offset, error: &LogError) -> ErrorCode {
+        let partition = self.partition;
+        if !matches!(error, LogError::Closed) && partition.record_read(false) {
+            tracing::warn!(
+                topic = &*partition.topic,
+                partition = partition.index.get(),
+                fetch_offset = offset.get(),
+                "cannot read records: {error}"
+            );
+        }
+        // Corrupt data is repaired from another replica, so return a retriable error.
+        let is_repaired = matches!(error, LogError::Corrupt { .. }) && partition.is_replicated();
+        if is_repaired { ErrorCode::KafkaStorageError } else { error.error_code() }
+    }
+}
