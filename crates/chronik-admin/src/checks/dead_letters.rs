@@ -1,5 +1,5 @@
-//! Part of the `groups` check: finds share groups whose dead-letter queue is unusable (KIP-1191). Brokers drop the
-//! records that they cannot write to it.
+//! Part of the `groups` check: finds share groups whose dead-letter queue is unusable (KIP-1191). Chronik retries
+//! the records that it cannot write to it, and Kafka drops them.
 
 use std::collections::BTreeMap;
 
@@ -140,7 +140,7 @@ impl Rules {
             return None;
         };
         let sentence = format!(
-            "{}: rejected and undeliverable records are dropped, because dead-letter topic {topic} is unusable: {cause}",
+            "{}: rejected and undeliverable records cannot be written, because dead-letter topic {topic} is unusable: {cause}",
             abbreviated_list(groups)
         );
         Some(Finding::warning(CHECK, sentence).advise(remedy).about(Subject::Group(group.to_owned())))

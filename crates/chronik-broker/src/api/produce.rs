@@ -34,8 +34,9 @@ use crate::controller::CreationTrigger;
 use crate::first_batches::Sequence;
 use crate::link::mirror_rejection;
 use crate::partition::{Confirmation, Partition};
+use crate::peer::CLIENT_ID;
 use crate::reply::Response;
-use crate::shares::accepts_dead_letters;
+use crate::shares::{accepts_dead_letters, restamp_dead_letters};
 use crate::transactions::admission::{NotAdmitted, RequestKind, TransactionalBatch};
 
 use super::leader_hints::LeaderHints;
@@ -167,7 +168,13 @@ fn validate(
             match check(broker, context, image, &request, wanted.records).and_then(|checked| {
                 in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
             }) {
-                Ok((partition, records)) => {
+                Ok((partition, mut records)) => {
+                    // A client that uses this id gains nothing: it can choose any timestamp itself.
+                    if context.header.client_id.as_deref() == Some(CLIENT_ID)
+                        && accepts_dead_letters(image, &partition.topic)
+                    {
+                        restamp_dead_letters(context.now, &mut records);
+                    }
                     accepted.push(Accepted { partition, records, sequence });
                     slots.push((topic_at, partition_at));
                     // If no outcome arrives in time, the records are in the leader's log and may still be

@@ -191,7 +191,7 @@ impl<C: Coordinator> Load<C> {
 }
 
 /// Reads a region of a segment file into memory.
-pub(crate) fn read_region(region: &FileRegion) -> Result<Bytes, LoadError> {
+fn read_region(region: &FileRegion) -> Result<Bytes, LoadError> {
     let failed = |position, source| LoadError::File { position, source };
     let length = usize::try_from(region.len_bytes)
         .map_err(|error| failed(region.position, std::io::Error::other(error)))?;

@@ -27,7 +27,6 @@ use crate::cluster::Cluster;
 use crate::context::RequestContext;
 use crate::partitions::Partitions;
 
-pub(crate) use load::read_region;
 use loader::Loader;
 use shard::ShardId;
 pub(crate) use shard::{ResponseCallback, Shard};

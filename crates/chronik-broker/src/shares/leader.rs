@@ -20,7 +20,7 @@ use chronik_share::{
 use chronik_types::{ErrorCode, LeaderEpoch, MonotonicMs, Now};
 use parking_lot::Mutex;
 
-use super::dead_letters::DEAD_LETTERS_MAX;
+use super::dead_letters::{DEAD_LETTERS_MAX, DeadLetterError};
 use super::{Shares, add, read};
 use crate::partition::{Partition, Watcher};
 use crate::timers::{Expire, TimerKey};
@@ -31,6 +31,8 @@ const IDLE_MS: u64 = 5_000;
 pub(crate) const IDLE: ErrorCode = ErrorCode::InvalidRecordState;
 /// The delay before a failed call to the coordinator or write to the dead-letter queue is repeated.
 const RETRY_MS: u64 = 250;
+/// The delay of dead letters grows up to this, because each attempt may read and send a megabyte.
+const DEAD_LETTER_RETRY_MS_MAX: u64 = 2_000;
 
 /// The outcome of a member's acknowledgements for one partition, with a message for the client.
 pub(crate) type AcknowledgeResult = Result<(), (ErrorCode, Option<String>)>;
@@ -62,6 +64,8 @@ struct State {
     retired: Option<ErrorCode>,
     coordinator: Activity,
     dead_letters: Activity,
+    /// Why the last write of dead letters has failed, and since when writes fail.
+    dead_letter_failure: Option<(DeadLetterError, MonotonicMs)>,
     /// The acknowledgements that wait for their version to be stored. Each belongs to a waiting request.
     unconfirmed: Vec<(Version, AcknowledgeDone)>,
     /// The parked fetches, by id.
@@ -151,6 +155,13 @@ impl ShareLeader {
 
     pub(super) fn acquired_count(&self) -> Option<i64> {
         self.state.lock().records.as_ref().map(SharePartition::acquired_count)
+    }
+
+    /// The number of dead letters that wait for another attempt.
+    pub(super) fn waiting_dead_letters(&self) -> i64 {
+        let state = self.state.lock();
+        let records = state.records.as_ref().filter(|_| state.dead_letter_failure.is_some());
+        records.map_or(0, |records| records.dead_letters().map(|letters| letters.count()).sum())
     }
 
     /// Why the share partition was retired, unless it was only idle or outdated.
@@ -384,14 +395,7 @@ impl ShareLeader {
                 let done = move |now, result: StateResult| leader.written(now, result.map(|_| version));
                 shares.states.call(now, self.id.clone(), StateRequest::WriteAfterRead(changes), done);
             }
-            Task::DeadLetters(letters) => {
-                shares.write_dead_letters(
-                    now,
-                    self,
-                    &letters,
-                    Box::new(move |now, outcome| leader.dead_letters_written(now, outcome)),
-                );
-            }
+            Task::DeadLetters(letters) => shares.write_dead_letters(now, self, &letters),
             Task::Respond(all, result) => all.into_iter().for_each(|done| done(result.clone())),
             Task::Wake(watchers) => watchers.into_iter().for_each(|watcher| watcher.wake(now)),
         }

@@ -30,7 +30,7 @@ use crate::peer::requests::{Peers, SerialChannel};
 use crate::remote::Remote;
 use crate::share_state::ShareStates;
 
-pub(crate) use dead_letters::accepts_dead_letters;
+pub(crate) use dead_letters::{accepts_dead_letters, restamp_dead_letters};
 pub(crate) use leader::{AcknowledgeResult, IDLE, ShareLeader};
 use sessions::Sessions;
 pub(crate) use sessions::{CLOSE_EPOCH, MemberKey, OPEN_EPOCH};
@@ -54,6 +54,7 @@ struct Counters {
     acknowledgements: [AtomicU64; AcknowledgeType::ALL.len()],
     lock_timeouts: AtomicU64,
     written_dead_letters: AtomicU64,
+    truncated_dead_letters: AtomicU64,
     failed_dead_letters: AtomicU64,
 }
 
@@ -74,7 +75,11 @@ pub struct ShareStats {
     pub lock_timeouts: u64,
     /// The records that were written to a dead-letter queue.
     pub written_dead_letters: u64,
-    /// The records that were archived because their dead-letter queue is unusable.
+    /// Those among them whose key and value could not be copied.
+    pub truncated_dead_letters: u64,
+    /// The number of dead letters that currently wait for another attempt.
+    pub waiting_dead_letters: i64,
+    /// The records that were archived without a dead letter, because their group no longer had a queue.
     pub failed_dead_letters: u64,
 }
 
@@ -160,6 +165,8 @@ impl Shares {
             acknowledgements: types.map(|(kind, count)| (kind.name(), read(count))).collect(),
             lock_timeouts: read(&self.counters.lock_timeouts),
             written_dead_letters: read(&self.counters.written_dead_letters),
+            truncated_dead_letters: read(&self.counters.truncated_dead_letters),
+            waiting_dead_letters: leaders.iter().map(|leader| leader.waiting_dead_letters()).sum(),
             failed_dead_letters: read(&self.counters.failed_dead_letters),
         }
     }

@@ -85,11 +85,21 @@ pub(super) fn collect(
     )?;
     into.counters(
         "chronik_sharegroup_dead_letters",
-        "Records written to a dead-letter queue, or archived because it is unusable.",
+        "Records written to a dead-letter queue, or archived because their group no longer had one.",
         |sample| {
             sample(&[("result", "written")], stats.written_dead_letters)?;
             sample(&[("result", "failed")], stats.failed_dead_letters)
         },
+    )?;
+    into.counters(
+        "chronik_sharegroup_truncated_dead_letters",
+        "Dead letters whose key and value could not be copied.",
+        |sample| sample(&[], stats.truncated_dead_letters),
+    )?;
+    into.gauges(
+        "chronik_sharegroup_waiting_dead_letters",
+        "Dead letters that could not be written, and are being retried.",
+        |sample| sample(&[], stats.waiting_dead_letters),
     )
 }
 

@@ -18,6 +18,13 @@ pub struct DeadLetters {
     pub is_rejected: bool,
 }
 
+impl DeadLetters {
+    /// The number of records.
+    pub fn count(&self) -> i64 {
+        self.last - self.first + 1
+    }
+}
+
 impl SharePartition {
     /// A share partition that has no stored start offset yet. The new one is its first change.
     pub fn starting_at(start_offset: i64) -> Self {
@@ -109,7 +116,7 @@ impl SharePartition {
         })
     }
 
-    /// Archives the dead letters from `first` to `last`, which were written or never can be.
+    /// Archives the dead letters from `first` to `last`, which were written or no longer have a queue.
     pub fn finish_dead_letters(&mut self, first: i64, last: i64) {
         let version = self.raise_version();
         for span in self.spans_of(first, last).filter(|span| matches!(span.state, State::Archiving { .. })) {

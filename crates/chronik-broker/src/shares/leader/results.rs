@@ -6,8 +6,8 @@ use chronik_coordinator::StateResult;
 use chronik_share::{NO_START_OFFSET, SharePartition, Version};
 use chronik_types::{ErrorCode, Now};
 
-use super::{IDLE, ShareLeader, Task};
-use crate::shares::dead_letters::Outcome;
+use super::{Activity, DEAD_LETTER_RETRY_MS_MAX, IDLE, RETRY_MS, ShareLeader, Task};
+use crate::shares::dead_letters::{DeadLetterError, Outcome};
 use crate::shares::read;
 
 impl ShareLeader {
@@ -108,23 +108,45 @@ impl ShareLeader {
         self.advance(now);
     }
 
-    pub(super) fn dead_letters_written(self: &Arc<Self>, now: Now, outcome: Outcome) {
+    pub(in crate::shares) fn dead_letters_written(self: &Arc<Self>, now: Now, outcome: Outcome) {
+        let finished = match outcome {
+            Ok(finished) => finished,
+            Err(error) => return self.dead_letters_failed(now, error),
+        };
         let mut state = self.state.lock();
-        let is_first = state.dead_letters.end(now, outcome.is_err());
-        match (outcome, &mut state.records) {
-            (Ok(finished), Some(records)) => {
-                for letters in finished {
-                    records.finish_dead_letters(letters.first, letters.last);
-                }
-                state.has_news = true;
+        state.dead_letters.end(now, false);
+        (state.dead_letter_failure, state.has_news) = (None, true);
+        if let Some(records) = &mut state.records {
+            for letters in finished {
+                records.finish_dead_letters(letters.first, letters.last);
             }
-            (Err(error), _) if is_first => {
-                let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
-                tracing::info!(group, topic, partition, %error, "cannot write to the dead-letter queue yet; will retry");
-            }
-            (Ok(_) | Err(_), _) => {}
         }
         drop(state);
+        self.advance(now);
+    }
+
+    fn dead_letters_failed(self: &Arc<Self>, now: Now, error: DeadLetterError) {
+        let Some(shares) = self.shares.upgrade() else { return };
+        let mut state = self.state.lock();
+        let (previous, since) = state.dead_letter_failure.unzip();
+        let since = since.unwrap_or(now.monotonic);
+        let delay_ms = (now.monotonic.since_ms(since) / 4).clamp(RETRY_MS, DEAD_LETTER_RETRY_MS_MAX);
+        state.dead_letters = Activity { is_running: false, retry_at: Some(now.monotonic.plus_ms(delay_ms)) };
+        state.dead_letter_failure = Some((error, since));
+        // This keeps the state verified, so that the retries end if the group is reset or deleted.
+        state.used_at = now.monotonic;
+        drop(state);
+        if previous != Some(error) && error != DeadLetterError::Pending {
+            let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
+            let queue = shares.settings(group).dead_letter_topic;
+            tracing::warn!(
+                group,
+                topic,
+                partition,
+                queue,
+                "cannot write to the dead-letter queue, and will retry: {error}"
+            );
+        }
         self.advance(now);
     }
 }
