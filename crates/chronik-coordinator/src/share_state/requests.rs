@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use chronik_share::{NO_START_OFFSET, SharePartitionId, ShareState, StateRequest};
+use chronik_share::{SharePartitionId, ShareState, StateRequest};
 use chronik_types::{ErrorCode, Now};
 
 use super::records::{Change, Stored, Update};
@@ -98,9 +98,11 @@ impl ShareCoordinator {
                 if before.is_some_and(|stored| state_epoch < stored.state.state_epoch) {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
-                // A delayed duplicate must not discard what was consumed since the first request.
-                let is_duplicate = start_offset == NO_START_OFFSET
-                    && before.is_some_and(|stored| stored.state.state_epoch == state_epoch);
+                // A delayed duplicate must not discard what was consumed since the first request. A reset has a new epoch.
+                let is_duplicate = before.is_some_and(|stored| {
+                    stored.state.state_epoch == state_epoch
+                        && start_offset <= stored.state.start_offset.min(0)
+                });
                 (!is_duplicate)
                     .then(|| Change::Snapshot(Stored::initial(now, before, state_epoch, start_offset)))
             }

@@ -147,6 +147,12 @@ impl StatePartitions {
         self.resets.retain(|(id, _), _| *id != topic_id);
     }
 
+    /// Where a new partition starts. As in Kafka, one that was added to a topic of the group starts at its first record,
+    /// and `share.auto.offset.reset` applies only to new topics.
+    fn initial_offset(&self, topic_id: TopicId) -> i64 {
+        if self.initialized.contains_key(&topic_id) { 0 } else { NO_START_OFFSET }
+    }
+
     fn mark_initialized(&mut self, (topic_id, index): Partition) -> bool {
         let Some(indexes) = self.initializing.get_mut(&topic_id) else { return false };
         let was_initializing = indexes.remove(&index);
@@ -339,7 +345,7 @@ impl GroupCoordinator {
         };
         let requests: Vec<_> = if state.deleting.is_empty() {
             let mut offsets: BTreeMap<_, _> =
-                partitions_of(&state.initializing).map(|it| (it, NO_START_OFFSET)).collect();
+                partitions_of(&state.initializing).map(|it| (it, state.initial_offset(it.0))).collect();
             offsets.extend(&state.resets);
             let initialize =
                 |start_offset| StateRequest::Initialize { state_epoch: group.epoch, start_offset };
@@ -371,6 +377,7 @@ impl GroupCoordinator {
         }
         let (mut failure, mut has_initialized) = (None, false);
         let mut deleted: BTreeMap<TopicId, bool> = BTreeMap::new();
+        let (mut succeeded, mut incomplete) = (Vec::new(), BTreeSet::new());
         for ((partition, request), &error) in change.requests.iter().zip(results) {
             let key = (partition.topic_id, partition.index);
             let StateRequest::Initialize { start_offset, .. } = *request else {
@@ -382,12 +389,17 @@ impl GroupCoordinator {
             // group epoch has caught up, but it can be consumed.
             let is_fenced = error == ErrorCode::FencedStateEpoch;
             if error.is_none() || is_fenced && !state.resets.contains_key(&key) {
-                has_initialized |= state.mark_initialized(key);
-                if state.resets.get(&key) == Some(&start_offset) {
-                    state.resets.remove(&key);
-                }
+                succeeded.push((key, start_offset));
             } else {
                 failure = Some(error);
+                incomplete.extend((!state.initialized.contains_key(&key.0)).then_some(key.0));
+            }
+        }
+        // A new topic is initialized as a whole. Its remaining partitions would otherwise count as added ones.
+        for (key, start_offset) in succeeded.into_iter().filter(|(key, _)| !incomplete.contains(&key.0)) {
+            has_initialized |= state.mark_initialized(key);
+            if state.resets.get(&key) == Some(&start_offset) {
+                state.resets.remove(&key);
             }
         }
         for (topic_id, _) in deleted.into_iter().filter(|(_, is_deleted)| *is_deleted) {

@@ -74,12 +74,34 @@ fn added_partitions_and_recreated_topics_get_new_state() {
     let mut group = Group::of_one();
     group.catalog.set("t0", Some((T0, 3)));
     assert_eq!(group.call(&beat("a", 3)), Ok((4, None)));
-    assert_eq!(group.complete_change(ErrorCode::None), [(2, initialize(4, -1))]);
+    assert_eq!(group.complete_change(ErrorCode::None), [(2, initialize(4, 0))]);
     assert_eq!(group.call(&beat("a", 4)), Ok((5, Some(vec![0, 1, 2]))));
     group.catalog.set("t0", Some((TopicId(9), 1)));
     assert_eq!(group.call(&beat("a", 5)), Ok((6, Some(Vec::new()))));
     assert_eq!(group.complete_change(ErrorCode::None), [(0, initialize(6, -1))]);
     assert_eq!(group.initialized(), [(TopicId(9), vec![0])]);
+}
+
+#[test]
+fn a_partition_added_under_an_empty_group_starts_at_its_first_record_also_after_failures() {
+    let mut group = Group::emptied();
+    group.catalog.set("t0", Some((T0, 3)));
+    group.harness.fail_over();
+    group.call(&join("a")).unwrap();
+    assert_eq!(group.complete_change(ErrorCode::CoordinatorNotAvailable), [(2, initialize(5, 0))]);
+    group.harness.fail_over();
+    assert_eq!(group.complete_change(ErrorCode::None), [(2, initialize(5, 0))]);
+}
+
+#[test]
+fn a_partition_of_a_new_topic_does_not_count_as_added_if_only_its_initialization_fails() {
+    let mut group = Group::new();
+    group.call(&join("a")).unwrap();
+    let (change, results) = (group.started_change().unwrap(), [ErrorCode::None, ErrorCode::NotCoordinator]);
+    let effects = group.harness.coordinator.share_state_changed(group.harness.now, &change, &results);
+    group.harness.execute(effects);
+    group.harness.fail_over();
+    assert_eq!(group.complete_change(ErrorCode::None), [(0, initialize(2, -1)), (1, initialize(2, -1))]);
 }
 
 #[test]

@@ -226,3 +226,13 @@ fn damaged_records_do_not_panic() {
         );
     }
 }
+
+#[test]
+fn a_late_duplicate_of_the_initialization_of_an_added_partition_discards_nothing() {
+    let mut shard = Shard::new();
+    shard.call(0, &write(0, 10, &[12])).unwrap();
+    shard.call(0, &initialize(1, 0)).unwrap();
+    assert_eq!(shard.read(0), Ok((10, vec![12])));
+    shard.call(0, &initialize(2, 0)).unwrap();
+    assert_eq!(shard.read(0), Ok((0, Vec::new())));
+}
