@@ -178,6 +178,7 @@ pub struct Leader {
     partition_epoch: PartitionEpoch,
     /// The log end offset when this epoch began. A replica below it may lack records that earlier leaders committed.
     epoch_start_offset: Offset,
+    started_at: MonotonicMs,
     /// All replicas, in assignment order. The ISR and ELR use the same order.
     replicas: Vec<NodeId>,
     isr: Vec<NodeId>,
@@ -216,6 +217,7 @@ impl Leader {
             epoch: term.leader_epoch,
             partition_epoch: term.partition_epoch,
             epoch_start_offset: log_end_offset,
+            started_at: now,
             isr: in_order(&term.replicas, &term.isr),
             elr: in_order(&term.replicas, &term.elr),
             copying: term.in_initial_sync.clone(),
@@ -227,6 +229,11 @@ impl Leader {
             high_watermark: high_watermark.min(log_end_offset),
             settings,
         }
+    }
+
+    /// When this broker began to lead in this epoch.
+    pub fn started_at(&self) -> MonotonicMs {
+        self.started_at
     }
 
     /// The epoch in which this node leads.

@@ -7,8 +7,8 @@ mod partition;
 mod state;
 
 pub use partition::{
-    AcknowledgeError, AcknowledgeType, Acknowledgement, Acquired, Batch, DeadLetters, Demand, Settings,
-    SharePartition, Version,
+    AcknowledgeError, AcknowledgeType, Acknowledgement, Acquired, Backoff, Batch, DeadLetters, Demand,
+    Settings, SharePartition, Version,
 };
 pub use state::{NO_EPOCH, NO_START_OFFSET, SharePartitionId, ShareState, StateBatch, StateRequest};
 

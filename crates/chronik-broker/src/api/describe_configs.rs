@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_controller::ApiError;
-use chronik_metadata::{ConfigMap, ConfigResource};
+use chronik_metadata::{ConfigMap, ConfigResource, group_config_format};
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -262,9 +262,11 @@ fn describe_group(
     let none = ConfigMap::new();
     let configs = image.group_configs(group_id).map_or(&none, |found| found);
     let values = broker.cluster.configs.values();
+    // Format 6 has all of Kafka's configs. Later ones are listed once they can be set, because tools write the list back.
+    let format = image.format_version().max(6);
     GROUP_CONFIGS
         .iter()
-        .filter(|def| wanted(def.name))
+        .filter(|def| wanted(def.name) && group_config_format(def.name) <= format)
         .map(|def| (def, broker.cluster.configs.describe_group(def, configs, &values)))
         .filter(|(def, described)| !def.is_internal || described.source != ConfigSource::Default)
         .map(|(def, described)| DescribeConfigsResourceResult {

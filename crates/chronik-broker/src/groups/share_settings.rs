@@ -6,12 +6,15 @@ pub(crate) use crate::config::OffsetReset;
 use crate::config::ShareConfig;
 use crate::config::group_configs::{
     DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, SHARE_DELIVERY_COUNT_LIMIT, SHARE_ISOLATION_LEVEL,
-    SHARE_LOCK_DURATION, SHARE_OFFSET_RESET, SHARE_RECORD_LOCKS, SHARE_RENEWAL,
+    SHARE_LOCK_DURATION, SHARE_OFFSET_RESET, SHARE_RECORD_LOCKS, SHARE_RENEWAL, SHARE_RETRY_BACKOFF,
+    SHARE_RETRY_BACKOFF_MAX,
 };
 use crate::partition::Isolation;
 
 /// The level of `share.version` that enables dead-letter queues.
 const DEAD_LETTER_LEVEL: i16 = 2;
+/// The default of `share.retry.backoff.max.ms`.
+const BACKOFF_MAX_MS: u64 = 300_000;
 
 /// A share group's configs, combined with the broker's defaults and bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,12 +49,15 @@ pub(crate) fn share_settings(config: &ShareConfig, image: &MetadataImage, group_
         .cloned();
     let lock_duration_ms = config.record_lock_duration_ms.with(SHARE_LOCK_DURATION.value_in(own));
     let delivery_count_limit = config.delivery_count_limit.with(SHARE_DELIVERY_COUNT_LIMIT.value_in(own));
+    let initial_ms = SHARE_RETRY_BACKOFF.value_in(own).unwrap_or(0);
+    let max_ms = SHARE_RETRY_BACKOFF_MAX.value_in(own).unwrap_or(BACKOFF_MAX_MS.max(initial_ms));
     ShareSettings {
         partition: chronik_share::Settings {
             lock_duration_ms: u64::try_from(lock_duration_ms).unwrap_or(0),
             delivery_count_limit: i16::try_from(delivery_count_limit).unwrap_or(i16::MAX),
             record_locks_max: config.record_locks_max.with(SHARE_RECORD_LOCKS.value_in(own)).into(),
             has_dead_letter_queue: dead_letter_topic.is_some(),
+            backoff: chronik_share::Backoff { initial_ms, max_ms },
         },
         allows_renewal: SHARE_RENEWAL.value_in(own).unwrap_or(true),
         reads_committed: own.get(SHARE_ISOLATION_LEVEL.name).is_some_and(|level| level == "read_committed"),

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_metadata::MetadataImage;
 use chronik_replication::{Effects, FollowerFetch, IsrProposal, Leader, LeaderSettings, Membership};
-use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
+use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicMs, NodeId, Now, Offset};
 
 use super::replicas::{Committing, FailedProposal, Replicas, TrimmedDone, Trimming};
 use super::{Check, Partition};
@@ -173,6 +173,11 @@ impl Partition {
     /// On the leader, returns whether the ISR satisfies `min.insync.replicas`.
     pub(crate) fn has_enough_in_sync(&self) -> Option<bool> {
         self.replicas.lock().leader().map(|leader| leader.has_enough_in_sync())
+    }
+
+    /// Returns when this broker began to lead in the current epoch, if it leads.
+    pub(crate) fn leads_since(&self) -> Option<MonotonicMs> {
+        self.replicas.lock().leader().map(|leader| leader.started_at())
     }
 
     /// Returns whether this broker leads and `node` is a replica.

@@ -283,7 +283,7 @@ impl ShareLeader {
         let mut state = self.state.lock();
         state.is_abandoned |= state.members.remove(member) && state.members.is_empty();
         if let Some(records) = state.records.as_mut().filter(|_| releases_records) {
-            let released_count = records.release_member(member, &settings);
+            let released_count = records.release_member(now.monotonic, member, &settings);
             state.has_news |= 0 < released_count;
         }
         drop(state);
@@ -458,7 +458,9 @@ impl Expire for ShareLeader {
         state.timer.take_if(|(armed, _)| *armed <= now.monotonic);
         let expired_count =
             state.records.as_mut().map_or(0, |records| records.expire_locks(now.monotonic, &settings));
-        state.has_news |= 0 < expired_count;
+        let has_due =
+            state.records.as_mut().is_some_and(|records| records.end_delays(now.monotonic, &settings));
+        state.has_news |= has_due || 0 < expired_count;
         drop(state);
         add(&shares.counters.lock_timeouts, expired_count);
         self.advance(now);

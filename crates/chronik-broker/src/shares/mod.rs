@@ -44,7 +44,7 @@ pub struct Shares {
     dead_letter_channel: Arc<SerialChannel>,
     end_offset_channel: Arc<SerialChannel>,
     sessions: Mutex<Sessions>,
-    /// Bounded by the partitions of all sessions, plus those that still have locks or unstored changes.
+    /// Bounded by the partitions of all sessions, plus those that still have unfinished work.
     leaders: RwLock<BTreeMap<SharePartitionId, Arc<ShareLeader>>>,
     counters: Counters,
 }

@@ -1,4 +1,4 @@
-//! The group configs of Kafka 4.4.
+//! The group configs of Kafka 4.4, and Chronik's retry backoff for share groups.
 //!
 //! Most override the broker config of the same name with the prefix `group.`, within bounds that are broker configs
 //! too. A group may have the configs of any type of group; only those of its own type apply.
@@ -140,6 +140,23 @@ pub const SHARE_RENEWAL: GroupConfigDef = fixed(
     "Whether members may renew the locks of their records.",
 );
 
+/// `share.retry.backoff.ms`.
+pub const SHARE_RETRY_BACKOFF: GroupConfigDef = fixed(
+    "share.retry.backoff.ms",
+    "0",
+    AllowedValues::Int(0, i32::MAX),
+    "The delay before the second delivery of a record, in milliseconds. It doubles with each further delivery.",
+);
+
+/// `share.retry.backoff.max.ms`.
+pub const SHARE_RETRY_BACKOFF_MAX: GroupConfigDef = fixed(
+    "share.retry.backoff.max.ms",
+    "300000",
+    AllowedValues::Int(0, i32::MAX),
+    "The longest delay between two deliveries of a record, in milliseconds. Unless it is set, it is at least \
+     share.retry.backoff.ms.",
+);
+
 /// `errors.deadletterqueue.topic.name`.
 pub const DEAD_LETTER_TOPIC: GroupConfigDef = fixed(
     "errors.deadletterqueue.topic.name",
@@ -245,6 +262,8 @@ pub const GROUP_CONFIGS: &[GroupConfigDef] = &[
     SHARE_OFFSET_RESET,
     SHARE_ISOLATION_LEVEL,
     SHARE_RENEWAL,
+    SHARE_RETRY_BACKOFF,
+    SHARE_RETRY_BACKOFF_MAX,
     STREAMS_TIMING.heartbeat_interval,
     STREAMS_TIMING.session_timeout,
     STREAMS_STANDBY_REPLICAS,

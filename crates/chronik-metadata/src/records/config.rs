@@ -25,7 +25,11 @@ const GROUP_CONFIGS_OF_FORMAT_5: [&str; 3] =
 
 /// The first format that may hold this group config. Nodes that support only earlier formats would ignore it.
 pub fn group_config_format(name: &str) -> u32 {
-    if GROUP_CONFIGS_OF_FORMAT_5.contains(&name) { 5 } else { 6 }
+    match name {
+        "share.retry.backoff.ms" | "share.retry.backoff.max.ms" => 9,
+        _ if GROUP_CONFIGS_OF_FORMAT_5.contains(&name) => 5,
+        _ => 6,
+    }
 }
 
 /// A group id counts as one more group for each this many bytes, so that long ids cannot bypass a limit on groups.

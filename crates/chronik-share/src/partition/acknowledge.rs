@@ -112,8 +112,8 @@ impl SharePartition {
                     }
                     AcknowledgeType::Gap => span.state = State::Archived,
                     AcknowledgeType::Accept => span.state = State::Acknowledged,
-                    AcknowledgeType::Release => span.release(false, settings),
-                    AcknowledgeType::Reject => span.release(true, settings),
+                    AcknowledgeType::Release => span.release(now, false, settings),
+                    AcknowledgeType::Reject => span.release(now, true, settings),
                 }
                 span.changed_in = version;
             }

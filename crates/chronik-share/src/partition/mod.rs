@@ -6,6 +6,7 @@
 
 mod acknowledge;
 mod acquire;
+mod backoff;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use chronik_types::MonotonicMs;
 
 pub use acknowledge::{AcknowledgeError, AcknowledgeType, Acknowledgement};
 pub use acquire::{Acquired, Batch, Demand};
+pub use backoff::Backoff;
 pub use storage::DeadLetters;
 
 /// A group's effective configs.
@@ -30,6 +32,8 @@ pub struct Settings {
     pub record_locks_max: i64,
     /// Whether the group names a dead-letter queue.
     pub has_dead_letter_queue: bool,
+    /// The delay between deliveries.
+    pub backoff: Backoff,
 }
 
 /// Counts the changes to the durable state.
@@ -40,6 +44,7 @@ pub struct Version(u64);
 enum State {
     Available,
     Acquired { member: Arc<str>, until: MonotonicMs },
+    Delayed { since: MonotonicMs, until: MonotonicMs },
     Acknowledged,
     Archiving { is_rejected: bool },
     Archived,
@@ -61,9 +66,9 @@ impl Span {
     }
 
     /// Ends a delivery that was not accepted.
-    fn release(&mut self, is_rejected: bool, settings: &Settings) {
+    fn release(&mut self, now: MonotonicMs, is_rejected: bool, settings: &Settings) {
         self.state = if !is_rejected && self.delivery_count < settings.delivery_count_limit {
-            State::Available
+            settings.backoff.state(now, now, self.delivery_count)
         } else if settings.has_dead_letter_queue {
             State::Archiving { is_rejected }
         } else {
@@ -105,28 +110,38 @@ impl SharePartition {
         (end_offset - self.start_offset - self.count(Span::is_complete)).max(0)
     }
 
-    /// When the first lock expires.
+    /// When the first lock or delay ends.
     pub fn next_deadline(&self) -> Option<MonotonicMs> {
-        let deadline =
-            |span: &Span| if let State::Acquired { until, .. } = span.state { Some(until) } else { None };
+        let deadline = |span: &Span| {
+            if let State::Acquired { until, .. } | State::Delayed { until, .. } = span.state {
+                Some(until)
+            } else {
+                None
+            }
+        };
         self.spans.values().filter_map(deadline).min()
     }
 
     /// Releases the records whose locks have expired. Returns their number.
     pub fn expire_locks(&mut self, now: MonotonicMs, settings: &Settings) -> i64 {
-        self.release_where(settings, |_, until| until <= now)
+        self.release_where(now, settings, |_, until| until <= now)
     }
 
     /// Releases the records of a member whose session has ended. Returns their number.
-    pub fn release_member(&mut self, member: &str, settings: &Settings) -> i64 {
-        self.release_where(settings, |holder, _| holder == member)
+    pub fn release_member(&mut self, now: MonotonicMs, member: &str, settings: &Settings) -> i64 {
+        self.release_where(now, settings, |holder, _| holder == member)
     }
 
-    fn release_where(&mut self, settings: &Settings, is_over: impl Fn(&str, MonotonicMs) -> bool) -> i64 {
+    fn release_where(
+        &mut self,
+        now: MonotonicMs,
+        settings: &Settings,
+        is_over: impl Fn(&str, MonotonicMs) -> bool,
+    ) -> i64 {
         let (next_version, mut count) = (Version(self.version.0 + 1), 0);
         for (first, span) in &mut self.spans {
             if matches!(&span.state, State::Acquired { member, until } if is_over(member, *until)) {
-                span.release(false, settings);
+                span.release(now, false, settings);
                 (span.changed_in, self.version) = (next_version, next_version);
                 count += span.last - first + 1;
             }

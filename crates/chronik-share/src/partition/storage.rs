@@ -69,7 +69,7 @@ impl SharePartition {
         self.stored_version
     }
 
-    /// Whether everything is stored, no member holds a record, and no dead letter is due.
+    /// Whether everything is stored, no record is held or delayed, and no dead letter is due.
     pub fn is_settled(&self) -> bool {
         self.stored_version == self.version
             && self.spans.values().all(|span| span.state == State::Available || span.is_complete())
@@ -85,7 +85,7 @@ impl SharePartition {
             self.spans.iter().filter(|(_, span)| self.stored_version < span.changed_in)
         {
             let (delivery_state, delivery_count) = match span.state {
-                State::Available => (StateBatch::AVAILABLE, span.delivery_count),
+                State::Available | State::Delayed { .. } => (StateBatch::AVAILABLE, span.delivery_count),
                 // It was released and acquired again. Only the release is stored.
                 State::Acquired { .. } => (StateBatch::AVAILABLE, span.delivery_count - 1),
                 State::Acknowledged => (StateBatch::ACKNOWLEDGED, span.delivery_count),

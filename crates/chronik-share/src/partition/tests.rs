@@ -7,6 +7,7 @@ const SETTINGS: Settings = Settings {
     delivery_count_limit: 5,
     record_locks_max: 30,
     has_dead_letter_queue: false,
+    backoff: Backoff { initial_ms: 0, max_ms: 0 },
 };
 
 /// A leader of a log with batches of ten records, and the state at its share coordinator.
@@ -63,6 +64,7 @@ impl Leader {
 
     fn advance(&mut self, ms: u64) -> i64 {
         self.now = self.now.plus_ms(ms);
+        self.partition.end_delays(self.now, &self.settings);
         self.partition.expire_locks(self.now, &self.settings)
     }
 }
@@ -107,7 +109,7 @@ fn every_lock_ends_with_its_duration_or_its_session_unless_it_is_renewed() {
     leader.fetch("b", 2);
     assert_eq!((leader.advance(99), leader.partition.next_deadline()), (0, Some(MonotonicMs(100))));
     assert_eq!(leader.ack("a", &[(0, 0, Renew)]), Ok(Version::default()), "a renewal needs no write");
-    assert_eq!(leader.partition.release_member("b", &SETTINGS), 2);
+    assert_eq!(leader.partition.release_member(leader.now, "b", &SETTINGS), 2);
     assert_eq!(leader.advance(1), 3);
     assert_eq!(leader.ack("a", &[(1, 1, Accept)]), Err(AcknowledgeError::NotHeld(1)));
     assert_eq!(leader.fetch("c", 6), [(1, 5, 2), (6, 6, 1)]);
@@ -193,4 +195,41 @@ fn dead_letters_are_stored_before_they_are_written_and_survive_the_leader() {
     leader.partition.finish_dead_letters(0, 1);
     leader.store();
     assert!(leader.partition.is_settled() && leader.stored.start_offset == 2);
+}
+
+const WITH_BACKOFF: Settings = Settings { backoff: Backoff { initial_ms: 1_000, max_ms: 5_000 }, ..SETTINGS };
+
+#[test]
+fn the_delay_doubles_up_to_its_maximum_however_a_delivery_ends() {
+    let endings: [fn(&mut Leader); 3] = [
+        |leader| assert!(leader.ack("a", &[(0, 0, Release)]).is_ok()),
+        |leader| assert_eq!(leader.advance(100), 1),
+        |leader| assert_eq!(leader.partition.release_member(leader.now, "a", &WITH_BACKOFF), 1),
+    ];
+    for end in endings {
+        let mut leader = Leader::new(WITH_BACKOFF);
+        for (count, delay_ms) in (1..).zip([1_000, 2_000, 4_000, 5_000]) {
+            assert_eq!(leader.fetch("a", 1), [(0, 0, count)]);
+            end(&mut leader);
+            assert_eq!(leader.partition.next_deadline(), Some(leader.now.plus_ms(delay_ms)));
+            leader.advance(delay_ms - 1);
+            assert_eq!(leader.partition.next_offset(&WITH_BACKOFF), Some(1));
+            leader.advance(1);
+        }
+        assert_eq!(leader.fetch("a", 1), [(0, 0, 5)]);
+        end(&mut leader);
+        assert_eq!(leader.partition.start_offset(), 1, "the last delivery is not followed by a delay");
+    }
+}
+
+#[test]
+fn later_records_pass_a_delayed_one_and_a_changed_backoff_applies_to_it() {
+    let mut leader = Leader::new(WITH_BACKOFF);
+    leader.fetch("a", 1);
+    leader.ack("a", &[(0, 0, Release)]).unwrap();
+    assert_eq!(leader.ack("a", &[(0, 0, Accept)]), Err(AcknowledgeError::NotHeld(0)));
+    assert_eq!(leader.fetch("a", 2), [(1, 2, 1)]);
+    leader.settings = SETTINGS;
+    leader.advance(1);
+    assert_eq!(leader.fetch("a", 1), [(0, 0, 2)]);
 }

@@ -24,7 +24,13 @@ impl ShareLeader {
                     settings.offset_reset,
                 )?)
             } else {
-                SharePartition::load(&stored, &settings.partition)
+                let mut records = SharePartition::load(&stored, &settings.partition);
+                records.resume_delays(
+                    now.monotonic,
+                    self.partition.leads_since().unwrap_or(now.monotonic),
+                    &settings.partition,
+                );
+                records
             };
             Ok((records, stored.state_epoch, is_new))
         });

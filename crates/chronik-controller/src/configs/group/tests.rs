@@ -149,8 +149,18 @@ fn configs_that_format_5_lacks_are_rejected_before_format_6() {
 }
 
 #[test]
+fn the_retry_backoff_needs_format_9_and_is_not_negative() {
+    for name in ["share.retry.backoff.ms", "share.retry.backoff.max.ms"] {
+        let error = Cluster::new(8, &[]).plan("g", &[(name, Some("1"))]).unwrap_err();
+        assert!(error.message.contains(&format!("{name} requires metadata format 9")), "{error:?}");
+        let error = Cluster::new(9, &[]).plan("g", &[(name, Some("-1"))]).unwrap_err();
+        assert_eq!(error.code, ErrorCode::InvalidConfig);
+    }
+}
+
+#[test]
 fn every_config_accepts_its_default_and_names_broker_configs_of_kafka() {
-    let mut cluster = Cluster::new(6, &[]);
+    let mut cluster = Cluster::new(9, &[]);
     for def in GROUP_CONFIGS {
         let described = cluster.configs.describe_group(def, &ConfigMap::new(), &cluster.configs.values());
         let default = described.value.unwrap();
