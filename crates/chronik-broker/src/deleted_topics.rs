@@ -62,13 +62,16 @@ impl DeletedTopics {
         }
     }
 
+    /// Returns whether a topic is known to have been deleted recently.
+    pub(crate) fn includes(&self, name: &str, now: MonotonicMs) -> bool {
+        self.0.lock().deleted_at.get(name).is_some_and(|deleted_at| now < deleted_at.plus_ms(RETENTION_MS))
+    }
+
     /// Returns whether a topic missing from `image` was recently deleted, or may have been: an image is published just
     /// before its deletions are recorded.
     pub(crate) fn may_include(&self, image: &MetadataImage, name: &str, now: MonotonicMs) -> bool {
-        let remembered = self.0.lock();
-        let deleted_at = remembered.deleted_at.get(name);
-        remembered.recorded_to < image.applied_index()
-            || deleted_at.is_some_and(|deleted_at| now < deleted_at.plus_ms(RETENTION_MS))
+        let is_behind = self.0.lock().recorded_to < image.applied_index();
+        is_behind || self.includes(name, now)
     }
 }
 

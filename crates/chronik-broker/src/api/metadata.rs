@@ -2,7 +2,8 @@
 //!
 //! In version 0 an empty list requests all topics. In later versions null requests all, and an empty list none. Topic
 //! ids are accepted from version 12. From version 4 the client chooses whether missing topics may be created; earlier
-//! versions always allow it. The response waits for the creation, so that the client finds the topic at once.
+//! versions always allow it. The response waits for the creation, so that the client finds the topic at once. A
+//! recently deleted topic is created too, but reported as unknown, as in Kafka: the client may be checking the deletion.
 
 use crate::cluster::is_reachable;
 use std::collections::BTreeSet;
@@ -78,6 +79,9 @@ impl Api for Metadata {
                 .collect();
             drop(permissions);
             if !missing.is_empty() {
+                let is_deleted =
+                    |name: &&String| broker.partitions.deleted_topics.includes(name, context.now.monotonic);
+                let deleted: BTreeSet<String> = missing.iter().filter(is_deleted).cloned().collect();
                 let broker_then = Arc::clone(broker);
                 broker.controller.auto_create_topics(
                     missing,
@@ -90,14 +94,19 @@ impl Api for Metadata {
                             &broker_then,
                             context,
                             &request,
-                            &LookupOptions { wants_all, may_create, failure: &failure },
+                            &LookupOptions { wants_all, may_create, failure: &failure, deleted },
                         );
                     }),
                 );
                 return;
             }
         }
-        respond(broker, context, &request, &LookupOptions { wants_all, may_create, failure: &|_| None });
+        respond(
+            broker,
+            context,
+            &request,
+            &LookupOptions { wants_all, may_create, failure: &|_| None, deleted: BTreeSet::new() },
+        );
     }
 }
 
@@ -119,6 +128,8 @@ struct LookupOptions<'a> {
     may_create: bool,
     /// Returns the error for a topic whose creation failed.
     failure: &'a dyn Fn(&str) -> Option<ErrorCode>,
+    /// The recently deleted topics that this request has created again.
+    deleted: BTreeSet<String>,
 }
 
 /// Returns whether the client may create a topic. A denial is neither counted nor logged.
@@ -214,7 +225,7 @@ fn by_name(
     if !permissions.authorize(Operation::Describe, AclResource::topic(name)) {
         return denied(false);
     }
-    if let Some(topic) = image.topic(name) {
+    if let Some(topic) = image.topic(name).filter(|_| !options.deleted.contains(name)) {
         return describe(broker, context, image, topic);
     }
     if options.may_create

@@ -41,6 +41,8 @@ struct Session {
     /// The epoch of the next request.
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
+    /// Those of them that the next response lists even if they are idle: they are new, or last had an error.
+    unreported: BTreeSet<TopicPartition>,
     /// The position of the partition that the next fetch reads first.
     turn: usize,
     /// Set by the final request. Its acknowledgements may wake a parked fetch, which must not acquire more records.
@@ -107,6 +109,7 @@ impl Shares {
             connection: Arc::downgrade(connection),
             epoch: OPEN_EPOCH,
             partitions: BTreeSet::new(),
+            unreported: BTreeSet::new(),
             turn: 0,
             is_closing: false,
         };
@@ -151,9 +154,12 @@ impl Shares {
         }
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         *partition_count -= session.partitions.len();
-        session.partitions.extend(added);
+        session.unreported.extend(added.iter().filter(|partition| session.partitions.insert(**partition)));
         let removed: Vec<_> =
             forgotten.iter().filter(|partition| session.partitions.remove(partition)).collect();
+        for partition in &removed {
+            session.unreported.remove(partition);
+        }
         *partition_count += session.partitions.len();
         let mut partitions = Vec::new();
         if acquires && !session.partitions.is_empty() {
@@ -170,6 +176,21 @@ impl Shares {
             }
         }
         Ok(continued)
+    }
+
+    /// Returns the partitions that a response must list even if they are idle, and remembers those that have `failed`.
+    pub(crate) fn take_unreported(
+        &self,
+        key: &MemberKey,
+        session_id: u64,
+        failed: impl Iterator<Item = TopicPartition>,
+    ) -> BTreeSet<TopicPartition> {
+        let mut sessions = self.sessions.lock();
+        let Some(session) = sessions.by_member.get_mut(key).filter(|session| session.id == session_id) else {
+            return BTreeSet::new();
+        };
+        let failed = failed.filter(|partition| session.partitions.contains(partition)).collect();
+        std::mem::replace(&mut session.unreported, failed)
     }
 
     /// Whether a session is still open. A fetch that outlives its session must not acquire records.

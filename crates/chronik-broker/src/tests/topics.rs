@@ -409,3 +409,17 @@ fn validate_only_adds_no_partitions() {
     assert_eq!(code(response.results[0].error_code), ErrorCode::None);
     assert_eq!(fixture.image().topic("a").unwrap().partition_count(), 1);
 }
+
+#[test]
+fn metadata_reports_a_deleted_topic_as_unknown_once_although_it_creates_it_again() {
+    use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
+    use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
+
+    let fixture = Fixture::new();
+    let topics = Some(vec![MetadataRequestTopic { name: Some("a".to_owned()), ..Default::default() }]);
+    let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+    let look_up = || code(fixture.call::<_, MetadataResponse>(12, &request).topics[0].error_code);
+    assert_eq!(look_up(), ErrorCode::None);
+    delete_named(&fixture, 5, &["a"]);
+    assert_eq!([look_up(), look_up()], [ErrorCode::UnknownTopicOrPartition, ErrorCode::None]);
+}

@@ -200,7 +200,10 @@ fn read_and_respond(broker: &Arc<Broker>, mut context: RequestContext, plan: Pla
         }
     }
     drop(permissions);
-    let may_wait = now.monotonic < plan.deadline && !broker.cluster.is_stopping();
+    // As in Kafka, a request without a valid partition fails at once. One whose state could not be loaded waits, because
+    // each attempt costs a call to the share coordinator.
+    let has_valid_partition = !leaders.is_empty() || !plan.failed.is_empty();
+    let may_wait = has_valid_partition && now.monotonic < plan.deadline && !broker.cluster.is_stopping();
     let too_few =
         (may_wait && 1 < plan.min_bytes).then(|| below_min_bytes(&plan, &settings, &leaders)).flatten();
     let awaited =
@@ -208,11 +211,22 @@ fn read_and_respond(broker: &Arc<Broker>, mut context: RequestContext, plan: Pla
     // As in Fetch, only a wrong leader ends the wait. Other errors would make the client spin.
     let is_urgent =
         |result: &Result<Fetched, ErrorCode>| matches!(result, Ok(_) | Err(ErrorCode::NotLeaderOrFollower));
-    if may_wait && !results.values().any(is_urgent) && plan.acknowledged.values().all(Result::is_ok) {
-        parked::park(broker, context, plan, &settings, awaited);
-    } else {
-        respond::send(broker, context, &settings, plan.acknowledged, results);
+    // `MinBytes` 0 is met by any partition that could be read, but not while a state is loading or a window is full.
+    let is_satisfied = plan.min_bytes == 0
+        && awaited.0.iter().any(|(_, (next_offset, _))| next_offset.is_some())
+        && !plan.download_waker.as_ref().is_some_and(|waker| waker.is_awaited());
+    if may_wait
+        && !is_satisfied
+        && !results.values().any(is_urgent)
+        && plan.acknowledged.values().all(Result::is_ok)
+    {
+        return parked::park(broker, context, plan, &settings, awaited);
     }
+    let failed = results.iter().filter(|(_, result)| result.is_err()).map(|(partition, _)| *partition);
+    for partition in broker.shares.take_unreported(&plan.member, plan.session_id, failed) {
+        results.entry(partition).or_insert_with(|| Ok(Fetched::default()));
+    }
+    respond::send(broker, context, &settings, plan.acknowledged, results);
 }
 
 /// Returns all partitions if together they have fewer than `MinBytes` to deliver, and how many are missing.

@@ -18,7 +18,7 @@ use crate::shares::read::Fetched;
 
 type Results = BTreeMap<TopicPartition, Result<Fetched, ErrorCode>>;
 
-/// Responds for the partitions that have records, an error or acknowledgements.
+/// Responds for the partitions that have a result or acknowledgements.
 pub(super) fn send(
     broker: &Broker,
     context: RequestContext,

@@ -91,14 +91,9 @@ impl GroupCoordinator {
         let must_repeat =
             is_unknown && instance_id.is_none() && context.api_version >= KNOWN_MEMBER_ID_VERSION;
         let joined = self.join_consumer_group(now, context, request, (&member_id, must_repeat), &mut fx);
+        // As in Kafka, only the error that assigns a member id has one.
         let (response, write) = joined.unwrap_or_else(|error| {
-            (
-                join_error(
-                    if error == ErrorCode::MemberIdRequired { &member_id } else { &request.member_id },
-                    error,
-                ),
-                None,
-            )
+            (join_error(if error == ErrorCode::MemberIdRequired { &member_id } else { "" }, error), None)
         });
         env!(self, now, fx).reply_after(
             write,

@@ -15,7 +15,7 @@ use chronik_types::{ErrorCode, Now};
 
 use super::ConsumerGroup;
 use super::config::MigrationPolicy;
-use super::embedded::{read_subscription, write_assignment};
+use super::embedded::{Subscription, read_subscription, write_assignment};
 use super::member::{ClassicMetadata, Member, MemberState, Metadata, partitions_of};
 use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, Protocol};
 use crate::group::coordinator::{GroupCoordinator, env};
@@ -170,7 +170,11 @@ impl ConsumerGroup {
             && request.protocol_type == CONSUMER_PROTOCOL_TYPE
             && protocols.iter().any(|protocol| self.all_classic_members_support(&protocol.name));
         let subscription = (protocols.first().filter(|_| is_compatible))
-            .and_then(|protocol| read_subscription(&env.config.catalog, &protocol.metadata))
+            // As in Kafka, a request that only obtains a member id needs no subscription.
+            .and_then(|protocol| {
+                read_subscription(&env.config.catalog, &protocol.metadata)
+                    .or_else(|| must_repeat.then(Subscription::default))
+            })
             .ok_or(ErrorCode::InconsistentGroupProtocol)?;
         let instance_id = request.group_instance_id.as_deref();
         let before = match instance_id {

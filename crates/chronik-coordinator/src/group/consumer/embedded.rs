@@ -13,6 +13,7 @@ use crate::group::catalog::SharedCatalog;
 use crate::group::records::encode;
 
 /// The fields of a subscription that a consumer group uses.
+#[derive(Default)]
 pub(super) struct Subscription {
     pub(super) topics: Arc<BTreeSet<Arc<str>>>,
     pub(super) rack_id: Option<String>,

@@ -322,3 +322,22 @@ fn failed_downgrade_waits_for_a_classic_record() {
     group.fail_over();
     assert_eq!(group.heartbeat("g", 3, &classic), ErrorCode::None);
 }
+
+#[test]
+fn only_the_second_join_needs_a_subscription_and_its_errors_have_no_member_id() {
+    let mut group = Group::of_two();
+    let empty = Join { protocols: &[("range", b"")], ..Join::default() };
+    let first = group.send_join(&empty);
+    let first = group.joined(first);
+    assert_eq!((first.error_code, first.member_id.is_empty()), (ErrorCode::MemberIdRequired.code(), false));
+    let member_id = &first.member_id;
+    for join in [Join { member_id, ..empty }, Join { member_id, protocol_type: "connect", ..Join::default() }]
+    {
+        let second = group.send_join(&join);
+        let second = group.joined(second);
+        assert_eq!(
+            (second.error_code, &*second.member_id),
+            (ErrorCode::InconsistentGroupProtocol.code(), "")
+        );
+    }
+}
