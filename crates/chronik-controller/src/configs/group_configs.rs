@@ -59,8 +59,7 @@ macro_rules! timing {
                 $type,
                 "heartbeat.interval.ms",
                 1,
-                "The heartbeat interval of the group's members, in milliseconds. If neither the group nor the broker \
-                 sets it, the coordinator chooses an interval of at most 5 s."
+                "The heartbeat interval of the group's members, in milliseconds."
             ),
             session_timeout: bounded!(
                 $type,

@@ -19,8 +19,6 @@ pub struct GroupLimits {
     pub members: Arc<Limit>,
     /// `max.group.offsets.bytes`.
     pub offsets: Arc<Limit>,
-    /// Counts the members of all groups except classic ones, for their heartbeat interval. It has no maximum.
-    pub consumer_members: Arc<Limit>,
 }
 
 impl Default for GroupLimits {
@@ -29,7 +27,6 @@ impl Default for GroupLimits {
             groups: Limit::new(LimitKind::Groups),
             members: Limit::new(LimitKind::GroupMembers),
             offsets: Limit::new(LimitKind::GroupOffsets),
-            consumer_members: Limit::new(LimitKind::GroupMembers),
         }
     }
 }

@@ -19,7 +19,7 @@ impl Config {
         Timing {
             session_timeout_ms: number("session.timeout.ms"),
             session_timeout_range_ms: range("session.timeout.ms"),
-            heartbeat_interval_ms: if_set("heartbeat.interval.ms"),
+            heartbeat_interval_ms: number("heartbeat.interval.ms"),
             heartbeat_interval_range_ms: range("heartbeat.interval.ms"),
             assignment_interval_ms: if_set("assignment.interval.ms"),
             assignment_interval_range_ms: range("assignment.interval.ms"),
@@ -172,7 +172,7 @@ pub(super) mod tests {
             timing: Timing {
                 session_timeout_ms: 6_000,
                 session_timeout_range_ms: 1..=7_000,
-                heartbeat_interval_ms: Some(5_000),
+                heartbeat_interval_ms: 5_000,
                 heartbeat_interval_range_ms: 2..=8_000,
                 assignment_interval_ms: Some(1_000),
                 assignment_interval_range_ms: 3..=9_000,

@@ -41,13 +41,10 @@ macro_rules! with_group_options {
         "group.consumer.min.session.timeout.ms" group_consumer_min_session_timeout_ms: i32 = "45000" in 1..=INT;
         /// The maximum session timeout that this node or a group config may set, in milliseconds.
         "group.consumer.max.session.timeout.ms" group_consumer_max_session_timeout_ms: i32 = "60000" in 1..=INT;
-        /// The heartbeat interval of the members of consumer groups, in milliseconds. If it is unset, the interval is
-        /// 200 ms for a member that waits for partitions, and otherwise 500 ms to 5 s, depending on the number of
-        /// members on this node; it is then described and validated as 5000. The group config
+        /// The heartbeat interval of the members of consumer groups, in milliseconds. The group config
         /// `consumer.heartbeat.interval.ms` overrides it.
-        "group.consumer.heartbeat.interval.ms" group_consumer_heartbeat_interval_ms: i32 = "5000" in 1..=INT, shown "200 to 5000";
-        /// The minimum heartbeat interval that this node or a group config may set, in milliseconds. It does not apply
-        /// if neither sets one.
+        "group.consumer.heartbeat.interval.ms" group_consumer_heartbeat_interval_ms: i32 = "5000" in 1..=INT;
+        /// The minimum heartbeat interval that this node or a group config may set, in milliseconds.
         "group.consumer.min.heartbeat.interval.ms" group_consumer_min_heartbeat_interval_ms: i32 = "5000" in 1..=INT;
         /// The maximum heartbeat interval that this node or a group config may set, in milliseconds.
         "group.consumer.max.heartbeat.interval.ms" group_consumer_max_heartbeat_interval_ms: i32 = "15000" in 1..=INT;
@@ -77,12 +74,10 @@ macro_rules! with_group_options {
         "group.share.min.session.timeout.ms" group_share_min_session_timeout_ms: i32 = "45000" in 1..=INT;
         /// The maximum session timeout that this node or a group config may set, in milliseconds.
         "group.share.max.session.timeout.ms" group_share_max_session_timeout_ms: i32 = "60000" in 1..=INT;
-        /// The heartbeat interval of the members of share groups, in milliseconds. If it is unset, the interval adapts
-        /// as for consumer groups; it is then described and validated as 5000. The group config
+        /// The heartbeat interval of the members of share groups, in milliseconds. The group config
         /// `share.heartbeat.interval.ms` overrides it.
-        "group.share.heartbeat.interval.ms" group_share_heartbeat_interval_ms: i32 = "5000" in 1..=INT, shown "200 to 5000";
-        /// The minimum heartbeat interval that this node or a group config may set, in milliseconds. It does not apply
-        /// if neither sets one.
+        "group.share.heartbeat.interval.ms" group_share_heartbeat_interval_ms: i32 = "5000" in 1..=INT;
+        /// The minimum heartbeat interval that this node or a group config may set, in milliseconds.
         "group.share.min.heartbeat.interval.ms" group_share_min_heartbeat_interval_ms: i32 = "5000" in 1..=INT;
         /// The maximum heartbeat interval that this node or a group config may set, in milliseconds.
         "group.share.max.heartbeat.interval.ms" group_share_max_heartbeat_interval_ms: i32 = "15000" in 1..=INT;
@@ -149,12 +144,10 @@ macro_rules! with_group_options {
         "group.streams.min.session.timeout.ms" group_streams_min_session_timeout_ms: i32 = "45000" in 1..=INT;
         /// The maximum session timeout that this node or a group config may set, in milliseconds.
         "group.streams.max.session.timeout.ms" group_streams_max_session_timeout_ms: i32 = "60000" in 1..=INT;
-        /// The heartbeat interval of the members of streams groups, in milliseconds. If it is unset, the interval
-        /// adapts as for consumer groups; it is then described and validated as 5000. The group config
+        /// The heartbeat interval of the members of streams groups, in milliseconds. The group config
         /// `streams.heartbeat.interval.ms` overrides it.
-        "group.streams.heartbeat.interval.ms" group_streams_heartbeat_interval_ms: i32 = "5000" in 1..=INT, shown "200 to 5000";
-        /// The minimum heartbeat interval that this node or a group config may set, in milliseconds. It does not apply
-        /// if neither sets one.
+        "group.streams.heartbeat.interval.ms" group_streams_heartbeat_interval_ms: i32 = "5000" in 1..=INT;
+        /// The minimum heartbeat interval that this node or a group config may set, in milliseconds.
         "group.streams.min.heartbeat.interval.ms" group_streams_min_heartbeat_interval_ms: i32 = "5000" in 1..=INT;
         /// The maximum heartbeat interval that this node or a group config may set, in milliseconds.
         "group.streams.max.heartbeat.interval.ms" group_streams_max_heartbeat_interval_ms: i32 = "15000" in 1..=INT;

@@ -95,7 +95,7 @@ mod tests {
             "share.coordinator.state.topic.segment.bytes=2000000",
         ];
         let broker = broker_with("", &settings).unwrap();
-        let timing = Timing { heartbeat_interval_ms: Some(6_000), ..Timing::default() };
+        let timing = Timing { heartbeat_interval_ms: 6_000, ..Timing::default() };
         assert_eq!(broker.groups.share, ShareGroupConfig { timing, max_size: 7 });
         let expected = ShareConfig {
             record_lock_duration_ms: Overridable { default: 2_000, range: 1_000..=30_000 },

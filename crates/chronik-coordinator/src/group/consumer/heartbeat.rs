@@ -195,7 +195,7 @@ impl ConsumerGroup {
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(id.to_string()),
             member_epoch: current.epoch,
-            heartbeat_interval_ms: self.heartbeat_interval_ms(env, current),
+            heartbeat_interval_ms: env.config.timing_of(GroupType::Consumer, &self.id).heartbeat_interval_ms,
             assignment,
             ..Default::default()
         })
@@ -321,11 +321,5 @@ impl ConsumerGroup {
             Some(_) => (RebalanceCause::Subscription, "changed its subscription"),
         };
         Some(Trigger::new(cause, format!("member {id} {change}")))
-    }
-
-    fn heartbeat_interval_ms(&self, env: &Env<'_>, current: &Current) -> i32 {
-        let is_waiting = current.state != MemberState::Stable || current.epoch != self.epoch;
-        let timing = env.config.timing_of(GroupType::Consumer, &self.id);
-        timing.heartbeat_interval_ms(env, is_waiting.then_some(self.rebalanced_at))
     }
 }

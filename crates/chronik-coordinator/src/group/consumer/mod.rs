@@ -64,14 +64,13 @@ pub(crate) struct ConsumerGroup {
     topics: BTreeMap<Arc<str>, (TopicId, i32)>,
     /// The catalog version of `topics`, or `None` if a subscription has changed since.
     topics_version: Option<u64>,
-    /// When the epoch was last raised, or the group loaded.
+    /// When the epoch was last raised, a member's partitions changed, or the group loaded.
     rebalanced_at: MonotonicMs,
     /// When this coordinator last computed the targets.
     assigned_at: Option<MonotonicMs>,
     unwritten: Unwritten,
     count_usage: Usage,
     bytes_usage: Usage,
-    member_usage: Usage,
 }
 
 impl ConsumerGroup {

@@ -69,7 +69,6 @@ impl ModernGroup for ConsumerGroup {
         for (usage, limit, amount) in [
             (&mut self.count_usage, &limits.groups, Limit::count_of_id(&self.id)),
             (&mut self.bytes_usage, &limits.members, self.metadata_bytes + other as u64),
-            (&mut self.member_usage, &limits.consumer_members, self.members.len() as u64),
         ] {
             usage.attach(limit);
             usage.set(amount);

@@ -58,6 +58,9 @@ impl ConsumerGroup {
         }
         let is_changed = !next.assigned.keys().eq(current.assigned.keys());
         self.set_current(id, next);
+        if is_changed {
+            self.rebalanced_at = env.now.monotonic;
+        }
         is_changed
     }
 

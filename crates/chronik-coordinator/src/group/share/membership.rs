@@ -184,13 +184,11 @@ impl ShareGroup {
                 .map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
             Assigned { topic_partitions: topics.collect() }
         });
-        let is_waiting = current.epoch != self.epoch || !self.partitions.initializing.is_empty();
         let timing = env.config.timing_of(GroupType::Share, &self.id);
         Ok(ShareGroupHeartbeatResponse {
             member_id: Some(id.to_string()),
             member_epoch: current.epoch,
-            heartbeat_interval_ms: timing
-                .heartbeat_interval_ms(env, is_waiting.then_some(self.rebalanced_at)),
+            heartbeat_interval_ms: timing.heartbeat_interval_ms,
             assignment,
             ..Default::default()
         })
@@ -241,12 +239,11 @@ impl ShareGroup {
             || Trigger::new(RebalanceCause::Other, "subscribed topics were created, deleted or extended");
         let Some(trigger) = trigger.or_else(|| topics_changed.then(changed)) else { return };
         trigger.announce(env, &self.id, self.state_name(), self.epoch, self.members.len());
-        self.raise_epoch(env);
+        self.raise_epoch();
     }
 
-    pub(super) fn raise_epoch(&mut self, env: &Env<'_>) {
+    pub(super) fn raise_epoch(&mut self) {
         self.epoch = self.epoch.saturating_add(1);
-        self.rebalanced_at = env.now.monotonic;
         self.unwritten.keys.insert(Key::Epoch);
         if self.is_empty() {
             // There is nothing to assign, and the next member does not wait for the assignment interval.

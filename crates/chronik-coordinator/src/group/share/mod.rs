@@ -106,14 +106,11 @@ pub(crate) struct ShareGroup {
     topics: BTreeMap<Arc<str>, (TopicId, i32)>,
     /// The catalog version of `topics`, or `None` if they must be looked up again.
     topics_version: Option<u64>,
-    /// When the epoch was last raised, or the group loaded.
-    rebalanced_at: MonotonicMs,
     /// When this coordinator last computed the targets.
     assigned_at: Option<MonotonicMs>,
     unwritten: Unwritten,
     count_usage: Usage,
     bytes_usage: Usage,
-    member_usage: Usage,
 }
 
 impl ShareGroup {
@@ -180,7 +177,6 @@ impl ModernGroup for ShareGroup {
     }
 
     fn start(&mut self, env: &mut Env<'_>) {
-        self.rebalanced_at = env.now.monotonic;
         for id in self.members.keys() {
             self.start_session(env, id);
         }
@@ -193,7 +189,6 @@ impl ModernGroup for ShareGroup {
         for (usage, limit, amount) in [
             (&mut self.count_usage, &limits.groups, Limit::count_of_id(&self.id)),
             (&mut self.bytes_usage, &limits.members, self.metadata_bytes + other as u64),
-            (&mut self.member_usage, &limits.consumer_members, self.members.len() as u64),
         ] {
             usage.attach(limit);
             usage.set(amount);

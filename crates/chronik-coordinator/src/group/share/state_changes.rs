@@ -274,7 +274,7 @@ impl GroupCoordinator {
                 && let Some(group) = self.modern.share.get_mut(id)
             {
                 // The group epoch becomes the state epoch, which fences leaders that still have the old state.
-                group.raise_epoch(&env!(self, now, *fx));
+                group.raise_epoch();
             }
             self.write_changes(now, id, fx);
             self.share_state.by_group.insert(Arc::clone(id), request_id);

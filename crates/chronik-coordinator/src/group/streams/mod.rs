@@ -74,14 +74,13 @@ pub(crate) struct StreamsGroup {
     shutdown_requester: Option<Arc<str>>,
     /// The end of the initial rebalance delay.
     delayed_until: MonotonicMs,
-    /// When the epoch was last raised, the targets computed, or the group loaded.
+    /// When the epoch was last raised, the targets computed, a member's tasks changed, or the group loaded.
     rebalanced_at: MonotonicMs,
     /// When this coordinator last computed the targets.
     assigned_at: Option<MonotonicMs>,
     unwritten: Unwritten,
     count_usage: Usage,
     bytes_usage: Usage,
-    member_usage: Usage,
 }
 
 impl StreamsGroup {

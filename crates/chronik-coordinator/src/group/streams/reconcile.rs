@@ -44,6 +44,9 @@ impl StreamsGroup {
         }
         let is_changed = !next.roles().eq(current.roles());
         self.set_current(id, next);
+        if is_changed {
+            self.rebalanced_at = env.now.monotonic;
+        }
         is_changed
     }
 

@@ -8,17 +8,14 @@ use chronik_protocol::messages::streams_group_heartbeat_response_v1::{
 };
 
 use super::StreamsGroup;
-use super::config::Settings;
 use super::heartbeat::Heartbeat;
-use super::member::{Current, Member, MemberState, Role, by_subtopology, to_lists};
+use super::member::{Current, Member, Role, by_subtopology, to_lists};
 use super::topology::inputs;
 use crate::group::env::Env;
 use crate::group::response::bounded_message;
 
 /// The first version whose clients know [`StatusCode::MissingClientTags`].
 const CLIENT_TAGS_VERSION: i16 = 1;
-/// Kafka Streams fails if a source topic is missing for two heartbeat intervals, so it then gets Kafka's interval.
-const MISSING_SOURCE_INTERVAL_MS: u64 = 5_000;
 
 /// The code of a status in a `StreamsGroupHeartbeat` response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +58,7 @@ impl StreamsGroup {
         StreamsGroupHeartbeatResponseV1 {
             member_id: id.to_string(),
             member_epoch: member.current.epoch,
-            heartbeat_interval_ms: self.heartbeat_interval_ms(env, settings, &member.current),
+            heartbeat_interval_ms: settings.timing.heartbeat_interval_ms,
             task_offset_interval_ms: settings.task_offset_interval_ms,
             acceptable_recovery_lag: settings.acceptable_recovery_lag,
             status: Some(self.statuses(env, heartbeat, member)),
@@ -72,18 +69,6 @@ impl StreamsGroup {
             partitions_by_user_endpoint: has_endpoints.then(|| self.endpoints()),
             ..Default::default()
         }
-    }
-
-    fn heartbeat_interval_ms(&self, env: &Env<'_>, settings: &Settings, current: &Current) -> i32 {
-        let (timing, problem) = (&settings.timing, self.layout.problem.as_ref().map(|(code, _)| *code));
-        if problem == Some(StatusCode::MissingSourceTopics) && timing.fixed_heartbeat_interval_ms.is_none() {
-            let interval_ms = MISSING_SOURCE_INTERVAL_MS.min(timing.session_timeout_ms / 3);
-            return i32::try_from(interval_ms).unwrap_or(i32::MAX).max(1);
-        }
-        let is_waiting =
-            current.state != MemberState::Stable || current.epoch != self.epoch || problem.is_some();
-        let waiting_since = self.rebalanced_at.max(self.delayed_until.min(env.now.monotonic));
-        timing.heartbeat_interval_ms(env, is_waiting.then_some(waiting_since))
     }
 
     fn statuses(&self, env: &Env<'_>, heartbeat: &Heartbeat<'_>, member: &Member) -> Vec<Status> {

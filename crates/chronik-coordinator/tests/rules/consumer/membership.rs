@@ -116,7 +116,7 @@ fn memory_limits_refuse_only_new_state_and_a_deleted_group_releases_it() {
     assert_eq!(group.call(&join("a")), assigned(3, &[0, 1]));
     group.advance(SESSION_MS);
     group.delete_groups(&["g"]);
-    assert_eq!([&limits.groups, &limits.members, &limits.consumer_members].map(|limit| limit.used()), [0; 3]);
+    assert_eq!([&limits.groups, &limits.members].map(|limit| limit.used()), [0; 2]);
 }
 
 #[test]
@@ -155,20 +155,13 @@ fn hundred_joins_within_a_second_cause_few_assignments() {
 }
 
 #[test]
-fn heartbeat_interval_adapts_unless_it_is_configured() {
+fn stable_and_waiting_members_get_kafkas_heartbeat_interval_unless_it_is_configured() {
     let mut group = Group::new();
     let interval_ms = |group: &mut Group, request: Request| {
         let id = group.send(&request);
         group.received(id).unwrap().heartbeat_interval_ms
     };
-    assert_eq!([join("a"), join("b")].map(|request| interval_ms(&mut group, request)), [500, 200]);
-    group.advance(2_000);
-    assert_eq!(interval_ms(&mut group, beat("b", 3)), 500);
-    for number in 2..1_000 {
-        group.call(&Request { group_id: format!("g{number}"), ..join("m") }).unwrap();
-    }
-    group.advance(6_000);
-    assert_eq!(interval_ms(&mut group, beat("b", 3)), 2_000);
+    assert_eq!([join("a"), join("b")].map(|request| interval_ms(&mut group, request)), [5_000; 2]);
     for (configured_ms, expected_ms) in [(7_000, 7_000), (99_000, 15_000)] {
         group.catalog.0.write().unwrap().overrides.heartbeat_interval_ms = Some(configured_ms);
         assert_eq!(interval_ms(&mut group, beat("b", 3)), expected_ms);
@@ -183,4 +176,15 @@ fn stable_heartbeats_write_nothing() {
     group.fail_over();
     assert_eq!(group.call(&owning("a", 3, &[0, 1])), Ok((3, None)));
     assert_eq!(group.log.len(), before);
+}
+
+#[test]
+fn a_group_is_not_safe_to_move_just_after_a_member_has_received_partitions() {
+    let mut group = Group::of_two();
+    group.call(&beat("b", -1)).unwrap();
+    group.advance(5_000);
+    assert_eq!(group.call(&beat("a", 3)), assigned(4, ALL));
+    assert!(!group.coordinator.is_quiescent(group.now));
+    group.advance(2_000);
+    assert!(group.coordinator.is_quiescent(group.now));
 }

@@ -105,7 +105,7 @@ impl SharePlan {
         config.shares.record_locks_max.default = self.record_locks_max;
         let timing = &mut config.groups.share.timing;
         timing.session_timeout_ms = SESSION_TIMEOUT_MS.into();
-        timing.heartbeat_interval_ms = Some(HEARTBEAT_INTERVAL_MS);
+        timing.heartbeat_interval_ms = HEARTBEAT_INTERVAL_MS;
     }
 }
 
