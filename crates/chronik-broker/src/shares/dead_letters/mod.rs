@@ -15,8 +15,10 @@ use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicPro
 use chronik_protocol::messages::{ProduceRequest, ProduceResponse};
 use chronik_share::DeadLetters;
 use chronik_types::{ErrorCode, Now, PartitionIndex, validate_topic_name};
+use parking_lot::Mutex;
 
 use super::{ShareLeader, Shares, add};
+use crate::partition::Partition;
 pub(crate) use batch::restamp_dead_letters;
 use batch::{Adaptation, Built, Source};
 
@@ -26,7 +28,7 @@ const OPT_IN: &str = "errors.deadletterqueue.group.enable";
 pub(super) const DEAD_LETTERS_MAX: usize = 500;
 /// The first version that names topics by id, so that a recreated topic is not written to.
 const PRODUCE_VERSION: i16 = 13;
-const PRODUCE_TIMEOUT_MS: i32 = 5_000;
+const PRODUCE_TIMEOUT_MS: u16 = 5_000;
 
 /// Why dead letters must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -178,6 +180,41 @@ impl Shares {
         });
     }
 
+    /// Appends to a partition of this broker, with the checks and the timeout of a Produce request.
+    fn append(
+        &self,
+        now: Now,
+        partition: &Arc<Partition>,
+        batch: BytesMut,
+        done: impl FnOnce(Now, ErrorCode) + Send + 'static,
+    ) {
+        if partition.has_enough_in_sync() == Some(false) {
+            return done(now, ErrorCode::NotEnoughReplicas);
+        }
+        let done = Arc::new(Mutex::new(Some(done)));
+        let finish = move |now, error| {
+            let first = done.lock().take();
+            if let Some(done) = first {
+                done(now, error);
+            }
+        };
+        let (time_out, queue) = (finish.clone(), Arc::clone(partition));
+        let deadline = now.monotonic.plus_ms(PRODUCE_TIMEOUT_MS.into());
+        self.partitions.cluster.timers.run_at(deadline, move |now| time_out(now, ErrorCode::RequestTimedOut));
+        partition.append_in(
+            now,
+            partition.leader_epoch(),
+            PendingBatch::new(batch, AppendOrigin::Client),
+            Box::new(move |now, outcome| match outcome {
+                Ok(_) if queue.has_enough_in_sync() == Some(false) => {
+                    finish(now, ErrorCode::NotEnoughReplicasAfterAppend)
+                }
+                Ok(_) => finish(now, ErrorCode::None),
+                Err(error) => finish(now, error.error_code()),
+            }),
+        );
+    }
+
     /// Appends a batch with `acks=all`, here or at the partition's leader.
     fn produce(
         &self,
@@ -191,14 +228,7 @@ impl Shares {
         match topic.partition(index).and_then(|partition| cluster.known_leader(partition)) {
             None => done(now, ErrorCode::LeaderNotAvailable),
             Some(node) if node == cluster.node_id() => match self.partitions.partition_of(topic, index) {
-                Ok(partition) => partition.append_in(
-                    now,
-                    partition.leader_epoch(),
-                    PendingBatch::new(batch, AppendOrigin::Client),
-                    Box::new(move |now, outcome| {
-                        done(now, outcome.map_or_else(|error| error.error_code(), |_| ErrorCode::None));
-                    }),
-                ),
+                Ok(partition) => self.append(now, &partition, batch, done),
                 Err(error) => done(now, error),
             },
             Some(node) => {
@@ -209,7 +239,7 @@ impl Shares {
                 let request = ProduceRequest {
                     transactional_id: None,
                     acks: -1,
-                    timeout_ms: PRODUCE_TIMEOUT_MS,
+                    timeout_ms: PRODUCE_TIMEOUT_MS.into(),
                     topic_data,
                 };
                 self.dead_letter_channel.send(
