@@ -8,6 +8,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 /// Former and current module paths. Add a row whenever a module that logs is moved or renamed.
 const RENAMED: &[(&str, &str)] = &[
     ("chronik_broker::api::config_lines", "chronik_broker::api::config_audit"),
+    ("chronik_broker::api::fetch::read", "chronik_broker::partition_reader"),
     ("chronik_broker::cluster::link", "chronik_broker::cluster::channel"),
     ("chronik_broker::contact", "chronik_broker::quorum_lease"),
     ("chronik_broker::controller::duties", "chronik_broker::controller::initialization"),
@@ -21,6 +22,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("chronik_broker::replication::lane", "chronik_broker::replication::channel"),
     ("chronik_broker::replication::peer", "chronik_broker::peer"),
     ("chronik_broker::rights", "chronik_broker::authorization"),
+    ("chronik_broker::shares::read", "chronik_broker::partition_reader"),
     ("chronik_broker::transactions::orphans", "chronik_broker::transactions::hanging"),
     ("chronik_coordinator::api", "chronik_coordinator::group::api"),
     ("chronik_coordinator::coordinator", "chronik_coordinator::group::coordinator"),
