@@ -20,7 +20,13 @@ from data import topic_name
 pytestmark = [
     pytest.mark.suite("cli", area="cli", processes=2),
     pytest.mark.full,
-    pytest.mark.broker_configs({"group.initial.rebalance.delay.ms": "0"}),
+    pytest.mark.broker_configs(
+        {
+            "group.initial.rebalance.delay.ms": "0",
+            "group.consumer.heartbeat.interval.ms": "500",
+            "group.consumer.min.heartbeat.interval.ms": "500",
+        }
+    ),
 ]
 
 

@@ -28,7 +28,7 @@ from cluster import Cluster
 from kafka_cluster import KafkaCluster
 from prerequisites import kafka_libs
 
-# Kafka's heartbeat interval. A second member starts at a random point of it.
+# The default heartbeat interval. A second member starts at a random point of it.
 HEARTBEAT_INTERVAL_S = 5.0
 
 

@@ -37,12 +37,10 @@ pytestmark = [
             "transaction.state.log.num.partitions": "1",
             "group.consumer.session.timeout.ms": str(LONG_TIMEOUT_MS),
             "group.consumer.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
-        },
-        kafka={
             "group.consumer.heartbeat.interval.ms": "500",
             "group.consumer.min.heartbeat.interval.ms": "500",
-            "group.consumer.assignment.interval.ms": "0",
         },
+        kafka={"group.consumer.assignment.interval.ms": "0"},
     ),
 ]
 

@@ -31,13 +31,10 @@ CONFIGS = {
     "group.consumer.session.timeout.ms": "6000",
     "group.consumer.min.session.timeout.ms": "6000",
     "group.initial.rebalance.delay.ms": "500",
-}
-# Chronik keeps its default intervals. Kafka's are too long for this session timeout.
-KAFKA_CONFIGS = {
     "group.consumer.heartbeat.interval.ms": "500",
     "group.consumer.min.heartbeat.interval.ms": "500",
-    "group.consumer.assignment.interval.ms": "0",
 }
+KAFKA_CONFIGS = {"group.consumer.assignment.interval.ms": "0"}
 # The classic assignors, by the name that each client uses.
 EAGER = {"java": "Range", "confluent": "range", "franz": "range"}
 COOPERATIVE = {"java": "CooperativeSticky", "confluent": "cooperative-sticky", "franz": "cooperative-sticky"}

@@ -38,13 +38,10 @@ CONFIGS = {
     "group.streams.num.standby.replicas": "1",
     "group.streams.session.timeout.ms": "6000",
     "group.streams.min.session.timeout.ms": "6000",
-}
-# Chronik keeps its default intervals. Kafka's are too long for this session timeout.
-KAFKA_CONFIGS = {
     "group.streams.heartbeat.interval.ms": "500",
     "group.streams.min.heartbeat.interval.ms": "500",
-    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
 }
+KAFKA_CONFIGS = {"transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000"}
 
 
 @pytest.fixture(scope="module")

@@ -236,11 +236,10 @@ def test_kafkas_decoder_reads_the_records_of_a_group(group: StreamsGroup, broker
     assert latest_records(broker, kafka_libs, group.name) == {}
 
 
-def test_default_interval_is_kafkas_while_a_source_topic_is_missing(group: StreamsGroup, is_kafka: bool) -> None:
-    """Kafka Streams waits twice the interval for a source topic, so Chronik shortens only the other intervals."""
+def test_default_interval_is_kafkas_also_while_a_source_topic_is_missing(group: StreamsGroup) -> None:
+    """Kafka Streams waits twice the interval for a source topic."""
     group.confirm("a")
-    interval_ms = group.response["HeartbeatIntervalMs"]
-    assert interval_ms == DEFAULT_HEARTBEAT_INTERVAL_MS if is_kafka else 0 < interval_ms < DEFAULT_HEARTBEAT_INTERVAL_MS
+    assert group.response["HeartbeatIntervalMs"] == DEFAULT_HEARTBEAT_INTERVAL_MS
 
     waiting = StreamsGroup(group.schemas, group.address, group.source)
     waiting.join("a", Topology=topology(subtopology(topic_name("missing"))))

@@ -71,6 +71,7 @@ OTHER_VALUE = {
 OTHER_SOURCE = {"min.insync.replicas", "log.dir"}
 # The node id has a default, and a single node lowers the default replication factors to 1.
 OTHER_DEFAULT = {"node.id", "broker.id", "offsets.topic.replication.factor", "transaction.state.log.replication.factor"}
+OWN_GROUP_CONFIGS = {"share.retry.backoff.ms", "share.retry.backoff.max.ms"}
 DEFAULT_SOURCE = 5
 
 Described = dict[tuple[int, str, str], Message]
@@ -148,7 +149,7 @@ def differences(kafka: Described, chronik: Described) -> Iterator[str]:
     yield from (
         f"{key} is listed"
         for key in chronik.keys() - kafka.keys()
-        if key[0] == GROUP or "throttled" in key[2] or "alter.log" in key[2]
+        if (key[0] == GROUP and key[2] not in OWN_GROUP_CONFIGS) or "throttled" in key[2] or "alter.log" in key[2]
     )
 
 

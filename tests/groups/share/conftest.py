@@ -47,9 +47,7 @@ CLUSTER_CONFIGS = {
     "share.coordinator.snapshot.update.records.per.snapshot": "20",
     "share.coordinator.state.topic.prune.interval.ms": "1000",
 }
-KAFKA_CLUSTER_CONFIGS = (
-    INTERVAL_CONFIGS | KAFKA_CONFIGS | {"share.coordinator.cold.partition.snapshot.interval.ms": "2000"}
-)
+KAFKA_CLUSTER_CONFIGS = KAFKA_CONFIGS | {"share.coordinator.cold.partition.snapshot.interval.ms": "2000"}
 
 
 @pytest.fixture(scope="session")
@@ -93,9 +91,10 @@ def single_broker(broker: Daemon, kafka_libs: Path) -> Brokers:
 def shared_nodes(
     request: pytest.FixtureRequest, is_kafka: bool, kafka_libs: Path, share_logs: Path
 ) -> Iterator[Brokers]:
-    """The cluster. Chronik keeps its default intervals."""
+    """The cluster."""
     binary = None if is_kafka else request.getfixturevalue("binary")
-    configs = TIMEOUT_CONFIGS | CLUSTER_CONFIGS | (KAFKA_CLUSTER_CONFIGS if is_kafka else FIXED_LEADERS)
+    configs = TIMEOUT_CONFIGS | INTERVAL_CONFIGS | CLUSTER_CONFIGS
+    configs |= KAFKA_CLUSTER_CONFIGS if is_kafka else FIXED_LEADERS
     with three_nodes(binary, kafka_libs, configs, share_logs) as brokers:
         yield brokers
 

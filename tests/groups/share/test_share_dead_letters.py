@@ -46,13 +46,13 @@ def await_letters(dlq: Topic, offsets: list[int], partition: int = 0) -> list[Re
     return sorted(dlq.read(partition).values(), key=lambda letter: int(context_of(letter)["offset"]))
 
 
-def reject_and_await_archiving(group: ShareGroup) -> None:
-    """Reject offset 1, and wait until it is archived. Offset 0 stays acquired, which keeps 1 in the stored state."""
+def reject_and_await(group: ShareGroup, state: int) -> None:
+    """Reject offset 1, and wait for its stored state. Offset 0 stays acquired, which keeps 1 in the stored state."""
     group.topic.produce(2)
     session = group.session()
     assert session.acquire() == deliveries(0, 1)
     assert session.acknowledge((1, 1, REJECT)) == Error.NONE
-    await_value("the stored state", lambda: group.stored(1), ARCHIVED)
+    await_value("the stored state", lambda: group.stored(1), state)
     assert session.available() == {}
 
 
@@ -140,27 +140,29 @@ def test_partition_of_a_dead_letter_is_the_source_partition_modulo_the_count(gro
 @pytest.mark.parametrize(
     ("name", "configs"), [("dlq.closed", {}), ("unprefixed", DLQ_OPT_IN)], ids=["no-opt-in", "wrong-prefix"]
 )
-def test_topic_needs_the_opt_in_and_the_prefix(group: ShareGroup, name: str, configs: dict[str, str]) -> None:
+def test_topic_needs_the_opt_in_and_the_prefix(
+    group: ShareGroup, name: str, configs: dict[str, str], is_kafka: bool
+) -> None:
     """Detects this bug: a group config sends dead letters to a topic that does not allow them.
 
-    The broker writes as itself, so these checks are the only access control.
+    The broker writes as itself, so these checks are the only access control. Kafka drops the dead letter.
     """
     target = Topic.create(group.brokers, 1, topic_name(name), configs)
-    reject_and_await_archiving(group.start({DLQ_NAME: target.name}))
+    reject_and_await(group.start({DLQ_NAME: target.name}), ARCHIVED if is_kafka else ARCHIVING)
     assert target.read() == {}
 
 
 def test_missing_topic_is_created_with_the_opt_in(group: ShareGroup, brokers: Brokers) -> None:
     name = topic_name("dlq.created")
-    reject_and_await_archiving(group.start({DLQ_NAME: name}))
+    reject_and_await(group.start({DLQ_NAME: name}), ARCHIVED)
     await_letters(Topic(brokers, name), [1])
     assert DLQ_OPT_IN.items() <= brokers.configs(TOPIC_RESOURCE, name).items()
 
 
-def test_missing_topic_without_the_prefix_is_not_created(group: ShareGroup, brokers: Brokers) -> None:
+def test_missing_topic_without_the_prefix_is_not_created(group: ShareGroup, brokers: Brokers, is_kafka: bool) -> None:
     """Detects this bug: a group config sends dead letters to a topic that does not allow them."""
     name = topic_name("unprefixed")
-    reject_and_await_archiving(group.start({DLQ_NAME: name}))
+    reject_and_await(group.start({DLQ_NAME: name}), ARCHIVED if is_kafka else ARCHIVING)
     assert brokers.metadata(name)["Topics"][0]["ErrorCode"] == Error.UNKNOWN_TOPIC_OR_PARTITION
 
 

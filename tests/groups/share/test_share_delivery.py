@@ -365,3 +365,17 @@ def test_poison_record_is_archived_without_its_neighbours(group: ShareGroup, top
     assert failed_sizes[:3] == [16, 16, 16] and failed_sizes[3] <= 8 and failed_sizes[4:] == [1]
     assert session.available() == {}
     assert group.lag() == 0
+
+
+@pytest.mark.chronik_only
+def test_released_record_waits_for_the_retry_backoff_while_others_are_delivered(
+    group: ShareGroup, topic: Topic
+) -> None:
+    topic.produce(1)
+    session = group.start({"share.retry.backoff.ms": 600_000}).session()
+    assert session.acquire() == {0: 1}
+    assert session.acknowledge((0, 0, RELEASE)) == Error.NONE
+    assert session.available() == {}
+    session.park()
+    group.configure({"share.retry.backoff.max.ms": 100})
+    assert session.wake_up() == {0: 2}

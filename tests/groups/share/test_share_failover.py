@@ -24,6 +24,7 @@ from share_group import (
     ARCHIVED,
     ARCHIVING,
     DLQ_NAME,
+    DLQ_OPT_IN,
     RESET,
     ShareGroup,
     dead_offsets,
@@ -153,14 +154,34 @@ def test_leader_change_ends_a_parked_fetch(group: ShareGroup, topic: Topic, node
     assert (session.receive_fetch().error or session.fetch().error) == Error.NOT_LEADER_OR_FOLLOWER
 
 
-def test_missing_dead_letter_topic_is_not_created_by_default(group: ShareGroup, topic: Topic, nodes: Brokers) -> None:
+def test_missing_dead_letter_topic_is_not_created_by_default(
+    group: ShareGroup, topic: Topic, nodes: Brokers, is_kafka: bool
+) -> None:
     name = topic_name("dlq.missing")
     topic.produce(2)
     session = group.start({DLQ_NAME: name}).session()
     assert session.acquire() == deliveries(0, 1)
     assert session.acknowledge((1, 1, REJECT)) == Error.NONE
-    await_value("the stored state", lambda: group.stored(1), ARCHIVED)
+    await_value("the stored state", lambda: group.stored(1), ARCHIVED if is_kafka else ARCHIVING)
     assert error_code(nodes.metadata(name)) == Error.UNKNOWN_TOPIC_OR_PARTITION
+    if not is_kafka:
+        dlq = Topic.create(nodes, 1, name, DLQ_OPT_IN)
+        await_value("dead letters", lambda: set(dead_offsets(dlq)), {1})
+
+
+@pytest.mark.chronik_only
+def test_dead_letters_are_adapted_to_a_strict_topic_on_another_node(
+    group: ShareGroup, topic: Topic, nodes: Brokers
+) -> None:
+    configs = {"cleanup.policy": "compact", "max.message.bytes": "1000", "message.timestamp.before.max.ms": "0"}
+    dlq = Topic.create(nodes, 1, topic_name("dlq.strict"), DLQ_OPT_IN | configs)
+    if dlq.leader() is topic.leader():
+        move_leader(dlq, other_node(nodes, topic.leader()))
+    topic.produce(20)
+    session = group.start({DLQ_NAME: dlq.name}).session()
+    assert session.acquire_through(19) == deliveries(0, 19)
+    assert session.acknowledge((0, 19, REJECT)) == Error.NONE
+    await_value("dead letters", lambda: set(dead_offsets(dlq)), set(range(20)))
 
 
 @pytest.mark.default(failure="share-groups")

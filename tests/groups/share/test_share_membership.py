@@ -161,10 +161,12 @@ def test_added_partitions_are_initialized_and_the_others_keep_their_state(group:
     assert group.join("a") == Error.NONE
     assert session.acquire() == deliveries(0, 1)
     assert session.acknowledge((0, 0, ACCEPT)) == Error.NONE
+    # The reset policy does not apply to added partitions.
+    group.configure({RESET: "latest"})
     topic.grow(3)
-    topic.produce(3, partition=2)
+    topic.produce(100, partition=2)
     group.await_assignment("a", [0, 1, 2])
-    assert group.session("b", [2]).acquire() == deliveries(0, 2)
+    assert group.session("b", [2]).acquire_through(99) == deliveries(0, 99)
     assert group.lag() == 1
     assert session.acknowledge((1, 1, ACCEPT)) == Error.NONE
 

@@ -67,6 +67,7 @@ def test_gauges_follow_the_members_and_records_of_a_group(group: ShareGroup, top
 def test_counters_count_records(group: ShareGroup, topic: Topic, nodes: Brokers) -> None:
     series = {kind: ("acknowledgements_total", {"type": kind}) for kind in ("accept", "release", "reject", "renew")}
     series |= {result: ("dead_letters_total", {"result": result}) for result in ("written", "failed")}
+    series["waiting"] = ("waiting_dead_letters", {})
     series["timeouts"] = ("lock_timeouts_total", {})
 
     def totals() -> dict[str, float]:
@@ -90,4 +91,6 @@ def test_counters_count_records(group: ShareGroup, topic: Topic, nodes: Brokers)
     group.configure({LOCK_DURATION: SHORT_LOCK_MS})
     assert session.acknowledge((7, 7, REJECT), (8, 9, RELEASE)) == Error.NONE
     assert session.acquire() == deliveries(8, 9, 2)
+    await_increase(accept=4, reject=4, release=2, renew=1, written=3, waiting=1, timeouts=2)
+    group.configure({DLQ_NAME: ""})
     await_increase(accept=4, reject=4, release=2, renew=1, written=3, failed=1, timeouts=2)

@@ -1,22 +1,27 @@
 //! Share groups on one broker: what the external suite cannot provoke or observe.
 
+mod backoff;
+mod dead_letters;
+mod responses;
+
 use std::path::Path;
 
-use chronik_metadata::SetFormatVersion;
+use chronik_metadata::{ConfigResource, SetConfig, SetFormatVersion, SetPartitionLeader};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use chronik_protocol::messages::{self as m, ShareFetchRequest, ShareFetchResponse};
 use chronik_protocol::records::{BatchIter, BatchOptions};
 use chronik_share::{SharePartitionId, ShareState, StateRequest};
-use chronik_types::{ErrorCode, TopicId};
+use chronik_types::{ErrorCode, PartitionIndex, TopicId};
 
 use super::authorization::change;
-use super::{Fixture, LOG_DIR, code, connection, take_response};
+use super::{Fixture, LOG_DIR, NODE, code, connection, take_response};
 use crate::config::BrokerConfig;
 use crate::share_state::messages::StateMessage;
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
+pub(super) const REJECT: i8 = 3;
 
 fn partition_id(topic_id: TopicId) -> SharePartitionId {
     SharePartitionId { group: "g".into(), topic_id, index: 0 }
@@ -87,9 +92,29 @@ pub(super) fn call_offset_apis(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
 /// A broker on which the group `g` starts at offset 0 of `t`, which has `batch_count` batches of two records.
 fn broker_with(config: BrokerConfig, batch_count: usize) -> (Fixture, TopicId) {
     let fixture = Fixture::with_config(config);
-    change(&fixture, vec![SetFormatVersion::new(6).into()]);
+    change(&fixture, vec![SetFormatVersion::new(9).into()]);
     let topic_id = add_topic(&fixture, "t", batch_count);
     (fixture, topic_id)
+}
+
+/// Sets a config of the group `g`.
+pub(super) fn configure(fixture: &Fixture, name: &str, value: &str) {
+    change(
+        fixture,
+        vec![SetConfig::new(&ConfigResource::Group("g".into()), name, Some(value.to_owned())).into()],
+    );
+}
+
+/// Advances the clock in steps, so that timers can arm further ones.
+fn pass(fixture: &Fixture, ms: u64) {
+    (0..ms / 250).for_each(|_| fixture.advance(250));
+}
+
+/// Makes this broker the leader of a topic's partition in a new epoch.
+fn reelect(fixture: &Fixture, topic_id: TopicId) {
+    for leader in [None, Some(NODE)] {
+        change(fixture, vec![SetPartitionLeader::new(topic_id, PartitionIndex(0), leader).into()]);
+    }
 }
 
 fn add_topic(fixture: &Fixture, name: &str, batch_count: usize) -> TopicId {
@@ -103,7 +128,7 @@ fn add_topic(fixture: &Fixture, name: &str, batch_count: usize) -> TopicId {
 }
 
 /// Changes the state of a topic's partition, as the group coordinator would.
-fn change_state(fixture: &Fixture, topic_id: TopicId, request: StateRequest) {
+pub(super) fn change_state(fixture: &Fixture, topic_id: TopicId, request: StateRequest) {
     let (sender, results) = std::sync::mpsc::channel();
     let now = fixture.broker.cluster.clock.now();
     fixture
@@ -114,7 +139,12 @@ fn change_state(fixture: &Fixture, topic_id: TopicId, request: StateRequest) {
     results.try_recv().unwrap().unwrap();
 }
 
-fn fetch(topic_id: TopicId, member: &str, epoch: i32, acknowledged: &[(i64, i64, i8)]) -> ShareFetchRequest {
+pub(super) fn fetch(
+    topic_id: TopicId,
+    member: &str,
+    epoch: i32,
+    acknowledged: &[(i64, i64, i8)],
+) -> ShareFetchRequest {
     let batch = |&(first_offset, last_offset, kind)| AcknowledgementBatch {
         first_offset,
         last_offset,
@@ -128,6 +158,7 @@ fn fetch(topic_id: TopicId, member: &str, epoch: i32, acknowledged: &[(i64, i64,
         group_id: Some("g".to_owned()),
         member_id: Some(member.to_owned()),
         share_session_epoch: epoch,
+        min_bytes: 1,
         max_records: 10_000,
         topics: vec![FetchTopic { topic_id, partitions: vec![partition] }],
         ..Default::default()
@@ -135,7 +166,7 @@ fn fetch(topic_id: TopicId, member: &str, epoch: i32, acknowledged: &[(i64, i64,
 }
 
 /// The acquired ranges, and the first offsets of the batches in the response.
-fn delivered(response: &ShareFetchResponse) -> (Vec<(i64, i64)>, Vec<i64>) {
+pub(super) fn delivered(response: &ShareFetchResponse) -> (Vec<(i64, i64)>, Vec<i64>) {
     let Some(partition) = response.responses.first().map(|topic| &topic.partitions[0]) else {
         return Default::default();
     };

@@ -4,11 +4,15 @@ use chronik_disk::Crash;
 use chronik_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use chronik_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use chronik_protocol::messages::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ShareFetchRequest,
+};
 use chronik_protocol::records::BatchOptions;
+use chronik_share::StateRequest;
 use chronik_types::ErrorCode;
 
-use super::{EVICTION_MS, Setup, TIERED, TOPIC, code};
+use super::{EVICTION_MS, Setup, TIERED, TOPIC, code, take_response};
+use crate::tests::shares::{REJECT, change_state, configure, delivered, fetch};
 
 /// Offsets 0 to 2 are evicted, and 3 and 4 are local.
 fn in_both_tiers() -> Setup {
@@ -31,6 +35,27 @@ fn consumer_reads_across_both_tiers_also_after_a_crash() {
     let setup = Setup { fixture: setup.fixture.crash(Crash::Process).start(), bucket: setup.bucket };
     assert_eq!(setup.list_offset(-2), Ok((0, 0)));
     assert_eq!(setup.consume(1), [1, 2, 3, 4]);
+}
+
+#[test]
+fn share_fetches_and_dead_letters_read_both_tiers() {
+    let setup = in_both_tiers();
+    let (fixture, topic_id) = (&setup.fixture, setup.fixture.image().topic(TOPIC).unwrap().id);
+    fixture.create_topic("dlq.a", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    configure(fixture, "errors.deadletterqueue.topic.name", "dlq.a");
+    configure(fixture, "errors.deadletterqueue.copy.record.enable", "true");
+    change_state(fixture, topic_id, StateRequest::Initialize { state_epoch: 1, start_offset: 0 });
+    for (epoch, acquired) in [(0, (0, 2)), (1, (3, 4))] {
+        let request =
+            ShareFetchRequest { min_bytes: 0, max_wait_ms: 9_000, ..fetch(topic_id, "a", epoch, &[]) };
+        let pending = fixture.send(2, &request);
+        setup.await_reply(&pending);
+        assert_eq!(delivered(&take_response(&pending, 2)).0, [acquired]);
+    }
+    delivered(&fixture.call(2, &fetch(topic_id, "a", 2, &[(0, 4, REJECT)])));
+    setup.pass(2_000);
+    let stats = fixture.broker.shares.stats();
+    assert_eq!((stats.written_dead_letters, stats.truncated_dead_letters), (5, 0));
 }
 
 #[test]
