@@ -183,8 +183,11 @@ fn a_produce_does_not_recreate_a_recently_deleted_topic() {
     delete(&fixture, "shared");
     assert_eq!(produced(&fixture), ErrorCode::UnknownTopicOrPartition);
     assert!(fixture.image().topic("shared").is_none());
-    // A `Metadata` request still creates the topic.
-    assert_eq!(metadata(&fixture, Some(&["shared"]), true), [("shared".to_owned(), ErrorCode::None)]);
+    // A `Metadata` request still creates the topic, although it reports the deletion.
+    assert_eq!(
+        metadata(&fixture, Some(&["shared"]), true),
+        [("shared".to_owned(), ErrorCode::UnknownTopicOrPartition)]
+    );
     let again = fixture.image().topic("shared").expect("the topic is created").id;
     assert_ne!(again, before.topic("shared").expect("the topic existed").id);
     delete(&fixture, "shared");
