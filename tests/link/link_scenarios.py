@@ -46,7 +46,7 @@ def topics_partitions_and_configs_follow(link: Link, topic: str) -> None:
     source.append(topic, wire.batch(bytes(2_000_000)).encode())
     link.mirror("--topics", f"{topic}.*")
     expect("configs", {name: destination.configs(topic)[name] for name in configs}, configs)
-    expect("the topic id", destination.topic_id(topic), source.topic_id(topic))
+    assert destination.topic_id(topic) != source.topic_id(topic), "a mirror has a topic id of its own"
     expect("the local replication factor", {len(it["ReplicaNodes"]) for it in destination.partitions(topic)}, {3})
 
     source.fill(later, 3)

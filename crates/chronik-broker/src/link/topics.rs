@@ -11,7 +11,6 @@ use chronik_metadata::{
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use chronik_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use chronik_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use chronik_types::TopicId;
 
 use super::copy::mismatch;
 use super::source::{SourceTopic, View, describe_error};
@@ -192,10 +191,8 @@ impl Links {
             replication_factor: config.default_replication_factor,
             values,
         };
-        let is_id_free = source.id != TopicId::ZERO
-            && image.topic_by_id(source.id).is_none()
-            && !image.was_mirror_id(source.id);
-        let new_id = || if is_id_free { source.id } else { self.cluster.random.uuid() };
+        // Never the source's id: after a failback, that of a deleted topic whose objects and logs may remain (META-5).
+        let new_id = || self.cluster.random.uuid();
         let mut planned = plan_topic(image, placer, &wanted, &defaults, new_id)
             .map_err(|error| format!("cannot be created here: {}", error.message))?;
         let mirror = MirrorImage {
