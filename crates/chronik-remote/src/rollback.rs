@@ -82,6 +82,7 @@ pub fn adopt_heads(checkpoint: &MetadataImage, image: &MetadataImage) -> Vec<Vec
 /// Lists the topics that have a prefix in the bucket, but are not in the image.
 pub async fn unknown_topics(store: &Store, image: &MetadataImage) -> Result<BTreeSet<TopicId>, RemoteError> {
     let mut ids = list_topics(store).await?;
-    ids.retain(|id| image.topic_by_id(*id).is_none());
+    let known = image.stored_topic_ids();
+    ids.retain(|id| !known.contains(id));
     Ok(ids)
 }

@@ -3,12 +3,15 @@
 //! A command that is outdated has no effect and is not an error, so that one batch can serve many partitions. The
 //! proposer reads the outcome from the image.
 
+use std::collections::BTreeSet;
+
 use chronik_types::{LeaderEpoch, PartitionIndex, TopicId};
 use prost::Message;
 
-use super::{Record, join, split};
+use super::{Record, TopicIdMessage, join, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
+use crate::image::MetadataImage;
 
 /// The maximum number of leader epochs in a head. Older ones are dropped, and then seem to end where the first kept one
 /// starts.
@@ -115,6 +118,9 @@ impl RemoteContents {
 /// What the bucket holds of one partition. It is final: a replica that disagrees adopts it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RemoteHead {
+    /// For an undeleted topic, the deleted one under whose prefix all its objects are.
+    #[prost(message, optional, tag = "20")]
+    pub storage_topic_id: Option<TopicIdMessage>,
     /// The generation of the last change of `version`.
     #[prost(uint64, tag = "1")]
     pub generation: u64,
@@ -140,6 +146,11 @@ pub struct RemoteHead {
 }
 
 impl RemoteHead {
+    /// The partition in the keys of the objects, if this is the head of `key`.
+    pub fn storage_key(&self, key: PartitionKey) -> PartitionKey {
+        PartitionKey { topic_id: self.storage_topic_id.map_or(key.topic_id, TopicIdMessage::get), ..key }
+    }
+
     /// The offset from which the next upload continues.
     pub fn end_offset(&self) -> i64 {
         self.contents.as_ref().map_or(self.start_offset, |contents| contents.end_offset)
@@ -151,6 +162,14 @@ impl RemoteHead {
         if self.contents.is_none() {
             (self.cleared_version, self.checkpointed_end_offset) = (self.version, 0);
         }
+    }
+}
+
+impl MetadataImage {
+    /// The ids of the prefixes that may have objects of the existing topics.
+    pub fn stored_topic_ids(&self) -> BTreeSet<TopicId> {
+        let inherited = self.remote_heads().filter_map(|(_, head)| head.storage_topic_id);
+        self.topics().map(|topic| topic.id).chain(inherited.map(TopicIdMessage::get)).collect()
     }
 }
 

@@ -77,6 +77,7 @@ impl Reader {
         let Some(contents) = head.contents.as_ref().filter(|_| !search.offsets.is_empty()) else {
             return Ok(None);
         };
+        let partition = head.storage_key(partition);
         let manifest = self.manifest(partition, &contents.manifest).await?;
         for page in &manifest.pages {
             search.add_span(page.span, || Candidate::Page(page.name.clone()));

@@ -106,6 +106,7 @@ impl Reader {
         request: RemoteRequest,
         waker: &Waker,
     ) -> Poll<Result<Option<RemoteRead>, RemoteError>> {
+        let partition = head.storage_key(partition);
         self.update(|state| {
             let result = state.read(partition, head, request, waker);
             if let Poll::Ready(Ok(Some(read))) = &result {
