@@ -308,6 +308,12 @@ impl Draft<'_> {
         &mut self.next.sections.links
     }
 
+    /// Records that an undeleted topic has a source's records. It replaces the mirror of a deleted topic of that name.
+    pub(super) fn put_mirror_without_link(&mut self, mut mirror: MirrorImage) {
+        mirror.version = self.next.mirror_named(&mirror.topic).map_or(0, |old| old.version).saturating_add(1);
+        self.links_mut().mirrors.insert_mut(mirror.topic.clone(), Arc::new(mirror));
+    }
+
     /// Updates the mirror of a deleted topic, if it has one.
     pub(super) fn forget_mirror_without_link(&mut self, topic: &str) {
         if let Some(is_unlinked) = self.next.mirror_named(topic).map(|mirror| mirror.link.is_empty()) {

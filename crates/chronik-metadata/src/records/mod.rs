@@ -10,6 +10,8 @@ mod broker;
 mod cluster;
 mod config;
 mod credential;
+mod deleted_topic;
+mod deletion;
 mod feature;
 mod link;
 mod member;
@@ -35,6 +37,13 @@ pub use broker::{
 pub use cluster::{SetClusterId, SetFormatVersion, cluster_identity, reported_cluster_id};
 pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig, group_config_format, group_weight};
 pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};
+pub use deleted_topic::{
+    DeletedPartition, DeletedTopic, ExpireDeletedTopic, NoteGroupsRestored, RestoreDeletedTopic,
+    UndeleteTopic,
+};
+pub use deletion::{
+    BeginDeletion, DELETION_FORMAT, FinishDeletion, SaveForUndelete, SavedGroup, SavedOffset, SealedLog,
+};
 pub use feature::{
     GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature,
 };
@@ -202,6 +211,13 @@ records! {
     format 9 {
         44 AddCheckpointWriter,
         45 ReportBucket,
+        55 BeginDeletion,
+        56 SaveForUndelete,
+        57 FinishDeletion,
+        58 UndeleteTopic,
+        59 NoteGroupsRestored,
+        60 ExpireDeletedTopic,
+        61 RestoreDeletedTopic,
     }
 }
 
@@ -243,6 +259,8 @@ sections! {
     remote: remote::Remote,
     links: link::Links,
     remote_trust: remote_trust::RemoteTrust,
+    deletions: deletion::Deletions,
+    deleted_topics: deleted_topic::DeletedTopics,
 }
 
 macro_rules! topic_id_field {

@@ -104,6 +104,7 @@ impl Record for SetRemoteState {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         if draft.next.remote_generation() == self.expected_generation {
             if self.state.is_none() {
+                draft.next.sections.deleted_topics.forget_objects();
                 draft.touched.heads.extend(draft.next.remote_heads().map(|(key, _)| key));
                 draft.next.sections.remote.heads = RedBlackTreeMapSync::new_sync();
             }
