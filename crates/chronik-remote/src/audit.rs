@@ -42,6 +42,7 @@ impl Audit {
     /// Reads a head's manifest and pages, and compares them with a listing. Fails only if the bucket does.
     pub async fn run(store: &Store, key: PartitionKey, head: &RemoteHead) -> Result<Self, RemoteError> {
         let Some(contents) = &head.contents else { return Ok(Self::default()) };
+        let key = head.storage_key(key);
         let prefix = partition_prefix(key);
         let listed = store.list(&prefix).await?.into_iter();
         let listed = listed.filter_map(|it| Some((it.key.strip_prefix(&prefix)?.to_owned(), it.size_bytes)));
@@ -101,6 +102,7 @@ impl Audit {
         let is_decided =
             offset < head.start_offset || self.lost.iter().any(|it| it.offsets.contains(&offset));
         let Some(entry) = self.found.get(position).filter(|_| !is_decided) else { return Ok(()) };
+        let key = head.storage_key(key);
         let verify = |key: &str, bytes: &[u8]| entry.verify(key, bytes);
         if unless_lost(read_checked(store, &object_key(key, &entry.name), None, verify).await)?.is_none() {
             self.lost.push(lost_data(self.found.remove(position), head.start_offset));
@@ -129,6 +131,7 @@ pub async fn first_lost_offset(
     let Some(contents) = head.contents.as_ref().filter(|it| offsets.end <= it.end_offset) else {
         return Ok(Some(offsets.start));
     };
+    let key = head.storage_key(key);
     let Some(manifest) = unless_lost(read_manifest(store, key, &contents.manifest).await)? else {
         return Ok(Some(offsets.start));
     };

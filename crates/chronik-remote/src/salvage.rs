@@ -32,6 +32,7 @@ impl Audit {
         index: Lost,
         now_ms: i64,
     ) -> Result<Vec<ObjectEntry>, RemoteError> {
+        let key = head.storage_key(key);
         self.lost.retain(|it| *it != index);
         let (start, mut end, mut salvaged) = (index.offsets.start, index.offsets.end, Vec::new());
         let gap = |offsets: Range<i64>| (!offsets.is_empty()).then(|| Lost { offsets, ..index.clone() });

@@ -34,6 +34,7 @@ pub(super) async fn clean(
     head: &RemoteHead,
     cleaned: Option<&RemoteHead>,
 ) -> Result<Report, RemoteError> {
+    let key = head.storage_key(key);
     let mut referenced = BTreeSet::new();
     if let Some(contents) = &head.contents {
         let manifest = read_manifest(store, key, &contents.manifest).await?;

@@ -1,7 +1,9 @@
 //! Deletes the objects of deleted topics.
 //!
-//! A topic's prefix is garbage if its id is in no retained checkpoint, nor in an image that was current after the prefix
-//! was listed. An id never returns within a generation.
+//! A topic's prefix is garbage if no topic of a retained checkpoint uses it, and an image that was current after the
+//! prefix was listed neither uses it nor can undelete its topic. Nothing can use it again then (META-5).
+//!
+//! The prefixes are listed only if the oldest retained checkpoint has changed, or a deletion is due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,9 +19,10 @@ use crate::keys::{commit_of, list_topics, split_key, topic_prefix};
 
 #[derive(Default)]
 pub(super) struct DeletedTopics {
-    /// For each deleted topic with a prefix, a position from which on no checkpoint has it.
+    /// For each prefix of a deleted topic, a position from which on no checkpoint has a topic that uses it.
     absent_from: BTreeMap<TopicId, CheckpointId>,
-    has_listed: bool,
+    /// The oldest retained checkpoint when the prefixes were last listed.
+    listed_at: Option<CheckpointId>,
 }
 
 impl DeletedTopics {
@@ -30,24 +33,28 @@ impl DeletedTopics {
         image: &MetadataImage,
         barrier: impl Future<Output = Option<Arc<MetadataImage>>>,
     ) -> Result<Report, RemoteError> {
-        let mut report = Report::default();
-        let mut found = list_topics(store).await?;
-        self.absent_from.retain(|id, _| found.contains(id));
-        found.retain(|id| is_deleted(image, *id) && !self.absent_from.contains_key(id));
-        if !found.is_empty() {
-            let Some(current) = barrier.await else { return Ok(report) };
-            found.retain(|id| is_deleted(&current, *id));
-            let mut absent_from = found.iter().map(|id| (*id, CheckpointId::of(&current))).collect();
-            if !self.has_listed {
-                // These were deleted at unknown times. Without this search, frequent restarts would keep them for ever.
-                search_checkpoints(store, retained, found, &mut absent_from).await?;
-            }
-            self.absent_from.append(&mut absent_from);
+        let (mut report, oldest) = (Report::default(), retained.first().copied());
+        if self.due(image, oldest).is_empty() && self.listed_at == oldest {
+            return Ok(report);
         }
-        self.has_listed = true;
-        let mut due = self.absent_from.clone();
-        due.retain(|_, position| Some(&*position) <= retained.first());
-        for id in due.into_keys() {
+        let mut found = list_topics(store).await?;
+        retain_unused(&mut found, image);
+        if found.is_empty() {
+            (self.absent_from, self.listed_at) = (BTreeMap::new(), oldest);
+            return Ok(report);
+        }
+        let Some(current) = barrier.await else { return Ok(report) };
+        retain_unused(&mut found, &current);
+        self.absent_from.retain(|id, _| found.contains(id));
+        found.retain(|id| !self.absent_from.contains_key(id));
+        let mut absent_from = found.iter().map(|id| (*id, CheckpointId::of(&current))).collect();
+        if self.listed_at.is_none() && !found.is_empty() {
+            // These were deleted at unknown times. Without this search, frequent restarts would keep them for ever.
+            search_checkpoints(store, retained, found, &mut absent_from).await?;
+        }
+        self.absent_from.append(&mut absent_from);
+        self.listed_at = oldest;
+        for id in self.due(&current, oldest) {
             let result = delete_topic(store, id).await;
             if result.is_ok() {
                 self.absent_from.remove(&id);
@@ -56,10 +63,29 @@ impl DeletedTopics {
         }
         Ok(report)
     }
+
+    /// Notes the deletions that an image knows, and returns the prefixes that neither an undeletion nor a checkpoint
+    /// needs any longer. An undeleted topic may still use them.
+    fn due(&mut self, image: &MetadataImage, oldest: Option<CheckpointId>) -> Vec<TopicId> {
+        let mut unexpired = BTreeSet::new();
+        for deleted in image.deleted_topics() {
+            let position = CheckpointId { generation: deleted.generation, index: deleted.index };
+            for id in deleted.stored_topic_ids() {
+                unexpired.insert(id);
+                if deleted.undeleted_as.is_none() {
+                    self.absent_from.insert(id, position);
+                }
+            }
+        }
+        let due = self.absent_from.iter().filter(|(id, at)| Some(**at) <= oldest && !unexpired.contains(id));
+        due.map(|(id, _)| *id).collect()
+    }
 }
 
-fn is_deleted(image: &MetadataImage, id: TopicId) -> bool {
-    image.topic_by_id(id).is_none() && image.remote_state().is_some_and(|state| !state.keeps(id))
+/// Removes the prefixes of existing topics, and those that are left to the operator.
+fn retain_unused(prefixes: &mut BTreeSet<TopicId>, image: &MetadataImage) {
+    let used = image.stored_topic_ids();
+    prefixes.retain(|id| !used.contains(id) && image.remote_state().is_some_and(|state| !state.keeps(*id)));
 }
 
 /// Moves the positions back through the retained checkpoints, until one has the topic or is unreadable.
@@ -79,7 +105,7 @@ async fn search_checkpoints(
             Err(error) if error.is_unusable() => break,
             result => result?,
         };
-        absent.retain(|topic| checkpoint.image.topic_by_id(*topic).is_none());
+        absent = &absent - &checkpoint.image.stored_topic_ids();
         absent_from.extend(absent.iter().map(|topic| (*topic, id)));
     }
     Ok(())

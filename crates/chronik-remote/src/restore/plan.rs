@@ -81,6 +81,8 @@ pub fn settings_batches(source: &Source, image: &MetadataImage) -> Vec<Vec<Comma
             );
         }
     }
+    let deleted_topics = old.deleted_topics_to_restore().map(Command::from);
+    commands.extend(deleted_topics.filter(|command| command.format_version() <= image.format_version()));
     commands.extend(old.acls().iter().map(|acl| AddAcl::new(&acl).into()));
     for (user, mechanism, credential) in old.scram_credentials() {
         commands.push(SetScramCredential::new(user, mechanism, credential).into());

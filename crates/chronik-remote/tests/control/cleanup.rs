@@ -125,6 +125,22 @@ fn garbage_is_deleted_although_the_controller_changes_before_every_pass() {
 }
 
 #[test]
+fn deleted_topic_keeps_its_objects_until_it_expires_and_idle_passes_list_no_topics() {
+    use chronik_metadata::{BeginDeletion, ExpireDeletedTopic, FinishDeletion};
+    let (mut controller, topic_id) = (Controller::new(), ORDERS.topic_id.into());
+    let finish = FinishDeletion { topic_id, ..FinishDeletion::default() };
+    controller.cluster.apply(vec![BeginDeletion { topic_id }.into(), finish.into()]);
+    controller.settle();
+    controller.cluster.bucket.requests.lock().clear();
+    controller.pass().unwrap();
+    assert!(!controller.cluster.bucket.requests.lock().iter().any(|request| request.contains(DATA)));
+    assert_eq!(controller.cluster.bucket.keys(DATA).len(), 2);
+    controller.cluster.apply(vec![ExpireDeletedTopic { deleted_id: topic_id }.into()]);
+    controller.pass().unwrap();
+    assert_eq!(controller.cluster.bucket.keys(DATA), BTreeSet::new());
+}
+
+#[test]
 fn topic_that_only_the_barrier_shows_keeps_its_objects() {
     let mut controller = Controller::new();
     let stale = controller.cluster.image();
