@@ -246,6 +246,17 @@ impl ShareCoordinator {
         self.states.iter().map(|(id, (stored, _))| (id.clone(), stored.state.summary())).collect()
     }
 
+    /// The start offsets of the share partitions of some topics. `None` if they are not loaded.
+    pub fn start_offsets(
+        &self,
+        is_wanted: &dyn Fn(&SharePartitionId) -> bool,
+    ) -> Option<Vec<(SharePartitionId, i64)>> {
+        self.phase.check_serving().ok()?;
+        let wanted =
+            self.states.iter().filter(|(id, (stored, _))| 0 <= stored.state.start_offset && is_wanted(id));
+        Some(wanted.map(|(id, (stored, _))| (id.clone(), stored.state.start_offset)).collect())
+    }
+
     fn env<'a>(&'a mut self, now: Now, fx: &'a mut Effects<StateResult>) -> Env<'a, Self> {
         Env { now, config: &self.config, timers: &mut self.timers, writes: &mut self.writes, fx }
     }

@@ -20,6 +20,7 @@ mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
+mod undeletion;
 
 pub use offset_copy::CopiedOffset;
 pub use offset_fetch::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};
