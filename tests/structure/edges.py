@@ -29,7 +29,7 @@ BROKER = [
     ["remote"],
     ["partition_reader", "share_state"],
     ["groups", "quotas"],
-    ["transactions"],
+    ["deletion", "transactions"],
     ["controller"],
     ["link", "remote_control", "shares"],
 ]

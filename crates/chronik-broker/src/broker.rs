@@ -16,6 +16,7 @@ use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Loggers, ValuesListener};
 use crate::connection::Connection;
 use crate::controller::{BalanceStatus, Controller, RestartState};
+use crate::deletion::Deletions;
 use crate::fetch_session::FetchSessions;
 use crate::groups::Groups;
 use crate::link::Links;
@@ -76,6 +77,8 @@ pub struct Broker {
     pub share_states: Arc<ShareStates>,
     /// The group coordinator.
     pub groups: Arc<Groups>,
+    /// Deletes topics, and keeps what their undeletion needs.
+    pub(crate) deletions: Arc<Deletions>,
     /// The transaction coordinator.
     pub transactions: Arc<Transactions>,
     /// Proposes metadata changes, as the cluster's controller and for this broker itself.
@@ -137,6 +140,7 @@ impl Broker {
             }
         }));
         Arc::new(Self {
+            deletions: Deletions::new(&partitions, &remote, &groups, &share_states),
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
             remote_control: RemoteControl::new(&partitions, &remote),
             links: Links::new(&partitions, &groups, &share_states, &controller, &requests),
@@ -279,6 +283,7 @@ impl Broker {
             self.remote.apply(&changes.image, delta);
             // Last, because it takes longest and no other partition waits for it.
             self.partitions.remove(delta);
+            self.deletions.apply(&changes.image, delta);
         });
         if self.partitions.has_postponed() {
             self.partitions.retry_postponed();

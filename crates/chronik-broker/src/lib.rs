@@ -20,6 +20,7 @@ mod context;
 mod controller;
 mod coordination;
 mod deleted_topics;
+mod deletion;
 mod fetch_session;
 mod first_batches;
 mod groups;

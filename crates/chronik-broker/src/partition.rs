@@ -6,6 +6,7 @@
 //! Locks are taken in this order: `changing_role`, `appending`, `replicas`, `subscribers`. No callback runs with any
 //! of them held.
 
+mod deletion;
 mod follower;
 mod follower_sync;
 mod initial_sync;

@@ -6,7 +6,9 @@ use chronik_metadata::{Command, CreateTopic, MetadataImage};
 use chronik_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
 use crate::api_error::ApiError;
-use crate::configs::{BrokerValues, TopicConfigDef, check_remote_constraints, check_topic_constraints};
+use crate::configs::{
+    BrokerValues, TopicConfigDef, check_protection_support, check_remote_constraints, check_topic_constraints,
+};
 use crate::placement::Placer;
 
 /// The maximum number of partitions that one request may add. Each needs three commands in one metadata entry.
@@ -94,6 +96,7 @@ pub fn plan_topic(
     check_name(image, &wanted.name)?;
     let configs = check_configs(&wanted.configs)?;
     check_topic_constraints(&configs, &defaults.values)
+        .and_then(|()| check_protection_support(image, &configs))
         .and_then(|()| check_remote_constraints(image, &wanted.name, &configs, &defaults.values))
         .map_err(|message| ApiError::new(ErrorCode::InvalidConfig, message))?;
     let mut wanted_count = usize::try_from(wanted.wanted_replicas).unwrap_or(0);

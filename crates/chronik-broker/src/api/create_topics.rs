@@ -23,6 +23,7 @@ use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
 use super::requester::Requester;
+use super::undelete;
 
 /// The first version that returns the partition count, replication factor and configs.
 const DETAILS_FROM: i16 = 5;
@@ -106,6 +107,8 @@ fn create(
             Err(ApiError::new(ErrorCode::InvalidRequest, message))
         } else if !may_create_all && !permissions.authorize(Operation::Create, resource) {
             Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
+        } else if let Some(deleted_id) = undelete::requested_id(topic) {
+            undelete::plan(broker, &permissions, (image, &mut placer), request, deleted_id)
         } else {
             broker.controller.plan_topic(image, &mut placer, &to_new_topic(topic))
         };
@@ -128,11 +131,14 @@ fn create(
                     }
                 };
                 let proposal = (!request.validate_only).then(|| {
+                    let origin =
+                        undelete::requested_id(topic).map(|id| format!(" from the deleted topic {id}"));
                     let created = format!(
-                        "Created topic '{}' with {} partitions and replication factor {}",
+                        "Created topic '{}' with {} partitions and replication factor {}{}",
                         topic.name,
                         planned.replicas.len(),
                         planned.replication_factor(),
+                        origin.unwrap_or_default(),
                     );
                     batches.push((planned.commands, created));
                     batches.len() - 1

@@ -1,14 +1,14 @@
 //! `DeleteTopics` (key 20, versions 1–6): deletes topics and their data.
 //!
-//! Requests identify topics by name, and from version 6 by name or id (KIP-516). Each topic is one proposal to the
-//! metadata log. The broker responds once it has applied all proposals or the request has timed out, and starts no
-//! proposal after the timeout.
+//! Requests identify topics by name, and from version 6 by name or id (KIP-516). Each topic is deleted on its own;
+//! see [`crate::deletion`]. The broker responds once all are deleted or the request has timed out, and starts no
+//! deletion after the timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::ApiError;
-use chronik_metadata::{CommandBatch, DeleteTopic, MetadataImage};
+use chronik_metadata::MetadataImage;
 use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
 use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use chronik_security::Resource as AclResource;
@@ -17,6 +17,7 @@ use chronik_types::{ErrorCode, TopicId};
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::authorization::Permissions;
 use crate::broker::Broker;
+use crate::config::check_deletable;
 use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
@@ -150,7 +151,11 @@ fn delete(
     let mutations = broker.quotas.mutations(&context);
     targets.retain(|target| {
         let count = image.topic_by_id(target.topic_id).map_or(0, |topic| topic.partition_count());
-        let rejection = mutations.take(count).err();
+        let protected = |cause| ApiError::new(ErrorCode::PolicyViolation, format!("The {cause}."));
+        let rejection = check_deletable(image, &target.name)
+            .map_err(protected)
+            .and_then(|()| mutations.take(count))
+            .err();
         responses.extend(rejection.iter().map(|rejection| DeletableTopicResult {
             name: Some(target.name.clone()),
             topic_id: target.topic_id,
@@ -162,6 +167,8 @@ fn delete(
     let deletions: Vec<(TopicId, String)> =
         targets.iter().map(|target| (target.topic_id, target.name.clone())).collect();
     let client = Requester::of(&context);
+    // Early enough for the response to arrive in time.
+    let deadline = context.now.monotonic.plus_ms(u64::try_from(timeout_ms).unwrap_or(0) * 4 / 5);
     let outcomes = Outcomes::new(
         broker,
         context,
@@ -175,13 +182,15 @@ fn delete(
     );
     for (position, (topic_id, name)) in deletions.into_iter().enumerate() {
         let (outcomes, client) = (outcomes.clone(), client.clone());
-        broker.cluster.metadata.propose(
-            CommandBatch::new(vec![DeleteTopic::new(topic_id).into()]),
+        broker.deletions.delete(
+            image,
+            topic_id,
+            deadline,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
                     tracing::info!(target: "audit::topics", "Deleted topic '{name}' for {client}");
                 }
-                let outcome = outcome.map(|_| ()).map_err(|error| ApiError::from(&error));
+                let outcome = outcome.map_err(|error| ApiError::from(&error));
                 outcomes.set(position, outcome);
             }),
         );

@@ -59,6 +59,11 @@ impl Api for DescribeConfigs {
         Some(RequiredAcl { operation: Operation::DescribeConfigs, resource: Resource::Resource });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeConfigsRequest) {
+        if let [resource] = &request.resources[..]
+            && resource.resource_type == chronik_remote::undelete::RESOURCE_TYPE
+        {
+            return super::undelete::list(broker, context, resource.resource_name.clone());
+        }
         let detail =
             Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
         let config_cost = 1 + usize::from(detail.synonyms) + usize::from(detail.documentation);

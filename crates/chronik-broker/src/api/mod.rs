@@ -83,6 +83,7 @@ mod streams_group_topology_description_update;
 mod streams_internal_topics;
 mod sync_group;
 mod txn_offset_commit;
+mod undelete;
 mod unregister_broker;
 mod update_features;
 mod write_txn_markers;

@@ -430,6 +430,9 @@ fn check(
             format!("Cannot append to internal topic {}", topic.name),
         ));
     }
+    if image.pending_deletion(topic.id).is_some() {
+        return Err(without_message(ErrorCode::UnknownTopicOrPartition));
+    }
     let partition = broker.partitions.partition_of(topic, wanted.index).map_err(without_message)?;
     partition.check_leader().map_err(without_message)?;
     if partition.is_mirror() {

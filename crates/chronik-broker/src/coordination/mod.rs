@@ -110,8 +110,13 @@ impl<C: Coordinator> Shards<C> {
     pub(crate) fn coordinating(&self, partitions: &Partitions, now: Now, key: &str) -> Arc<Shard<C>> {
         self.find(partitions, now, key).unwrap_or_else(|error| {
             tracing::debug!(topic = C::TOPIC, key, %error, "this broker is not the coordinator for the key");
-            Arc::new(Shard::not_coordinator(partitions, &self.loader))
+            self.placeholder(partitions)
         })
+    }
+
+    /// Returns a shard that fails every request with `NOT_COORDINATOR`.
+    pub(crate) fn placeholder(&self, partitions: &Partitions) -> Arc<Shard<C>> {
+        Arc::new(Shard::not_coordinator(partitions, &self.loader))
     }
 
     fn find(&self, partitions: &Partitions, now: Now, key: &str) -> Result<Arc<Shard<C>>, ErrorCode> {

@@ -11,6 +11,7 @@ mod reply;
 pub(crate) mod share_settings;
 mod share_state;
 pub(crate) mod streams;
+mod undeletion;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -167,8 +168,12 @@ impl Groups {
     }
 
     /// Returns a group's shard. If this broker is not the coordinator, returns a placeholder that fails every request
-    /// with `NOT_COORDINATOR`.
+    /// with `NOT_COORDINATOR`. So it does until the group has its offsets in an undeleted topic, so that no member resets
+    /// its position.
     pub(crate) fn shard_of(&self, now: Now, group_id: &str) -> Arc<GroupShard> {
+        if self.partitions.cluster.metadata.image().awaits_undeleted_offsets(group_id) {
+            return self.shards.placeholder(&self.partitions);
+        }
         self.shards.coordinating(&self.partitions, now, group_id)
     }
 

@@ -81,7 +81,10 @@ impl Node {
             Task::Link => self.broker.links.run(now),
             Task::Apply => self.broker.apply_metadata(),
             Task::Scrub => Some(self.broker.fetchers.scrub(now)),
-            Task::Remote => self.broker.remote_control.run(now),
+            Task::Remote => [self.broker.deletions.run(now), self.broker.remote_control.run(now)]
+                .into_iter()
+                .flatten()
+                .min(),
             Task::Sync => {
                 self.logs.flush_queue().sync_batch();
                 None

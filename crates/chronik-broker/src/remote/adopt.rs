@@ -155,9 +155,9 @@ impl Remote {
         head: &RemoteHead,
         open: Vec<ProducerSummary>,
     ) -> Result<Vec<(ProducerSummary, ControlType)>, Failure> {
-        let (key, reader) = (partition.key(), &self.access()?.reader);
+        let (key, reader) = (head.storage_key(partition.key()), &self.access()?.reader);
         let contents = head.contents.as_ref().ok_or("nothing is uploaded")?;
-        let failed = |error| self.read_failure(key, contents.end_offset - 1, error);
+        let failed = |error| self.read_failure(partition.key(), contents.end_offset - 1, error);
         let manifest = reader.manifest(key, &contents.manifest).await.map_err(failed)?;
         let last = manifest.objects.last().ok_or("the manifest has no object")?;
         let trailer = reader.trailer(key, last).await.map_err(failed)?;
@@ -177,7 +177,8 @@ impl Remote {
         let _permit = self.manifest_reads.acquire(1).await;
         let head = self.head(partition.key());
         let Some(contents) = &head.contents else { return Ok(()) };
-        let manifest = self.access()?.reader.manifest(partition.key(), &contents.manifest).await;
+        let manifest =
+            self.access()?.reader.manifest(head.storage_key(partition.key()), &contents.manifest).await;
         let manifest = manifest.inspect_err(|_| partition.request_idle_producers())?;
         self.add_idle_producers(&partition, contents, &manifest);
         Ok(())

@@ -74,10 +74,10 @@ impl Plan {
         self.missing.is_empty() || adds_objects && self.missing.iter().all(|lost| lost.entry.is_some())
     }
 
-    fn damage(&self, partition: &Partition) -> Option<Damage> {
+    fn damage(&self, partition: &Partition, head: &RemoteHead) -> Option<Damage> {
         let (first, end) = (self.missing.first()?, self.missing.last()?.offsets.end);
         let (topic, index, key) =
-            (&partition.topic, partition.index, object_key(partition.key(), &first.name));
+            (&partition.topic, partition.index, object_key(head.storage_key(partition.key()), &first.name));
         let more = match self.missing.len() - 1 {
             0 => String::new(),
             count => format!(", and {count} later ranges"),
@@ -150,7 +150,8 @@ impl Remote {
         may_skip: bool,
     ) -> Result<Option<Damage>, Failure> {
         let (key, log, store) = (partition.key(), partition.log(), &self.access()?.store);
-        let example = audit.lost.first().map(|lost| object_key(key, &lost.name)).unwrap_or_default();
+        let example =
+            audit.lost.first().map(|lost| object_key(head.storage_key(key), &lost.name)).unwrap_or_default();
         let repaired = format!(
             "Repaired the uploaded records of {}: {} objects were missing or corrupt, such as {example}; check the \
              bucket's lifecycle rules, and who may delete from it",
@@ -183,7 +184,7 @@ impl Remote {
         }
         let local_start = if has_log { log.log_start_offset().get() } else { i64::MAX };
         let plan = Plan::new(audit, salvaged, local_start, may_skip);
-        let damage = plan.damage(partition);
+        let damage = plan.damage(partition, head);
         if plan.is_improvement() {
             Upload::begin(self, partition, epoch, head)?.rewrite(head, plan).await?;
             tracing::warn!("{repaired}");
@@ -230,7 +231,7 @@ impl Upload<'_> {
     }
 
     async fn add_copy(&mut self, entry: ObjectEntry) -> Result<(), Failure> {
-        let (store, key) = (&self.remote.access()?.store, object_key(self.partition.key(), &entry.name));
+        let (store, key) = (&self.remote.access()?.store, object_key(self.storage_key, &entry.name));
         let verify =
             |key: &str, bytes: &[u8]| entry.verify(key, bytes).map(|()| Bytes::copy_from_slice(bytes));
         let (name, bytes) = (self.new_name(Kind::Data), read_checked(store, &key, None, verify).await?);

@@ -126,13 +126,17 @@ impl Remote {
         let head = self.head(key);
         let Some(contents) = &head.contents else { return Ok(()) };
         let failed = |error| self.read_failure(key, head.start_offset, error);
-        let mut rest = Manifest::clone(&*reader.manifest(key, &contents.manifest).await.map_err(failed)?);
+        let mut rest = Manifest::clone(
+            &*reader.manifest(head.storage_key(key), &contents.manifest).await.map_err(failed)?,
+        );
         let mut start_offset = head.start_offset;
         rest.remove_below(start_offset);
         let (spans, is_tiered) = loop {
             // Of the pages, only the first is read.
             let objects = match rest.pages.first() {
-                Some(first) => reader.page(key, &first.name).await.map_err(failed)?.objects.clone(),
+                Some(first) => {
+                    reader.page(head.storage_key(key), &first.name).await.map_err(failed)?.objects.clone()
+                }
                 None => std::mem::take(&mut rest.objects),
             };
             rest.pages.drain(..rest.pages.len().min(1));

@@ -132,6 +132,12 @@ impl Remote {
         self.wake_if_in_use(image);
     }
 
+    /// Has a partition visited in the next run.
+    pub(crate) fn visit_soon(&self, key: PartitionKey) {
+        self.schedule.lock().changed.insert(key);
+        self.has_news.store(true, Ordering::Release);
+    }
+
     pub(super) fn tick_ms(&self) -> u64 {
         let config = &self.cluster.config.remote;
         let shortest =
@@ -389,7 +395,8 @@ impl Visit<'_> {
             object_bytes: config.object_bytes,
             has_waited: self.tracked.is_inherited || interval_end <= now.monotonic,
             is_recent: now.monotonic < self.tracked.next_timed_upload,
-            is_flushing: 0 < self.remote.flush_count.load(Ordering::Acquire),
+            is_flushing: 0 < self.remote.flush_count.load(Ordering::Acquire)
+                || self.image.pending_deletion(self.partition.topic_id).is_some(),
         };
         let extent = backlog.due(now, &conditions).filter(|_| 0 < size_bytes);
         pending.due_since = extent.map(|_| pending.due_since.unwrap_or(now.monotonic));

@@ -37,6 +37,7 @@ const FULL_UPLOAD_AGE_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 pub(super) struct Upload<'a> {
     pub(super) remote: &'a Remote,
     pub(super) partition: &'a Partition,
+    pub(super) storage_key: PartitionKey,
     epoch: LeaderEpoch,
     generation: u64,
     version: u64,
@@ -139,7 +140,8 @@ impl Remote {
         head: &RemoteHead,
     ) -> Result<Option<Manifest>, Failure> {
         let Some(contents) = &head.contents else { return Ok(None) };
-        let manifest = self.access()?.reader.manifest(partition.key(), &contents.manifest).await;
+        let manifest =
+            self.access()?.reader.manifest(head.storage_key(partition.key()), &contents.manifest).await;
         let manifest =
             manifest.map_err(|error| self.read_failure(partition.key(), contents.end_offset - 1, error))?;
         self.add_idle_producers(partition, contents, &manifest);
@@ -177,7 +179,17 @@ impl<'a> Upload<'a> {
         let generation = remote.writable_generation(&remote.cluster.metadata.image());
         let generation = generation.ok_or("this node may not write to the bucket")?;
         let (version, manifest, next) = (head.version + 1, Manifest::default(), Offset(head.start_offset));
-        Ok(Self { remote, partition, epoch, generation, version, manifest, contents: None, next })
+        Ok(Self {
+            remote,
+            partition,
+            storage_key: head.storage_key(partition.key()),
+            epoch,
+            generation,
+            version,
+            manifest,
+            contents: None,
+            next,
+        })
     }
 
     fn key(&self) -> PartitionKey {
@@ -199,7 +211,7 @@ impl<'a> Upload<'a> {
     }
 
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
-        let (remote, key) = (self.remote, object_key(self.key(), name));
+        let (remote, key) = (self.remote, object_key(self.storage_key, name));
         while let delay_ms @ 1.. = remote.upload_pace.delay_ms(&remote.cluster, remote.now().monotonic) {
             remote.sleep_ms(delay_ms.min(remote.tick_ms())).await;
         }
@@ -311,9 +323,14 @@ impl<'a> Upload<'a> {
             contents: Some(contents),
         };
         let replaced = head.contents.as_ref().map(|old| &*old.manifest);
-        remote.access()?.reader.replace_manifest(key, None, &name, Arc::new(self.manifest.clone()));
+        remote.access()?.reader.replace_manifest(
+            self.storage_key,
+            None,
+            &name,
+            Arc::new(self.manifest.clone()),
+        );
         remote.propose(vec![commit.into()]).await?;
-        remote.access()?.reader.replace_manifest(key, replaced, &name, Arc::new(self.manifest));
+        remote.access()?.reader.replace_manifest(self.storage_key, replaced, &name, Arc::new(self.manifest));
         // If retention has changed the head first, the next attempt starts from the new one.
         let has_advanced = self.version <= remote.head(key).version;
         has_advanced

@@ -11,7 +11,7 @@ use chronik_coordinator::{
 };
 use chronik_metadata::{Delta, MetadataImage};
 use chronik_share::{SharePartitionId, ShareState, StateRequest};
-use chronik_types::Now;
+use chronik_types::{Now, PartitionIndex};
 
 use crate::coordination::{ActionRunner, Shard, Shards};
 use crate::partitions::Partitions;
@@ -86,6 +86,11 @@ impl ShareStates {
     pub fn summaries(&self) -> Vec<(SharePartitionId, ShareState)> {
         let now = self.partitions.cluster.clock.now();
         self.shards.all().iter().flat_map(|shard| shard.read(now, ShareCoordinator::summaries)).collect()
+    }
+
+    /// The shard of a partition of `__share_group_state`, if this broker leads it.
+    pub(crate) fn shard_at(&self, now: Now, index: PartitionIndex) -> Option<Arc<Shard<ShareCoordinator>>> {
+        self.shards.of_partition(&self.partitions, now, index).ok()
     }
 
     /// Passes a request to this broker's coordinator. `done` gets `NOT_COORDINATOR` if that is on another broker.

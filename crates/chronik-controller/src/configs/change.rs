@@ -301,6 +301,7 @@ impl BrokerConfigs {
         }
         let values = self.values();
         check_topic_constraints(&next, &values).map_err(invalid_config)?;
+        super::check_protection_support(image, &next).map_err(invalid_config)?;
         check_remote_constraints(image, name, &next, &values).map_err(invalid_config)?;
         if image.topic(name).is_none() {
             let message = format!("The topic '{name}' does not exist.");

@@ -13,6 +13,7 @@ mod ignored;
 mod kafka_names;
 mod loggers;
 mod offset_reset;
+mod protection;
 mod remote;
 mod remote_rules;
 mod topic;
@@ -29,6 +30,8 @@ pub use kafka_names::{
 };
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
 pub use offset_reset::OffsetReset;
+pub(crate) use protection::check_protection_support;
+pub use protection::{DELETION_PROTECTION, check_deletable};
 pub use remote::{RemoteSettings, TimeAndSize};
 pub(crate) use remote_rules::check_remote_constraints;
 pub use topic::{

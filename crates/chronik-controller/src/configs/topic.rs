@@ -141,6 +141,13 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "How long a compacted topic keeps tombstones, in milliseconds."
     ),
     def!(
+        super::DELETION_PROTECTION,
+        None,
+        "false",
+        AllowedValues::Boolean,
+        "Whether requests to delete the topic are rejected."
+    ),
+    def!(
         DEAD_LETTER_TOPIC_ENABLE,
         None,
         "false",

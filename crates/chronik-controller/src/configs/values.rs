@@ -43,6 +43,10 @@ impl BrokerValues {
     /// Whether DescribeConfigs lists a topic or broker config. Without a bucket, those that Kafka does not have are
     /// listed only if they are set, because tools copy the listed configs to other clusters.
     pub fn lists(&self, name: &str, overrides: &TopicOverrides) -> bool {
+        if name == super::DELETION_PROTECTION {
+            // Also with a bucket: a cluster in an earlier format would reject the configs that it has listed.
+            return overrides.contains_key(name);
+        }
         self.has_remote_storage
             || ![BACKUP_ENABLE, BROKER_BACKUP_ENABLE, SKIP_LOST].contains(&name)
             || overrides.contains_key(name)

@@ -6,6 +6,7 @@ mod proof;
 mod reads;
 mod request_counts;
 mod retention;
+mod undelete;
 mod uploads;
 
 use std::ops::Range;

@@ -1,0 +1,155 @@
+//! The forms of `DescribeConfigs` and `CreateTopics` that list deleted topics and undelete one.
+//! [`chronik_remote::undelete`] defines them.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use chronik_controller::{ApiError, NewTopic, Placer, PlannedTopic, is_internal_topic};
+use chronik_metadata::{DELETION_FORMAT, MetadataImage, UndeleteTopic};
+use chronik_protocol::messages::create_topics_request::CreatableTopic;
+use chronik_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
+use chronik_protocol::messages::{CreateTopicsRequest, DescribeConfigsResponse};
+use chronik_remote::undelete::{RESOURCE_TYPE, Summary, UNDELETE_CONFIG, configs};
+use chronik_security::{Operation, Resource};
+use chronik_types::{ErrorCode, TopicId};
+
+use crate::authorization::Permissions;
+use crate::broker::Broker;
+use crate::context::RequestContext;
+
+fn check_support(image: &MetadataImage) -> Result<(), ApiError> {
+    let cause = if image.remote_state().is_none() {
+        "The cluster has no remote storage, so deletions are final. Set remote.storage.url on all nodes"
+            .to_owned()
+    } else if image.format_version() < DELETION_FORMAT {
+        format!(
+            "Deletions are final until the cluster uses data format {DELETION_FORMAT}. Finish the upgrade"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::PolicyViolation, format!("{cause} to be able to undo later ones.")))
+}
+
+/// Responds with the deleted topics of a name, or with all, the latest deletion first.
+pub(super) fn list(broker: &Arc<Broker>, context: RequestContext, name: String) {
+    let broker_then = Arc::clone(broker);
+    broker.cluster.with_fresh_image(move |image| {
+        let image = image.map_err(|error| ApiError::from(&error));
+        let empty = DescribeConfigsResult { resource_type: RESOURCE_TYPE, ..Default::default() };
+        let entry = |(name, value): (&str, String)| DescribeConfigsResourceResult {
+            name: name.to_owned(),
+            value: Some(value),
+            ..Default::default()
+        };
+        let result = |summary: Summary| DescribeConfigsResult {
+            resource_name: summary.name.clone(),
+            configs: summary.into_entries().map(entry).collect(),
+            ..empty.clone()
+        };
+        let results = match image.and_then(|image| summaries(&broker_then, &context, &image, &name)) {
+            Ok(summaries) => summaries.into_iter().map(result).collect(),
+            Err(ApiError { code, message }) => {
+                vec![DescribeConfigsResult { error_code: code.code(), error_message: Some(message), ..empty }]
+            }
+        };
+        context.reply(&DescribeConfigsResponse { results, ..Default::default() });
+    });
+}
+
+fn summaries(
+    broker: &Broker,
+    context: &RequestContext,
+    image: &MetadataImage,
+    name: &str,
+) -> Result<Vec<Summary>, ApiError> {
+    let permissions = broker.access_control.permissions(context);
+    if !name.is_empty() && !permissions.authorize(Operation::Describe, Resource::topic(name)) {
+        return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, "Topic authorization failed."));
+    }
+    check_support(image)?;
+    let is_visible = |name: &str| permissions.is_visible(Operation::Describe, Resource::topic(name));
+    let named =
+        image.deleted_topics().filter(|it| (name.is_empty() || it.name == name) && is_visible(&it.name));
+    let mut found: Vec<_> = named.collect();
+    found.sort_by_key(|it| Reverse((it.generation, it.index)));
+    let summaries = found.into_iter().filter_map(|deleted| match deleted.undeleted_as {
+        None => (context.now.wall.get() < deleted.expires_at_ms).then(|| Summary::of(deleted, None)),
+        Some(id) => {
+            let topic = image.topic_by_id(id.get()).filter(|topic| is_visible(&topic.name))?;
+            Some(Summary::of(deleted, Some(topic.name.to_string())))
+        }
+    });
+    Ok(summaries.collect())
+}
+
+/// The id of the deleted topic, if the creation of a topic is an undeletion.
+pub(super) fn requested_id(topic: &CreatableTopic) -> Option<TopicId> {
+    let [config] = &topic.configs[..] else { return None };
+    TopicId::parse(config.value.as_deref().filter(|_| config.name == UNDELETE_CONFIG)?)
+}
+
+/// Whether a client that may create the topic `new` may fill it from the deleted topic `old`. Another name has other
+/// ACLs, so that takes the permissions of a copy.
+fn is_authorized(permissions: &Permissions<'_>, old: &str, new: &str) -> bool {
+    let may = |operation, name| permissions.authorize(operation, Resource::topic(name));
+    (permissions.allows(Operation::Delete, Resource::CLUSTER) || may(Operation::Delete, old))
+        && (old == new
+            || may(Operation::Read, old)
+                && may(Operation::DescribeConfigs, old)
+                && may(Operation::Write, new))
+}
+
+/// Validates and places the undeleted topic, which the client may create.
+pub(super) fn plan(
+    broker: &Broker,
+    permissions: &Permissions<'_>,
+    (image, placer): (&MetadataImage, &mut Placer),
+    request: &CreateTopicsRequest,
+    deleted_id: TopicId,
+) -> Result<PlannedTopic, ApiError> {
+    check_support(image)?;
+    let name = match &request.topics[..] {
+        [it] if (it.num_partitions, it.replication_factor, it.assignments.len()) == (-1, -1, 0) => &it.name,
+        _ => {
+            let message =
+                "A request to undelete a topic must have no other topic, and set no partitions or replicas.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        }
+    };
+    if is_internal_topic(name) {
+        return Err(ApiError::new(
+            ErrorCode::InvalidTopicException,
+            format!("'{name}' is the name of an internal topic."),
+        ));
+    }
+    let now_ms = broker.cluster.clock.now().wall.get();
+    let deleted =
+        image.deleted_topic(deleted_id).filter(|it| it.undeleted_as.is_none() && now_ms < it.expires_at_ms);
+    let Some(deleted) = deleted else {
+        let message =
+            format!("The topic with id {deleted_id} is not deleted, has expired or was undeleted already.");
+        return Err(ApiError::new(ErrorCode::UnknownTopicId, message));
+    };
+    if !is_authorized(permissions, &deleted.name, name) {
+        let message = "Undeleting a topic requires DELETE on it. Another name also requires READ and DESCRIBE_CONFIGS on \
+                       the old name, and WRITE on the new one.";
+        return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, message));
+    }
+    let wanted = NewTopic {
+        name: name.clone(),
+        partition_count: i32::try_from(deleted.partitions.len()).unwrap_or(i32::MAX),
+        replication_factor: i16::try_from(placer.clamp_factor(deleted.replication_factor))
+            .unwrap_or(i16::MAX),
+        wanted_replicas: i16::try_from(deleted.replication_factor).unwrap_or(i16::MAX),
+        assignments: Vec::new(),
+        configs: configs(deleted).map(|(name, value)| (name.clone(), Some(value.clone()))).collect(),
+    };
+    let mut planned = broker.controller.plan_topic(image, placer, &wanted)?;
+    planned
+        .commands
+        .push(UndeleteTopic { deleted_id: deleted.topic_id, topic_id: planned.topic_id.into() }.into());
+    Ok(planned)
+}

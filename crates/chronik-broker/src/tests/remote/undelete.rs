@@ -1,0 +1,346 @@
+//! The deletion and the undeletion of topics.
+
+use std::sync::Arc;
+
+use chronik_metadata::{ConfigResource, DELETION_FORMAT, SetConfig, SetFormatVersion};
+use chronik_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use chronik_protocol::messages::delete_topics_request::DeleteTopicState;
+use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use chronik_protocol::messages::{self as m, DeleteTopicsRequest, DeleteTopicsResponse};
+use chronik_protocol::records::BatchOptions;
+use chronik_remote::undelete::{RESOURCE_TYPE, Summary, UNDELETE_CONFIG};
+use chronik_remote::{Bucket, Store};
+use chronik_security::{Operation, Principal, Resource};
+use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TopicId};
+use futures_util::FutureExt as _;
+
+use super::{EVICTION_MS, Setup, TIERED, TOPIC, TestBucket, UPLOAD_INTERVAL_MS};
+use crate::config::{Authorization, BrokerConfig, DELETION_PROTECTION, RemoteConfig, SecurityConfig};
+use crate::tests::authorization::{allow, connect_as};
+use crate::tests::groups::{commit_request, committed_or_error, find_coordinator};
+use crate::tests::leadership::apply;
+use crate::tests::{Fixture, Pending, code, produce, take_response};
+
+const RETENTION_MS: u64 = 100_000;
+
+/// A node with ACLs and two partitions of [`TOPIC`], to which a super user is connected.
+fn setup_in(format: u32, configs: &[(&str, &str)]) -> Setup {
+    let bucket = Arc::<TestBucket>::default();
+    let remote = RemoteConfig {
+        store: Some(Store::new(Arc::clone(&bucket) as Arc<dyn Bucket>)),
+        task_interval_ms: 2_000,
+        upload_interval_ms: UPLOAD_INTERVAL_MS,
+        retention_check_interval_ms: 2_000,
+        checkpoint_retention_ms: RETENTION_MS,
+        ..RemoteConfig::default()
+    };
+    let (authorization, super_users) = (Authorization::Enforced, vec![Principal::user("admin")]);
+    let security = SecurityConfig { authorization, super_users, ..SecurityConfig::default() };
+    let mut config =
+        BrokerConfig { remote, security, offsets_topic_num_partitions: 1, ..BrokerConfig::default() };
+    config.shares.state_topic_num_partitions = 2;
+    let mut setup = Setup { fixture: Fixture::with_config(config), bucket };
+    connect_as(&mut setup.fixture, "admin");
+    apply(&setup.fixture, vec![SetFormatVersion::new(format).into()]);
+    setup.pass(1_000);
+    setup.fixture.create_topic(TOPIC, 2, configs);
+    setup
+}
+
+fn setup(configs: &[(&str, &str)]) -> Setup {
+    setup_in(DELETION_FORMAT, configs)
+}
+
+fn begin_deletion(setup: &Setup, timeout_ms: i32) -> Pending {
+    let topic_names = vec![TOPIC.to_owned()];
+    setup.fixture.send(5, &DeleteTopicsRequest { topic_names, timeout_ms, ..Default::default() })
+}
+
+/// Deletes the topic, which takes at most `limit_ms`.
+fn delete_within(setup: &Setup, limit_ms: u64) -> TopicId {
+    let id = setup.fixture.image().topic(TOPIC).unwrap().id;
+    let pending = begin_deletion(setup, 30_000);
+    setup.pass(limit_ms);
+    assert_eq!(take_response::<DeleteTopicsResponse>(&pending, 5).responses[0].error_code, 0);
+    assert!(setup.fixture.image().topic(TOPIC).is_none());
+    id
+}
+
+fn delete(setup: &Setup) -> TopicId {
+    delete_within(setup, 1_000)
+}
+
+fn create(fixture: &Fixture, name: &str, (config, value): (&str, &str)) -> ErrorCode {
+    let configs = vec![CreatableTopicConfig { name: config.to_owned(), value: Some(value.to_owned()) }];
+    let topic = CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: -1,
+        replication_factor: -1,
+        configs,
+        ..Default::default()
+    };
+    let request = m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1_000, validate_only: false };
+    code(fixture.call::<_, m::CreateTopicsResponse>(7, &request).topics[0].error_code)
+}
+
+fn undelete_as(setup: &Setup, id: TopicId, name: &str) -> ErrorCode {
+    create(&setup.fixture, name, (UNDELETE_CONFIG, &id.to_string()))
+}
+
+fn undelete(setup: &Setup, id: TopicId) {
+    assert_eq!(undelete_as(setup, id, TOPIC), ErrorCode::None);
+    setup.pass(2_000);
+}
+
+fn list(fixture: &Fixture) -> Result<Vec<Summary>, String> {
+    let resources = vec![DescribeConfigsResource { resource_type: RESOURCE_TYPE, ..Default::default() }];
+    let response: m::DescribeConfigsResponse =
+        fixture.call(4, &m::DescribeConfigsRequest { resources, ..Default::default() });
+    let summaries = response.results.into_iter().map(|result| {
+        Summary::parse(|name| result.configs.iter().find(|it| it.name == name)?.value.as_deref())
+            .ok_or(result.error_message.unwrap_or_default())
+    });
+    summaries.collect()
+}
+
+fn missing(setup: &Setup) -> String {
+    list(&setup.fixture).unwrap()[0].missing.join("; ")
+}
+
+fn object_count(setup: &Setup, id: TopicId) -> usize {
+    let store = Store::new(Arc::clone(&setup.bucket) as Arc<dyn Bucket>);
+    store.list(&chronik_remote::keys::topic_prefix(id)).now_or_never().unwrap().unwrap().len()
+}
+
+/// Appends records to partition 1, and commits an offset in it for the group `g`.
+fn append_and_commit(setup: &Setup, count: usize, offset: i64) {
+    find_coordinator(&setup.fixture);
+    setup.pass(250);
+    setup.fixture.append(TOPIC, 1, &vec![setup.now_ms(); count], BatchOptions::default());
+    let response: m::OffsetCommitResponse =
+        setup.fixture.call(8, &commit_request(TOPIC, "g", None, offset, ""));
+    assert_eq!(response.topics[0].partitions[0].error_code, 0);
+}
+
+#[test]
+fn topic_without_any_upload_returns_with_its_records_configs_and_start_offset() {
+    let setup = setup(&[("retention.ms", "86400001")]);
+    setup.append(5);
+    setup.fixture.partition(TOPIC, 0).log().delete_records(Offset(2)).unwrap();
+    let id = delete(&setup);
+    assert_eq!(missing(&setup), "");
+    undelete(&setup, id);
+    setup.append(1);
+    assert_eq!((setup.local_offsets(), setup.consume(2)), (2..6, vec![2, 3, 4, 5]));
+    let image = setup.fixture.image();
+    assert_ne!(image.topic(TOPIC).unwrap().id, id, "META-5");
+    assert_eq!(image.config(&ConfigResource::Topic(TOPIC.into()), "retention.ms"), Some("86400001"));
+    assert_eq!(undelete_as(&setup, id, "twice"), ErrorCode::UnknownTopicId);
+}
+
+#[test]
+fn tiered_topic_keeps_its_objects_through_undeletions_until_its_last_deletion_expires() {
+    let setup = setup(&TIERED);
+    let first_id = setup.fixture.image().topic(TOPIC).unwrap().id;
+    for round in 1..=2 {
+        setup.append(2);
+        setup.pass(EVICTION_MS);
+        setup.append(1);
+        let id = delete(&setup);
+        setup.pass(RETENTION_MS * 9 / 10);
+        undelete(&setup, id);
+        setup.pass(EVICTION_MS);
+        assert_eq!(setup.local_offsets(), 3 * round..3 * round);
+        assert_eq!(setup.consume(0), (0..3 * round).collect::<Vec<_>>());
+        assert_eq!(setup.list_offset(0).unwrap().0, 0);
+        assert_eq!(
+            i64::try_from(object_count(&setup, first_id)),
+            Ok(2 * round + 1),
+            "data, and one manifest"
+        );
+    }
+    assert!(setup.fixture.broker.remote.stats().unwrap().last_failure.is_none());
+    let id = delete(&setup);
+    setup.pass(RETENTION_MS * 13 / 10);
+    assert_eq!((object_count(&setup, first_id), object_count(&setup, id)), (0, 0));
+    assert_eq!(
+        (list(&setup.fixture), undelete_as(&setup, id, TOPIC)),
+        (Ok(vec![]), ErrorCode::UnknownTopicId)
+    );
+}
+
+#[test]
+fn groups_get_no_response_until_they_have_their_offsets_back() {
+    let setup = setup(&[]);
+    append_and_commit(&setup, 5, 3);
+    let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index: 1, start_offset: 4 }];
+    let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: TOPIC.to_owned(), partitions }];
+    setup.await_reply(
+        &setup.fixture.send(0, &m::AlterShareGroupOffsetsRequest { group_id: "s".to_owned(), topics }),
+    );
+    let offsets = || {
+        let shares = setup.fixture.broker.share_states.summaries();
+        (committed_or_error(&setup.fixture, "g"), shares.first().map(|(_, state)| state.start_offset))
+    };
+    let id = delete(&setup);
+    assert_eq!(offsets(), (Ok(-1), None));
+    assert_eq!(undelete_as(&setup, id, "other"), ErrorCode::None);
+    assert_eq!(offsets().0, Err(ErrorCode::NotCoordinator));
+    let image = setup.fixture.image();
+    assert_eq!(chronik_metadata::MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap(), *image);
+    setup.pass(2_000);
+    assert_eq!((offsets(), missing(&setup)), ((Ok(3), Some(4)), String::new()));
+}
+
+#[test]
+fn deletion_during_an_outage_is_prompt_and_the_undeletion_names_the_lost_offsets() {
+    let setup = setup(&[]);
+    append_and_commit(&setup, 2, 1);
+    setup.pass(2 * UPLOAD_INTERVAL_MS);
+    setup.set_down(true);
+    append_and_commit(&setup, 3, 5);
+    let id = delete_within(&setup, 6_000);
+    setup.set_down(false);
+    undelete(&setup, id);
+    assert!(missing(&setup).starts_with("partition 1 lacks the offsets 2 to 4"), "{}", missing(&setup));
+    assert_eq!(committed_or_error(&setup.fixture, "g"), Ok(2));
+}
+
+#[test]
+fn pending_deletion_rejects_records_meets_a_short_timeout_and_survives_a_restart() {
+    let setup = setup(&[]);
+    setup.append(3);
+    setup.set_down(true);
+    let pending = begin_deletion(&setup, 2_000);
+    let request = produce::request(-1, &[(TOPIC, 0, &produce::keyed(setup.now_ms()))]);
+    let response: m::ProduceResponse = setup.fixture.call(9, &request);
+    assert_eq!(
+        code(response.responses[0].partition_responses[0].error_code),
+        ErrorCode::UnknownTopicOrPartition
+    );
+    setup.pass(1_750);
+    assert_eq!(take_response::<DeleteTopicsResponse>(&pending, 5).responses[0].error_code, 0);
+    let image = setup.fixture.image();
+    assert_eq!(chronik_metadata::MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap(), *image);
+    setup.set_down(false);
+    let mut setup = Setup { fixture: setup.fixture.restart(), ..setup };
+    connect_as(&mut setup.fixture, "admin");
+    setup.pass(6_000);
+    undelete(&setup, image.topic(TOPIC).unwrap().id);
+    assert_eq!(setup.consume(0), [0, 1, 2]);
+}
+
+#[test]
+fn offline_partitions_and_coordinators_are_reported_and_leave_nothing_to_a_later_topic() {
+    let setup = setup(&[]);
+    append_and_commit(&setup, 5, 3);
+    let offsets = setup.fixture.partition("__consumer_offsets", 0);
+    setup.set_leader(false);
+    setup.set_leader_of(&offsets, false);
+    delete(&setup);
+    let missing = missing(&setup);
+    assert!(
+        missing.contains("partition 0 may lack records") && missing.contains("groups may lack"),
+        "{missing}"
+    );
+    setup.fixture.create_topic(TOPIC, 2, &[]);
+    setup.set_leader_of(&offsets, true);
+    setup.pass(1_000);
+    assert_eq!(committed_or_error(&setup.fixture, "g"), Ok(-1));
+}
+
+#[test]
+fn open_transaction_is_aborted_so_that_later_records_return() {
+    let setup = setup(&[]);
+    let (producer_id, producer_epoch) = (ProducerId(1), ProducerEpoch(0));
+    let options =
+        BatchOptions { producer_id, producer_epoch, is_transactional: true, ..BatchOptions::default() };
+    setup.fixture.append(TOPIC, 0, &[setup.now_ms()], options);
+    setup.append(2);
+    undelete(&setup, delete_within(&setup, 4_000));
+    let found = setup.fetch(0);
+    assert_eq!((found.last_stable_offset, found.aborted_transactions.unwrap().len()), (4, 1));
+    assert!(missing(&setup).contains("open transaction"));
+}
+
+#[test]
+fn each_deletion_of_a_name_can_be_undone_but_never_replaces_a_topic() {
+    let setup = setup(&[]);
+    setup.append(3);
+    let first = delete(&setup);
+    setup.fixture.create_topic(TOPIC, 1, &[]);
+    setup.append(1);
+    assert_eq!(undelete_as(&setup, first, TOPIC), ErrorCode::TopicAlreadyExists);
+    assert_eq!(undelete_as(&setup, first, "__transaction_state"), ErrorCode::InvalidTopicException);
+    let second = delete(&setup);
+    let listed: Vec<_> =
+        list(&setup.fixture).unwrap().iter().map(|it| (it.topic_id, it.record_count)).collect();
+    assert_eq!(listed, [(second, 1), (first, 3)]);
+    assert_eq!(undelete_as(&setup, second, "other"), ErrorCode::None);
+    undelete(&setup, first);
+    assert_eq!(setup.consume(0), [0, 1, 2]);
+}
+
+#[test]
+fn another_name_requires_each_permission_of_a_copy() {
+    use Operation::{Create, Delete, DescribeConfigs, Read, Write};
+    let needed =
+        [(Delete, TOPIC), (Read, TOPIC), (DescribeConfigs, TOPIC), (Create, "mine"), (Write, "mine")];
+    let mut setup = setup(&[]);
+    let id = delete(&setup);
+    for lacking in 0..=needed.len() {
+        let user = format!("user-{lacking}");
+        connect_as(&mut setup.fixture, &user);
+        assert_eq!(list(&setup.fixture), Ok(vec![]));
+        for (_, (operation, name)) in needed.iter().enumerate().filter(|(at, _)| *at != lacking) {
+            allow(&setup.fixture, &user, *operation, Resource::topic(name));
+        }
+        let expected = needed.get(lacking).map_or(ErrorCode::None, |_| ErrorCode::TopicAuthorizationFailed);
+        assert_eq!(undelete_as(&setup, id, "mine"), expected, "{user}");
+    }
+}
+
+#[test]
+fn deletion_is_final_in_an_earlier_format_without_a_backup_or_without_a_bucket() {
+    let old = setup_in(DELETION_FORMAT - 1, &[]);
+    old.append(1);
+    old.pass(2 * UPLOAD_INTERVAL_MS);
+    let id = delete(&old);
+    assert!(list(&old.fixture).unwrap_err().contains("Finish the upgrade"));
+    assert_eq!(create(&old.fixture, "b", (DELETION_PROTECTION, "true")), ErrorCode::InvalidConfig);
+    assert_eq!((old.fixture.image().deleted_topics().count(), object_count(&old, id)), (0, 2));
+    old.pass(RETENTION_MS * 13 / 10);
+    assert_eq!(object_count(&old, id), 0);
+    let excluded = setup(&[("remote.backup.enable", "false")]);
+    delete(&excluded);
+    assert_eq!(list(&excluded.fixture), Ok(vec![]));
+    assert!(list(&Fixture::new()).unwrap_err().contains("remote.storage.url"));
+}
+
+#[test]
+fn protected_topic_is_deleted_neither_by_name_nor_by_id() {
+    let plain = Setup { fixture: Fixture::new(), bucket: Arc::default() };
+    apply(&plain.fixture, vec![SetFormatVersion::new(DELETION_FORMAT).into()]);
+    assert_eq!(create(&plain.fixture, TOPIC, (DELETION_PROTECTION, "TRUE")), ErrorCode::None);
+    for setup in [plain, setup(&[(DELETION_PROTECTION, "true")])] {
+        let id = setup.fixture.image().topic(TOPIC).unwrap().id;
+        for (name, topic_id) in [(Some(TOPIC.to_owned()), TopicId::ZERO), (None, id)] {
+            let topics = vec![DeleteTopicState { name, topic_id }];
+            let request = DeleteTopicsRequest { topics, timeout_ms: 1_000, ..Default::default() };
+            let result = setup.fixture.call::<_, DeleteTopicsResponse>(6, &request).responses.remove(0);
+            assert_eq!(code(result.error_code), ErrorCode::PolicyViolation);
+            assert!(
+                result.error_message.unwrap().contains("chronik topic alter a deletion.protection=false")
+            );
+        }
+        let resource = ConfigResource::Topic(TOPIC.into());
+        apply(
+            &setup.fixture,
+            vec![SetConfig::new(&resource, DELETION_PROTECTION, Some("false".to_owned())).into()],
+        );
+        delete(&setup);
+    }
+}
