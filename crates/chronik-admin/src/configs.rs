@@ -120,6 +120,33 @@ pub fn describe_configs(
     Ok(described.collect())
 }
 
+/// Describes the resources of one of Chronik's own types that match a name. `None` if the broker lacks the type.
+pub fn describe_own_resources(
+    client: &Client,
+    (resource_type, name): (i8, &str),
+    operation: &str,
+    deadline: Deadline,
+) -> Result<Option<Vec<Vec<Config>>>, AdminError> {
+    let resource =
+        DescribeConfigsResource { resource_type, resource_name: name.to_owned(), configuration_keys: None };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let mut resources = Vec::new();
+    for result in client.any(&request, deadline)?.results {
+        match to_error(result.error_code) {
+            None => resources.push(result.configs.into_iter().map(Config::read).collect()),
+            Some(chronik_types::ErrorCode::InvalidRequest) => return Ok(None),
+            Some(_) => {
+                return Err(AdminError::rejected(
+                    operation,
+                    result.error_code,
+                    result.error_message.as_deref(),
+                ));
+            }
+        }
+    }
+    Ok(Some(resources))
+}
+
 impl Config {
     fn read(config: DescribeConfigsResourceResult) -> Self {
         let source = match config.config_source {

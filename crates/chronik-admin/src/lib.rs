@@ -47,7 +47,7 @@ pub use changes::{
 };
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
-pub use configs::{Config, Resource, Source, alter_configs, describe_configs};
+pub use configs::{Config, Resource, Source, alter_configs, describe_configs, describe_own_resources};
 pub use consumer::{GroupMember, Heartbeat};
 pub use disks::{NodeDisks, disks, replica_bytes};
 pub use doctor::{CHECKS, DoctorReport, doctor};

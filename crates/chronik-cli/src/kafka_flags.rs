@@ -9,7 +9,7 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 
 /// The commands that take a positional argument for a flag.
-const POSITIONAL: [(&str, &[&str]); 15] = [
+const POSITIONAL: [(&str, &[&str]); 16] = [
     ("consume", &["--topic"]),
     ("produce", &["--topic"]),
     ("topic consume", &["--topic"]),
@@ -20,6 +20,7 @@ const POSITIONAL: [(&str, &[&str]); 15] = [
     ("topic alter", &["--topic", "--config", "--add-config", "--delete-config"]),
     ("topic delete", &["--topic"]),
     ("topic trim", &["--topic"]),
+    ("topic undelete", &["--topic"]),
     ("group describe", &["--group"]),
     ("group reset", &["--group"]),
     ("group delete", &["--group"]),

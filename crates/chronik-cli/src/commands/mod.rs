@@ -52,6 +52,7 @@ pub(crate) mod topic_delete;
 pub(crate) mod topic_describe;
 pub(crate) mod topic_list;
 pub(crate) mod topic_trim;
+mod topic_undelete;
 pub(crate) mod transaction;
 mod transaction_producers;
 pub(crate) mod user;

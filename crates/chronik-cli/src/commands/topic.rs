@@ -4,6 +4,7 @@ use clap::Subcommand;
 
 use super::{
     consume, produce, topic_alter, topic_create, topic_delete, topic_describe, topic_list, topic_trim,
+    topic_undelete,
 };
 use crate::error::{CliError, Exit};
 use crate::session::Session;
@@ -18,6 +19,7 @@ pub(crate) enum Command {
     Alter(topic_alter::Arguments),
     #[command(alias = "rm", alias = "remove")]
     Delete(topic_delete::Arguments),
+    Undelete(topic_undelete::Arguments),
     #[command(alias = "delete-records")]
     Trim(topic_trim::Arguments),
     #[command(hide = true)]
@@ -33,6 +35,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Create(arguments) => topic_create::run(session, &arguments),
         Command::Alter(arguments) => topic_alter::run(session, &arguments),
         Command::Delete(arguments) => topic_delete::run(session, &arguments),
+        Command::Undelete(arguments) => topic_undelete::run(session, &arguments),
         Command::Trim(arguments) => topic_trim::run(session, &arguments),
         Command::Consume(arguments) => consume::run(session, &arguments),
         Command::Produce(arguments) => produce::run(session, &arguments),
