@@ -243,7 +243,10 @@ fn unfinished_work(
     let layout = Layout::fetch(client, [name], deadline)?;
     // A new leader returns no end offset until the ISR has its records.
     let available = offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?;
-    let count = summary.partition_count.saturating_sub(available.len());
+    // The leader of a tiered partition has not read the bucket yet, and must for this lookup.
+    let first = OffsetSpec::Time(TimestampMs(0));
+    let readable = offsets_at(client, &layout, available.into_keys(), first, deadline)?;
+    let count = summary.partition_count.saturating_sub(readable.len());
     Ok((0 < count).then(|| format!("the records of {} are not available yet", counted(count, "partition"))))
 }
 
