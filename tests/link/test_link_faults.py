@@ -180,6 +180,9 @@ def test_deleted_or_recreated_source_topic_stops_the_mirror(link: Link, source: 
     expect_stopped(link, "deleted", kept[1], "was deleted")
     await_same_records(source, destination, "unchanged")
 
+    destination.configure("recreated", {"deletion.protection": "true"})
+    assert "deletion.protection=false" in link.run("resume", "recreated", "--truncate", code=1)
+    destination.configure("recreated", {"deletion.protection": "false"})
     link.run("resume", "recreated", "--truncate")
     await_same_records(source, destination, "recreated")
     link.promote("deleted", "--failover")
