@@ -207,7 +207,7 @@ impl Shares {
             PendingBatch::new(batch, AppendOrigin::Client),
             Box::new(move |now, outcome| match outcome {
                 Ok(_) if queue.has_enough_in_sync() == Some(false) => {
-                    finish(now, ErrorCode::NotEnoughReplicasAfterAppend)
+                    finish(now, ErrorCode::NotEnoughReplicasAfterAppend);
                 }
                 Ok(_) => finish(now, ErrorCode::None),
                 Err(error) => finish(now, error.error_code()),
