@@ -75,19 +75,15 @@ impl Checkers {
 type Record = (Option<Bytes>, Option<Bytes>);
 
 /// Describes a difference between two replicas of a compacted log, from offset `begin` on: different records at the
-/// same offset, or different latest offsets of a key. With `has_tombstones`, a deleted key counts as missing.
-pub(super) fn difference(
-    one: &[Stored],
-    other: &[Stored],
-    begin: i64,
-    has_tombstones: bool,
-) -> Option<String> {
+/// same offset, or different latest offsets of a key. A deleted key counts as missing, because each replica drops its
+/// tombstones in its own time. A replica that still has a value for such a key differs.
+pub(super) fn difference(one: &[Stored], other: &[Stored], begin: i64) -> Option<String> {
     let (one, other) = (records(one, begin), records(other, begin));
     let differs = one.iter().find(|(offset, record)| other.get(offset).is_some_and(|other| other != *record));
     if let Some((offset, record)) = differs {
         return Some(format!("offset {offset} holds {record:?} and {:?}", other.get(offset)));
     }
-    let (one, other) = (last_offsets(&one, has_tombstones), last_offsets(&other, has_tombstones));
+    let (one, other) = (last_offsets(&one), last_offsets(&other));
     let keys = one.keys().chain(other.keys());
     let differs = keys.into_iter().find(|key| one.get(*key) != other.get(*key));
     differs.map(|key| {
@@ -95,9 +91,9 @@ pub(super) fn difference(
     })
 }
 
-fn last_offsets(records: &BTreeMap<i64, Record>, has_tombstones: bool) -> BTreeMap<&Option<Bytes>, i64> {
+fn last_offsets(records: &BTreeMap<i64, Record>) -> BTreeMap<&Option<Bytes>, i64> {
     let mut last: BTreeMap<_, _> = records.iter().map(|(offset, (key, _))| (key, *offset)).collect();
-    last.retain(|_, offset| !has_tombstones || records[offset].1.is_some());
+    last.retain(|_, offset| records[offset].1.is_some());
     last
 }
 

@@ -11,7 +11,6 @@ use chronik_types::{NodeId, PartitionIndex, TopicPartition};
 use super::super::clients::OUTPUT_TOPIC;
 use super::super::effects::position;
 use super::super::node::Node;
-use super::super::remote::KEYS_TOPIC;
 use super::super::shares::{DEAD_LETTER_TOPIC, STATE_TOPIC};
 use super::{Checkers, PartitionKey, Rule, Value, aborts, compaction};
 
@@ -87,9 +86,7 @@ impl Checkers {
             };
             let begin = begin.max(*other_begin);
             if self.is_compacted {
-                if let Some(text) =
-                    compaction::difference(&stored, batches, begin, &*topic.name == KEYS_TOPIC)
-                {
+                if let Some(text) = compaction::difference(&stored, batches, begin) {
                     self.report(Rule::SameBytes, format!("{name} on nodes {id} and {other}: {text}"));
                 }
                 continue;
