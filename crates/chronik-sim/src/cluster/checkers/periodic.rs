@@ -31,11 +31,18 @@ impl Checkers {
                 for (index, state) in topic.partitions().filter(|(_, state)| state.leader == Some(node.id)) {
                     let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
                     let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
-                    let Some(high_watermark) = log.map(|log| log.high_watermark().get()) else { continue };
+                    let Some(log) = log else { continue };
+                    let high_watermark = log.high_watermark().get();
                     self.check_new_replicas(nodes, (topic, index), state, high_watermark);
                     // A new leader adopts the uploaded records that it lacks (TIER-2).
                     let head = image.remote_head(PartitionKey { topic_id: topic.id, index });
                     if head.is_some_and(|head| high_watermark <= head.end_offset()) {
+                        continue;
+                    }
+                    // A mirror that restarts at its source's start offset has no committed record yet (ADR 61).
+                    if image.read_only_mirror(topic).is_some()
+                        && high_watermark == log.log_start_offset().get()
+                    {
                         continue;
                     }
                     let missing = state.isr.iter().find_map(|member| {
