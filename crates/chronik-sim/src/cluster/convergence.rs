@@ -108,6 +108,7 @@ impl World {
         if let Some(text) = images.first().and_then(|image| second_plan(image)) {
             self.checkers.report(Rule::Convergence, text);
         }
+        self.are_clients_stopped = true;
         self.wait_for_remote_storage();
     }
 

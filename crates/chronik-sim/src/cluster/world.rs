@@ -65,6 +65,8 @@ pub(super) struct World {
     /// Whether the faults have ended.
     pub(super) is_healed: bool,
     pub(super) healed_at_ms: u64,
+    /// Whether the clients have stopped, because their observations are checked.
+    pub(super) are_clients_stopped: bool,
     pub(super) bucket: SharedBucket,
     /// The link from this cluster, if the history has one.
     pub(super) link: Option<Box<Link>>,
@@ -132,6 +134,7 @@ impl World {
             counts: Counts::default(),
             is_healed: false,
             healed_at_ms: 0,
+            are_clients_stopped: false,
             bucket: SharedBucket::new(seed),
             link: None,
             source_calls: Vec::new(),
@@ -280,7 +283,9 @@ impl World {
                 self.advance_removal();
                 self.checkers.check_nodes(&self.nodes);
                 self.check_remote();
-                if self.nodes.iter().any(|node| node.disk.has_reversible_corruption()) {
+                if self.plan.faults.contains(&Fault::CorruptOnDisk)
+                    && self.nodes.iter().any(|node| node.disk.has_reversible_corruption())
+                {
                     self.checkers.corrupt_until(self.now_ms + CHECK_INTERVAL_MS);
                 }
                 self.at(self.now_ms + CHECK_INTERVAL_MS, Event::Check);
@@ -458,7 +463,8 @@ impl World {
             Some(PlantedBug::StopScrubbers) => Some(Task::Node(NodeTask::Scrub)),
             _ => None,
         };
-        if self.is_healed && stopped == Some(task) {
+        let is_over = self.are_clients_stopped && task == Task::Node(NodeTask::Scrub);
+        if is_over || self.is_healed && stopped == Some(task) {
             return;
         }
         if self.bug == Some(PlantedBug::BusyLoop) {
@@ -600,6 +606,9 @@ impl World {
 
     /// Runs a client, and performs the actions that it queues.
     pub(super) fn with_client(&mut self, number: usize, act: impl FnOnce(&mut Client, &mut Context<'_>)) {
+        if self.are_clients_stopped {
+            return;
+        }
         let mut actions = Vec::new();
         self.checkers.flip_count = self.flip_count();
         {

@@ -73,6 +73,8 @@ impl Consumer {
     /// Starts the late consumer.
     pub(super) fn finish(&mut self) {
         self.is_waiting = false;
+        // Few records follow.
+        self.wait_ms = 500;
     }
 
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {

@@ -21,7 +21,7 @@ use chronik_protocol::messages::{
 };
 use chronik_types::ErrorCode;
 
-use super::Context;
+use super::{Context, IDLE_MS};
 use crate::cluster::checkers::Rule;
 use crate::cluster::network::Response;
 use crate::cluster::planted_bugs::PlantedBug;
@@ -137,7 +137,8 @@ impl Member {
             self.act(context);
         }
         let pause_ms = 5 + context.rng.below(self.pause_ms);
-        context.wake_in(pause_ms);
+        let is_idle = self.has_converged(context.checkers.newest_generation(GROUP));
+        context.wake_in(if is_idle { IDLE_MS } else { pause_ms });
     }
 
     fn act(&mut self, context: &mut Context<'_>) {

@@ -36,6 +36,8 @@ pub(super) use transactor::{Attempt, OUTPUT_PARTITIONS, OUTPUT_TOPIC, TIMEOUT_MS
 
 /// The default request timeout, after which a client closes the connection.
 const REQUEST_TIMEOUT_MS: u64 = 1_500;
+/// The pause of a client that has nothing left to do. Most of a history is spent waiting for the cluster.
+const IDLE_MS: u64 = 300;
 /// The `FindCoordinator` version that members and committers use.
 const FIND_VERSION: i16 = 4;
 
@@ -238,7 +240,8 @@ impl Client {
             Self::Transactor(transactor) => transactor.finish(),
             Self::Scanner(scanner) => scanner.finish(),
             Self::ShareConsumer(consumer) => consumer.finish(),
-            Self::ReadCommittedConsumer(_) | Self::ShareMonitor(_) => {}
+            Self::ReadCommittedConsumer(reader) => reader.finish(),
+            Self::ShareMonitor(_) => {}
         }
     }
 }

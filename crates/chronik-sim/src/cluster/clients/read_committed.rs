@@ -44,6 +44,11 @@ impl ReadCommittedConsumer {
         }
     }
 
+    /// Makes fetches wait longer, because few records follow.
+    pub(super) fn finish(&mut self) {
+        self.wait_ms = 150;
+    }
+
     /// The next offset to fetch from a partition.
     pub(in crate::cluster) fn position(&self, partition: i32) -> i64 {
         self.positions.get(&partition).copied().unwrap_or(0)

@@ -58,6 +58,8 @@ pub(super) struct Session {
     /// The token of the request in flight, and whether it is a fetch.
     in_flight: Option<(u64, bool)>,
     not_before_ms: u64,
+    /// Whether the faults have ended, and the last fetch has acquired nothing.
+    is_idle: bool,
 }
 
 impl Session {
@@ -153,8 +155,8 @@ impl Session {
             group_id: Some(SHARE_GROUP.to_owned()),
             member_id: Some(member.to_owned()),
             share_session_epoch: self.epoch,
-            max_wait_ms: choose([0, 30, 80]),
-            min_bytes: choose([1, 1, 600]),
+            max_wait_ms: choose(if self.is_idle { [400; 3] } else { [0, 30, 80] }),
+            min_bytes: choose(if self.is_idle { [1; 3] } else { [1, 1, 600] }),
             max_bytes: choose([1 << 10, 16 << 10, 1 << 20]),
             max_records: choose([3, 20, 500]),
             batch_size: 500,
@@ -196,6 +198,7 @@ impl Session {
                 }
             }
         }
+        self.is_idle = is_fetch && workload.is_finishing && self.held.is_empty();
         if error_code != Some(0) {
             let expected = [ErrorCode::ShareSessionNotFound, ErrorCode::InvalidShareSessionEpoch];
             check_error(context, "a share request", error_code.unwrap_or(0), &expected);
