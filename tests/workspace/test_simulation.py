@@ -1,8 +1,9 @@
-"""Runs the simulator on the seeds after those of its Rust tests."""
+"""Runs the simulator on new seeds. Its Rust tests run the fixed ones."""
 
 from __future__ import annotations
 
 import os
+import secrets
 
 import pytest
 from commands import run
@@ -20,19 +21,21 @@ GIVEN_SEEDS = os.environ.get("SIMULATION_SEEDS")
 
 
 @pytest.mark.parametrize(
-    ("simulation", "seeds", "long_seeds"),
+    ("simulation", "count", "long_count"),
     [
-        pytest.param("cluster", GIVEN_SEEDS or "40..80", GIVEN_SEEDS or "0..2500", id="plain"),
-        pytest.param("cluster --transactions", GIVEN_SEEDS or "40..80", GIVEN_SEEDS or "0..2500", id="transactions"),
-        pytest.param("cluster --shares", "8..16", "8..1000", id="shares"),
-        pytest.param("cluster --remote", "8..20", "8..1000", id="remote"),
-        pytest.param("cluster --link", "6..12", "6..1000", id="link"),
-        pytest.param("cluster --new-addresses --cancels", "0..10", "0..300", id="moves", marks=pytest.mark.long),
+        pytest.param("cluster", 100, 5000, id="mixed"),
+        pytest.param("cluster --shares --transactions", 6, 300, id="shares"),
+        pytest.param("cluster --restore", 6, 300, id="remote"),
+        pytest.param("cluster --link", 6, 300, id="link"),
+        pytest.param("cluster --new-addresses --cancels", 10, 300, id="moves", marks=pytest.mark.long),
         *(
-            pytest.param(name, "0..100", "0..10000", id=f"{name}-alone", marks=pytest.mark.long)
+            pytest.param(name, 100, 10000, id=f"{name}-alone", marks=pytest.mark.long)
             for name in ("identity", "groups", "consumer-groups", "transactions")
         ),
     ],
 )
-def test_invariants_hold(simulation: str, seeds: str, long_seeds: str, is_long: bool) -> None:
-    run(cargo.program("chronik-sim", is_long), *simulation.split(), "--seeds", long_seeds if is_long else seeds)
+def test_invariants_hold(simulation: str, count: int, long_count: int, is_long: bool) -> None:
+    first = secrets.randbelow(10**12)
+    seeds = GIVEN_SEEDS or f"{first}..{first + (long_count if is_long else count)}"
+    print(f"Replay with: cargo run --release -p chronik-sim -- {simulation} --seeds {seeds}", flush=True)
+    run(cargo.program("chronik-sim", is_long), *simulation.split(), "--seeds", seeds)

@@ -51,6 +51,9 @@ struct Arguments {
     /// Inject only these comma-separated kinds of fault [default: chosen by the seed].
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<cluster::Fault>,
+    /// Add only the features that are given as flags [default: the seed chooses more].
+    #[arg(long)]
+    plain: bool,
     /// Compact the logs in every cluster, even if the seed does not choose to.
     #[arg(long)]
     compacted: bool,
@@ -60,12 +63,27 @@ struct Arguments {
     /// Add a share group and its consumers to each cluster.
     #[arg(long)]
     shares: bool,
+    /// Add a group with the consumer protocol to each cluster.
+    #[arg(long)]
+    consumer_protocol: bool,
+    /// Add a streams group to each cluster.
+    #[arg(long)]
+    streams: bool,
     /// Add a faulty bucket to each cluster, tier or back up its topics, and sometimes restore it.
     #[arg(long)]
     remote: bool,
+    /// Add a bucket to each cluster, lose all disks, and restore the cluster.
+    #[arg(long)]
+    restore: bool,
     /// Link each cluster to a second one, and promote its topics there.
-    #[arg(long, conflicts_with_all = ["remote", "new_addresses"])]
+    #[arg(long, conflicts_with = "new_addresses")]
     link: bool,
+    /// Link each cluster to a second one that has a bucket.
+    #[arg(long, conflicts_with = "new_addresses")]
+    destination_remote: bool,
+    /// Link each cluster to a second one, and let the first lose committed records.
+    #[arg(long, conflicts_with_all = ["new_addresses", "shares", "compacted"])]
+    truncation: bool,
     /// Kill cluster nodes and restart them at new addresses.
     #[arg(long)]
     new_addresses: bool,
@@ -152,6 +170,12 @@ impl Arguments {
                     shares: self.shares,
                     remote: self.remote,
                     link: self.link,
+                    mixed: !self.plain,
+                    consumer_protocol: self.consumer_protocol,
+                    streams: self.streams,
+                    restore: self.restore,
+                    destination_remote: self.destination_remote,
+                    truncation: self.truncation,
                     new_addresses: self.new_addresses,
                     cancels: self.cancels,
                     is_traced,
@@ -335,8 +359,24 @@ mod progress {
             } else {
                 format!("{report}\nshare group: {}", counts.shares)
             };
-            let report =
-                if counts.remote.puts == 0 { report } else { format!("{report}\nbucket: {}", counts.remote) };
+            let report = if counts.remote.puts == 0 {
+                report
+            } else {
+                format!("{report}\nbucket: {}, {} restored offsets", counts.remote, counts.restored_offsets)
+            };
+            let report = if counts.promoted == 0 {
+                report
+            } else {
+                format!(
+                    "{report}\nlinks: {} batches promoted, {} truncations",
+                    counts.promoted, counts.truncated
+                )
+            };
+            let report = if counts.events == 0 {
+                report
+            } else {
+                format!("{report}\nseeds per feature: {}", counts.features)
+            };
             let idle = &state.idle_seeds;
             if idle.is_empty() {
                 report

@@ -6,7 +6,7 @@ use chronik_sim::cluster::{
     Counts, Fault, MessageCounts, Options, PlantedBug, RemoteCounts, ShareCounts, run,
 };
 
-/// The number of seeds run here. `scripts/test simulation` continues with the following seeds.
+/// The number of seeds run here. `scripts/test simulation` draws new ones.
 const SEEDS: u64 = 40;
 /// The number of seeds that also run with transactional producers.
 const TRANSACTIONAL_SEEDS: u64 = 12;
@@ -16,6 +16,8 @@ const SHARE_SEEDS: u64 = 8;
 const REMOTE_SEEDS: u64 = 8;
 /// The number of seeds that also run with a link.
 const LINK_SEEDS: u64 = 6;
+/// The number of seeds that also run with the features that they choose.
+const MIXED_SEEDS: u64 = 20;
 
 #[test]
 fn invariants_hold_under_every_kind_of_fault() {
@@ -25,7 +27,7 @@ fn invariants_hold_under_every_kind_of_fault() {
         let outcome = run(seed, Options::default());
         if let Some(finding) = outcome.finding {
             panic!(
-                "seed {seed}: {finding}\nreplay with: cargo run --release -p chronik-sim -- cluster --seeds {seed} --trace"
+                "seed {seed}: {finding}\nreplay with: cargo run --release -p chronik-sim -- cluster --plain --seeds {seed} --trace"
             );
         }
         // A history's only topic can be deleted before its first record, and recreated only at the end.
@@ -70,7 +72,7 @@ fn transactions_are_atomic() {
         let outcome = run(seed, options.clone());
         if let Some(finding) = outcome.finding {
             panic!(
-                "seed {seed}: {finding}\nreplay with: cargo run --release -p chronik-sim -- cluster --transactions --seeds \
+                "seed {seed}: {finding}\nreplay with: cargo run --release -p chronik-sim -- cluster --plain --transactions --seeds \
                  {seed} --trace"
             );
         }
@@ -85,7 +87,10 @@ fn cluster_converges_after_nodes_change_address() {
     let mut changed_count = 0;
     for seed in 0..4 {
         let outcome = run(seed, options.clone());
-        assert_eq!(outcome.finding, None, "chronik-sim cluster --new-addresses --seeds {seed} --trace");
+        assert_eq!(
+            outcome.finding, None,
+            "chronik-sim cluster --plain --new-addresses --seeds {seed} --trace"
+        );
         changed_count += outcome.counts.addresses_changed;
     }
     assert!(changed_count > 0);
@@ -97,7 +102,10 @@ fn invariants_hold_while_reassignments_are_cancelled() {
     let mut cancelled_count = 0;
     let are_enough = |seed| {
         let outcome = run(seed, options.clone());
-        assert_eq!(outcome.finding, None, "chronik-sim cluster --cancels --nodes 5 --seeds {seed} --trace");
+        assert_eq!(
+            outcome.finding, None,
+            "chronik-sim cluster --plain --cancels --nodes 5 --seeds {seed} --trace"
+        );
         cancelled_count += outcome.counts.moves_cancelled;
         5 <= cancelled_count
     };
@@ -110,7 +118,7 @@ fn share_groups_finish_every_record() {
     let mut seen = ShareCounts::default();
     for seed in 0..SHARE_SEEDS {
         let outcome = run(seed, Options { shares: true, ..Options::default() });
-        assert_eq!(outcome.finding, None, "chronik-sim cluster --shares --seeds {seed} --trace");
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --plain --shares --seeds {seed} --trace");
         seen += outcome.counts.shares;
     }
     assert!(seen.confirmed > 1_000 && seen.redeliveries > 100 && seen.dead_letters > 50, "{seen}");
@@ -122,12 +130,30 @@ fn remote_storage_keeps_every_record() {
     let mut seen = RemoteCounts::default();
     for seed in 0..REMOTE_SEEDS {
         let outcome = run(seed, Options { remote: true, ..Options::default() });
-        assert_eq!(outcome.finding, None, "chronik-sim cluster --remote --seeds {seed} --trace");
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --plain --remote --seeds {seed} --trace");
         seen += outcome.counts.remote;
     }
     let RemoteCounts { puts, gets, deleted, failures, late_writes, corrupt_reads, outages, restores } = seen;
     assert!(500 < puts.min(gets).min(deleted), "{seen}");
     assert!(![failures, late_writes, corrupt_reads, outages, restores].contains(&0), "{seen}");
+}
+
+#[test]
+fn invariants_hold_when_the_seed_chooses_the_features() {
+    for seed in 0..MIXED_SEEDS {
+        let outcome = run(seed, Options { mixed: true, ..Options::default() });
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --seeds {seed} --trace");
+    }
+}
+
+#[test]
+fn mirrors_equal_a_source_that_has_truncated_them() {
+    let truncates = |seed| {
+        let outcome = run(seed, Options { truncation: true, ..Options::default() });
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --plain --truncation --seeds {seed} --trace");
+        0 < outcome.counts.truncated
+    };
+    assert!((0..SEEDS).any(truncates));
 }
 
 /// Checks LINK-1 and LINK-2.
@@ -136,7 +162,7 @@ fn promoted_topics_equal_their_source() {
     let mut promoted = 0;
     for seed in 0..LINK_SEEDS {
         let outcome = run(seed, Options { link: true, ..Options::default() });
-        assert_eq!(outcome.finding, None, "chronik-sim cluster --link --seeds {seed} --trace");
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --plain --link --seeds {seed} --trace");
         promoted += outcome.counts.promoted;
     }
     assert!(3_000 < promoted, "{promoted}");

@@ -58,8 +58,8 @@ fn assert_detected(name: &str, options: Options, words: &str) {
 /// force if few seeds choose them, and the only rule to check. If the rule has several checks, the row ends with part
 /// of the expected message.
 macro_rules! planted_bug_tests {
-    (@options [$($option:ident)?]) => {
-        Options { $($option: true,)? ..Options::default() }
+    (@options [$($option:ident),*]) => {
+        Options { $($option: true,)* ..Options::default() }
     };
     ($(with $options:tt {
         $($name:ident: $bug:ident $(under $($fault:ident)|+)? breaks $rule:ident $($words:literal)?;)+
@@ -212,6 +212,22 @@ planted_bug_tests! {
         detects_producers_that_wait_for_the_bucket: BlockOnBucket breaks Outage "is not acknowledged";
         detects_backups_that_revive_deleted_keys: DropTombstonesEarly breaks Restores "was deleted at";
         detects_restores_of_older_checkpoints: RestoreOlderCheckpoint breaks Restores "is restored as";
+    }
+    with [consumer_protocol] {
+        detects_consumers_that_share_a_partition: KeepRevokedPartitions breaks Groups "has two owners";
+        detects_lost_consumer_commits: ForgetOwnerCommits breaks Groups "resumes at";
+    }
+    with [streams] {
+        detects_tasks_with_two_owners: KeepRevokedPartitions breaks Groups "has two owners";
+        detects_lost_streams_commits: ForgetOwnerCommits breaks Groups "resumes at";
+    }
+    with [shares, transactions] {
+        detects_aborted_share_deliveries: IgnoreShareIsolation breaks ShareIsolation;
+    }
+    with [restore] {
+        detects_restored_offsets_that_skip_records: AdvanceRestoredOffsets breaks RestoredOffsets "has not committed";
+        detects_restored_offsets_beyond_the_log: AdvanceRestoredOffsets breaks RestoredOffsets "outside the log";
+        detects_groups_that_a_restore_loses: ForgetRestoredGroups breaks RestoredOffsets "without its offset";
     }
     with [link] {
         detects_batches_that_a_link_skips: SkipSourceBatches breaks Mirrors "differs";

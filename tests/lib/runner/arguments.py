@@ -23,7 +23,7 @@ variables (default; default with --long):
   KAFKA_LIBS           a directory of Apache Kafka's jars (.cache/kafka/libs)
   KEEP_CLUSTERS        if set, keep the data of a failed test's cluster too, not only its logs
   CI                   if set, a test that lacks a privilege fails instead of being skipped
-  SIMULATION_SEEDS     simulator seeds (40..80, as the Rust tests run the first 40; 0..2500)
+  SIMULATION_SEEDS     simulator seeds, as FIRST..END (new ones in each run)
   CRASH_ROUNDS         crashes of a single broker (6; 50)
   FAILOVER_ROUNDS      repetitions of each failover test (1; 3)
   KILL_ROUNDS          rounds of kills in the replication and transaction tests (2; 5)

@@ -109,6 +109,7 @@ impl World {
             self.checkers.report(Rule::Convergence, text);
         }
         self.are_clients_stopped = true;
+        self.check_restored_offsets();
         self.wait_for_remote_storage();
     }
 
@@ -163,7 +164,8 @@ impl World {
         })?;
         let logs = self.nodes.iter().filter_map(Node::serving).flat_map(|process| process.logs.logs());
         let is_consumed = |log: &Arc<Log>| {
-            log.topic_partition().topic.starts_with('t') && !self.checkers.is_deleted(log.topic_id())
+            let name = &*log.topic_partition().topic;
+            (name.starts_with('t') || name == OUTPUT_TOPIC) && !self.checkers.is_deleted(log.topic_id())
         };
         logs.filter(is_consumed).find_map(|log| {
             let key =
@@ -257,6 +259,7 @@ impl World {
                 Client::Producer(producer) => is_done(producer),
                 Client::Committer(committer) => committer.is_idle(),
                 Client::Member(member) => member.has_converged(self.checkers.newest_generation(GROUP)),
+                Client::HeartbeatMember(member) => member.has_converged(&self.checkers, self.now_ms),
                 Client::Transactor(transactor) => transactor.is_idle(),
                 Client::Scanner(scanner) => scanner.is_idle(),
                 Client::Admin(_)

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::AddAssign;
 
+use super::features::FeatureCounts;
 use super::plan::Fault;
 
 /// The statistics of one or more histories.
@@ -34,6 +35,12 @@ pub struct Counts {
     pub exits: u64,
     /// Batches in the replicas of promoted topics.
     pub promoted: u64,
+    /// Mirrors that were resumed after their source had truncated them.
+    pub truncated: u64,
+    /// Group offsets that were compared after a restore.
+    pub restored_offsets: u64,
+    /// The histories with each feature.
+    pub features: FeatureCounts,
     /// The activity of the share group.
     pub shares: ShareCounts,
     /// The use of remote storage.
@@ -55,6 +62,9 @@ impl AddAssign for Counts {
         self.logs_cleaned += other.logs_cleaned;
         self.exits += other.exits;
         self.promoted += other.promoted;
+        self.truncated += other.truncated;
+        self.restored_offsets += other.restored_offsets;
+        self.features += other.features;
         self.shares += other.shares;
         self.remote += other.remote;
     }

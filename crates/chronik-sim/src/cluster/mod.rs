@@ -26,11 +26,13 @@ mod clients;
 mod convergence;
 mod corruption;
 mod counts;
+mod direct;
 mod effects;
 mod event;
 #[cfg(test)]
 mod failover;
 mod faults;
+mod features;
 mod link;
 mod messages;
 mod network;
@@ -49,14 +51,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use checkers::{Finding, Rule};
 pub use counts::{Counts, FaultCounts, MessageCounts, RemoteCounts, ShareCounts};
+pub use features::FeatureCounts;
 pub use plan::Fault;
 pub use planted_bugs::PlantedBug;
 
 use crate::log_lines::LogLines;
-use crate::rng::Rng;
 use plan::Plan;
-use remote::RemotePlan;
-use shares::SharePlan;
 use world::World;
 
 /// Overrides and settings for a history.
@@ -66,16 +66,28 @@ pub struct Options {
     pub nodes: Option<usize>,
     /// The kinds of fault to inject. If empty, the seed chooses them.
     pub faults: Vec<Fault>,
+    /// Whether the seed chooses more features, in addition to those that are set here.
+    pub mixed: bool,
     /// Whether to compact the logs even if the seed does not choose to.
     pub compacted: bool,
     /// Whether to add transactional producers.
     pub transactions: bool,
     /// Whether to add a share group.
     pub shares: bool,
+    /// Whether to add a group with the consumer protocol (KIP-848).
+    pub consumer_protocol: bool,
+    /// Whether to add a streams group (KIP-1071).
+    pub streams: bool,
     /// Whether to add a bucket, and to tier or back up the topics.
     pub remote: bool,
+    /// Whether to add a bucket, lose all disks, and restore the cluster.
+    pub restore: bool,
     /// Whether to link the cluster to a second one, and to promote its topics there.
     pub link: bool,
+    /// Whether to add a link whose destination has a bucket.
+    pub destination_remote: bool,
+    /// Whether to add a link whose source loses committed records.
+    pub truncation: bool,
     /// Whether nodes restart at new addresses.
     pub new_addresses: bool,
     /// Whether to reassign partitions in every history, and cancel many reassignments in progress.
@@ -103,32 +115,13 @@ pub struct Outcome {
 
 /// Runs the history of `seed`.
 pub fn run(seed: u64, options: Options) -> Outcome {
-    let mut rng = Rng::new(seed ^ 0x5eed_c1a5);
-    let mut plan = Plan::draw(&mut rng, options.nodes, &options.faults, options.compacted);
-    if options.transactions || options.link {
-        // This draws no random number, so histories without transactions are unaffected.
-        plan.transactor_count = 1 + usize::try_from(seed % 3).unwrap_or(0);
-    }
-    plan.shares = options.shares.then(|| SharePlan::draw(seed, &plan));
-    if options.remote {
-        plan.remote = Some(RemotePlan::draw(seed, &mut plan, options.faults.is_empty()));
-    }
-    if options.new_addresses {
-        plan.changes_addresses = true;
-        plan.faults.push(Fault::Crash);
-    }
-    if options.link {
-        link::restrict(&mut plan);
-    }
-    plan.admin.reassigns |= options.cancels;
-    plan.admin.cancels_at_once = options.cancels;
+    let (plan, rng) = Plan::of_seed(seed, options.clone());
     let mut world = World::new(seed, plan, rng, options.bug, options.is_traced);
     world.trace.record(format_args!("{:?}", world.plan));
     world.checkers.only = options.only;
     world.configure_checkers();
-    if options.link {
-        world.add_link(options.is_traced);
-    }
+    world.counts.features = FeatureCounts::of(&world.plan);
+    world.add_link(options.is_traced);
     let logged = options.is_traced.then(LogLines::default);
     world.logged.clone_from(&logged);
     let mut history = || {

@@ -362,6 +362,20 @@ pub(super) fn disk_id(id: NodeId) -> DiskId {
     DiskId(id.get().unsigned_abs().into())
 }
 
+fn group_config() -> GroupConfig {
+    let mut config = GroupConfig {
+        group_initial_rebalance_delay_ms: 50,
+        group_min_session_timeout_ms: SESSION_TIMEOUT_MS,
+        ..GroupConfig::default()
+    };
+    config.streams.initial_rebalance_delay_ms = 50;
+    for timing in [&mut config.consumer.timing, &mut config.streams.timing] {
+        timing.session_timeout_ms = SESSION_TIMEOUT_MS;
+        timing.heartbeat_interval_ms = Some(SESSION_TIMEOUT_MS / 5);
+    }
+    config
+}
+
 fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     let mut topic_values = BrokerValues::new();
     let mut give = |name: &str, value: String| topic_values.insert(name.to_owned(), value);
@@ -401,11 +415,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         transaction_state_log_replication_factor: plan.replication_factor,
         transaction_state_log_min_isr: plan.min_insync.into(),
         transaction_state_log_segment_bytes: 1 << 20,
-        groups: GroupConfig {
-            group_initial_rebalance_delay_ms: 50,
-            group_min_session_timeout_ms: SESSION_TIMEOUT_MS,
-            ..GroupConfig::default()
-        },
+        groups: group_config(),
         topic_values,
         balance: if plan.balances_soon {
             BalanceConfig {

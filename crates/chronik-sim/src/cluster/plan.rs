@@ -2,7 +2,9 @@
 //!
 //! Each history has a few kinds of fault, at its own rates, so that different seeds stress different code.
 
-use super::remote::RemotePlan;
+use super::Options;
+use super::link::LinkPlan;
+use super::remote::{Disaster, RemotePlan, TopicConfigs};
 use super::removal::Removal;
 use super::shares::SharePlan;
 use crate::rng::Rng;
@@ -163,12 +165,17 @@ pub(super) struct Plan {
     pub(super) group_count: usize,
     /// The number of members in one additional group.
     pub(super) member_count: usize,
+    /// The number of members in a group with the consumer protocol, and in a streams group.
+    pub(super) consumer_member_count: usize,
+    pub(super) streams_member_count: usize,
     /// The number of transactional producers. The first two share a transactional id.
     pub(super) transactor_count: usize,
     /// The share group, if the history has one.
     pub(super) shares: Option<SharePlan>,
     /// Remote storage, if the history has a bucket.
     pub(super) remote: Option<RemotePlan>,
+    /// The link from this cluster, if the history has one.
+    pub(super) link: Option<LinkPlan>,
     /// Whether the cluster has no clients, and only mirrors another one.
     pub(super) is_link_destination: bool,
 }
@@ -186,6 +193,61 @@ const DIES_PERCENT: u64 = 50;
 const NEW_ADDRESSES_PERCENT: u64 = 10;
 
 impl Plan {
+    /// The plan of a seed, and the generator for its history. Each feature draws from a generator of its own.
+    pub(super) fn of_seed(seed: u64, mut options: Options) -> (Self, Rng) {
+        options.complete(seed);
+        let mut rng = Rng::new(seed ^ 0x5eed_c1a5);
+        let mut plan = Self::draw(&mut rng, options.nodes, &options.faults, options.compacted);
+        let count = |is_on, number: u64| if is_on { 1 + usize::try_from(number % 3).unwrap_or(0) } else { 0 };
+        plan.transactor_count = count(options.transactions, seed);
+        plan.consumer_member_count = count(options.consumer_protocol, seed / 3);
+        plan.streams_member_count = count(options.streams, seed / 9);
+        plan.admin.reassigns |= options.cancels;
+        plan.admin.cancels_at_once = options.cancels;
+        plan.shares = options.shares.then(|| SharePlan::draw(seed, &plan));
+        plan.link = options
+            .link
+            .then_some(LinkPlan { has_bucket: options.destination_remote, truncates: options.truncation });
+        if options.remote {
+            let may_change_faults =
+                options.faults.is_empty() && !options.new_addresses && !options.truncation;
+            let remote = RemotePlan::draw(seed, &mut plan, may_change_faults);
+            let disaster = remote.disaster.or(options.restore.then_some(Disaster::UnderLoad));
+            plan.remote.insert(remote).disaster = disaster;
+        }
+        if options.new_addresses {
+            plan.changes_addresses = true;
+            plan.faults.push(Fault::Crash);
+        }
+        if let Some(link) = plan.link {
+            link.adapt_source(&mut plan, options.faults.is_empty());
+        }
+        (plan, rng)
+    }
+
+    /// Lets power losses destroy committed records, but only in the topics with [`lossy_configs`].
+    pub(super) fn make_lossy(&mut self, may_change_faults: bool) {
+        self.is_flushed = true;
+        self.faults.retain(|fault| !fault.destroys_synced_data());
+        self.faults.extend([Fault::PowerLossAll, Fault::PowerLoss].into_iter().filter(|_| may_change_faults));
+    }
+
+    /// Whether committed records may be lost.
+    pub(super) fn is_lossy(&self) -> bool {
+        self.link.is_some_and(|link| link.truncates)
+            || self.remote.as_ref().is_some_and(|remote| remote.is_lossy)
+    }
+
+    /// The configs that remote storage and a link's source need in a new topic.
+    pub(super) fn topic_configs(&self, name: &str) -> TopicConfigs {
+        let mut configs = self.remote.as_ref().map(|remote| remote.topic_configs(name)).unwrap_or_default();
+        // A lost marker would leave a transaction open, which rightly blocks a promotion.
+        if self.link.is_some_and(|link| link.truncates) && name.starts_with('t') {
+            configs.extend(lossy_configs());
+        }
+        configs
+    }
+
     pub(super) fn draw(rng: &mut Rng, nodes: Option<usize>, chosen: &[Fault], compacted: bool) -> Self {
         let five = rng.chance(20);
         let node_count = nodes.unwrap_or(if five { 5 } else { 3 });
@@ -274,6 +336,9 @@ impl Plan {
             consumer_count: 1,
             group_count: rng.index(2),
             member_count: if rng.chance(40) { 1 + rng.index(3) } else { 0 },
+            consumer_member_count: 0,
+            streams_member_count: 0,
+            link: None,
             transactor_count: 0,
             shares: None,
             remote: None,
@@ -295,6 +360,11 @@ impl Plan {
     pub(super) fn has_keys_topic(&self) -> bool {
         self.is_compacted && self.remote.is_some()
     }
+}
+
+/// The configs of a topic that may lose committed records.
+pub(super) fn lossy_configs() -> TopicConfigs {
+    vec![("flush.messages", i64::MAX.to_string()), ("unclean.leader.election.enable", true.to_string())]
 }
 
 impl Fault {

@@ -132,6 +132,16 @@ pub enum PlantedBug {
     ForgetGroupCommits,
     /// Members fetch stale offsets, but only at the end.
     ForgetLastGroupCommits,
+    /// Consumer-protocol and streams members keep consuming partitions that they report as revoked.
+    KeepRevokedPartitions,
+    /// Consumer-protocol and streams members fetch the offset before the committed one.
+    ForgetOwnerCommits,
+    /// A `read_committed` share group reads uncommitted records.
+    IgnoreShareIsolation,
+    /// Restored group offsets are one record too high.
+    AdvanceRestoredOffsets,
+    /// A restore returns no group offsets.
+    ForgetRestoredGroups,
     /// Brokers end the locks of a share group after half their duration.
     ExpireLocksEarly,
     /// Brokers release the records whose locks a member renews.
@@ -255,7 +265,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 101] = [
+    pub const ALL: [Self; 106] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -299,6 +309,11 @@ impl PlantedBug {
         Self::StaleGenerations,
         Self::ForgetGroupCommits,
         Self::ForgetLastGroupCommits,
+        Self::KeepRevokedPartitions,
+        Self::ForgetOwnerCommits,
+        Self::IgnoreShareIsolation,
+        Self::AdvanceRestoredOffsets,
+        Self::ForgetRestoredGroups,
         Self::ExpireLocksEarly,
         Self::ReleaseOnRenewal,
         Self::ReleaseOnAccept,

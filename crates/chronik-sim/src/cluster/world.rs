@@ -160,6 +160,8 @@ impl World {
     pub(super) fn configure_checkers(&mut self) {
         let (checkers, plan) = (&mut self.checkers, &self.plan);
         checkers.shares.plan = plan.shares;
+        checkers.remote.is_lossy = plan.is_lossy();
+        checkers.is_link_destination = plan.is_link_destination;
         checkers.remote.plan.clone_from(&plan.remote);
         checkers.remote.skew_ms = if plan.faults.contains(&Fault::ClockJump) { HOUR_MS } else { 0 };
         checkers.strict_producer_count = u32::try_from(plan.producer_count).unwrap_or(0);
@@ -283,6 +285,7 @@ impl World {
                 self.advance_removal();
                 self.checkers.check_nodes(&self.nodes);
                 self.check_remote();
+                self.commit_positions();
                 if self.plan.faults.contains(&Fault::CorruptOnDisk)
                     && self.nodes.iter().any(|node| node.disk.has_reversible_corruption())
                 {

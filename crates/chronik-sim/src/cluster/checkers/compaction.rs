@@ -10,6 +10,7 @@ use super::replicas::{INFLATED_BYTES_MAX, Stored};
 use super::{Checkers, PartitionKey, Rule, Value};
 
 /// The latest offset of each key. Empty if the log is not compacted.
+#[derive(Default)]
 pub(super) struct Newest(BTreeMap<u8, i64>);
 
 impl Newest {

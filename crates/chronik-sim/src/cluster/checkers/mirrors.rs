@@ -9,7 +9,7 @@ use chronik_types::TopicPartition;
 use super::super::effects::position;
 use super::super::node::Node;
 use super::replicas::{Stored, stored};
-use super::{Checkers, Rule, aborts, compaction};
+use super::{Checkers, PartitionKey, Rule, aborts, compaction};
 
 /// The position of a batch's leader epoch, which each cluster assigns itself.
 const EPOCH_AT: std::ops::Range<usize> = 12..16;
@@ -22,7 +22,9 @@ struct Replica {
 
 impl Replica {
     fn offsets(&self) -> (i64, i64) {
-        self.log.as_ref().map_or((0, 0), |log| (log.log_start_offset().get(), log.log_end_offset().get()))
+        self.log
+            .as_ref()
+            .map_or((0, 0), |log| (log.retained_start_offset().get(), log.log_end_offset().get()))
     }
 
     /// The batches that have records from an offset on, without their leader epochs.
@@ -38,28 +40,43 @@ fn image_of(nodes: &[Node]) -> Option<Arc<MetadataImage>> {
     nodes.iter().find_map(|node| Some(node.process.as_ref()?.handle.image()))
 }
 
-fn replicas(nodes: &[Node], name: &TopicPartition) -> Result<Vec<Replica>, String> {
+fn replicas(checkers: &mut Checkers, nodes: &[Node], name: &TopicPartition) -> Result<Vec<Replica>, String> {
     let image = image_of(nodes).ok_or("no node is running")?;
     let mut partitions = image.topic(&name.topic).into_iter().flat_map(|topic| topic.partitions());
     let (_, state) = partitions.find(|(index, _)| *index == name.partition).ok_or("it does not exist")?;
-    let replica = |node: &Node| {
+    let mut replica = |node: &Node| {
         let log = node.process.as_ref().and_then(|process| process.logs.get(name));
-        let batches = log.as_ref().map(|log| stored(&node.disk, log, true)).transpose()?.unwrap_or_default();
-        Ok(Replica { log, batches })
+        let Some(log) = log else { return Ok(Replica { log, batches: Vec::new() }) };
+        let key = PartitionKey { topic: log.topic_id(), partition: name.partition.get() };
+        let (_, batches) = checkers.with_evicted(key, &log, stored(&node.disk, &log, true)?);
+        Ok(Replica { log: Some(log), batches })
     };
     state.isr.iter().map(|id| replica(&nodes[position(*id)])).collect()
 }
 
 impl Checkers {
+    /// Lets the mirrors of this destination start wherever their source may.
+    pub(in crate::cluster) fn follow_deletions(&mut self, source: &Self) {
+        for key in source.known.keys() {
+            if let Some(name) = source.names.get(&key.topic) {
+                self.deletes_before(name, key.partition, source.deleted_before(*key));
+            }
+        }
+    }
+
     /// Compares every replica at the destination with the source. Returns the number of batches that they have.
-    pub(in crate::cluster) fn mirrors(&mut self, source: &[Node], destination: &[Node]) -> u64 {
+    pub(in crate::cluster) fn mirrors(
+        &mut self,
+        source: &[Node],
+        (theirs, destination): (&mut Self, &[Node]),
+    ) -> u64 {
         let (image, mut count) = (image_of(source), 0);
         for topic in image.iter().flat_map(|image| image.topics()).filter(|it| !it.name.starts_with("__")) {
             for (partition, _) in topic.partitions() {
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition };
-                match (replicas(source, &name), replicas(destination, &name)) {
+                match (replicas(self, source, &name), replicas(theirs, destination, &name)) {
                     (Ok(originals), Ok(mirrors)) => {
-                        for (original, mirror) in originals.iter().zip(&mirrors) {
+                        for (original, mirror) in originals.iter().cycle().zip(&mirrors) {
                             self.mirror(&name, original, mirror);
                             count += mirror.batches.len() as u64;
                         }

@@ -4,6 +4,7 @@
 mod aborts;
 mod compaction;
 mod groups;
+mod heartbeat_groups;
 mod images;
 mod mirrors;
 mod periodic;
@@ -23,6 +24,7 @@ use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::effects::{Incarnation, node_id};
+pub(super) use heartbeat_groups::Owner;
 pub(super) use reassignments::Target;
 pub(super) use remote::is_checkpoint;
 pub(super) use replicas::stored;
@@ -69,6 +71,8 @@ pub enum Rule {
     ShareProgress,
     /// SHARE-4: a confirmed reject reaches the dead-letter queue.
     DeadLetters,
+    /// SHARE-5: a `read_committed` share group receives no aborted record.
+    ShareIsolation,
     /// The epoch of a share group's member never decreases.
     ShareEpochs,
     /// TIER-1: every retained record is local, or reachable from the newest checkpoint.
@@ -85,6 +89,8 @@ pub enum Rule {
     Outage,
     /// A restore returns the newest checkpoint, and revives no deleted key.
     Restores,
+    /// A restored group continues at an offset that it has committed, within the restored log.
+    RestoredOffsets,
     /// LINK-1: a mirror has the source's batches at the same offsets, and accepts no others.
     Mirrors,
     /// LINK-2: a promotion succeeds for all its topics at once, with all records and group offsets.
@@ -101,7 +107,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 35] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -121,6 +127,7 @@ impl Rule {
         Self::ShareRedelivery,
         Self::ShareProgress,
         Self::DeadLetters,
+        Self::ShareIsolation,
         Self::ShareEpochs,
         Self::Reachable,
         Self::FinalOffsets,
@@ -129,6 +136,7 @@ impl Rule {
         Self::RemoteReads,
         Self::Outage,
         Self::Restores,
+        Self::RestoredOffsets,
         Self::Mirrors,
         Self::Promotions,
         Self::Convergence,
@@ -158,6 +166,7 @@ impl Rule {
             Self::ShareRedelivery => "SHARE-2",
             Self::ShareProgress => "SHARE-3",
             Self::DeadLetters => "SHARE-4",
+            Self::ShareIsolation => "SHARE-5",
             Self::ShareEpochs => "SHARE epochs",
             Self::Reachable => "TIER-1",
             Self::FinalOffsets => "TIER-2",
@@ -166,6 +175,7 @@ impl Rule {
             Self::RemoteReads => "TIER reads",
             Self::Outage => "TIER outage",
             Self::Restores => "TIER restore",
+            Self::RestoredOffsets => "TIER offsets",
             Self::Mirrors => "LINK-1",
             Self::Promotions => "LINK-2",
             Self::Convergence => "C11",
@@ -272,6 +282,8 @@ pub(super) struct Checkers {
     deletion_requests: BTreeMap<String, usize>,
     /// The observations of each group's members.
     groups: BTreeMap<String, groups::GroupHistory>,
+    /// The observations of consumer-protocol and streams members, by group and partition.
+    assignments: BTreeMap<(&'static str, i32), heartbeat_groups::PartitionHistory>,
     /// The observations of transactions.
     transactions: transactions::TransactionHistory,
     reassignments: reassignments::ReassignmentHistory,
@@ -287,6 +299,8 @@ pub(super) struct Checkers {
     attributed_count: u64,
     /// Until this time, consumers may read records that are corrupt on disk.
     corrupt_until_ms: u64,
+    /// Whether the cluster only mirrors another one.
+    pub(super) is_link_destination: bool,
     /// Whether the logs are compacted.
     pub(super) is_compacted: bool,
     /// `min.insync.replicas`; 0 in a history that changes it.

@@ -118,6 +118,9 @@ impl Checkers {
         if &*topic.name == DEAD_LETTER_TOPIC {
             self.final_dead_letters(&batches);
         }
+        if &*topic.name == OUTPUT_TOPIC {
+            self.final_transactional_shares(key, &batches);
+        }
         if !topic.name.starts_with('t') {
             return;
         }

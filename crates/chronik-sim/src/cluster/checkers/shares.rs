@@ -1,4 +1,4 @@
-//! SHARE-1 to SHARE-4: follows each record's locks, deliveries and acknowledgements at the brokers.
+//! SHARE-1 to SHARE-5: follows each record's locks, deliveries and acknowledgements at the brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,6 +8,7 @@ use chronik_protocol::records::{Record, RecordIter};
 use chronik_types::{LeaderEpoch, TopicId};
 
 use super::compaction::Newest;
+use super::remote::decided_records;
 use super::replicas::{INFLATED_BYTES_MAX, Stored};
 use super::{Checkers, PartitionKey, Rule, Value};
 use crate::cluster::effects::{Incarnation, node_id};
@@ -203,6 +204,29 @@ impl Checkers {
                 self.shares.dead_letters.insert((name, partition, offset, value.map(|value| value.topic)));
             }
         }
+    }
+
+    /// Checks the deliveries from a partition that transactions write to.
+    pub(super) fn final_transactional_shares(&mut self, key: PartitionKey, batches: &[Stored]) {
+        let Some(plan) = self.shares.plan else { return };
+        let mut visible = BTreeMap::new();
+        for (offset, record) in decided_records(batches) {
+            let is_delivered =
+                self.shares.records.get(&(key, offset)).is_some_and(|it| !it.deliveries.is_empty());
+            // The leader may have compacted an aborted record away, and acquired its offset as a gap.
+            let is_gap =
+                self.is_compacted && self.known.get(&key).is_none_or(|known| !known.contains_key(&offset));
+            if record.is_aborted && plan.is_read_committed && is_delivered && !is_gap {
+                self.report(
+                    Rule::ShareIsolation,
+                    format!("{key} offset {offset} is aborted, but was delivered"),
+                );
+            }
+            if !record.is_aborted || !plan.is_read_committed && !self.is_compacted {
+                visible.extend(record.value.as_deref().and_then(Value::decode).map(|value| (offset, value)));
+            }
+        }
+        self.final_shares(key, &visible, &Newest::default());
     }
 
     /// Checks that the group has finished each final record of a partition, and that its rejects are dead letters.

@@ -26,6 +26,10 @@ impl Checkers {
 
     /// Checks a record that was read.
     pub(in crate::cluster) fn read(&mut self, key: PartitionKey, offset: i64, value: Value) {
+        // LINK-1 compares a mirror with its source.
+        if self.is_link_destination {
+            return;
+        }
         if value.topic != key.topic {
             let text = format!("{key} offset {offset} holds {value:?}, which was written to another topic");
             self.report(Rule::OneValue, text);

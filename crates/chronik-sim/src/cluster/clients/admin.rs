@@ -66,6 +66,7 @@ pub(in crate::cluster) struct Admin {
     routing: Routing,
     has_share_group: bool,
     remote: Option<RemotePlan>,
+    topic_configs: BTreeMap<String, TopicConfigs>,
     /// The share group's configs, until they are set. That happens first, so a broker that knows a topic knows them too.
     group_configs: Vec<(&'static str, String)>,
     /// The topics that still have to be created.
@@ -82,7 +83,7 @@ pub(in crate::cluster) struct Admin {
 }
 
 impl Admin {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(super) fn new(plan: &Plan, bug: Option<PlantedBug>) -> Self {
         let names: Vec<String> = (0..plan.topic_count).map(|topic| format!("t{topic}")).collect();
         let mut missing = names.clone();
         // Offsets are committed for a separate topic, which is never deleted.
@@ -98,7 +99,8 @@ impl Admin {
             plan: plan.admin,
             has_share_group: plan.shares.is_some(),
             remote: plan.remote.clone(),
-            group_configs: plan.shares.map(|shares| shares.group_configs()).unwrap_or_default(),
+            topic_configs: missing.iter().map(|name| (name.clone(), plan.topic_configs(name))).collect(),
+            group_configs: plan.shares.map(|shares| shares.group_configs(bug)).unwrap_or_default(),
             node_count: plan.node_count,
             partition_count: plan.partition_count,
             replication_factor: plan.replication_factor,
@@ -197,7 +199,7 @@ impl Admin {
             .into_iter()
             .filter(|_| name == DEAD_LETTER_TOPIC)
             .map(|(name, value)| (name, value.to_owned()))
-            .chain(self.remote.iter().flat_map(|remote| remote.topic_configs(&name)))
+            .chain(self.topic_configs.get(&name).cloned().unwrap_or_default())
             .map(|(name, value)| CreatableTopicConfig { name: name.to_owned(), value: Some(value) });
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {

@@ -3,6 +3,7 @@
 mod admin;
 mod committer;
 mod consumer;
+mod heartbeat;
 mod member;
 mod producer;
 mod read_committed;
@@ -23,6 +24,7 @@ use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
 use crate::rng::Rng;
 use crate::trace::Trace;
+use heartbeat::{HeartbeatMember, Protocol};
 
 pub(super) use admin::Admin;
 pub(super) use committer::Committer;
@@ -133,6 +135,7 @@ pub(super) enum Client {
     Consumer(Consumer),
     Committer(Committer),
     Member(Member),
+    HeartbeatMember(HeartbeatMember),
     Transactor(Transactor),
     ReadCommittedConsumer(ReadCommittedConsumer),
     Scanner(Scanner),
@@ -146,7 +149,7 @@ impl Client {
         if plan.is_link_destination {
             return Vec::new();
         }
-        let mut clients = vec![Self::Admin(Admin::new(plan))];
+        let mut clients = vec![Self::Admin(Admin::new(plan, bug))];
         for number in 0..plan.producer_count {
             clients.push(Self::Producer(Producer::new(number, plan, true, bug)));
         }
@@ -161,6 +164,13 @@ impl Client {
         }
         for _ in 0..plan.member_count {
             clients.push(Self::Member(Member::new(plan.produce_pause_ms, seed.is_multiple_of(2))));
+        }
+        for (protocol, count) in
+            [(Protocol::Consumer, plan.consumer_member_count), (Protocol::Streams, plan.streams_member_count)]
+        {
+            clients.extend(
+                (0..count).map(|number| Self::HeartbeatMember(HeartbeatMember::new(protocol, number))),
+            );
         }
         for number in 0..plan.transactor_count {
             clients.push(Self::Transactor(Transactor::new(seed, number, plan)));
@@ -190,6 +200,7 @@ impl Client {
             Self::Consumer(consumer) => consumer.wake(context),
             Self::Committer(committer) => committer.wake(context),
             Self::Member(member) => member.wake(context),
+            Self::HeartbeatMember(member) => member.wake(context),
             Self::Transactor(transactor) => transactor.wake(context),
             Self::ReadCommittedConsumer(reader) => reader.wake(context),
             Self::Scanner(scanner) => scanner.wake(context),
@@ -207,6 +218,7 @@ impl Client {
             Self::Consumer(consumer) => consumer.on_response(context, token, received),
             Self::Committer(committer) => committer.on_response(context, token, received),
             Self::Member(member) => member.on_response(context, token, received),
+            Self::HeartbeatMember(member) => member.on_response(context, token, received),
             Self::Transactor(transactor) => transactor.on_response(context, token, received),
             Self::ReadCommittedConsumer(reader) => reader.on_response(context, token, received),
             Self::Scanner(scanner) => scanner.on_response(context, token, received),
@@ -237,6 +249,7 @@ impl Client {
             Self::Consumer(consumer) => consumer.finish(),
             Self::Committer(committer) => committer.finish(),
             Self::Member(member) => member.finish(),
+            Self::HeartbeatMember(member) => member.finish(),
             Self::Transactor(transactor) => transactor.finish(),
             Self::Scanner(scanner) => scanner.finish(),
             Self::ShareConsumer(consumer) => consumer.finish(),

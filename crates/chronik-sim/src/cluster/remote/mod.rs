@@ -3,6 +3,7 @@
 mod bucket;
 mod calls;
 pub(super) mod contents;
+mod offsets;
 mod planted_bugs;
 mod progress;
 mod restore;
@@ -13,7 +14,7 @@ use chronik_remote::Store;
 
 use super::checkers::Value;
 use super::clients::OUTPUT_TOPIC;
-use super::plan::{AdminPlan, Fault, NetworkPlan, Plan};
+use super::plan::{AdminPlan, NetworkPlan, Plan, lossy_configs};
 use crate::rng::Rng;
 
 pub(super) use bucket::{Call, NodeBucket};
@@ -65,7 +66,7 @@ pub(super) struct RemotePlan {
     checkpoint_retention_ms: u64,
     pub(super) retention_check_ms: u64,
     /// Whether `t0`, `t1` and the output of the transactions start tiered. Otherwise they are only backed up.
-    tiered: [bool; 3],
+    pub(super) tiered: [bool; 3],
     /// `local.retention.ms` and `local.retention.bytes`.
     local_retention: (i64, i64),
     /// `retention.ms` of the tiered `t` topics.
@@ -92,15 +93,12 @@ impl RemotePlan {
         let rng = &mut Rng::new(seed ^ 0x7e1e_0405);
         let sometimes = |rng: &mut Rng, below| if rng.chance(50) { 1 + rng.below(below) } else { 0 };
         let kind = rng.below(100);
-        let (is_quiet, is_lossy) = (kind < 6 && may_change_faults, 70 <= kind && plan.shares.is_none());
+        let may_lose = plan.shares.is_none() && plan.link.is_none() && !plan.is_link_destination;
+        let (is_quiet, is_lossy) = (kind < 6 && may_change_faults, 70 <= kind && may_lose);
         if is_quiet {
             make_quiet(plan);
         } else if is_lossy {
-            // Only the topics with `flush.messages` of their own lose records.
-            plan.is_flushed = true;
-            plan.faults.retain(|fault| !fault.destroys_synced_data());
-            let power_losses = [Fault::PowerLossAll, Fault::PowerLoss].into_iter();
-            plan.faults.extend(power_losses.filter(|_| may_change_faults));
+            plan.make_lossy(may_change_faults);
         }
         plan.segment_bytes = [1_024, 4_096, 16_384][rng.index(3)];
         plan.is_compacted |= rng.chance(10) && !plan.faults.iter().any(|fault| fault.changes_bits());
@@ -168,8 +166,7 @@ impl RemotePlan {
             }
         }
         if self.is_lossy {
-            configs.push(("flush.messages", i64::MAX.to_string()));
-            configs.push(("unclean.leader.election.enable", true.to_string()));
+            configs.extend(lossy_configs());
         }
         configs
     }

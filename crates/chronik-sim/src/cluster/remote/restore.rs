@@ -30,7 +30,8 @@ impl World {
         };
         let (seed, mut rng) = (!self.seed, Rng::new(!self.seed));
         let origin = Some(Origin { cluster_id, lost_at_ms: self.now_ms });
-        let remote = RemotePlan { origin, disaster: None, is_quiet: false, ..remote };
+        let remote =
+            RemotePlan { origin, disaster: None, is_quiet: false, is_lossy: self.plan.is_lossy(), ..remote };
         let plan = restored_plan(&self.plan, remote, rng.chance(30));
         let mut restored = Self::new(seed, plan, rng, self.bug, false);
         restored.checkers.only = self.checkers.only;
@@ -83,6 +84,9 @@ fn restored_plan(lost: &Plan, remote: RemotePlan, is_single: bool) -> Plan {
         admin: AdminPlan { reassigns: lost.admin.reassigns && !is_single, ..lost.admin },
         group_count: 0,
         member_count: 0,
+        consumer_member_count: 0,
+        streams_member_count: 0,
+        link: None,
         transactor_count: 0,
         shares: None,
         remote: Some(remote),

@@ -45,6 +45,8 @@ pub(super) struct SharePlan {
     updates_per_snapshot: u32,
     prune_interval_ms: u64,
     write_timeout_ms: u64,
+    /// Whether `share.isolation.level` is `read_committed`.
+    pub(super) is_read_committed: bool,
 }
 
 impl SharePlan {
@@ -66,12 +68,16 @@ impl SharePlan {
             updates_per_snapshot: [0, 5, 500][rng.index(3)],
             prune_interval_ms: [200, 900, 300_000][rng.index(3)],
             write_timeout_ms: [300, 5_000][rng.index(2)],
+            is_read_committed: rng.chance(70),
         }
     }
 
     /// The group configs that the admin client sets.
-    pub(super) fn group_configs(&self) -> Vec<(&'static str, String)> {
+    pub(super) fn group_configs(&self, bug: Option<PlantedBug>) -> Vec<(&'static str, String)> {
         let mut configs = vec![("share.auto.offset.reset", "earliest".to_owned())];
+        if self.is_read_committed && bug != Some(PlantedBug::IgnoreShareIsolation) {
+            configs.push(("share.isolation.level", "read_committed".to_owned()));
+        }
         if self.queue != DeadLetterQueue::None {
             configs.push(("errors.deadletterqueue.topic.name", DEAD_LETTER_TOPIC.to_owned()));
             configs.push(("errors.deadletterqueue.copy.record.enable", self.copies_records.to_string()));

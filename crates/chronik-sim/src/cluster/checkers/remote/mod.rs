@@ -2,6 +2,7 @@
 //! decode each object once.
 
 mod checkpoints;
+mod offsets;
 mod reads;
 mod restores;
 mod uploads;
@@ -18,6 +19,7 @@ use super::super::remote::contents::{Catalog, Contents, Record};
 use super::{Checkers, PartitionKey, Rule};
 
 pub(in crate::cluster) use checkpoints::is_checkpoint;
+pub(super) use reads::decided_records;
 
 /// The rules that do not hold if committed records may be lost.
 const LOSSY_RULES: [Rule; 6] =
@@ -44,6 +46,10 @@ pub(in crate::cluster) struct RemoteHistory {
     pub(in crate::cluster) plan: Option<RemotePlan>,
     /// How far a wall clock may be ahead.
     pub(in crate::cluster) skew_ms: i64,
+    /// Whether committed records may be lost.
+    pub(in crate::cluster) is_lossy: bool,
+    /// The offsets that the groups of a restored cluster may have.
+    restorable_offsets: BTreeMap<offsets::OffsetKey, offsets::Restorable>,
     catalog: Catalog,
     /// The newest image that any node has applied.
     image: Option<Arc<MetadataImage>>,
@@ -56,7 +62,7 @@ pub(in crate::cluster) struct RemoteHistory {
 
 impl RemoteHistory {
     pub(super) fn is_lossy(&self) -> bool {
-        self.plan.as_ref().is_some_and(|plan| plan.is_lossy)
+        self.is_lossy
     }
 
     pub(super) fn suspends(&self, rule: Rule) -> bool {

@@ -107,7 +107,7 @@ impl Checkers {
 }
 
 /// The records of a log, whose markers decide which of them are aborted.
-fn decided_records(stored: &[Stored]) -> Vec<(i64, Record)> {
+pub(in crate::cluster::checkers) fn decided_records(stored: &[Stored]) -> Vec<(i64, Record)> {
     let mut is_next_abort = BTreeMap::new();
     let mut records = Vec::new();
     for batch in stored.iter().rev() {

@@ -13,6 +13,7 @@ impl Checkers {
     /// Takes over the observations of the lost cluster that its newest checkpoint covers.
     pub(in crate::cluster) fn restored_from(&mut self, lost: &mut Self, store: &MemoryBucket) {
         let Some(checkpoint) = lost.newest_checkpoint() else { return };
+        self.expect_offsets(lost, &checkpoint, store);
         self.producer_ids = std::mem::take(&mut lost.producer_ids);
         self.remote.catalog = std::mem::take(&mut lost.remote.catalog);
         self.remote.checkpoints = std::mem::take(&mut lost.remote.checkpoints);

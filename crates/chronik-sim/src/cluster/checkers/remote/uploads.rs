@@ -9,6 +9,7 @@ use chronik_remote::MemoryBucket;
 
 use super::Uploads;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule, Value};
+use crate::cluster::clients::OUTPUT_TOPIC;
 use crate::cluster::remote::contents::{Contents, Record};
 use crate::cluster::remote::{KEYS_TOPIC, key_of};
 
@@ -142,6 +143,10 @@ impl Checkers {
         offsets: std::ops::Range<i64>,
         records: impl Iterator<Item = &'a (i64, Record)>,
     ) {
+        // Its keys are unique, and compaction removes only its aborted records.
+        if self.names.get(&key.topic).is_some_and(|name| name == OUTPUT_TOPIC) {
+            return;
+        }
         let has_tombstones = self.names.get(&key.topic).is_some_and(|name| name == KEYS_TOPIC);
         let Some(known) = self.known.get(&key).filter(|_| !self.remote.is_lossy()) else { return };
         let found: BTreeMap<_, _> =

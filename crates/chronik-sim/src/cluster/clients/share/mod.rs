@@ -8,7 +8,7 @@ mod session;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::routing::Routing;
-use super::{Action, Context};
+use super::{Action, Context, OUTPUT_TOPIC};
 use crate::cluster::checkers::PartitionKey;
 use crate::cluster::network::Response;
 use crate::cluster::plan::Plan;
@@ -36,7 +36,8 @@ pub(in crate::cluster) struct ShareConsumer {
 
 impl ShareConsumer {
     pub(super) fn new(number: usize, plan: &Plan, shares: &SharePlan) -> Self {
-        let names: Vec<String> = (0..plan.topic_count).map(|topic| format!("t{topic}")).collect();
+        let mut names: Vec<String> = (0..plan.topic_count).map(|topic| format!("t{topic}")).collect();
+        names.extend(plan.has_output_topic().then(|| OUTPUT_TOPIC.to_owned()));
         Self {
             number,
             member_count: 1,

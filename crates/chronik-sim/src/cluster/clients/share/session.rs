@@ -232,7 +232,8 @@ impl Session {
             let value = values.get(&offset);
             match value {
                 _ if workload.may_be_corrupt => {}
-                Some(value) => context.checkers.read(key, offset, *value),
+                Some(Some(value)) => context.checkers.read(key, offset, *value),
+                Some(None) => {}
                 None if workload.is_compacted => {}
                 None => {
                     let text =
@@ -241,7 +242,7 @@ impl Session {
                 }
             }
             let kind = match context.rng.below(100) {
-                _ if value.is_none() && workload.is_compacted => GAP,
+                _ if value == Some(&None) || value.is_none() && workload.is_compacted => GAP,
                 _ if value.is_none() || offset % POISON_INTERVAL == 7 => RELEASE,
                 0..8 => RELEASE,
                 8..13 => REJECT,
@@ -252,14 +253,14 @@ impl Session {
     }
 }
 
-/// The values in the intact batches, by offset.
-fn values(records: &[u8]) -> BTreeMap<i64, Value> {
+/// The values in the intact batches, by offset. A marker has none.
+fn values(records: &[u8]) -> BTreeMap<i64, Option<Value>> {
     let mut values = BTreeMap::new();
     let intact =
         BatchIter::new(records).map_while(Result::ok).filter(|it| it.header.check_crc(it.bytes).is_ok());
     for mut records in intact.filter_map(|batch| RecordIter::new(batch.bytes, INFLATED_BYTES_MAX).ok()) {
         while let Ok(Some(record)) = records.next_record() {
-            values.extend(record.value.and_then(Value::decode).map(|value| (record.offset.get(), value)));
+            values.insert(record.offset.get(), record.value.and_then(Value::decode));
         }
     }
     values

@@ -1,0 +1,121 @@
+//! The features that a history combines: how a seed chooses them, and how often each was used.
+
+use std::fmt;
+use std::ops::AddAssign;
+
+use super::Options;
+use super::plan::Plan;
+use crate::rng::Rng;
+
+/// The percentage of seeds in which each feature is likely. Independent choices would rarely combine many.
+const DENSE_PERCENT: u64 = 4;
+
+impl Options {
+    /// Adds the features that the seed chooses, and those that the others need. A forced feature changes no other choice.
+    pub(super) fn complete(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ 0xfea7_0e55);
+        let is_dense = rng.chance(DENSE_PERCENT);
+        let choices = [
+            (&mut self.transactions, 25),
+            (&mut self.consumer_protocol, 20),
+            (&mut self.streams, 20),
+            (&mut self.shares, 20),
+            (&mut self.remote, 22),
+            (&mut self.link, 15),
+            (&mut self.cancels, 8),
+        ];
+        for (is_on, percent) in choices {
+            *is_on |= self.mixed && rng.chance(if is_dense { 85 } else { percent });
+        }
+        // A link would lose a source whose nodes all change their addresses.
+        self.link &= !self.new_addresses;
+        self.shares &= !self.truncation;
+        self.destination_remote |= rng.chance(35) && self.mixed && self.link;
+        self.truncation |= rng.chance(30)
+            && self.mixed
+            && self.link
+            && !self.shares
+            && !self.compacted
+            && self.faults.is_empty();
+        self.link |= self.truncation || self.destination_remote;
+        self.transactions |= self.link;
+        self.remote |= self.restore;
+    }
+}
+
+/// A feature's name, and whether a plan has it.
+type Feature = (&'static str, fn(&Plan) -> bool);
+
+const FEATURES: [Feature; 16] = [
+    ("transactions", |plan| 0 < plan.transactor_count),
+    ("compaction", |plan| plan.is_compacted),
+    ("classic group", |plan| 0 < plan.member_count),
+    ("consumer protocol", |plan| 0 < plan.consumer_member_count),
+    ("streams group", |plan| 0 < plan.streams_member_count),
+    ("share group", |plan| plan.shares.is_some()),
+    ("transactional share reads", |plan| plan.shares.is_some() && 0 < plan.transactor_count),
+    ("bucket", |plan| plan.remote.is_some()),
+    ("tiering", |plan| plan.remote.as_ref().is_some_and(|it| it.tiered[..plan.topic_count].contains(&true))),
+    ("restore", |plan| plan.remote.as_ref().is_some_and(|it| it.disaster.is_some())),
+    ("link", |plan| plan.link.is_some()),
+    ("source with a bucket", |plan| plan.link.is_some() && plan.remote.is_some()),
+    ("destination with a bucket", |plan| plan.link.is_some_and(|it| it.has_bucket)),
+    ("source truncation", |plan| plan.link.is_some_and(|it| it.truncates)),
+    ("reassignment", |plan| plan.admin.reassigns),
+    ("new addresses", |plan| plan.changes_addresses),
+];
+
+/// The number of histories with each feature.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FeatureCounts([u64; FEATURES.len()]);
+
+impl FeatureCounts {
+    pub(super) fn of(plan: &Plan) -> Self {
+        Self(FEATURES.map(|(_, is_in)| is_in(plan).into()))
+    }
+}
+
+impl AddAssign for FeatureCounts {
+    fn add_assign(&mut self, other: Self) {
+        for (count, more) in self.0.iter_mut().zip(other.0) {
+            *count += more;
+        }
+    }
+}
+
+impl fmt::Display for FeatureCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let each = FEATURES.iter().zip(self.0).map(|((name, _), count)| format!("{name} {count}"));
+        f.write_str(&each.collect::<Vec<_>>().join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seeds_combine_all_features_that_do_not_exclude_each_other() {
+        let options = Options { mixed: true, ..Options::default() };
+        let plans: Vec<_> = (0..5_000).map(|seed| Plan::of_seed(seed, options.clone()).0).collect();
+        let mut missing = Vec::new();
+        for (at, (one, has_one)) in FEATURES.iter().enumerate() {
+            for (other, has_other) in &FEATURES[at..] {
+                if !plans.iter().any(|plan| has_one(plan) && has_other(plan)) {
+                    missing.push((*one, *other));
+                }
+            }
+        }
+        let excluded = [
+            ("compaction", "tiering"),
+            ("compaction", "source truncation"),
+            ("share group", "source truncation"),
+            ("transactional share reads", "source truncation"),
+            ("link", "new addresses"),
+            ("source with a bucket", "new addresses"),
+            ("destination with a bucket", "new addresses"),
+            ("source truncation", "new addresses"),
+        ];
+        assert_eq!(missing, excluded);
+    }
+}
