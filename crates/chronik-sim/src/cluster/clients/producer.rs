@@ -55,6 +55,9 @@ pub(in crate::cluster) struct Producer {
     is_idempotent: bool,
     /// Whether the producer uses `acks=all` and retries until each record is acknowledged.
     is_strict: bool,
+    /// Whether it drops its last batches instead of waiting a minute for a leader that has lost earlier ones (ADR 14).
+    /// One lossy history in eight waits.
+    is_impatient: bool,
     in_flight_max: usize,
     pause_ms: u64,
     partition_count: i32,
@@ -80,6 +83,7 @@ impl Producer {
             number: u32::try_from(number).unwrap_or(0),
             is_idempotent: is_idempotent && bug != Some(PlantedBug::DisableIdempotence),
             is_strict: is_idempotent,
+            is_impatient: plan.is_lossy() && !plan.load_ms.is_multiple_of(8),
             in_flight_max: if is_idempotent { 3 } else { 1 },
             pause_ms: plan.produce_pause_ms,
             partition_count: plan.partition_count,
@@ -331,7 +335,9 @@ impl Producer {
                 return;
             }
             // Earlier batches are lost. The application starts over with a new producer.
-            _ if is_rejected && context.checkers.is_lossy() => {
+            _ if is_rejected && context.checkers.is_lossy()
+                || queue.is_blocked && self.is_impatient && self.is_finishing =>
+            {
                 (self.id, self.queues, self.sent) = Default::default();
                 return;
             }
