@@ -1,6 +1,7 @@
 //! Decodes the records that a remote head refers to, independently of the brokers' reader.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,13 +14,25 @@ use chronik_remote::{Manifest, MemoryBucket, ObjectEntry, Page, RemoteError, Spa
 const INFLATED_BYTES_MAX: usize = 1 << 20;
 
 /// A record or a marker.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(in crate::cluster) struct Record {
     pub(in crate::cluster) key: Option<Bytes>,
     pub(in crate::cluster) value: Option<Bytes>,
     pub(in crate::cluster) timestamp: i64,
     pub(in crate::cluster) is_control: bool,
     pub(in crate::cluster) is_aborted: bool,
+}
+
+impl fmt::Debug for Record {
+    /// Shows the value's checksum, because most of a value is padding.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, value, timestamp, is_control, is_aborted } = self;
+        let checksum = value.as_deref().map(crc32c::crc32c);
+        write!(
+            f,
+            "{key:?} = {checksum:x?} at {timestamp}, is_control: {is_control}, is_aborted: {is_aborted}"
+        )
+    }
 }
 
 /// The records of a batch, with their offsets.

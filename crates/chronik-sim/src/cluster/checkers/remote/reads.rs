@@ -88,6 +88,12 @@ impl Checkers {
         }
         let mut records = decided_records(&stored);
         records.retain(|(offset, _)| start <= *offset);
+        // If a marker was lost before its upload, only the object's trailer has the outcome of an evicted transaction.
+        if self.is_lossy() || self.remote.plan.as_ref().is_some_and(|plan| plan.origin.is_some()) {
+            for (offset, record) in records.iter_mut().filter(|(offset, _)| *offset < local_start) {
+                record.is_aborted = uploads.records.get(offset).map_or(record.is_aborted, |it| it.is_aborted);
+            }
+        }
         let differs = records.iter().find_map(|(offset, record)| {
             let uploaded = uploads.records.get(offset).filter(|uploaded| *uploaded != record)?;
             Some(format!("offset {offset} was uploaded as {uploaded:?}, but the log has {record:?}"))
