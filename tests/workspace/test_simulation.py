@@ -34,8 +34,11 @@ GIVEN_SEEDS = os.environ.get("SIMULATION_SEEDS")
         ),
     ],
 )
-def test_invariants_hold(simulation: str, count: int, long_count: int, is_long: bool) -> None:
+def test_invariants_hold(
+    simulation: str, count: int, long_count: int, is_long: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
     first = secrets.randbelow(10**12)
     seeds = GIVEN_SEEDS or f"{first}..{first + (long_count if is_long else count)}"
-    print(f"Replay with: cargo run --release -p chronik-sim -- {simulation} --seeds {seeds}", flush=True)
+    with capsys.disabled():
+        print(f"Replay with: cargo run --release -p chronik-sim -- {simulation} --seeds {seeds}", flush=True)
     run(cargo.program("chronik-sim", is_long), *simulation.split(), "--seeds", seeds)
