@@ -54,6 +54,17 @@ fn free_some_space(disk: &SimDisk) {
     disk.set_capacity_bytes(Some(disk.used_bytes() + LITTLE_BYTES));
 }
 
+#[test]
+fn a_deleted_log_leaves_no_directory_if_a_full_disk_interrupted_its_creation() {
+    let node = Node::new(config());
+    node.disk.inject(FaultRule::once(Operation::Write, "partition.metadata", Fault::NoSpace));
+    let log = node.manager.get_or_create(&other(), OTHER, Arc::clone(&node.config)).unwrap();
+    append(&log, batch(BASE_MS, &[b"first"])).unwrap_err();
+    assert!(node.disk.exists(&log.path()).unwrap());
+    assert!(node.manager.delete(now_at(1_000), &other()).unwrap());
+    assert!(!node.disk.exists(&log.path()).unwrap());
+}
+
 /// A log's deletion must be journaled before another log with its name exists.
 #[test]
 fn a_deletion_on_a_full_disk_is_journaled_before_the_name_is_reused() {
