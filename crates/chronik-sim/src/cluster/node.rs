@@ -371,7 +371,7 @@ fn group_config() -> GroupConfig {
     config.streams.initial_rebalance_delay_ms = 50;
     for timing in [&mut config.consumer.timing, &mut config.streams.timing] {
         timing.session_timeout_ms = SESSION_TIMEOUT_MS;
-        timing.heartbeat_interval_ms = Some(SESSION_TIMEOUT_MS / 5);
+        timing.heartbeat_interval_ms = SESSION_TIMEOUT_MS / 5;
     }
     config
 }

@@ -46,6 +46,10 @@ impl LinkPlan {
             (remote.retention_ms, remote.retention_bytes) = (None, None);
             remote.disaster = remote.disaster.and(Some(Disaster::AtTheEnd));
             remote.alters_tiering &= !self.truncates;
+            // The mirror would be tiered too, and could not be truncated.
+            if self.truncates && self.has_bucket {
+                remote.tiered = [false; 3];
+            }
         }
         if self.truncates {
             plan.make_lossy(may_change_faults);

@@ -47,6 +47,8 @@ pub(super) struct SharePlan {
     write_timeout_ms: u64,
     /// Whether `share.isolation.level` is `read_committed`.
     pub(super) is_read_committed: bool,
+    /// `share.retry.backoff.ms`. Its maximum is three times as long.
+    retry_backoff_ms: u64,
 }
 
 impl SharePlan {
@@ -69,6 +71,7 @@ impl SharePlan {
             prune_interval_ms: [200, 900, 300_000][rng.index(3)],
             write_timeout_ms: [300, 5_000][rng.index(2)],
             is_read_committed: rng.chance(70),
+            retry_backoff_ms: [0, 0, 10, 40][rng.index(4)],
         }
     }
 
@@ -77,6 +80,10 @@ impl SharePlan {
         let mut configs = vec![("share.auto.offset.reset", "earliest".to_owned())];
         if self.is_read_committed && bug != Some(PlantedBug::IgnoreShareIsolation) {
             configs.push(("share.isolation.level", "read_committed".to_owned()));
+        }
+        if 0 < self.retry_backoff_ms {
+            configs.push(("share.retry.backoff.ms", self.retry_backoff_ms.to_string()));
+            configs.push(("share.retry.backoff.max.ms", (3 * self.retry_backoff_ms).to_string()));
         }
         if self.queue != DeadLetterQueue::None {
             configs.push(("errors.deadletterqueue.topic.name", DEAD_LETTER_TOPIC.to_owned()));
