@@ -526,6 +526,7 @@ impl World {
                     "{now_ms} node {} starts, incarnation {}",
                     node.id, process.incarnation.number
                 ));
+                self.checkers.logs_recovered(&process.logs);
                 node.process = Some(process);
                 for peer in (0..self.plan.node_count).filter(|peer| *peer != position) {
                     // The node connects to its peers at once, and they reconnect to it shortly afterwards.

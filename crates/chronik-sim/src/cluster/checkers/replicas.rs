@@ -73,10 +73,8 @@ impl Checkers {
                 Some(log) => self.with_evicted(key, &log, stored),
                 None => (0, stored),
             };
-            // Only the `t` topics receive `DeleteRecords` requests, and only their records expire.
-            let is_due = if topic.name.starts_with('t') { self.may_start_at(key, begin) } else { begin == 0 };
             // The share coordinators prune their topic.
-            if !is_due && &*topic.name != STATE_TOPIC {
+            if !self.may_start_at(key, begin) && &*topic.name != STATE_TOPIC {
                 let text = format!("{name} on node {id} starts at {begin}, beyond any requested deletion");
                 self.report(Rule::SameBytes, text);
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use chronik_log::LogManager;
 use chronik_metadata::MetadataImage;
 use chronik_types::TopicId;
 
@@ -84,6 +85,17 @@ impl Checkers {
     pub(in crate::cluster) fn deletes_before(&mut self, topic: &str, partition: i32, offset: i64) {
         let before = self.deleted_before.entry((topic.to_owned(), partition)).or_default();
         *before = offset.max(*before);
+    }
+
+    /// If committed records may be lost, lets a partition start after the first segments that a recovery has reported as
+    /// lost. An unclean election may choose that replica (ADR 61).
+    pub(in crate::cluster) fn logs_recovered(&mut self, logs: &LogManager) {
+        for log in logs.logs() {
+            let (name, start) = (log.topic_partition(), log.log_start_offset());
+            if self.is_lossy() && !log.config().is_tiered && log.hole().is_some_and(|hole| hole < start) {
+                self.deletes_before(&name.topic, name.partition.get(), start.get());
+            }
+        }
     }
 
     pub(super) fn deleted_before(&self, key: PartitionKey) -> i64 {
