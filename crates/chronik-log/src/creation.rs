@@ -21,11 +21,17 @@ impl Log {
         // The directory name of a closed log may belong to another log.
         self.check_usable()?;
         let (dir, path) = (&self.dir, self.path());
+        let is_new = dir.disk.exists(&path).is_ok_and(|exists| !exists);
         dir.disk
             .create_dir_all(&path)
             .map_err(|source| dir.write_failed("create the directory", &path, source))?;
         let metadata = partition_metadata::format(self.topic_id());
-        replace_unsynced(dir, &path.join(names::PARTITION_METADATA), metadata.as_bytes())?;
+        let written = replace_unsynced(dir, &path.join(names::PARTITION_METADATA), metadata.as_bytes());
+        if is_new && matches!(written, Err(LogError::DiskFull { .. })) {
+            // The deletion of a log that was never created would leave the directory behind.
+            drop(dir.disk.remove_dir_all(&path));
+        }
+        written?;
         *is_created = true;
         self.mark_changed();
         // The checkpoint restores a topic id that a power loss has dropped, so it must be synced.

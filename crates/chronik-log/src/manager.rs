@@ -292,9 +292,7 @@ impl LogManager {
     fn discard_uncreated(&self, partition: &TopicPartition) -> bool {
         let Some(log) = self.get(partition) else { return false };
         log.close();
-        // A full disk may have interrupted the creation after the directory was made.
-        let has_directory = log.is_created() || log.dir.disk.exists(&log.path()).unwrap_or(false);
-        !has_directory && self.logs.write().remove(partition).is_some()
+        !log.is_created() && self.logs.write().remove(partition).is_some()
     }
 
     /// The caller holds `creating`, and the log is closed and not being recovered.

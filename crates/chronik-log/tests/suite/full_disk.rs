@@ -55,14 +55,15 @@ fn free_some_space(disk: &SimDisk) {
 }
 
 #[test]
-fn a_deleted_log_leaves_no_directory_if_a_full_disk_interrupted_its_creation() {
+fn a_creation_that_a_full_disk_interrupts_leaves_no_directory() {
     let node = Node::new(config());
     node.disk.inject(FaultRule::once(Operation::Write, "partition.metadata", Fault::NoSpace));
-    let log = node.manager.get_or_create(&other(), OTHER, Arc::clone(&node.config)).unwrap();
-    append(&log, batch(BASE_MS, &[b"first"])).unwrap_err();
-    assert!(node.disk.exists(&log.path()).unwrap());
-    assert!(node.manager.delete(now_at(1_000), &other()).unwrap());
-    assert!(!node.disk.exists(&log.path()).unwrap());
+    let open = || node.manager.get_or_create(&other(), OTHER, Arc::clone(&node.config));
+    assert!(matches!(open(), Err(LogError::DiskFull { .. })));
+    let path = partition_dir().with_file_name(other().to_string());
+    assert!(!node.disk.exists(&path).unwrap());
+    append(&open().unwrap(), batch(BASE_MS, &[b"first"])).unwrap();
+    assert!(node.disk.exists(&path).unwrap());
 }
 
 /// A log's deletion must be journaled before another log with its name exists.
