@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from brokers import EARLIEST, await_value
+from brokers import EARLIEST, LATEST, await_value
 from remote_site import RETAINED, Site, until_reported
 from remote_storage import URL, Directory, Storage
 from remote_topic import EARLIEST_LOCAL, TIERED, UNTIERED, RemoteTopic
@@ -67,10 +67,10 @@ def restored_after_a_flush(new_site: NewSite, site: Site, storage: Storage) -> S
     return new_site(1, storage, LOCAL_HTTP | {"restore": cluster_id}).start()
 
 
-def stopped_copy(new_site: NewSite, site: Site) -> Site:
+def stopped_copy(new_site: NewSite, site: Site, configs: dict[str, str] | None = None) -> Site:
     """Stop a single node, and return another one with a copy of its directory and the same URL."""
     site.stop()
-    copy = new_site(1, site.storage, LOCAL_HTTP)
+    copy = new_site(1, site.storage, LOCAL_HTTP | (configs or {}))
     shutil.copytree(site.node(1).data_dir, copy.node(1).data_dir, dirs_exist_ok=True)
     return copy
 
@@ -154,9 +154,12 @@ def test_original_reclaims_the_bucket_from_a_copy_that_started_first(new_site: N
     topic.write(2)
     topic.await_evicted()
     copy = stopped_copy(new_site, site).start()
+    directory.await_checkpoints(8)
+    end = RemoteTopic(copy, topic.name).write_objects(1)
     directory.await_checkpoints()
     site.start()
     await_error(site, "chronik remote reclaim")
+    assert topic.offset(LATEST) < end
     topic.write(2)
     refused = site.chronik("remote", "reclaim", "--yes")
     assert refused.returncode != 0 and "checkpoints are still arriving" in refused.stderr, refused.stderr
@@ -166,6 +169,27 @@ def test_original_reclaims_the_bucket_from_a_copy_that_started_first(new_site: N
     topic.await_evicted()
     await_error(copy.start(), "has taken over the bucket")
     on(restored_after_a_flush(new_site, site, directory), topic).verify()
+
+
+@pytest.mark.parametrize("is_original_last", [True, False])
+def test_only_a_backup_adopts_the_uploads_of_a_stopped_cluster(
+    new_site: NewSite, directory: Directory, is_original_last: bool
+) -> None:
+    site = new_site(1, directory, LOCAL_HTTP | RETAINED).start()
+    topic = backed_up_batches(site, 1)
+    copy = stopped_copy(new_site, site, RETAINED)
+    first, last = (copy, site) if is_original_last else (site, copy)
+    changed = RemoteTopic(first.start(), topic.name)
+    changed.delete_records(changed.write_batch())
+    first.flush()
+    first.stop()
+    last.start()
+    if is_original_last:
+        await_error(last, "two copies of this cluster")
+        topic.verify()
+    else:
+        await_hold(last, "none")
+        on(last, changed).verify(4)
 
 
 def test_unmounted_directory_stops_the_eviction_on_all_nodes_until_it_returns(
@@ -219,6 +243,11 @@ def test_restore_without_an_object_is_reported_and_can_pass_it(
     assert flushed.returncode == UNHEALTHY and lost.key in flushed.stdout, flushed.stdout
     topic = on(restored, topic)
     if remedy == "trim":
+        # The cluster would take an empty prefix, and forget its uploads, if its replicas had all records.
+        restart_with(restored, Directory(directory.path / "mistyped"))
+        await_error(restored, "until it has read from the bucket")
+        restart_with(restored, directory)
+        await_error(restored, trim)
         succeed(restored, *trim.split(), "--yes")
     else:
         topic.configure({"remote.lost.objects.skip": "true"})

@@ -55,8 +55,10 @@ def test_gets_slower_than_the_fetch_wait_download_each_block_once(proxy: S3Proxy
     """Aiven issue 404"""
     with proxy.fault("delay", "GET", data_of(topic), delay_s=0.3) as fault:
         topic.verify(MaxWaitMs=20)
-    assert fault.hits
-    for one, other in itertools.combinations(fault.hits, 2):
+    # A follower may still be reading the trailers, which are small, for its eviction.
+    blocks = [it for it in fault.hits if it.span is None or len(it.span) > 1024]
+    assert blocks
+    for one, other in itertools.combinations(blocks, 2):
         assert one.span and other.span
         assert one.target != other.target or one.span.stop <= other.span.start or other.span.stop <= one.span.start
 

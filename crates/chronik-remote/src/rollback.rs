@@ -8,10 +8,10 @@ use chronik_metadata::{
     Command, ConfigResource, MetadataImage, PartitionKey, RaiseLeaderEpoch, RemoteHead, RestoreHead,
     SetConfig,
 };
-use chronik_types::TopicId;
+use chronik_types::{NodeId, TopicId};
 
 use crate::bucket::Store;
-use crate::checkpoint::CheckpointId;
+use crate::checkpoint::{self, CheckpointId};
 use crate::error::RemoteError;
 use crate::keys::list_topics;
 use crate::restore::{is_restored_config, next_leader_epoch};
@@ -77,6 +77,36 @@ pub fn adopt_heads(checkpoint: &MetadataImage, image: &MetadataImage) -> Vec<Vec
         commands
     };
     newer_heads(checkpoint, image).map(plan).collect()
+}
+
+/// The commands that make the leaders of these partitions wait, while the cluster is undecided.
+pub fn pause_leaders(checkpoint: &MetadataImage, image: &MetadataImage) -> Vec<Command> {
+    let raise =
+        |(key, _): (PartitionKey, _)| RaiseLeaderEpoch { partition: key.into(), leader_epoch: 0 }.into();
+    newer_heads(checkpoint, image).map(raise).collect()
+}
+
+/// Whether the `latest` checkpoint is from a copy of the cluster: its nodes have all left the addresses that they had in
+/// the last common checkpoint, and the node `own` of `image` has not.
+pub async fn is_from_copy(
+    store: &Store,
+    latest: &MetadataImage,
+    image: &MetadataImage,
+    own: NodeId,
+) -> Result<bool, RemoteError> {
+    let mut ids = checkpoint::list(store).await?;
+    ids.retain(|id| {
+        id.generation == image.remote_generation() && Some(*id) <= CheckpointId::last_noted(image)
+    });
+    let Some(common) = checkpoint::read_newest(store, &ids).await?.0 else { return Ok(false) };
+    let has_stayed = |later: &MetadataImage, node| {
+        common
+            .image
+            .registration(node)
+            .zip(later.registration(node))
+            .is_some_and(|(old, new)| old.endpoints == new.endpoints)
+    };
+    Ok(has_stayed(image, own) && latest.registrations().all(|node| !has_stayed(latest, node.id)))
 }
 
 /// Lists the topics that have a prefix in the bucket, but are not in the image.

@@ -12,7 +12,7 @@ use crate::audit::{Audit, Lost, read_checked, read_manifest, unless_lost};
 use crate::bucket::Store;
 use crate::error::RemoteError;
 use crate::keys::{Kind, commit_of, kind_of, object_key};
-use crate::manifest::ObjectEntry;
+use crate::manifest::{ObjectEntry, Span};
 
 /// The objects that were written for one commit.
 #[derive(Default)]
@@ -21,23 +21,40 @@ struct Attempts {
     manifests: Vec<String>,
 }
 
+/// The offsets for which no object is found yet. A repair adds objects anywhere, so there may be several ranges.
+struct Gaps {
+    ranges: Vec<Range<i64>>,
+    start_offset: i64,
+}
+
+impl Gaps {
+    /// Takes the retained ones of some offsets out of a gap, if it has them all.
+    fn fill(&mut self, span: Span) -> bool {
+        let (start, end) = (span.base_offset.max(self.start_offset), span.end_offset);
+        let position = self.ranges.iter().position(|gap| gap.start <= start && start < end && end <= gap.end);
+        let Some(gap) = position.map(|position| self.ranges.swap_remove(position)) else { return false };
+        self.ranges.extend([gap.start..start, end..gap.end].into_iter().filter(|rest| !rest.is_empty()));
+        true
+    }
+}
+
 impl Audit {
     /// Replaces a lost manifest or page in [`lost`](Self::lost) by the offsets for which no object is found, and returns
     /// the objects to copy. Retention counts from `now_ms` for those without timestamps.
     pub async fn salvage(
         &mut self,
         store: &Store,
-        key: PartitionKey,
-        head: &RemoteHead,
+        (key, head): (PartitionKey, &RemoteHead),
         index: Lost,
+        is_compacted: bool,
         now_ms: i64,
     ) -> Result<Vec<ObjectEntry>, RemoteError> {
         let key = head.storage_key(key);
         self.lost.retain(|it| *it != index);
-        let (start, mut end, mut salvaged) = (index.offsets.start, index.offsets.end, Vec::new());
-        let gap = |offsets: Range<i64>| (!offsets.is_empty()).then(|| Lost { offsets, ..index.clone() });
+        let mut gaps = Gaps { ranges: vec![index.offsets.clone()], start_offset: head.start_offset };
+        let mut salvaged: Vec<ObjectEntry> = Vec::new();
         for (commit, attempts) in self.attempts_before(head, &index).into_iter().rev() {
-            if end <= start {
+            if gaps.ranges.is_empty() {
                 break;
             }
             if let [name] = &attempts.manifests[..]
@@ -45,12 +62,12 @@ impl Audit {
                 && Some(commit) < commit_of(&index.name)
                 && let Some(manifest) = unless_lost(read_manifest(store, key, name).await)?
             {
-                let reached = manifest.objects.last().map_or(start, |last| last.span.end_offset.max(start));
-                // If it overlaps the later objects, these have replaced it.
-                if reached <= end {
-                    self.add_manifest(store, key, &manifest, start).await?;
-                    self.lost.extend(gap(reached..end));
-                    end = start;
+                let reached = manifest.objects.last().map_or(0, |last| last.span.end_offset);
+                // A backup that the later objects have replaced has the values of deleted keys.
+                if !is_compacted || salvaged.iter().all(|later| reached <= later.span.base_offset) {
+                    self.add_manifest(store, key, &manifest, head.start_offset).await?;
+                    self.found.retain(|entry| gaps.fill(entry.span));
+                    self.lost.retain(|lost| lost.entry.as_ref().is_some_and(|entry| gaps.fill(entry.span)));
                 }
                 break;
             }
@@ -60,25 +77,28 @@ impl Audit {
                 entries
                     .extend(unless_lost(read_checked(store, &object_key(key, name), None, describe).await)?);
             }
+            entries.sort_by_key(|it| (std::cmp::Reverse(it.span.end_offset), it.span.base_offset));
             // A deposed leader may have uploaded other records at the same offsets.
             entries.retain(|entry| {
                 let epoch = head.contents.as_ref().and_then(|it| it.epoch_at(entry.span.end_offset - 1));
-                epoch.is_none_or(|epoch| epoch.get() == entry.last_epoch)
-                    && (start <= entry.span.base_offset || start == head.start_offset)
+                epoch.is_none_or(|epoch| epoch.get() == entry.last_epoch) && gaps.fill(entry.span)
             });
-            entries.sort_by_key(|it| (std::cmp::Reverse(it.span.end_offset), it.span.base_offset));
-            for entry in entries {
-                if start < entry.span.end_offset && entry.span.end_offset <= end {
-                    self.lost.extend(gap(entry.span.end_offset..end));
-                    end = entry.span.base_offset;
-                    salvaged.push(entry);
-                }
-            }
+            salvaged.extend(entries);
         }
-        self.lost.extend(gap(start..end));
+        self.lost.extend(gaps.ranges.into_iter().map(|offsets| Lost { offsets, ..index.clone() }));
         self.lost.sort_by_key(|it| it.offsets.start);
-        self.found.sort_by_key(|it| it.span.base_offset);
         Ok(salvaged)
+    }
+
+    /// A digest of the objects that a salvage depends on, or `None` if no manifest or page is lost.
+    pub fn salvage_digest(&self) -> Option<u32> {
+        let last = self.lost.iter().filter(|it| it.entry.is_none()).map(|it| commit_of(&it.name)).max()?;
+        let names = self
+            .listed
+            .keys()
+            .filter(|name| commit_of(name) <= last)
+            .chain(self.lost.iter().map(|it| &it.name));
+        Some(names.fold(0, |crc, name| crc32c::crc32c_append(crc, name.as_bytes())))
     }
 
     /// The listed objects that a manifest or page can have referred to, by their commit.
@@ -90,7 +110,7 @@ impl Audit {
             match commit.zip(kind_of(name)) {
                 Some((commit, Kind::Data)) => commits.entry(commit).or_default().data.push(name.clone()),
                 Some((commit, Kind::Manifest)) => {
-                    commits.entry(commit).or_default().manifests.push(name.clone())
+                    commits.entry(commit).or_default().manifests.push(name.clone());
                 }
                 Some((_, Kind::Page)) | None => {}
             }

@@ -33,23 +33,29 @@ pub enum TakeoverError {
 pub struct Activity {
     /// The newest owner.
     pub owner: Owner,
-    /// The newest checkpoint.
-    pub checkpoint: Option<CheckpointId>,
+    /// The checkpoints, oldest first. If two copies of a cluster write, a new one need not be the last.
+    checkpoints: Vec<CheckpointId>,
 }
 
 impl Activity {
     /// Reads the current state.
     pub async fn read(store: &Store) -> Result<Self, RemoteError> {
-        let checkpoint = checkpoint::list(store).await?.pop();
+        let checkpoints = checkpoint::list(store).await?;
         let none =
             || BucketError::new(BucketErrorKind::NotFound, "the bucket has no owner object; check the URL");
-        Ok(Self { owner: owner::newest(store).await?.ok_or_else(none)?, checkpoint })
+        Ok(Self { owner: owner::newest(store).await?.ok_or_else(none)?, checkpoints })
+    }
+
+    /// Whether a claim or a checkpoint has been written since an earlier state.
+    pub fn has_changed_since(&self, earlier: &Self) -> bool {
+        self.owner != earlier.owner
+            || self.checkpoints.iter().any(|id| earlier.checkpoints.binary_search(id).is_err())
     }
 
     /// Whether the newest claim is that of this cluster and has no checkpoint, so that the takeover has happened.
     pub fn is_taken_by(&self, identity: &str) -> bool {
         self.owner.identity == identity
-            && self.checkpoint.is_none_or(|id| id.generation < self.owner.generation)
+            && self.checkpoints.last().is_none_or(|id| id.generation < self.owner.generation)
     }
 
     /// How long no checkpoint must arrive from now on to show that the owner has stopped.
@@ -64,8 +70,8 @@ impl Activity {
         }
         let interval_ms = found.map_or(DEFAULT_INTERVAL_MS, |(_, info)| info.interval_ms);
         let whole_ms = interval_ms.saturating_add((interval_ms / 2).clamp(GRACE_MS.0, GRACE_MS.1));
-        let latest =
-            found.filter(|(id, _)| Some(*id) == self.checkpoint && id.generation == self.owner.generation);
+        let latest = found
+            .filter(|(id, _)| Some(id) == self.checkpoints.last() && id.generation == self.owner.generation);
         let age_ms =
             latest.map_or(0, |(_, info)| now_ms.saturating_sub(info.taken_at_ms).max(0).cast_unsigned());
         Ok(whole_ms.saturating_sub(age_ms.saturating_sub(CLOCK_SKEW_MS_MAX)))

@@ -66,13 +66,15 @@ impl Partition {
     /// Decides whether a new leader must adopt records before it leads. The image includes every commit that earlier
     /// leaders can make, because it includes the election.
     pub(super) fn begin_adoption_if_behind(&self, image: &MetadataImage, epoch: LeaderEpoch) -> bool {
-        let is_behind = image.remote_head(self.key()).is_some_and(|head| {
-            !self.has_uploaded_records(head)
-                || self.unfinished_transactions(head).iter().any(|open| {
-                    // One that began in deleted records may be unknown to the replica that has uploaded past it.
-                    Some(Offset(head.start_offset)) <= open.current_txn_start_offset
-                })
-        });
+        let is_undecided = image.remote_state().is_some_and(|state| state.is_undecided);
+        let is_behind = is_undecided
+            || image.remote_head(self.key()).is_some_and(|head| {
+                !self.has_uploaded_records(head)
+                    || self.unfinished_transactions(head).iter().any(|open| {
+                        // One that began in deleted records may be unknown to the replica that has uploaded past it.
+                        Some(Offset(head.start_offset)) <= open.current_txn_start_offset
+                    })
+            });
         *self.remote.adopts_in.lock() = is_behind.then_some(epoch);
         if !is_behind {
             self.remote.has_led_with_holes.fetch_or(self.log.hole().is_some(), Ordering::AcqRel);

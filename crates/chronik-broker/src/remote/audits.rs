@@ -1,7 +1,7 @@
 //! When a leader checks that the bucket still has a partition's objects, and the losses that it could not repair.
 //!
-//! Each broker checks its partitions in turn, all within a day. It checks one at once if a read misses an object, and all
-//! of them for a flush and after the bucket may have been exchanged.
+//! Each broker checks its partitions in turn, all within a day. It checks one at once if a read misses an object, or if
+//! it is elected for evicted records. It checks all of them for a flush and after the bucket may have been exchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -29,6 +29,8 @@ pub(super) struct Damage {
     pub(super) offsets: Range<i64>,
     /// One line with the partition, an object and the remedy.
     pub(super) message: String,
+    /// Identifies the objects that were searched for them in vain.
+    pub(super) salvage_digest: Option<u32>,
 }
 
 /// What an operator changes to end a damage: the start offset, the abandoning of all objects, and the permission to skip.
@@ -62,6 +64,17 @@ pub(super) struct Audits {
 impl Audits {
     pub(super) fn damage(&self, key: PartitionKey) -> Option<&Damage> {
         self.entries.get(&key)?.damage.as_ref().map(|(damage, _)| damage)
+    }
+
+    /// The damage that a salvage has found, if nothing that could change its outcome has changed since.
+    pub(super) fn known_damage(
+        &self,
+        key: PartitionKey,
+        remedies: Remedies,
+        digest: Option<u32>,
+    ) -> Option<Damage> {
+        let (damage, former) = self.entries.get(&key)?.damage.as_ref()?;
+        (*former == remedies && damage.salvage_digest? == digest?).then(|| damage.clone())
     }
 
     pub(super) fn damages(&self) -> impl Iterator<Item = &Damage> {
@@ -128,7 +141,7 @@ impl Remote {
         error.into()
     }
 
-    fn request_audit(&self, key: PartitionKey) {
+    pub(super) fn request_audit(&self, key: PartitionKey) {
         self.audits.lock().entries.entry(key).or_default().request_count += 1;
         self.schedule.lock().visit(key);
     }
@@ -146,14 +159,15 @@ impl Remote {
         }
     }
 
-    /// Checks the partitions in turn. Each round begins at a random one, so that restarts starve none.
+    /// Checks the partitions in turn. The rounds begin at a random one, so that restarts starve none.
     pub(crate) async fn audit_in_turn(&self) {
         let interval_ms = self.cluster.config.remote.task_interval_ms;
+        let first = u64::from(self.cluster.random.next_u32());
         loop {
             self.sleep_ms(interval_ms).await;
             let mut round = self.uploaded_partitions();
             let count = round.len().max(1);
-            round.rotate_left(self.cluster.random.next_u32() as usize % count);
+            round.rotate_left(usize::try_from((first * count as u64) >> 32).unwrap_or(0));
             for (key, head) in round {
                 let pause_ms = interval_ms.saturating_mul(head.version.saturating_add(PAUSE_INTERVALS_MIN));
                 self.sleep_ms(pause_ms.min(ROUND_MS_MAX / count as u64)).await;

@@ -53,7 +53,9 @@ const ADOPTIONS_MAX: u64 = 16;
 /// The maximum number of partitions that read their manifests for retention or for producer state at once.
 const MANIFEST_READS_MAX: u64 = 16;
 /// The maximum number of partitions that check their objects at once, for audits and for eviction each.
-const CHECKS_MAX: u64 = 16;
+const CHECKS_MAX: u64 = 32;
+/// The maximum number of partitions that are repaired at once. It leaves half the memory to uploads.
+const REPAIRS_MAX: u64 = UPLOAD_OBJECTS_MAX / 2;
 
 /// Why background work has failed. It is logged, and the work is repeated.
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
@@ -76,6 +78,7 @@ pub struct Remote {
     audits: Mutex<audits::Audits>,
     evictions: Mutex<eviction::Evictions>,
     audit_permits: Arc<Budget>,
+    repair_permits: Arc<Budget>,
     eviction_checks: Arc<Budget>,
     schedule: Mutex<Schedule>,
     /// Whether partitions are to be visited before the next tick.
@@ -112,6 +115,7 @@ impl Remote {
             audits: Mutex::default(),
             evictions: Mutex::default(),
             audit_permits: Budget::new(CHECKS_MAX),
+            repair_permits: Budget::new(REPAIRS_MAX),
             eviction_checks: Budget::new(CHECKS_MAX),
             schedule: Mutex::default(),
             has_news: AtomicBool::new(false),

@@ -74,7 +74,12 @@ impl Plan {
         self.missing.is_empty() || adds_objects && self.missing.iter().all(|lost| lost.entry.is_some())
     }
 
-    fn damage(&self, partition: &Partition, head: &RemoteHead) -> Option<Damage> {
+    fn damage(
+        &self,
+        partition: &Partition,
+        head: &RemoteHead,
+        salvage_digest: Option<u32>,
+    ) -> Option<Damage> {
         let (first, end) = (self.missing.first()?, self.missing.last()?.offsets.end);
         let (topic, index, key) =
             (&partition.topic, partition.index, object_key(head.storage_key(partition.key()), &first.name));
@@ -93,7 +98,7 @@ impl Plan {
             first.offsets.start,
             first.offsets.end - 1
         );
-        Some(Damage { offsets: first.offsets.start..end, message })
+        Some(Damage { offsets: first.offsets.start..end, message, salvage_digest })
     }
 }
 
@@ -123,8 +128,9 @@ impl Remote {
             let _memory = self.upload_memory.acquire(self.cluster.config.remote.object_bytes).await;
             audit.check_contents(store, key, &head, offset).await?;
         }
-        let mut damage = None;
-        if !audit.lost.is_empty() {
+        let mut damage = self.audits.lock().known_damage(key, remedies, audit.salvage_digest());
+        if damage.is_none() && !audit.lost.is_empty() {
+            let _permit = self.repair_permits.acquire(1).await;
             let current = self.head(key);
             if current.version != head.version || current.start_offset != head.start_offset {
                 // The cleanup may have deleted these objects.
@@ -176,15 +182,15 @@ impl Remote {
             return Ok(None);
         }
         let _memory = self.upload_memory.acquire(self.cluster.config.remote.object_bytes).await;
-        let mut salvaged = Vec::new();
+        let (mut salvaged, digest, now_ms) = (Vec::new(), audit.salvage_digest(), self.now().wall.get());
         for index in audit.lost.clone() {
             if index.entry.is_none() {
-                salvaged.extend(audit.salvage(store, key, head, index, self.now().wall.get()).await?);
+                salvaged.extend(audit.salvage(store, (key, head), index, is_compacted, now_ms).await?);
             }
         }
         let local_start = if has_log { log.log_start_offset().get() } else { i64::MAX };
         let plan = Plan::new(audit, salvaged, local_start, may_skip);
-        let damage = plan.damage(partition, head);
+        let damage = plan.damage(partition, head, digest);
         if plan.is_improvement() {
             Upload::begin(self, partition, epoch, head)?.rewrite(head, plan).await?;
             tracing::warn!("{repaired}");

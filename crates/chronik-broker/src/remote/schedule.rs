@@ -319,6 +319,10 @@ impl Visit<'_> {
         let log = self.partition.log();
         let backlog = Backlog::of(self.now, log, head.end_offset(), &mut self.tracked.position);
         if is_elected {
+            // The former leader may have known of a loss.
+            if head.contents.is_some() && log.retained_start_offset() < log.log_start_offset() {
+                self.remote.request_audit(self.partition.key());
+            }
             let is_old = |first: LeaderEpoch| first < epoch;
             self.tracked.is_inherited = backlog.from < log.log_end_offset()
                 && log.epoch_before(backlog.from.next()).is_some_and(is_old);

@@ -9,7 +9,7 @@ use chronik_remote::Store;
 use chronik_remote::checkpoint::{self, Checkpoint};
 use chronik_remote::evidence::Doubt;
 use chronik_remote::keys::topic_prefix;
-use chronik_remote::rollback::{adopt_heads, is_ahead};
+use chronik_remote::rollback::{adopt_heads, is_ahead, is_from_copy, pause_leaders};
 use chronik_remote::takeover::{Activity, TakeoverError};
 use chronik_types::{Term, TopicId};
 
@@ -84,9 +84,9 @@ impl RemoteControl {
         Ok(())
     }
 
-    /// Leaves the bucket to the running cluster that this one is a copy of, even if that one has an outage later.
+    /// Leaves the bucket to the other copy of this cluster, even if that one has an outage later.
     async fn concede(&self, term: Term, store: &Store) -> Result<(), Failure> {
-        let cause = "this cluster is a copy of one that still uses it; stop this one, or give it the URL of a copy of the \
+        let cause = "another copy of this cluster uses it; stop this one, or give it the URL of a copy of the \
                      prefix, or stop the other one and run 'chronik remote reclaim'";
         tracing::error!("Cannot write to {}: {cause}", store.location());
         while self.image().format_version() < REMOTE_TRUST_FORMAT {
@@ -96,11 +96,50 @@ impl RemoteControl {
             self.remote.report_failure(format_args!("write to {}", store.location()), cause);
             self.pause().await;
         }
-        let image = self.image();
-        let state =
-            image.remote_state().map(|state| RemoteState { is_contested: true, ..RemoteState::clone(state) });
-        let command = SetRemoteState { expected_generation: image.remote_generation(), state };
+        self.change_state(term, |state| (state.is_contested, state.is_undecided) = (true, false)).await
+    }
+
+    async fn change_state(&self, term: Term, change: impl FnOnce(&mut RemoteState)) -> Result<(), Failure> {
+        let mut state = self
+            .image()
+            .remote_state()
+            .map(|state| RemoteState::clone(state))
+            .ok_or("the claim has ended")?;
+        change(&mut state);
+        let command = SetRemoteState { expected_generation: state.generation, state: Some(state) };
         Ok(self.propose_in(term, vec![command.into()]).await?)
+    }
+
+    /// Adopts the newer heads once their writer has stopped, unless that is a copy of this cluster, or keeps running.
+    /// Meanwhile, no leader reuses their offsets.
+    async fn decide(&self, term: Term, store: &Store) -> Result<Option<Activity>, Failure> {
+        // Until then, the image has the address of this node's former incarnation.
+        let is_current = |image: &MetadataImage| self.cluster.epoch_in(image).is_some();
+        self.wait_until(is_current).await;
+        let image = self.image();
+        if image.format_version() < REMOTE_TRUST_FORMAT {
+            self.adopt_newer_heads(term, store).await?;
+        } else if let Some(latest) = latest_checkpoint(store, image.remote_generation()).await? {
+            if is_from_copy(store, &latest.image, &image, self.cluster.node_id()).await? {
+                return Ok(None);
+            }
+            let commands = pause_leaders(&latest.image, &image);
+            for batch in commands.chunks(COMMANDS_MAX) {
+                self.change_state(term, |state| state.is_undecided = true).await?;
+                self.propose_in(term, batch.to_vec()).await?;
+            }
+        }
+        let activity = match self.wait_for_silence(store, None).await {
+            Ok(activity) => activity,
+            Err(TakeoverError::Remote(error)) => return Err(error.into()),
+            Err(_) => return Ok(None),
+        };
+        // The leaders continue even if this cluster may not write to the bucket.
+        if self.image().remote_state().is_some_and(|state| state.is_undecided) {
+            self.adopt_newer_heads(term, store).await?;
+            self.change_state(term, |state| state.is_undecided = false).await?;
+        }
+        Ok(Some(activity))
     }
 
     /// Adopts the bucket's newer heads, and clears the flag in a new generation.
@@ -110,13 +149,10 @@ impl RemoteControl {
             return Err(owned_by_another(store, &activity.owner).into());
         }
         if !self.is_rollback_declared() {
-            // Leaders must not reuse uploaded offsets during the wait.
-            self.adopt_newer_heads(term, store).await?;
-            activity = match self.wait_for_silence(store, None).await {
-                Ok(activity) => activity,
-                Err(TakeoverError::Remote(error)) => return Err(error.into()),
-                Err(_) => return self.concede(term, store).await,
+            let Some(silent) = self.decide(term, store).await? else {
+                return self.concede(term, store).await;
             };
+            activity = silent;
         }
         let generation = activity.take_over(store, &own.identity, own.generation).await?;
         let latest = self.adopt_newer_heads(term, store).await?;

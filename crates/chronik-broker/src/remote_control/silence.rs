@@ -23,11 +23,13 @@ impl RemoteControl {
         let mut deadline = None;
         loop {
             let id = current.owner.cluster_id().to_owned();
-            if current.is_taken_by(&own_claim(&self.image()).identity) || has_lasted && current == known {
+            if current.is_taken_by(&own_claim(&self.image()).identity)
+                || has_lasted && !current.has_changed_since(&known)
+            {
                 return Ok(current);
             } else if current.owner != known.owner {
                 return Err(TakeoverError::Taken(id));
-            } else if current != known {
+            } else if current.has_changed_since(&known) {
                 (known, deadline, arrival_count) = (current, None, arrival_count + 1);
                 if arrival_count == ARRIVALS_MAX {
                     return Err(TakeoverError::Running(id));

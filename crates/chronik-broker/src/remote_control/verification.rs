@@ -25,10 +25,11 @@ impl RemoteControl {
 
     fn next_report(&self, image: &MetadataImage) -> Option<Command> {
         let (node, own) = (self.cluster.node_id(), self.remote.store().map(Store::location));
-        // Once no node has a location, the cluster forgets its uploads.
+        let is_claimed = image.remote_state().is_some_and(|state| Some(&*state.location) == own);
+        // Once all nodes have left the claimed location, the cluster may forget its uploads.
         if REMOTE_FORMAT <= image.format_version()
             && image.remote_location_of(node) != own
-            && (own.is_some() || self.has_all_uploaded_records(image))
+            && (is_claimed || self.has_all_uploaded_records(image))
         {
             let location = own.unwrap_or_default().to_owned();
             return Some(SetRemoteLocation { node_id: node.get(), location }.into());
@@ -68,7 +69,7 @@ impl RemoteControl {
                     .remote_state()
                     .is_some_and(|now| (now.generation, &now.location) == (state.generation, &state.location))
             };
-            if state.restore.is_some() {
+            if state.restore.is_some() || self.image().bucket_report(self.cluster.node_id()).is_other_bucket {
                 self.remote.request_all_audits();
             }
             self.run_while(is_same, self.watch_claim(store, &state.location)).await;

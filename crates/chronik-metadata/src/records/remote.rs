@@ -49,6 +49,9 @@ pub struct RemoteState {
     /// Whether a running copy of the cluster has caused `is_rolled_back`. Only an operator knows which is the original.
     #[prost(bool, tag = "9")]
     pub is_contested: bool,
+    /// Whether new leaders wait, because the controller is deciding whether to adopt the bucket's newer heads.
+    #[prost(bool, tag = "10")]
+    pub is_undecided: bool,
 }
 
 impl RemoteState {
@@ -94,7 +97,7 @@ pub struct SetRemoteState {
 
 impl Record for SetRemoteState {
     fn format_version(&self, first: u32) -> u32 {
-        if self.state.as_ref().is_some_and(|state| state.is_contested) {
+        if self.state.as_ref().is_some_and(|state| state.is_contested || state.is_undecided) {
             super::REMOTE_TRUST_FORMAT
         } else {
             first

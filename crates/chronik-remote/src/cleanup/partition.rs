@@ -20,7 +20,7 @@ use crate::manifest::{Manifest, ObjectEntry};
 
 /// A partition with at most this many objects is always listed.
 const SMALL_OBJECTS_MAX: usize = 32;
-/// If more manifests than this were replaced, a listing is cheaper than reading them.
+/// If more manifests than this were replaced, and as many for each page, a listing is cheaper than reading them.
 const MANIFESTS_MAX: u64 = 256;
 
 pub(super) fn has_same_objects(one: &RemoteHead, other: &RemoteHead) -> bool {
@@ -67,7 +67,7 @@ async fn expired_since(
     cleaned: &RemoteHead,
 ) -> Result<Option<BTreeSet<String>>, RemoteError> {
     let Some((new, old)) = head.contents.as_ref().zip(cleaned.contents.as_ref()) else { return Ok(None) };
-    if MANIFESTS_MAX < head.version.saturating_sub(cleaned.version) {
+    if MANIFESTS_MAX * (1 + manifest.pages.len() as u64) < head.version.saturating_sub(cleaned.version) {
         return Ok(None);
     }
     let (from, until) = (cleaned.start_offset, head.start_offset);

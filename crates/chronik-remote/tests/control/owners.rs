@@ -61,6 +61,18 @@ fn one_of_two_restorers_takes_the_bucket_over() {
 }
 
 #[test]
+fn checkpoint_below_the_newest_counts_as_activity() {
+    let mut cluster = Cluster::new();
+    let (store, mut copy) = (cluster.store(), cluster.copy());
+    cluster.create_topic("orders", 1, 1);
+    cluster.checkpoint(0);
+    let before = run(Activity::read(&store)).unwrap();
+    copy.checkpoint(0);
+    let after = run(Activity::read(&store)).unwrap();
+    assert_eq!([after.has_changed_since(&before), before.has_changed_since(&after)], [true, false]);
+}
+
+#[test]
 fn wait_for_the_owner_shrinks_once_its_checkpoint_is_older_than_any_clock_skew() {
     let mut cluster = Cluster::new();
     cluster.checkpoint(0);

@@ -98,6 +98,18 @@ fn lost_manifests_of_evicted_records_are_rebuilt_from_the_objects_since_the_last
 }
 
 #[test]
+fn manifest_of_a_repair_is_rebuilt_too() {
+    let setup = uploaded(&[]);
+    lose(&setup, ".data", 1);
+    setup.pass(REPAIR_MS);
+    lose(&setup, ".manifest", 5);
+    let setup = setup.restart_with(|_| ());
+    lose_from(&setup, 0);
+    setup.pass(15_000);
+    assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
+}
+
+#[test]
 fn lost_page_of_evicted_records_is_rebuilt() {
     let setup = Setup::new(&[&TIERED[..], &[("segment.ms", "1")]].concat());
     for timestamp in 1..=260 {
@@ -117,6 +129,7 @@ fn lost_evicted_records_are_reported_and_stop_eviction_until_their_object_return
     setup.pass(REPAIR_MS);
     let message = setup.stats().first_damage.unwrap();
     assert!(message.starts_with("a-0 lacks offsets 4 to 5") && message.contains(&key), "{message}");
+    let setup = setup.restart_with(|_| ());
     setup.upload(1);
     assert_eq!((setup.local_offsets(), setup.head().end_offset()), (10..12, 12));
     setup.bucket.inner.objects().insert(key, bytes);
