@@ -3,10 +3,12 @@
 
 mod plan;
 mod source;
+mod time;
 
 pub use plan::{Place, has_user_topics, next_batch, settings_batches};
 pub(crate) use plan::{is_restored_config, next_leader_epoch};
 pub use source::{Source, SourceError, check_cluster_id};
+pub use time::{format_time, parse_time};
 
 /// The topics with the positions of groups. They come from an older checkpoint than the others.
 const POSITION_TOPICS: [&str; 2] = ["__consumer_offsets", "__share_group_state"];

@@ -10,7 +10,7 @@ use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead, RestoreSource, T
 use chronik_types::PartitionIndex;
 use thiserror::Error;
 
-use super::POSITION_TOPICS;
+use super::{POSITION_TOPICS, format_time};
 use crate::bucket::Store;
 use crate::checkpoint::{self, Checkpoint, CheckpointId};
 use crate::error::RemoteError;
@@ -32,6 +32,18 @@ pub enum SourceError {
     /// It belongs to the cluster with this id.
     #[error("it belongs to cluster {0}; set restore (CHRONIK_RESTORE) to that id, or check the URL")]
     OtherCluster(String),
+    /// All checkpoints are later than the requested time.
+    #[error(
+        "it has no checkpoint at or before {}; the oldest is from {}, so name that time or a later one",
+        format_time(*.time_ms),
+        format_time(*.oldest_ms)
+    )]
+    TooEarly {
+        /// The requested time.
+        time_ms: i64,
+        /// The time of the oldest checkpoint.
+        oldest_ms: i64,
+    },
 }
 
 /// Checks that a cluster has owned the bucket. Each later owner was restored from the one before it.
@@ -49,7 +61,7 @@ pub async fn check_cluster_id(store: &Store, cluster_id: &str) -> Result<(), Sou
 /// The checkpoints that a restore imports.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// The newest intact checkpoint.
+    /// The newest intact checkpoint, at or before the requested time if there is one.
     pub newest: Checkpoint,
     /// The checkpoint with the groups' offsets, of the same generation.
     pub offsets: Checkpoint,
@@ -60,11 +72,13 @@ pub struct Source {
 impl Source {
     /// Chooses and downloads the checkpoints.
     pub async fn choose(store: &Store) -> Result<Self, SourceError> {
+        Self::choose_at(store, None).await
+    }
+
+    /// Like [`choose`](Self::choose), without the checkpoints after a time in milliseconds since the epoch.
+    pub async fn choose_at(store: &Store, time_ms: Option<i64>) -> Result<Self, SourceError> {
         let mut ids = checkpoint::list(store).await?;
-        let (newest, skipped) = checkpoint::read_newest(store, &ids).await?;
-        let Some(newest) = newest else {
-            return Err(skipped.into_iter().next().map_or(SourceError::Empty, SourceError::Corrupt));
-        };
+        let (newest, skipped) = newest_until(store, &ids, time_ms.unwrap_or(i64::MAX)).await?;
         ids.retain(|id| id.generation == newest.id().generation && *id < newest.id());
         let offsets = older_offsets(store, &ids, &newest).await?.unwrap_or_else(|| newest.clone());
         Ok(Self { newest, offsets, skipped })
@@ -89,6 +103,38 @@ impl Source {
         let checkpoint = if POSITION_TOPICS.contains(&&*topic.name) { &self.offsets } else { &self.newest };
         checkpoint.image.remote_head(PartitionKey { topic_id: topic.id, index })
     }
+}
+
+/// The newest intact checkpoint that is not after a time, and why others that may be closer to it were skipped. The
+/// controllers' clocks differ, so the times need not be in order.
+async fn newest_until(
+    store: &Store,
+    ids: &[CheckpointId],
+    time_ms: i64,
+) -> Result<(Checkpoint, Vec<RemoteError>), SourceError> {
+    let (mut skipped, mut oldest_later_ms) = (Vec::new(), None);
+    for &id in ids.iter().rev() {
+        // An unreadable header decides nothing: the download of the whole checkpoint has several attempts.
+        let header = if time_ms < i64::MAX { checkpoint::read_info(store, id).await.ok() } else { None };
+        let later = match header.filter(|info| time_ms < info.taken_at_ms) {
+            Some(info) => info,
+            None => match checkpoint::read(store, id).await {
+                Ok(found) if found.info.taken_at_ms <= time_ms => return Ok((found, skipped)),
+                Ok(found) => found.info,
+                Err(error) if error.is_unusable() => {
+                    skipped.push(error);
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
+            },
+        };
+        oldest_later_ms = Some(later.taken_at_ms);
+        skipped.clear();
+    }
+    Err(match oldest_later_ms {
+        Some(oldest_ms) => SourceError::TooEarly { time_ms, oldest_ms },
+        None => skipped.into_iter().next().map_or(SourceError::Empty, SourceError::Corrupt),
+    })
 }
 
 /// The older checkpoint to take the offsets from, if there is one.
