@@ -24,6 +24,7 @@ mod remote_flush;
 mod remote_head;
 mod remote_restore;
 mod remote_trust;
+mod retention_settings;
 mod roles;
 mod topic;
 
@@ -64,6 +65,7 @@ pub use remote_head::{
 };
 pub use remote_restore::{RaiseLeaderEpoch, RaiseProducerId, RestoreSource, SetRestoredEnds};
 pub use remote_trust::{AddCheckpointWriter, Lineage, REMOTE_TRUST_FORMAT, ReportBucket};
+pub use retention_settings::{CONSISTENT_RESTORE_FORMAT, ReportRetentionSettings};
 pub use roles::Roles;
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 
@@ -218,6 +220,7 @@ records! {
         59 NoteGroupsRestored,
         60 ExpireDeletedTopic,
         61 RestoreDeletedTopic,
+        50 ReportRetentionSettings,
     }
 }
 
@@ -261,6 +264,7 @@ sections! {
     remote_trust: remote_trust::RemoteTrust,
     deletions: deletion::Deletions,
     deleted_topics: deleted_topic::DeletedTopics,
+    retention_settings: retention_settings::RetentionSettings,
 }
 
 macro_rules! topic_id_field {
