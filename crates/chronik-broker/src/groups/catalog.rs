@@ -37,6 +37,11 @@ impl Catalog for ImageCatalog {
         self.image().map_or(i64::MAX, |image| image.lowest_restored_end(key, restore_count))
     }
 
+    fn start_offset(&self, topic_id: TopicId, index: i32) -> i64 {
+        let key = PartitionKey { topic_id, index: PartitionIndex(index) };
+        self.image().and_then(|image| Some(image.remote_head(key)?.start_offset)).unwrap_or(0)
+    }
+
     fn overrides(&self, group_type: GroupType, group_id: &str) -> GroupOverrides {
         self.image().map(|image| group_overrides(&image, group_type, group_id)).unwrap_or_default()
     }

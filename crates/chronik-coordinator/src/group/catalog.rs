@@ -28,6 +28,10 @@ pub trait Catalog: Send + Sync {
     fn lowest_restored_end(&self, _topic_id: TopicId, _index: i32, _restore_count: usize) -> i64 {
         i64::MAX
     }
+    /// A partition's log start offset, as far as the metadata knows it.
+    fn start_offset(&self, _topic_id: TopicId, _index: i32) -> i64 {
+        0
+    }
 }
 
 /// The catalog that all group coordinators of a node share. The default has no topics.

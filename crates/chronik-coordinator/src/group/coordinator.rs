@@ -41,7 +41,7 @@ pub struct GroupCoordinator {
     pub(crate) member_ids: MemberIds,
     /// The newest epoch and connection of each producer that has committed offsets here.
     pub(crate) producers: BTreeMap<ProducerId, (ProducerEpoch, u64)>,
-    restored_ends: RestoredEnds,
+    pub(crate) restored_ends: RestoredEnds,
 }
 
 /// Borrows everything except the groups and offsets, so that the caller can borrow those separately.

@@ -168,6 +168,11 @@ impl Offsets {
         }
     }
 
+    /// The log offset of the committed offset's record.
+    pub(crate) fn committed_at(&self, group: &str, topic: &str, partition: i32) -> Option<Offset> {
+        self.slot(group, topic, partition).map(|slot| slot.committed_at)
+    }
+
     /// The committed offset, which readers see.
     pub(crate) fn committed(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         self.slot(group, topic, partition)?.committed.as_ref()

@@ -131,7 +131,9 @@ impl GroupCoordinator {
                 return none(*index, ErrorCode::UnstableOffsetCommit);
             }
             match self.offsets.committed(group, name, *index) {
-                Some(committed) if is_of_topic(committed, current_id) => found(*index, committed),
+                Some(committed) if is_of_topic(committed, current_id) => {
+                    self.raise_restored(group, name, found(*index, committed))
+                }
                 _ => none(*index, ErrorCode::None),
             }
         };
@@ -146,6 +148,27 @@ impl GroupCoordinator {
         OffsetFetchResponseTopics { topic_id: requested.topic_id, partitions, name: requested.name.clone() }
     }
 
+    /// Raises an offset from before a restore to the log start offset. A restore rewinds groups, and a consumer below
+    /// the start would reset to the end by default. Retention may pass the offset even after the coordinator has loaded.
+    fn raise_restored(
+        &self,
+        group: &str,
+        topic: &str,
+        mut found: OffsetFetchResponsePartitions,
+    ) -> OffsetFetchResponsePartitions {
+        let (catalog, index) = (&self.config.catalog, found.partition_index);
+        if self
+            .offsets
+            .committed_at(group, topic, index)
+            .is_some_and(|at| self.restored_ends.precedes_restore(at))
+            && let Some(start) = catalog.topic(topic).map(|(id, _)| catalog.start_offset(id, index))
+            && (0..start).contains(&found.committed_offset)
+        {
+            (found.committed_offset, found.committed_leader_epoch) = (start, -1);
+        }
+        found
+    }
+
     fn fetch_all(
         &self,
         group: &str,
@@ -158,7 +181,7 @@ impl GroupCoordinator {
             let partition = if require_stable && is_unstable {
                 none(index, ErrorCode::UnstableOffsetCommit)
             } else if let Some(committed) = committed.filter(|it| is_of_topic(it, topics.id_of(name))) {
-                found(index, committed)
+                self.raise_restored(group, name, found(index, committed))
             } else {
                 continue;
             };
