@@ -1,10 +1,12 @@
 //! `remote inspect`: shows what a restore from a bucket would return.
 
+use std::collections::BTreeMap;
+
 use chronik_admin::{AdminError, counted, iso_time};
 use chronik_remote::RemoteError;
 use chronik_remote::checkpoint::Checkpoint;
 use chronik_remote::inspect::{self, TopicBackup};
-use chronik_remote::restore::{Source, SourceError};
+use chronik_remote::restore::{Source, SourceError, retention};
 use chronik_types::TimestampMs;
 use clap::Args;
 use serde::Serialize;
@@ -43,6 +45,9 @@ struct Backup {
     acl_count: usize,
     user_count: usize,
     quota_count: usize,
+    /// The brokers' settings that decide how long data is kept.
+    retention_settings: BTreeMap<String, String>,
+    warnings: Vec<&'static str>,
     not_restored: Vec<String>,
     /// Why newer checkpoints were skipped.
     skipped_checkpoints: Vec<String>,
@@ -101,7 +106,7 @@ fn describe(location: &str, source: &Source) -> Backup {
         .extend(excluded.map(|topic| format!("the records of {}, whose backup is turned off", topic.name)));
     not_restored.push("open transactions, and the state of transactional ids".to_owned());
     not_restored
-        .push("node settings and secrets, configs of single nodes, and replica assignments".to_owned());
+        .push("other node settings and secrets, configs of single nodes, and replica assignments".to_owned());
     Backup {
         location: location.to_owned(),
         cluster_id: newest.image.cluster_id().unwrap_or_default().to_owned(),
@@ -117,6 +122,8 @@ fn describe(location: &str, source: &Source) -> Backup {
         acl_count: counts.acls,
         user_count: counts.users,
         quota_count: counts.quotas,
+        retention_settings: retention::recorded(&newest.image),
+        warnings: source.warnings(),
         not_restored,
         skipped_checkpoints: source.skipped.iter().map(ToString::to_string).collect(),
     }
@@ -159,6 +166,11 @@ fn print(session: &mut Session, backup: &Backup) -> Result<(), CliError> {
     ] {
         summary.row([name.to_owned(), value]);
     }
+    for (name, value) in &backup.retention_settings {
+        if !retention::SETTINGS.contains(&(name, value)) {
+            summary.row(["Retention".to_owned(), format!("{name}={value}")]);
+        }
+    }
     let mut table = Table::new(&["TOPIC", "STORAGE", ">PARTITIONS", ">START", ">END", ">SIZE"]);
     for topic in &backup.topics {
         let sum =
@@ -184,6 +196,10 @@ fn print(session: &mut Session, backup: &Backup) -> Result<(), CliError> {
     output.line("")?;
     output.line("START and END are sums over the partitions. A restore does not return:")?;
     backup.not_restored.iter().try_for_each(|text| output.line(&format!("- {}", clean(text))))?;
+    backup
+        .warnings
+        .iter()
+        .try_for_each(|text| output.line("").and_then(|()| output.line(&format!("Warning: {text}"))))?;
     for cause in &backup.skipped_checkpoints {
         output.remark(&format!("skipped a newer checkpoint: {cause}"))?;
     }

@@ -2,11 +2,15 @@
 //! The leaders then download or serve the records of their heads.
 
 mod plan;
+mod request;
+pub mod retention;
 mod source;
 mod time;
+mod warnings;
 
 pub use plan::{Place, has_user_topics, next_batch, settings_batches};
 pub(crate) use plan::{is_restored_config, next_leader_epoch};
+pub use request::{Request, check_agreement, is_pending};
 pub use source::{Source, SourceError, check_cluster_id};
 pub use time::{format_time, parse_time};
 

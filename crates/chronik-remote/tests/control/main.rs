@@ -7,4 +7,6 @@ mod cluster;
 mod evidence;
 mod owners;
 mod restore;
+mod restore_retention;
+mod restore_time;
 mod rollback;

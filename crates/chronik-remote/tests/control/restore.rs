@@ -44,7 +44,11 @@ fn work(cluster: &mut Cluster) {
 
 /// Restores a cluster, with a new controller for each batch.
 fn restore(old: &Cluster) -> Cluster {
-    let ids = run(Source::choose(&old.store())).unwrap().ids();
+    restore_at(old, None)
+}
+
+pub(crate) fn restore_at(old: &Cluster, time_ms: Option<i64>) -> Cluster {
+    let ids = run(Source::choose_at(&old.store(), time_ms)).unwrap().ids();
     let mut new = Cluster::claiming(Arc::clone(&old.bucket), "new", ids.generation + 1);
     new.now_ms = old.now_ms;
     loop {
