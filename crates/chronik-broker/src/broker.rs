@@ -116,8 +116,8 @@ impl Broker {
         let metadata_queue = Arc::clone(&metadata);
         let cluster = Arc::new(Cluster::new(config, metadata, clock, random));
         let partitions = Arc::new(Partitions::new(Arc::clone(&cluster), logs));
-        let remote = Remote::new(&partitions);
         let requests = Peers::new(&cluster, Arc::clone(&peers));
+        let remote = Remote::new(&partitions, &requests);
         let share_states = ShareStates::new(&partitions, Arc::clone(&requests), Groups::catalog(&cluster));
         let groups = Arc::new(Groups::new(&partitions, &share_states, cluster.config.groups.clone()));
         let producer_ids = Arc::new(ProducerIds::new(Arc::clone(&cluster)));

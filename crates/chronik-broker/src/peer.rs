@@ -40,8 +40,8 @@ pub enum PeerChannel {
     Verification(u8),
     /// Requests to a share coordinator. There are `SHARE_STATE_CHANNELS` of these.
     ShareState(u8),
-    /// Requests for end offsets, for the lag of share groups.
-    ShareLag,
+    /// Requests for end offsets, for the lag of share groups and for uploads that wait for schemas.
+    EndOffsets,
     /// Writes to dead-letter queues.
     DeadLetters,
     /// Requests for the state of the mirrors that the other broker leads.

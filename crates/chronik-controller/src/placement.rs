@@ -47,6 +47,14 @@ impl Placer {
         Self { brokers, active, preferred_counts, follower_counts: image.follower_counts().collect() }
     }
 
+    /// Places only on the brokers that satisfy a condition.
+    #[must_use]
+    pub fn only_on(mut self, is_eligible: impl Fn(NodeId) -> bool) -> Self {
+        self.brokers.retain(|broker| is_eligible(broker.node));
+        self.preferred_counts.retain(|node, _| is_eligible(*node));
+        self
+    }
+
     /// The number of registered brokers that are not being decommissioned, which is the maximum replication factor.
     pub fn broker_count(&self) -> usize {
         self.brokers.len()

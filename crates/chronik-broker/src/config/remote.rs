@@ -2,6 +2,7 @@
 
 use chronik_remote::Store;
 use chronik_remote::flush::{RECLAIM_CONFIG, REQUEST_CONFIG, RESULT_CONFIG};
+use chronik_remote::restore::Request;
 
 use super::{AllowedValues, BrokerConfigEntry, ConfigType};
 
@@ -15,6 +16,8 @@ pub struct RemoteConfig {
     pub store: Option<Store>,
     /// `restore`: the id of the cluster to restore from the bucket, if this cluster is empty.
     pub restore: Option<String>,
+    /// `restore.time`, in milliseconds since the epoch.
+    pub restore_time_ms: Option<i64>,
     /// `remote.log.manager.task.interval.ms`: the interval between checkpoints.
     pub task_interval_ms: u64,
     /// `remote.checkpoint.retention.ms`: how much older than the newest checkpoint the others may be.
@@ -30,6 +33,12 @@ pub struct RemoteConfig {
 }
 
 impl RemoteConfig {
+    /// The restore that these settings ask for.
+    pub(crate) fn restore_request(&self) -> Option<Request<'_>> {
+        let store = self.store.as_ref().filter(|_| self.restore.is_some())?;
+        Some(Request { location: store.location(), time_ms: self.restore_time_ms })
+    }
+
     /// The configs of `chronik remote`, if this node has a bucket.
     pub(crate) fn flush_entries(&self) -> impl Iterator<Item = BrokerConfigEntry> {
         let names = self.store.iter().flat_map(|_| COMMAND_CONFIGS);
@@ -57,6 +66,7 @@ impl Default for RemoteConfig {
         Self {
             store: None,
             restore: None,
+            restore_time_ms: None,
             task_interval_ms: 30_000,
             checkpoint_retention_ms: 86_400_000,
             upload_interval_ms: 600_000,

@@ -125,6 +125,8 @@ impl Controller {
             commands.extend(self.initial_user_commands());
         }
         commands.push(registration.into());
+        let restore = config.remote.restore_request().filter(|it| it.is_open(&self.cluster.metadata.image()));
+        commands.extend(restore.map(|it| it.publish(config.node_id, self.cluster.incarnation)));
         if !self.cluster.is_in_cluster() {
             commands.push(UnfenceBroker::new(self.cluster.node_id(), None).into());
             if self.previous_registration().is_none() {

@@ -40,6 +40,10 @@ impl Controller {
         placer: &mut Placer,
         wanted: &NewTopic,
     ) -> Result<PlannedTopic, ApiError> {
+        if chronik_remote::restore::is_pending(image) {
+            let message = "The cluster is being restored from its bucket. Try again when that has ended.";
+            return Err(ApiError::new(ErrorCode::LeaderNotAvailable, message));
+        }
         let defaults = TopicDefaults {
             partition_count: self.cluster.config.num_partitions,
             replication_factor: self.cluster.config.default_replication_factor,

@@ -2,6 +2,7 @@
 
 use chronik_coordinator::{GroupOverrides, GroupType, StreamsOverrides};
 use chronik_metadata::MetadataImage;
+use chronik_remote::restore::retention::OFFSETS_RETENTION;
 
 use super::Groups;
 use crate::config::group_configs::{
@@ -54,7 +55,11 @@ impl Groups {
         let cluster = &self.partitions.cluster;
         let values = cluster.configs.values();
         let (mut given, mut config) = (cluster.config.groups.clone(), self.config());
-        let mut has_changed = false;
+        // Only a restore sets this one dynamically.
+        let minutes = values.get(OFFSETS_RETENTION).and_then(|minutes| minutes.parse::<u32>().ok());
+        let retention_ms = minutes.map_or(given.offsets_retention_ms, |minutes| i64::from(minutes) * 60_000);
+        let mut has_changed =
+            std::mem::replace(&mut config.offsets_retention_ms, retention_ms) != retention_ms;
         for group_type in [GroupType::Consumer, GroupType::Share, GroupType::Streams] {
             let given = given.timing_mut(group_type);
             let (min, max) = given.assignment_interval_range_ms.clone().into_inner();

@@ -21,6 +21,7 @@ mod read;
 mod repair;
 mod retention;
 mod schedule;
+mod schemas;
 mod spare_buffer;
 mod stats;
 mod upload;
@@ -38,6 +39,8 @@ use parking_lot::Mutex;
 use crate::cluster::Cluster;
 use crate::config::{RemoteSettings, TopicOverrides};
 use crate::partitions::Partitions;
+use crate::peer::PeerChannel;
+use crate::peer::requests::{Peers, SerialChannel};
 
 use budget::Budget;
 use pace::Pace;
@@ -86,6 +89,8 @@ pub struct Remote {
     wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
     upload_memory: Arc<Budget>,
     spare_buffer: spare_buffer::SpareBuffer,
+    schemas: schemas::SchemaQueries,
+    end_offset_channel: Arc<SerialChannel>,
     adoptions: Arc<Budget>,
     manifest_reads: Arc<Budget>,
     upload_pace: Pace,
@@ -98,7 +103,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    pub(crate) fn new(partitions: &Arc<Partitions>) -> Arc<Self> {
+    pub(crate) fn new(partitions: &Arc<Partitions>, peers: &Arc<Peers>) -> Arc<Self> {
         let (cluster, counters) = (Arc::clone(&partitions.cluster), Arc::<Counters>::default());
         let (config, proof) = (&cluster.config.remote, proof::Proof::new(&cluster));
         let access = config.store.as_ref().map(|store| {
@@ -122,6 +127,8 @@ impl Remote {
             wake: OnceLock::new(),
             spare_buffer: spare_buffer::SpareBuffer::default(),
             upload_memory: Budget::new(UPLOAD_OBJECTS_MAX * config.object_bytes),
+            schemas: schemas::SchemaQueries::new(config.object_bytes),
+            end_offset_channel: SerialChannel::new(peers, PeerChannel::EndOffsets),
             adoptions: Budget::new(ADOPTIONS_MAX),
             manifest_reads: Budget::new(MANIFEST_READS_MAX),
             upload_pace: Pace::new("remote.log.manager.copy.max.bytes.per.second"),
@@ -149,6 +156,7 @@ impl Remote {
         self.access.is_some()
             || image.remote_state().is_some()
             || image.remote_location_of(self.cluster.node_id()).is_some()
+            || chronik_remote::restore::is_pending(image)
     }
 
     /// Sets the callback that schedules [`run`](Self::run). Call it once.
@@ -181,6 +189,7 @@ impl Remote {
             let mut others = image.brokers().filter(|broker| broker.id != self.cluster.node_id());
             settings.is_backed_up = others.any(|broker| image.bucket_report(broker.id).backs_up);
         }
+        settings.is_backed_up |= schemas::is_uploaded_first(image, topic);
         // A restored cluster has other nodes, and no open transactions.
         settings.is_backed_up &= ![META_TOPIC, TRANSACTIONS_TOPIC].contains(&&**topic);
         settings

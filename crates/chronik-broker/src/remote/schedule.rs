@@ -13,6 +13,7 @@ use chronik_types::{LeaderEpoch, MonotonicMs, Now};
 use super::backlog::{Backlog, Conditions, Extent, Position};
 use super::repair::remedies;
 use super::retention::{StartChange, plan_start};
+use super::schemas::is_uploaded_first;
 use super::{Failure, Remote, RemoteStats};
 use crate::config::RemoteSettings;
 use crate::partition::{Check, Partition};
@@ -400,6 +401,7 @@ impl Visit<'_> {
             has_waited: self.tracked.is_inherited || interval_end <= now.monotonic,
             is_recent: now.monotonic < self.tracked.next_timed_upload,
             is_flushing: 0 < self.remote.flush_count.load(Ordering::Acquire)
+                || is_uploaded_first(self.image, &self.partition.topic)
                 || self.image.pending_deletion(self.partition.topic_id).is_some(),
         };
         let extent = backlog.due(now, &conditions).filter(|_| 0 < size_bytes);

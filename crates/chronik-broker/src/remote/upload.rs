@@ -76,7 +76,7 @@ impl Remote {
         let is_compacted = log.config().cleanup_policy.compact;
         let expected_bytes = if is_compacted { log.size_bytes() } else { size_bytes.saturating_mul(2) };
         let limit_bytes = expected_bytes.clamp(object_bytes / 8, object_bytes);
-        let _memory = self.upload_memory.acquire(limit_bytes).await;
+        let _memory = self.upload_memory_of(&partition).acquire(limit_bytes).await;
         // On a slow network, smaller objects arrive before their deadline.
         let limit_bytes = (limit_bytes >> failure_count.min(HALVINGS_MAX)).max(1);
         let _pause = is_compacted.then(|| log.pause_cleaning());
@@ -113,6 +113,7 @@ impl Remote {
             // Retention has passed these records while the upload waited.
             return Ok(());
         }
+        self.await_schemas(&partition).await?;
         let mut object_count = 0;
         while upload.next < end && (is_indivisible || object_count < COMMIT_OBJECTS_MAX) {
             let interval_ms = self.cluster.config.remote.upload_interval_ms;

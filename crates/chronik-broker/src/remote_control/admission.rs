@@ -4,6 +4,7 @@
 use chronik_metadata::{MetadataImage, Roles};
 use chronik_remote::Store;
 use chronik_remote::owner::{self, Owner};
+use chronik_remote::restore::is_pending;
 use chronik_remote::takeover::Activity;
 
 use super::{RemoteControl, own_claim};
@@ -39,19 +40,23 @@ impl RemoteControl {
             None => self.remote.store().is_some(),
         };
         // A controller-only node serves no clients, and the brokers may start only once it is ready.
-        (!needs_check || self.is_admitted())
+        (!needs_check || self.is_admitted() && self.refusal().is_none())
             && (!self.is_restoring() || self.cluster.roles() == Roles::Controller)
     }
 
     /// Whether a restore is due or in progress.
     pub(crate) fn is_restoring(&self) -> bool {
         let image = self.image();
-        self.wants_restore(&image) || image.remote_state().is_some_and(|state| state.restore.is_some())
+        self.wants_restore(&image) || is_pending(&image)
     }
 
     /// Why this node must not start, if so.
     pub(crate) fn refusal(&self) -> Option<String> {
-        if let Admission::Refused(text) = &*self.admission.lock() { Some(text.clone()) } else { None }
+        match &*self.admission.lock() {
+            Admission::Refused(text) => Some(text.clone()),
+            Admission::Restorable(_) => self.preempted_restore(),
+            Admission::Pending | Admission::Admitted => None,
+        }
     }
 
     pub(super) fn is_admitted(&self) -> bool {
@@ -77,13 +82,17 @@ impl RemoteControl {
                 admission = outcome;
             };
             self.run_while(is_undecided, check).await;
+            if self.wants_restore(&image) {
+                admission = self.preempted_restore().map_or(admission, Admission::Refused);
+            }
         }
         if self.cluster.config.remote.restore.is_some()
             && admission == Admission::Admitted
             && !self.is_restoring()
         {
             tracing::info!(
-                "The setting restore has no effect: this cluster has topics, or owns the bucket already"
+                "The setting restore has no effect: this cluster has topics, or owns the bucket already. To restore \
+                 again or to another time, start all nodes with empty data directories"
             );
         }
         *self.admission.lock() = admission;

@@ -10,6 +10,8 @@ mod cleanup;
 mod flush;
 mod reclaim;
 mod restore;
+mod restore_request;
+mod retention_settings;
 mod rollback;
 mod silence;
 mod verification;
@@ -85,6 +87,7 @@ impl RemoteControl {
                 return None;
             }
             self.is_started.store(true, Ordering::Release);
+            self.remote.executor.spawn(Arc::clone(self).support_restores());
             self.remote.executor.spawn(Arc::clone(self).run_node());
             self.remote.executor.spawn(Arc::clone(self).run_controller());
         }

@@ -97,7 +97,7 @@ impl Shares {
             states: Arc::clone(states),
             controller: Arc::clone(controller),
             dead_letter_channel: SerialChannel::new(peers, PeerChannel::DeadLetters),
-            end_offset_channel: SerialChannel::new(peers, PeerChannel::ShareLag),
+            end_offset_channel: Arc::clone(remote.end_offset_channel()),
             sessions: Mutex::default(),
             leaders: RwLock::default(),
             counters: Counters::default(),

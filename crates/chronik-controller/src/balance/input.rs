@@ -38,7 +38,11 @@ impl BalanceInput {
     /// partition 1 does.
     pub fn new(image: &MetadataImage, reports: &NodeReports) -> Self {
         let nodes = image.brokers().map(|broker| {
-            let usual = if broker.is_active() { NodeState::Active } else { NodeState::Frozen };
+            // A broker without the cluster's bucket could neither upload records nor serve evicted ones.
+            let has_bucket = image
+                .remote_state()
+                .is_none_or(|it| image.remote_location_of(broker.id) == Some(&*it.location));
+            let usual = if broker.is_active() && has_bucket { NodeState::Active } else { NodeState::Frozen };
             Node {
                 id: broker.id,
                 rack: broker.rack.clone(),

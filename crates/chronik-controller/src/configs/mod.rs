@@ -36,7 +36,8 @@ pub use remote::{RemoteSettings, TimeAndSize};
 pub(crate) use remote_rules::check_remote_constraints;
 pub use topic::{
     AllowedValues, ConfigSource, ConfigType, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicCleanup,
-    TopicCompression, TopicConfigDef, TopicOverrides, TopicSettings, check_topic_constraints, effective,
+    TopicCompression, TopicConfigDef, TopicOverrides, TopicSettings, UPLOAD_FIRST, check_topic_constraints,
+    effective,
 };
 pub use values::BrokerValues;
 

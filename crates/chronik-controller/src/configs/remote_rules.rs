@@ -1,10 +1,12 @@
 //! Constraints on the remote storage configs of a topic. The order of the checks and the messages are those of Kafka
 //! 4.4's `LogConfig`.
 
-use chronik_metadata::{ConfigResource, MetadataImage, REMOTE_FORMAT, REMOTE_TRUST_FORMAT};
+use chronik_metadata::{
+    CONSISTENT_RESTORE_FORMAT, ConfigResource, MetadataImage, REMOTE_FORMAT, REMOTE_TRUST_FORMAT,
+};
 
 use super::topic::number;
-use super::{BrokerValues, TopicOverrides};
+use super::{BrokerValues, TopicOverrides, UPLOAD_FIRST};
 use crate::topics::is_internal_topic;
 
 const ENABLE: &str = "remote.storage.enable";
@@ -80,6 +82,9 @@ pub(crate) fn check_remote_constraints(
     }
     if next.contains_key(SKIP_LOST) {
         check_format(image, SKIP_LOST, REMOTE_TRUST_FORMAT)?;
+    }
+    if next.contains_key(UPLOAD_FIRST) {
+        check_format(image, UPLOAD_FIRST, CONSISTENT_RESTORE_FORMAT)?;
     }
     if !flag(ENABLE) {
         let current = image.configs(&ConfigResource::Topic(topic.into()));

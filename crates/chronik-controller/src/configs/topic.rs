@@ -93,6 +93,9 @@ macro_rules! def {
 /// The topic config that allows share groups to use a topic as their dead-letter queue.
 pub const DEAD_LETTER_TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 
+/// The topic config that marks the topic of a schema registry.
+pub const UPLOAD_FIRST: &str = "remote.upload.first";
+
 /// Every topic config, by name.
 pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
     def!(
@@ -341,6 +344,14 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         AllowedValues::Boolean,
         "Whether the topic is tiered: its records are uploaded to remote storage, evicted from disk by \
          local.retention.ms and local.retention.bytes, and then read from the bucket. Requires remote.storage.url."
+    ),
+    def!(
+        UPLOAD_FIRST,
+        None,
+        "auto",
+        AllowedValues::OneOf(&["auto", "true", "false"]),
+        "Whether the topic is uploaded to remote storage at once, and later records of other topics wait for that. It \
+         is meant for the topic of a schema registry; \"auto\" selects _schemas."
     ),
     def!(
         "retention.bytes",

@@ -7,7 +7,7 @@ use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
 use chronik_types::NodeId;
 
 use super::remote_rules::{BACKUP_ENABLE, BROKER_BACKUP_ENABLE, SKIP_LOST};
-use super::{ConfigSource, TopicOverrides, ignored};
+use super::{ConfigSource, TopicOverrides, UPLOAD_FIRST, ignored};
 
 /// Broker config values in three layers, in order of precedence: dynamic per-broker, dynamic cluster-wide, and static.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl BrokerValues {
     /// Whether DescribeConfigs lists a topic or broker config. Without a bucket, those that Kafka does not have are
     /// listed only if they are set, because tools copy the listed configs to other clusters.
     pub fn lists(&self, name: &str, overrides: &TopicOverrides) -> bool {
-        if name == super::DELETION_PROTECTION {
+        if name == super::DELETION_PROTECTION || name == UPLOAD_FIRST {
             // Also with a bucket: a cluster in an earlier format would reject the configs that it has listed.
             return overrides.contains_key(name);
         }

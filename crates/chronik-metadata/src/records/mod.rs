@@ -213,6 +213,7 @@ records! {
     format 9 {
         44 AddCheckpointWriter,
         45 ReportBucket,
+        50 ReportRetentionSettings,
         55 BeginDeletion,
         56 SaveForUndelete,
         57 FinishDeletion,
@@ -220,7 +221,6 @@ records! {
         59 NoteGroupsRestored,
         60 ExpireDeletedTopic,
         61 RestoreDeletedTopic,
-        50 ReportRetentionSettings,
     }
 }
 
@@ -262,9 +262,9 @@ sections! {
     remote: remote::Remote,
     links: link::Links,
     remote_trust: remote_trust::RemoteTrust,
+    retention_settings: retention_settings::RetentionSettings,
     deletions: deletion::Deletions,
     deleted_topics: deleted_topic::DeletedTopics,
-    retention_settings: retention_settings::RetentionSettings,
 }
 
 macro_rules! topic_id_field {

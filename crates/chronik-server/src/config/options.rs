@@ -589,6 +589,9 @@ with_group_options! {
         /// The id of a lost cluster to restore from the bucket; `chronik remote inspect` shows it. The new cluster
         /// reports that id, unless `cluster.id` is set. A cluster that already has metadata ignores this setting.
         "restore" restore: Option<String> = "";
+        /// The time to restore to, in RFC 3339, such as `2026-03-01T14:30:00Z`. The restore uses the newest checkpoint at
+        /// or before it. It requires `restore`, and the same value on all nodes.
+        "restore.time" restore_time: Option<String> = "";
         /// The longest time that a record waits for its upload to begin, in milliseconds. A shorter time reduces what a
         /// restore can lose, and costs more requests.
         "remote.upload.interval.ms" remote_upload_interval_ms: u64 = "600000" in 1..=LONG;

@@ -2,6 +2,7 @@
 
 use chronik_broker::config::{RemoteConfig, TOPIC_CONFIGS};
 use chronik_object_store::Location;
+use chronik_remote::restore::parse_time;
 
 use super::load::ConfigError;
 use super::options::{Config, OPTIONS, OptionSpec};
@@ -26,6 +27,7 @@ pub(super) const DYNAMIC_REMOTE: [&str; 5] = [
 impl Config {
     /// Validates the URL, and the settings that depend on it.
     pub(super) fn check_remote_storage(&mut self) -> Result<(), ConfigError> {
+        self.check_restore_time()?;
         let Some(url) = &self.remote_storage_url else { return self.check_without_url() };
         let written = self.values.written(REMOTE_URL);
         let location: Location =
@@ -51,6 +53,20 @@ impl Config {
             self.log_local_retention_bytes,
             self.log_retention_bytes,
         )
+    }
+
+    fn check_restore_time(&self) -> Result<(), ConfigError> {
+        let Some(time) = &self.restore_time else { return Ok(()) };
+        let written = self.values.written("restore.time");
+        match parse_time(time) {
+            Err(form) => {
+                Err(ConfigError::Value { written, value: time.clone(), form: form.to_owned(), detail: None })
+            }
+            Ok(_) if self.restore.is_none() => Err(ConfigError::Contradiction(format!(
+                "{written} is set, but restore (CHRONIK_RESTORE) is not; set it to the id of the cluster, or remove both"
+            ))),
+            Ok(_) => Ok(()),
+        }
     }
 
     fn check_without_url(&mut self) -> Result<(), ConfigError> {
@@ -100,6 +116,7 @@ impl Config {
         let defaults = RemoteConfig::default();
         RemoteConfig {
             restore: self.restore.clone(),
+            restore_time_ms: self.restore_time.as_deref().and_then(|time| parse_time(time).ok()),
             task_interval_ms: self.remote_log_manager_task_interval_ms,
             checkpoint_retention_ms: self.remote_checkpoint_retention_ms,
             upload_interval_ms: self.remote_upload_interval_ms,

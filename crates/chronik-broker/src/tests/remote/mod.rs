@@ -5,7 +5,9 @@ mod lost_objects;
 mod proof;
 mod reads;
 mod request_counts;
+mod restores;
 mod retention;
+mod schemas;
 mod undelete;
 mod uploads;
 

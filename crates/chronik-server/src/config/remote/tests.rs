@@ -31,6 +31,8 @@ fn invalid_settings_are_explained_without_a_secret() {
         ),
         ("remote.storage.url=az://container?sig=hunter2", "must not contain '?'"),
         ("restore=abc", "restore in p is set, but remote.storage.url"),
+        (&format!("{URL}restore=abc\nrestore.time=2026-03-01T14:30:00"), "with its offset from UTC"),
+        (&format!("{URL}restore.time=2026-03-01T14:30:00Z"), "but restore (CHRONIK_RESTORE) is not"),
         ("remote.log.storage.system.enable=true", "CHRONIK_REMOTE_STORAGE_URL"),
         (&format!("{URL}log.retention.hours=1\nlog.local.retention.ms=3600001"), "which is 3600000"),
         (&format!("{URL}log.retention.bytes=5\nlog.local.retention.bytes=-1"), "which is 5"),

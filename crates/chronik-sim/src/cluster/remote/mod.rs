@@ -139,6 +139,7 @@ impl RemotePlan {
     /// Sets the broker configs of remote storage.
     pub(super) fn configure(&self, config: &mut BrokerConfig, store: Store) {
         config.remote = RemoteConfig {
+            restore_time_ms: None,
             store: Some(store),
             restore: self.origin.as_ref().map(|origin| origin.cluster_id.clone()),
             task_interval_ms: self.task_interval_ms,

@@ -1,0 +1,148 @@
+//! Restores onto a node whose settings differ from those of the lost one, or from those of its peers.
+
+use std::sync::Arc;
+
+use chronik_metadata::{
+    CONSISTENT_RESTORE_FORMAT, ConfigResource, CreateTopic, MetadataLog as _, QuorumChange, QuorumState,
+    SetConfig, SetFormatVersion,
+};
+use chronik_remote::restore::Request;
+use chronik_remote::restore::retention::{OFFSETS_RETENTION, SETTINGS};
+use chronik_types::{NodeId, TopicId};
+
+use super::{Setup, TOPIC, UPLOAD_INTERVAL_MS, apply};
+use crate::clock::Clock as _;
+use crate::config::{BrokerValues, GroupConfig, TOPIC_CONFIGS};
+use crate::node::Startup;
+use crate::tests::{Fixture, NODE, StoppedNode, TestDisk};
+
+const MONTH_MS: u64 = 30 * 24 * 3_600_000;
+/// The incarnation of a broker that the fixture adds.
+const PEER_INCARNATION: u128 = 5;
+
+fn raise_format(setup: &Setup) {
+    apply(&setup.fixture, vec![SetFormatVersion::new(CONSISTENT_RESTORE_FORMAT).into()]);
+}
+
+/// A node that keeps records without a limit and offsets for two months, with three records in a checkpoint.
+fn old_node(records_settings: bool) -> Setup {
+    let mut setup = Setup::new(&[]);
+    let mut stopped = setup.fixture.shut_down();
+    stopped.config.topic_values.insert("log.retention.ms".into(), "-1".into());
+    stopped.config.groups.offsets_retention_ms = 2 * MONTH_MS.cast_signed();
+    setup.fixture = stopped.start();
+    if records_settings {
+        raise_format(&setup);
+    }
+    setup.append(3);
+    setup.pass(3 * UPLOAD_INTERVAL_MS);
+    setup
+}
+
+/// Replaces the node a month later with an empty one that has default settings. Its restore waits for the format.
+fn replace(mut setup: Setup, time_ms: Option<i64>) -> Setup {
+    let id = setup.fixture.image().cluster_id().map(str::to_owned);
+    let mut new = StoppedNode { disk: TestDisk::default(), ..setup.fixture.shut_down().in_new_cluster() };
+    *new.clock.0.lock() += MONTH_MS;
+    (new.config.topic_values, new.config.groups) = (BrokerValues::new(), GroupConfig::default());
+    new.config.cluster_id.clone_from(&id);
+    (new.config.remote.restore, new.config.remote.restore_time_ms) = (id, time_ms);
+    setup.fixture = new.start_unregistered(None);
+    let mut startup = Startup::default();
+    for _ in 0..4 {
+        assert!(!setup.fixture.node.advance_startup(&mut startup, setup.fixture.clock.now()).unwrap());
+        setup.pass(500);
+    }
+    setup
+}
+
+#[test]
+fn defaults_of_the_retention_settings_are_those_of_the_broker() {
+    let minutes = (GroupConfig::default().offsets_retention_ms / 60_000).to_string();
+    for (name, default) in SETTINGS {
+        let def = TOPIC_CONFIGS.iter().find(|def| def.broker_synonym == Some(name));
+        assert_eq!(def.map_or(&*minutes, |def| def.default), default, "{name}");
+    }
+}
+
+#[test]
+fn old_records_and_offsets_are_kept_until_the_operator_removes_the_carried_configs() {
+    for records_settings in [true, false] {
+        let mut setup = replace(old_node(records_settings), None);
+        raise_format(&setup);
+        setup.pass(10_000);
+        setup.fixture = setup.fixture.restart();
+        setup.pass(700_000);
+        let offsets_retention_ms =
+            || setup.fixture.broker.groups.config().offsets_retention_ms.cast_unsigned();
+        assert_eq!(setup.consume(0), [0, 1, 2]);
+        assert!(2 * MONTH_MS <= offsets_retention_ms());
+        assert_eq!(offsets_retention_ms() == 2 * MONTH_MS, records_settings);
+        let unset = |name| SetConfig::new(&ConfigResource::BrokerDefault, name, None).into();
+        apply(&setup.fixture, vec![unset("log.retention.ms"), unset(OFFSETS_RETENTION)]);
+        setup.pass(700_000);
+        assert_eq!((setup.local_offsets(), offsets_retention_ms() < MONTH_MS), (3..3, true));
+    }
+}
+
+#[test]
+fn broker_without_the_url_gets_no_replica() {
+    let old = old_node(true);
+    old.fixture.create_topic("wide", 6, &[]);
+    old.pass(5_000);
+    let setup = replace(old, None);
+    setup.fixture.add_broker(2, false);
+    raise_format(&setup);
+    setup.pass(5_000);
+    assert!(setup.fixture.image().topic("wide").unwrap().partitions().all(|(_, it)| *it.replicas == [NODE]));
+}
+
+#[test]
+fn restore_waits_until_the_nodes_agree_on_its_time() {
+    let old = old_node(true);
+    let time_ms = Some(old.now_ms());
+    old.append(2);
+    old.pass(3 * UPLOAD_INTERVAL_MS);
+    let setup = replace(old, time_ms);
+    let (remote, fixture) = (&setup.fixture.broker.remote, &setup.fixture);
+    let location = remote.store().unwrap().location();
+    fixture.add_broker(2, false);
+    apply(fixture, vec![Request { location, time_ms: None }.publish(NodeId(2), PEER_INCARNATION)]);
+    raise_format(&setup);
+    setup.pass(60_000);
+    let message = remote.stats().unwrap().last_failure.unwrap().message;
+    assert!(
+        message.contains("node 2 for the newest state") && fixture.image().topic(TOPIC).is_none(),
+        "{message}"
+    );
+    apply(fixture, vec![Request { location, time_ms }.publish(NodeId(2), PEER_INCARNATION)]);
+    setup.pass(10_000);
+    assert_eq!(setup.consume(0), [0, 1, 2]);
+}
+
+#[test]
+fn node_refuses_to_serve_an_empty_cluster_if_a_topic_has_prevented_its_restore() {
+    let Setup { fixture, .. } = replace(old_node(true), None);
+    apply(&fixture, vec![CreateTopic::new("early", TopicId(7), 1, 1).into()]);
+    assert!(fixture.node.remote_refusal().unwrap().contains("topics were created"));
+    assert!(!fixture.broker.remote_control.admits_clients());
+}
+
+#[test]
+fn controller_without_the_settings_creates_no_topic_and_yields_to_a_voter_that_has_them() {
+    let setup = Setup { fixture: Fixture::new(), bucket: Arc::default() };
+    let Fixture { broker, metadata, .. } = &setup.fixture;
+    setup.fixture.add_broker(2, false);
+    apply(
+        &setup.fixture,
+        vec![Request { location: "s3://b", time_ms: None }.publish(NodeId(2), PEER_INCARNATION)],
+    );
+    broker.controller.create_with_configs(TOPIC.to_owned(), &[], |error| assert!(error.is_some()));
+    setup.pass(3_000);
+    assert!(!broker.remote_control.admits_clients() && setup.fixture.image().topic(TOPIC).is_none());
+    assert!(broker.remote.stats().unwrap().last_failure.unwrap().message.contains("dedicated controllers"));
+    let quorum = QuorumState { voters: vec![NODE, NodeId(2)], ..metadata.quorum() };
+    *metadata.quorum.lock() = Some(quorum);
+    setup.pass(3_000);
+    assert!(metadata.quorum_changes.lock().contains(&QuorumChange::TransferLeadership(NodeId(2))));
+}
