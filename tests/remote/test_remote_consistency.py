@@ -70,6 +70,35 @@ def test_old_records_outlive_a_restore_without_the_static_retention(new_site: Ne
     topic.await_offset(EARLIEST, BATCH_RECORDS)
 
 
+def test_settings_of_a_dedicated_controller_do_not_count_as_the_brokers(
+    new_site: NewSite, directory: Directory
+) -> None:
+    site = new_site(1, directory, {"log.retention.ms": "-1"}).start()
+    topic = site.new_topic({})
+    topic.write_batch(timestamp_ms=now_ms() - MONTH_MS)
+    site.flush()
+    site = new_site(2, directory, lose(site))
+    broker, controller = site.cluster.nodes
+    quorum = f"127.0.0.1:{site.cluster.raft_ports[1]}"
+    for node, role, listener in [
+        (broker, "broker", f"PLAINTEXT://127.0.0.1:{broker.port}"),
+        (controller, "controller", f"CONTROLLER://{quorum}"),
+    ]:
+        del node.settings["CHRONIK_CLUSTER_ENABLED"], node.settings["CHRONIK_CLUSTER_PEERS"]
+        node.settings |= {
+            "CHRONIK_DATA_DIR": str(node.data_dir),
+            "KAFKA_PROCESS_ROLES": role,
+            "KAFKA_LISTENERS": listener,
+            "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+            "KAFKA_CONTROLLER_QUORUM_VOTERS": f"2@{quorum}",
+        }
+    controller.settings["CHRONIK_LOG_RETENTION_MS"] = "-1"
+    controller.spawn()
+    site.nodes = [broker]
+    on(site.start(1), topic).verify()
+    assert site.configs(TOPIC_RESOURCE, topic.name)["retention.ms"] == "-1"
+
+
 @pytest.mark.parametrize("lacking", [(3,), (1, 2)], ids=["one", "controller"])
 def test_nodes_without_the_url_get_replicas_only_once_they_have_it(
     new_site: NewSite, directory: Directory, lacking: tuple[int, ...]
