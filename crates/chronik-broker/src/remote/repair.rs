@@ -125,7 +125,8 @@ impl Remote {
         }
         let mut audit = Audit::run(store, key, &head).await?;
         for &offset in &ticket.suspects {
-            let _memory = self.upload_memory.acquire(self.cluster.config.remote.object_bytes).await;
+            let _memory =
+                self.upload_memory_of(&partition).acquire(self.cluster.config.remote.object_bytes).await;
             audit.check_contents(store, key, &head, offset).await?;
         }
         let mut damage = self.audits.lock().known_damage(key, remedies, audit.salvage_digest());
@@ -181,7 +182,7 @@ impl Remote {
             tracing::warn!("{repaired}");
             return Ok(None);
         }
-        let _memory = self.upload_memory.acquire(self.cluster.config.remote.object_bytes).await;
+        let _memory = self.upload_memory_of(partition).acquire(self.cluster.config.remote.object_bytes).await;
         let (mut salvaged, digest, now_ms) = (Vec::new(), audit.salvage_digest(), self.now().wall.get());
         for index in audit.lost.clone() {
             if index.entry.is_none() {

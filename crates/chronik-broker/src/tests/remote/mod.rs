@@ -100,6 +100,10 @@ struct Setup {
 
 impl Setup {
     fn new(configs: &[(&str, &str)]) -> Self {
+        Self::in_format(FORMAT_VERSION_MAX, configs)
+    }
+
+    fn in_format(format: u32, configs: &[(&str, &str)]) -> Self {
         let bucket = Arc::<TestBucket>::default();
         let remote = RemoteConfig {
             store: Some(Store::new(Arc::clone(&bucket) as Arc<dyn Bucket>)),
@@ -113,7 +117,7 @@ impl Setup {
             fixture: Fixture::with_config(BrokerConfig { remote, ..BrokerConfig::default() }),
             bucket,
         };
-        apply(&setup.fixture, vec![SetFormatVersion::new(FORMAT_VERSION_MAX).into()]);
+        apply(&setup.fixture, vec![SetFormatVersion::new(format).into()]);
         setup.pass(1_000);
         setup.fixture.create_topic(TOPIC, 1, configs);
         setup

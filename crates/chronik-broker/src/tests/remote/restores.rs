@@ -26,7 +26,7 @@ fn raise_format(setup: &Setup) {
 
 /// A node that keeps records without a limit and offsets for two months, with three records in a checkpoint.
 fn old_node(records_settings: bool) -> Setup {
-    let mut setup = Setup::new(&[]);
+    let mut setup = Setup::in_format(CONSISTENT_RESTORE_FORMAT - 1, &[]);
     let mut stopped = setup.fixture.shut_down();
     stopped.config.topic_values.insert("log.retention.ms".into(), "-1".into());
     stopped.config.groups.offsets_retention_ms = 2 * MONTH_MS.cast_signed();

@@ -1,15 +1,12 @@
-//! No record is uploaded before the schemas that preceded it (TIER-5).
+//! No record is uploaded before the schemas that preceded it (TIER-6).
 
-use chronik_metadata::{
-    CONSISTENT_RESTORE_FORMAT, CommitRemote, ConfigResource, RemoteContents, SetConfig, SetFormatVersion,
-};
+use chronik_metadata::{ConfigResource, SetConfig};
 use chronik_protocol::records::BatchOptions;
 
 use super::{Setup, TOPIC, UPLOAD_INTERVAL_MS, apply};
 
 fn with_schemas(name: &str, configs: &[(&str, &str)]) -> Setup {
     let setup = Setup::new(&[]);
-    apply(&setup.fixture, vec![SetFormatVersion::new(CONSISTENT_RESTORE_FORMAT).into()]);
     setup.fixture.create_topic(name, 1, configs);
     add_schema(&setup, name);
     setup
@@ -72,30 +69,23 @@ fn offline_schema_topic_stalls_uploads_visibly_until_it_returns_or_is_released()
 }
 
 #[test]
-fn uploads_that_wait_for_failing_schemas_leave_memory_for_them() {
+fn uploads_that_wait_for_slow_schemas_leave_memory_for_them() {
     const PARTITIONS: i32 = 80;
     let setup = with_schemas("_schemas", &[]);
     setup.fixture.create_topic("wide", PARTITIONS, &[]);
+    *setup.bucket.held_puts.lock() = Some(Vec::new());
     setup.pass(1_000);
-    // Uploads of the schemas fail until they give up this manifest.
-    let (schemas, image) = (setup.fixture.partition("_schemas", 0), setup.fixture.image());
-    let head = image.remote_head(schemas.key()).unwrap();
-    let commit = CommitRemote {
-        partition: schemas.key().into(),
-        leader_epoch: schemas.leader_epoch().get(),
-        generation: head.generation,
-        version: head.version + 1,
-        start_offset: 0,
-        contents: head.contents.clone().map(|it| RemoteContents { manifest: "1-2-0.manifest".into(), ..it }),
-    };
-    apply(&setup.fixture, vec![commit.into()]);
+    let held = setup.bucket.held_puts.lock().take().unwrap();
     add_schema(&setup, "_schemas");
     for index in 0..PARTITIONS {
         setup.fixture.append("wide", index, &[setup.now_ms(); 1_000], BatchOptions::default());
     }
-    for _ in 0..100 {
-        setup.pass(250);
-        assert!(uploaded_end(&setup, "wide") == 0 || uploaded_end(&setup, "_schemas") == 2);
+    let ends = || ["_schemas", "wide"].map(|topic| uploaded_end(&setup, topic));
+    setup.pass(2 * UPLOAD_INTERVAL_MS);
+    assert_eq!(ends(), [0, 0]);
+    for done in held {
+        done(Ok(()));
     }
-    assert_eq!(uploaded_end(&setup, "wide"), 1_000);
+    setup.pass(3_000);
+    assert_eq!(ends(), [2, 1_000]);
 }
