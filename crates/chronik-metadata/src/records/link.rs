@@ -265,6 +265,56 @@ impl Record for SetMirror {
     }
 }
 
+/// Records that a restored topic was a mirror. It is promoted, and has no link.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RestoreMirror {
+    /// The mirror.
+    #[prost(message, required, tag = "1")]
+    pub mirror: MirrorImage,
+}
+
+impl RestoreMirror {
+    /// The first format with this command.
+    pub const FORMAT: u32 = 9;
+
+    /// The command for a topic of an old image, if a link has created it. `first_epoch` is a partition's first leader
+    /// epoch after the restore.
+    pub fn of(
+        old: &MetadataImage,
+        topic: &TopicImage,
+        first_epoch: impl Fn(PartitionKey) -> i32,
+    ) -> Option<Self> {
+        let before = old.mirror(topic)?;
+        let promoted_epochs = if before.state() == MirrorState::Promoted {
+            before.promoted_epochs.clone()
+        } else {
+            topic
+                .partitions()
+                .map(|(index, _)| first_epoch(PartitionKey { topic_id: topic.id, index }))
+                .collect()
+        };
+        let mirror = MirrorImage {
+            topic: before.topic.clone(),
+            version: 1,
+            topic_id: before.topic_id,
+            state: MirrorState::Promoted.into(),
+            has_gaps: before.has_gaps,
+            promoted_epochs,
+            ..MirrorImage::default()
+        };
+        Some(Self { mirror })
+    }
+}
+
+impl Record for RestoreMirror {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let links = draft.links_mut();
+        links.mirrors.insert_mut(self.mirror.topic.clone(), Arc::new(self.mirror.clone()));
+        links.used_topic_ids.insert_mut(self.mirror.topic_id.get());
+        Ok(CommandOutput::Done)
+    }
+}
+
 /// Begins a leader epoch with the same leader. It is rejected unless that epoch is later than the current one.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct BeginLeaderEpoch {

@@ -49,8 +49,8 @@ pub use feature::{
     GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature,
 };
 pub use link::{
-    BeginLeaderEpoch, LINK_FORMAT, LinkImage, LinkSettings, MirrorImage, MirrorState, RemoveLink, SetLink,
-    SetMirror, TopicIdMessage,
+    BeginLeaderEpoch, LINK_FORMAT, LinkImage, LinkSettings, MirrorImage, MirrorState, RemoveLink,
+    RestoreMirror, SetLink, SetMirror, TopicIdMessage,
 };
 pub use member::{AdmitNode, ForgetNode, MemberImage, NODES_LEAVING_CONFIG, RemovedDisk};
 pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateIsr};
@@ -221,6 +221,7 @@ records! {
         59 NoteGroupsRestored,
         60 ExpireDeletedTopic,
         61 RestoreDeletedTopic,
+        63 RestoreMirror,
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use chronik_metadata::{
     AddAcl, Command, ConfigResource, CreateTopic, MetadataImage, NODES_LEAVING_CONFIG, PartitionKey,
-    RaiseLeaderEpoch, RaiseProducerId, RemoteHead, RestoreHead, SUPPORTED_FEATURES, SetClientQuota,
-    SetConfig, SetFeatureLevel, SetRestoredEnds, SetScramCredential, TopicImage,
+    RaiseLeaderEpoch, RaiseProducerId, RemoteHead, RestoreHead, RestoreMirror, SUPPORTED_FEATURES,
+    SetClientQuota, SetConfig, SetFeatureLevel, SetRestoredEnds, SetScramCredential, TopicImage,
 };
 use chronik_types::{PartitionIndex, TopicId};
 use prost::Message as _;
@@ -121,6 +121,10 @@ pub fn next_batch(source: &Source, image: &MetadataImage, placer: &mut impl Plac
         let replication_factor = replication_factor(topic);
         if existing.is_none() {
             commands.push(create_topic(source, topic, replication_factor).into());
+            let mirror = RestoreMirror::of(old, topic, |key| next_leader_epoch(old, key));
+            commands.extend(
+                mirror.filter(|_| RestoreMirror::FORMAT <= image.format_version()).map(Command::from),
+            );
         }
         room -= count.max(1);
         let (first, count) = (i32::try_from(first).ok()?, i32::try_from(count).ok()?);
