@@ -12,10 +12,10 @@ from pathlib import Path
 
 # Layers, lowest first. Members of the same layer must not use each other.
 CRATES = [
-    ["types", "disk", "protocol-gen", "build-info", "protobuf-build"],
+    ["types", "disk", "executor", "protocol-gen", "build-info", "protobuf-build"],
     ["protocol", "assignment", "security", "replication", "share"],
     ["metadata", "tls"],
-    ["log", "raft", "controller", "coordinator", "identity", "client", "remote"],
+    ["log", "raft", "controller", "coordinator", "identity", "client", "remote", "link"],
     ["broker", "admin", "bench", "object-store"],
     ["cli", "console", "net"],
     ["server", "sim"],

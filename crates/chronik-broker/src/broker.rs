@@ -143,7 +143,7 @@ impl Broker {
             deletions: Deletions::new(&partitions, &remote, &groups, &share_states),
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
             remote_control: RemoteControl::new(&partitions, &remote),
-            links: Links::new(&partitions, &groups, &share_states, &controller, &requests),
+            links: Links::new(&partitions, &remote, &groups, &share_states, &controller, &requests),
             share_states,
             controller,
             fetchers,

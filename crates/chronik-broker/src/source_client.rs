@@ -12,6 +12,8 @@ pub enum SourceChannel {
     Records,
     /// Requests for groups and their offsets.
     Groups,
+    /// Requests for the offsets of single groups, which need not wait for the responses to earlier ones.
+    Offsets(usize),
     /// All other requests.
     Control,
 }
@@ -23,7 +25,7 @@ pub type SourceCallback = Box<dyn FnOnce(Result<Bytes, String>) + Send>;
 /// Sends requests to the brokers of one source. Dropping it closes its connections.
 pub trait SourceClient: Send + Sync {
     /// Sends a complete frame, including its length prefix, after connecting and authenticating if necessary. Requests to
-    /// one address on one channel are sent one after the other. Never blocks, and every call ends within a deadline of
+    /// one address on one channel are sent in order. Never blocks, and every call ends within a deadline of
     /// the implementation.
     fn call(&self, address: &(String, u16), channel: SourceChannel, frame: Bytes, done: SourceCallback);
 }

@@ -2,7 +2,7 @@
 //!
 //! Partition leaders upload offset ranges as immutable objects. The metadata log holds one
 //! [`RemoteHead`](chronik_metadata::RemoteHead) per partition, which names a [`Manifest`] of these objects. All access
-//! goes through the [`Bucket`] trait, and all waiting is in futures that an [`Executor`] polls, so the simulator can
+//! goes through the [`Bucket`] trait, and all waiting is in futures that the caller polls, so the simulator can
 //! run this code deterministically.
 
 pub mod audit;
@@ -12,7 +12,6 @@ pub mod cleanup;
 mod envelope;
 mod error;
 pub mod evidence;
-mod executor;
 pub mod flush;
 pub mod hold;
 pub mod inspect;
@@ -30,7 +29,6 @@ pub mod undelete;
 
 pub use bucket::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, Store};
 pub use error::RemoteError;
-pub use executor::Executor;
 pub use manifest::{Manifest, ObjectEntry, PAGE_ENTRIES, Page, PageEntry, Span};
 pub use memory::MemoryBucket;
 pub use object::{Aborted, BLOCK_BYTES, Block, ObjectBuilder, Trailer};

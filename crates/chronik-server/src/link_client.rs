@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
@@ -21,6 +21,8 @@ use parking_lot::Mutex;
 const STACK_BYTES: usize = 512 * 1024;
 /// The length of a failure's description, which may quote the source.
 const MESSAGE_CHARS_MAX: usize = 400;
+/// The requests that are sent without reading a response. They must fit into the sockets' buffers.
+const PIPELINE_BYTES_MAX: usize = 8 * 1024;
 /// The number of addresses whose idle `Records` connection is remembered as lost.
 const LOST_ADDRESSES_MAX: usize = 1024;
 
@@ -204,18 +206,43 @@ impl Drop for Worker {
 impl Worker {
     fn run(mut self, calls: &Receiver<Call>) {
         while let Some(call) = calls.recv_timeout(self.limits.idle).ok().or_else(|| self.retire(calls)) {
-            match self.exchange(&call.frame) {
-                Ok(response) => call.finish(Ok(response)),
-                Err(message) => {
-                    self.set_socket(None);
-                    // Collect them first, or a callback's next request would fail with them.
-                    let queued: Vec<Call> = calls.try_iter().take(self.limits.queued).collect();
-                    for call in [call].into_iter().chain(queued) {
-                        call.finish(Err(message.clone()));
-                    }
+            let mut pending = self.pipeline(call, calls);
+            if let Err(message) = self.complete(&mut pending) {
+                self.set_socket(None);
+                // Collect them first, or a callback's next request would fail with them.
+                pending.extend(calls.try_iter().take(self.limits.queued));
+                for call in pending {
+                    call.finish(Err(message.clone()));
                 }
             }
         }
+    }
+
+    /// A request, and the queued ones that are sent together with it.
+    fn pipeline(&self, first: Call, calls: &Receiver<Call>) -> VecDeque<Call> {
+        let (mut size_bytes, mut pending) = (first.frame.len(), VecDeque::from([first]));
+        while matches!(self.key.1, SourceChannel::Offsets(_))
+            && size_bytes < PIPELINE_BYTES_MAX
+            && let Ok(call) = calls.try_recv()
+        {
+            size_bytes += call.frame.len();
+            pending.push_back(call);
+        }
+        pending
+    }
+
+    /// Sends requests in one write, and removes each one that gets its response.
+    fn complete(&mut self, pending: &mut VecDeque<Call>) -> Result<(), String> {
+        let frames: Vec<&[u8]> = pending.iter().map(|call| &*call.frame).collect();
+        let mut response = self.exchange(&frames.concat())?;
+        while let Some(call) = pending.pop_front() {
+            call.finish(Ok(response));
+            let Some(mut connection) = self.connection.take_if(|_| !pending.is_empty()) else { break };
+            // The request is already sent.
+            response = connection.relay(&[], self.limits.stall).map_err(|error| self.describe(&error))?;
+            self.connection = Some(connection);
+        }
+        Ok(())
     }
 
     /// Removes the route, unless a request has just arrived. Requests are queued under the same lock.

@@ -1,6 +1,7 @@
 //! The `links` check: every mirror should be copied, and nothing should write to the source of a promoted topic.
 
 use chronik_client::{Client, Deadline};
+use chronik_link::offsets::is_offset_failure;
 
 use super::{Finding, Subject};
 use crate::error::AdminError;
@@ -53,10 +54,18 @@ fn check_link(link: &Link) -> Vec<Finding> {
         )
         .about(topic)
     });
-    let warnings = link.warnings.first().map(|first| {
-        Finding::note(CHECK, format!("link {name} has {}: {first}", counted(link.warnings.len(), "warning")))
+    let (failures, others): (Vec<_>, Vec<_>) = link.warnings.iter().partition(|it| is_offset_failure(it));
+    let offsets = failures
+        .first()
+        .map(|first| Finding::warning(CHECK, format!("link {name} has outdated group offsets: {first}")));
+    let warnings = others.first().map(|first| {
+        Finding::note(CHECK, format!("link {name} has {}: {first}", counted(others.len(), "warning")))
     });
-    [stopped, failing, late, warnings].into_iter().flatten().map(|finding| finding.advise(&advice)).collect()
+    [stopped, failing, late, offsets, warnings]
+        .into_iter()
+        .flatten()
+        .map(|finding| finding.advise(&advice))
+        .collect()
 }
 
 #[cfg(test)]

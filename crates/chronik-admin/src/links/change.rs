@@ -6,6 +6,7 @@ use std::time::Duration;
 use chronik_client::{Address, Client, Deadline};
 use chronik_protocol::messages::AlterLinkRequest;
 use chronik_protocol::messages::alter_link_request::LinkSetting;
+use chronik_types::ErrorCode;
 
 use super::{cause, send};
 use crate::error::AdminError;
@@ -157,6 +158,9 @@ pub fn alter_link(
     };
     if response.error_code != 0 {
         let reason = cause(response.error_code, response.error_message.as_deref());
+        if response.error_code == ErrorCode::RequestTimedOut.code() {
+            return Err(AdminError::Unavailable { operation, reason });
+        }
         return Err(AdminError::Rejected { operation, reason });
     }
     Ok(LinkOutcome { topics: response.topics, warnings: response.warnings })

@@ -69,7 +69,8 @@ fn find(
     let partition = broker.partitions.partition_by_name(topic, wanted.partition)?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
     partition.check_leader()?;
-    let epoch = LeaderEpoch(wanted.leader_epoch);
-    let uploaded = broker.remote.uploaded_epoch_end(&partition, epoch);
-    Ok(uploaded.or_else(|| partition.log().end_offset_for_consumers(epoch)))
+    Ok(partition.client_epoch_end(LeaderEpoch(wanted.leader_epoch), |epoch| {
+        let uploaded = broker.remote.uploaded_epoch_end(&partition, epoch);
+        uploaded.or_else(|| partition.log().end_offset_for_consumers(epoch))
+    }))
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use chronik_link::LinkError;
 use chronik_metadata::MirrorImage;
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -16,7 +17,7 @@ use chronik_protocol::messages::{
 use chronik_types::ErrorCode;
 
 use super::Session;
-use super::source::{Address, describe_error};
+use super::source::Address;
 
 const VERSIONS: (i16, i16) = (1, 3);
 // Kafka's codes.
@@ -59,16 +60,11 @@ pub(super) fn deny_of(topic: &str) -> AclCreation {
     }
 }
 
-fn check(mut codes: impl Iterator<Item = i16>) -> Result<(), String> {
+fn check(mut codes: impl Iterator<Item = i16>) -> Result<(), LinkError> {
     match codes.find(|code| *code != 0) {
         None => Ok(()),
-        Some(code) if code == ErrorCode::SecurityDisabled.code() => {
-            Err("the source has no authorizer; stop its producers, and promote without --deny-writes"
-                .to_owned())
-        }
-        Some(code) => {
-            Err(format!("{}; --deny-writes needs Alter on the source's cluster", describe_error(code)))
-        }
+        Some(code) if code == ErrorCode::SecurityDisabled.code() => Err(LinkError::NoAuthorizer),
+        Some(code) => Err(LinkError::CannotDeny(code)),
     }
 }
 
@@ -89,7 +85,7 @@ async fn describe(
     session: &Session,
     address: &Address,
     request: &DescribeAclsRequest,
-) -> Result<Vec<DescribeAclsResource>, String> {
+) -> Result<Vec<DescribeAclsResource>, LinkError> {
     let response: DescribeAclsResponse = session.source.call(address, VERSIONS, request).await?;
     check([response.error_code].into_iter())?;
     Ok(response.resources)
@@ -102,7 +98,10 @@ fn is_deny(resource: &DescribeAclsResource, acl: &AclDescription) -> bool {
 }
 
 /// The topics that have the DENY already.
-pub(super) async fn denied_topics(session: &Session, address: &Address) -> Result<BTreeSet<String>, String> {
+pub(super) async fn denied_topics(
+    session: &Session,
+    address: &Address,
+) -> Result<BTreeSet<String>, LinkError> {
     let request = DescribeAclsRequest { operation: WRITE, permission_type: DENY, ..all_topic_acls() };
     let resources = describe(session, address, &request).await?.into_iter();
     let denied = resources.filter(|resource| resource.acls.iter().any(|acl| is_deny(resource, acl)));
@@ -114,7 +113,7 @@ pub(super) async fn without_other_acls(
     session: &Session,
     address: &Address,
     topics: BTreeSet<String>,
-) -> Result<BTreeSet<String>, String> {
+) -> Result<BTreeSet<String>, LinkError> {
     if topics.is_empty() {
         return Ok(topics);
     }
@@ -144,7 +143,7 @@ pub(super) async fn add(
     session: &Session,
     address: &Address,
     creations: Vec<AclCreation>,
-) -> Result<(), String> {
+) -> Result<(), LinkError> {
     if creations.is_empty() {
         return Ok(());
     }
@@ -157,7 +156,7 @@ pub(super) async fn remove(
     session: &Session,
     address: &Address,
     acls: Vec<AclCreation>,
-) -> Result<(), String> {
+) -> Result<(), LinkError> {
     let filter = |acl: AclCreation| DeleteAclsFilter {
         resource_type_filter: acl.resource_type,
         resource_name_filter: Some(acl.resource_name),

@@ -7,7 +7,8 @@
 //! | the controller | follows topics, partitions and configs; ends unfinished promotions; looks for late records | `topics`, `upkeep` |
 //! | the broker that receives a request | collects the state of all brokers; drives a promotion | `report`, `promotion` |
 //!
-//! All of it runs as futures on one thread, which a broker without links never wakes.
+//! All of it runs as futures on one thread, which a broker without links never wakes. The rules are in
+//! [`chronik_link`].
 
 mod copy;
 mod deny;
@@ -24,10 +25,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::ApiError;
+use chronik_executor::Executor;
+use chronik_link::{LinkError, StopReason};
 use chronik_metadata::{
     Command, Delta, LinkImage, MetadataImage, MirrorImage, MirrorState, ProposeError, SetMirror, TopicImage,
 };
-use chronik_remote::Executor;
 use chronik_types::{ErrorCode, MonotonicMs, Now};
 use parking_lot::Mutex;
 use regex::{Regex, RegexBuilder};
@@ -38,13 +40,15 @@ use crate::groups::Groups;
 use crate::partitions::Partitions;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, SerialChannel};
+use crate::remote::Remote;
 use crate::share_state::ShareStates;
 use crate::source_client::SourceConnector;
 
+pub(crate) use chronik_link::describe_error;
 use copy::Copier;
 pub(crate) use deny::is_promotion_acl;
 pub(crate) use promotion::Promotion;
-pub(crate) use source::{Source, View, describe_error};
+pub(crate) use source::{Source, View};
 pub(crate) use topics::Scope;
 
 /// How often a change of mirrors is planned again after a concurrent one.
@@ -72,6 +76,8 @@ pub struct LinkStats {
     pub copied_bytes: u64,
     /// The partitions that cannot be copied now.
     pub problem_count: usize,
+    /// The failures in this broker's last copy of group offsets.
+    pub offset_failure_count: usize,
     /// For each topic, the records that the source had at the last fetch, and that are not committed here.
     pub lag_records: Vec<(Arc<str>, u64)>,
 }
@@ -83,6 +89,7 @@ pub struct Links {
     /// The number of `AlterLink` and `DescribeLinks` requests in progress.
     pub(crate) request_count: AtomicUsize,
     partitions: Arc<Partitions>,
+    remote: Arc<Remote>,
     groups: Arc<Groups>,
     share_states: Arc<ShareStates>,
     controller: Arc<Controller>,
@@ -102,18 +109,18 @@ pub(crate) struct Session {
     pub(crate) source: Source,
     topic_filter: Regex,
     group_filter: Regex,
-    copier: Copier,
+    copier: Mutex<Copier>,
     /// Whether the link was altered or deleted, so that the session's tasks end.
     is_over: AtomicBool,
     offset_copy: offsets::State,
 }
 
 /// Compiles a filter that matches whole names.
-fn filter(flag: &str, regex: &str) -> Result<Regex, String> {
+fn filter(flag: &'static str, regex: &str) -> Result<Regex, LinkError> {
     let build = |regex: &str| RegexBuilder::new(regex).size_limit(REGEX_BYTES_MAX).build();
     build(regex).and_then(|_| build(&format!("^(?:{regex})$"))).map_err(|error| {
         let cause = error.to_string();
-        format!("{flag} is not a valid regular expression: {}", cause.lines().last().unwrap_or_default())
+        LinkError::InvalidFilter { flag, cause: cause.lines().last().unwrap_or_default().to_owned() }
     })
 }
 
@@ -155,6 +162,7 @@ pub(crate) fn mirrors<'a>(
 impl Links {
     pub(crate) fn new(
         partitions: &Arc<Partitions>,
+        remote: &Arc<Remote>,
         groups: &Arc<Groups>,
         share_states: &Arc<ShareStates>,
         controller: &Arc<Controller>,
@@ -165,6 +173,7 @@ impl Links {
             executor: Arc::default(),
             request_count: AtomicUsize::new(0),
             partitions: Arc::clone(partitions),
+            remote: Arc::clone(remote),
             groups: Arc::clone(groups),
             share_states: Arc::clone(share_states),
             controller: Arc::clone(controller),
@@ -226,10 +235,9 @@ impl Links {
     }
 
     /// The session of an existing link. The first call starts its tasks.
-    pub(crate) fn session(self: &Arc<Self>, name: &str) -> Result<Arc<Session>, String> {
+    pub(crate) fn session(self: &Arc<Self>, name: &str) -> Result<Arc<Session>, LinkError> {
         let image = self.image();
-        let link =
-            image.link(name).ok_or_else(|| format!("there is no link '{name}'; see `chronik link list`"))?;
+        let link = image.link(name).ok_or_else(|| LinkError::UnknownLink(name.to_owned()))?;
         let mut sessions = self.sessions.lock();
         if let Some(session) = sessions.get(name).filter(|session| session.link.revision == link.revision) {
             return Ok(Arc::clone(session));
@@ -246,13 +254,13 @@ impl Links {
     }
 
     /// Creates a session without tasks, which also validates a link.
-    pub(crate) fn open(&self, link: Arc<LinkImage>) -> Result<Arc<Session>, String> {
-        let connector = self.connector.get().ok_or("this node is still starting")?;
+    pub(crate) fn open(&self, link: Arc<LinkImage>) -> Result<Arc<Session>, LinkError> {
+        let connector = self.connector.get().ok_or(LinkError::Starting)?;
         Ok(Arc::new(Session {
             topic_filter: filter("--topics", &link.topics_regex)?,
             group_filter: filter("--groups", &link.groups_regex)?,
-            source: Source::new(connector.open(&link.settings.values)?, &link)?,
-            copier: Copier::default(),
+            source: Source::new(connector.open(&link.settings.values).map_err(LinkError::Settings)?, &link)?,
+            copier: Mutex::default(),
             is_over: AtomicBool::new(false),
             offset_copy: offsets::State::default(),
             link,
@@ -262,7 +270,10 @@ impl Links {
     /// The figures of all links.
     pub fn stats(&self) -> Vec<LinkStats> {
         let sessions: Vec<_> = self.sessions.lock().values().cloned().collect();
-        sessions.iter().map(|session| session.copier.stats(&session.link.name)).collect()
+        sessions
+            .iter()
+            .map(|it| it.copier.lock().stats(&it.link.name, it.offset_copy.failure_count()))
+            .collect()
     }
 
     fn image(&self) -> Arc<MetadataImage> {
@@ -287,8 +298,8 @@ impl Links {
     /// Proposes the commands that `plan` returns for the current image, and plans again after a concurrent change.
     pub(crate) async fn change(
         &self,
-        mut plan: impl FnMut(&MetadataImage) -> Result<Vec<Command>, String>,
-    ) -> Result<(), String> {
+        mut plan: impl FnMut(&MetadataImage) -> Result<Vec<Command>, LinkError>,
+    ) -> Result<(), LinkError> {
         let mut plan_count = 1;
         loop {
             let commands = plan(&self.image())?;
@@ -297,7 +308,7 @@ impl Links {
             }
             match self.cluster.propose(commands).await {
                 Err(ProposeError::Refused { .. }) if plan_count < PLANS_MAX => plan_count += 1,
-                result => return result.map_err(|error| error.to_string()),
+                result => return Ok(result?),
             }
         }
     }
@@ -307,7 +318,7 @@ impl Links {
         &self,
         link: &str,
         mut change: impl FnMut(&mut MirrorImage),
-    ) -> Result<(), String> {
+    ) -> Result<(), LinkError> {
         self.change(|image| {
             let changed = image.mirrors_of(link).filter_map(|before| {
                 let mut mirror = MirrorImage::clone(before);
@@ -320,11 +331,11 @@ impl Links {
     }
 
     /// Stops the mirrors of some topics, each for its reason.
-    async fn stop(&self, link: &str, reasons: &BTreeMap<Arc<str>, String>) {
+    async fn stop(&self, link: &str, reasons: &BTreeMap<Arc<str>, StopReason>) {
         let stop = |mirror: &mut MirrorImage| {
             if let Some(reason) = reasons.get(&*mirror.topic).filter(|_| mirror.state().is_copying()) {
                 mirror.set_state(MirrorState::Stopped);
-                mirror.reason.clone_from(reason);
+                mirror.reason = reason.to_string();
             }
         };
         if !reasons.is_empty() && self.update_mirrors(link, stop).await.is_ok() {

@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 
-use chronik_metadata::{MirrorState, PartitionKey};
+use chronik_controller::OFFSETS_TOPIC;
+use chronik_link::LinkError;
+use chronik_link::copy::PartitionCopy;
+use chronik_link::offsets::OffsetFailure;
+use chronik_link::promotion::Leaders;
+use chronik_metadata::{MetadataImage, MirrorState};
 use chronik_protocol::messages::describe_links_response::{DescribedLink, DescribedMirror, MirrorPartition};
 use chronik_protocol::messages::{DescribeLinksRequest, DescribeLinksResponse};
-use chronik_types::{NodeId, Offset};
+use chronik_types::{LeaderEpoch, NodeId, Offset};
 use futures_util::future::{BoxFuture, Either, join, join_all, select};
 
 use super::source::{Position, SourcePartition};
@@ -24,7 +29,7 @@ const REFRESH_WAIT_MS: u64 = 10_000;
 #[derive(Default)]
 pub(super) struct Reports {
     /// By topic and index, for the partitions whose leaders have responded.
-    partitions: BTreeMap<String, BTreeMap<i32, MirrorPartition>>,
+    pub(super) partitions: Leaders,
     pub(super) warnings: Vec<String>,
     /// Whether every broker has responded, and has copied the offsets if that was requested.
     pub(super) is_complete: bool,
@@ -34,6 +39,12 @@ impl Reports {
     pub(super) fn partition(&self, topic: &str, index: i32) -> Option<&MirrorPartition> {
         self.partitions.get(topic)?.get(&index)
     }
+}
+
+/// The leaders of the groups' partitions, with their epochs.
+fn coordinators(image: &MetadataImage) -> Vec<(Option<NodeId>, LeaderEpoch)> {
+    let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions());
+    partitions.map(|(_, state)| (state.leader, state.leader_epoch)).collect()
 }
 
 impl Links {
@@ -47,9 +58,10 @@ impl Links {
         if let Some(promoted) = refresh {
             let copied = self.copy_offsets(session, promoted).await;
             report.is_current = copied.failures.is_empty();
-            report.warnings = bounded([copied.failures, copied.notes].concat());
+            report.warnings =
+                bounded(copied.failures.iter().map(ToString::to_string).chain(copied.notes).collect());
         } else {
-            report.warnings.clone_from(&session.offset_copy.warnings.lock());
+            report.warnings = session.offset_copy.warnings();
         }
         let image = self.image();
         for (_, topic) in mirrors(&image, &session.link.name) {
@@ -57,16 +69,17 @@ impl Links {
             let partitions = led.filter_map(|(index, _)| {
                 let partition =
                     self.partitions.partition_of(topic, index).ok().filter(|it| it.check_leader().is_ok())?;
-                let progress = session.copier.progress(PartitionKey { topic_id: topic.id, index });
+                let copier = session.copier.lock();
+                let progress = copier.progress(&partition);
                 Some(MirrorPartition {
                     index: index.get(),
                     high_watermark: partition.high_watermark().get(),
                     log_end_offset: partition.log().log_end_offset().get(),
                     first_unstable_offset: partition.log().first_unstable_offset().map_or(-1, Offset::get),
-                    source_end_offset: progress.source_end_offset.unwrap_or(-1),
-                    is_verified: progress.is_verified,
+                    source_end_offset: progress.and_then(PartitionCopy::source_end).map_or(-1, Offset::get),
+                    is_verified: progress.is_some_and(PartitionCopy::is_verified),
                     is_writable: !partition.is_mirror(),
-                    problem: progress.problem,
+                    problem: progress.and_then(|it| it.problem.as_ref()).map(ToString::to_string),
                 })
             });
             let name = topic.name.to_string();
@@ -111,8 +124,36 @@ impl Links {
 
     /// Collects the reports of all active brokers.
     pub(super) async fn reports(self: &Arc<Self>, session: &Session, refresh: Option<&[String]>) -> Reports {
-        let nodes: Vec<_> =
-            self.image().brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
+        let mut is_repeated = false;
+        loop {
+            let before = self.image();
+            let mut all = self.collect_reports(&before, session, refresh).await;
+            if refresh.is_none() || !all.is_complete {
+                return all;
+            }
+            // If a group's coordinator has moved meanwhile, each broker may have left the group to another.
+            if self
+                .cluster
+                .current_image()
+                .await
+                .is_ok_and(|after| coordinators(&after) == coordinators(&before))
+            {
+                return all;
+            } else if std::mem::replace(&mut is_repeated, true) {
+                all.is_complete = false;
+                all.warnings.insert(0, OffsetFailure::CoordinatorsMoved.to_string());
+                return all;
+            }
+        }
+    }
+
+    async fn collect_reports(
+        self: &Arc<Self>,
+        image: &MetadataImage,
+        session: &Session,
+        refresh: Option<&[String]>,
+    ) -> Reports {
+        let nodes: Vec<_> = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
         let requests: Vec<_> = nodes.iter().map(|node| self.report_of(*node, session, refresh)).collect();
         let mut all = Reports { is_complete: true, ..Reports::default() };
         for (node, report) in nodes.iter().zip(join_all(requests).await) {
@@ -138,13 +179,11 @@ impl Links {
     pub(crate) async fn within<T>(
         &self,
         limit_ms: u64,
-        work: impl Future<Output = Result<T, String>>,
-    ) -> Result<T, String> {
+        work: impl Future<Output = Result<T, LinkError>>,
+    ) -> Result<T, LinkError> {
         match select(pin!(work), pin!(self.cluster.sleep_ms(limit_ms))).await {
             Either::Left((result, _)) => result,
-            Either::Right(_) => {
-                Err(format!("cannot reach the source: it has not responded within {} s", limit_ms / 1_000))
-            }
+            Either::Right(_) => Err(LinkError::Silent { limit_ms }),
         }
     }
 
@@ -152,7 +191,7 @@ impl Links {
     async fn source_ends(
         &self,
         session: &Session,
-    ) -> Result<BTreeMap<SourcePartition, Result<i64, String>>, String> {
+    ) -> Result<BTreeMap<SourcePartition, Result<i64, LinkError>>, LinkError> {
         let image = self.image();
         let topics: Vec<_> = mirrors(&image, &session.link.name)
             .filter(|it| it.0.state().is_copying())
@@ -175,7 +214,7 @@ impl Links {
         if refreshes {
             match self.within(REFRESH_WAIT_MS, self.refresh_topics(session, Scope::AllTopics)).await {
                 Ok(changed) => has_all_topics = changed.uncopied.is_none(),
-                Err(cause) => warnings.push(cause),
+                Err(cause) => warnings.push(cause.to_string()),
             }
         }
         let refresh = (refreshes && warnings.is_empty()).then_some(&[][..]);
@@ -209,7 +248,7 @@ impl Links {
                     Ok(None) => is_current = false,
                     Err(cause) | Ok(Some(Err(cause))) => {
                         is_current = false;
-                        partition.problem.get_or_insert_with(|| cause.clone());
+                        partition.problem.get_or_insert_with(|| cause.to_string());
                     }
                 }
                 described.lag_records +=
@@ -222,7 +261,7 @@ impl Links {
             }
             topics.push(described);
         }
-        warnings.extend(ends.err().filter(|_| warnings.is_empty()));
+        warnings.extend(ends.err().filter(|_| warnings.is_empty()).map(|cause| cause.to_string()));
         let stored = link.topic_warnings.iter().chain(&link.access_warnings).cloned();
         DescribedLink {
             name: link.name.clone(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_link::LinkError;
 use chronik_metadata::{Command, DeleteTopic, MetadataImage, MirrorImage, MirrorState, SetMirror};
 
 use super::copy::mismatch;
@@ -22,14 +23,12 @@ impl Links {
         session: &Session,
         named: &[String],
         (truncates, validate_only): (bool, bool),
-    ) -> Result<Changed, String> {
+    ) -> Result<Changed, LinkError> {
         let (link, image) = (&session.link.name, self.image());
         if let Some(unknown) =
             named.iter().find(|name| image.mirror_named(name).is_none_or(|it| it.link != *link))
         {
-            return Err(format!(
-                "topic '{unknown}' is not a mirror of this link; see `chronik link status {link}`"
-            ));
+            return Err(LinkError::NotMirror { topic: unknown.clone(), link: link.clone() });
         }
         let exists =
             |image: &MetadataImage, mirror: &MirrorImage| image.topic_by_id(mirror.topic_id.get()).is_some();
@@ -52,17 +51,15 @@ impl Links {
                 let may_replace = truncates && view.cluster_id == session.link.source_cluster_id;
                 let removes = match (mirror.state(), mismatch(session, &view, &mirror)) {
                     _ if view.topics.get(&**name).is_none_or(|topic| topic.leaders.is_empty()) => {
-                        return Err(format!(
-                            "topic '{name}' does not exist at the source, or is not visible to the link"
-                        ));
+                        return Err(LinkError::MissingAtSource(name.clone()));
                     }
                     _ if !exists(image, &mirror) => true,
                     (MirrorState::Promoted, _) => {
-                        return Err(format!("topic '{name}' is promoted; delete it here to copy it again"));
+                        return Err(LinkError::AlreadyPromoted(name.clone()));
                     }
                     (MirrorState::Mirroring | MirrorState::Promoting, _) => continue,
                     (MirrorState::Stopped, Some(cause)) if !may_replace => {
-                        return Err(format!("for '{name}', {cause}"));
+                        return Err(LinkError::Differs { topic: name.clone(), reason: cause });
                     }
                     (MirrorState::Stopped, cause) => cause.is_some(),
                 };
@@ -86,12 +83,17 @@ impl Links {
             return plan(&image).map(|_| Changed { topics, ..Changed::default() });
         }
         self.change(plan).await?;
-        self.refresh_topics(session, Scope::AllTopics).await?;
-        let warnings = self.await_verification(session, &topics).await?;
-        if warnings.is_empty() {
+        // The mirrors are resumed now, and the controller repeats this if it fails.
+        let refreshed =
+            self.within(VERIFICATION_WAIT_MS, self.refresh_topics(session, Scope::AllTopics)).await;
+        let verified = self.await_verification(session, &topics).await;
+        // After a failure, no leader may truncate later.
+        if verified.as_ref().map_or(true, Vec::is_empty) {
             let is_own = |mirror: &MirrorImage| mirror.may_truncate && mirror.deadline_ms == deadline_ms;
             self.end_promotions(session, &is_own).await.ok();
         }
+        let mut warnings = verified?;
+        warnings.extend(refreshed.err().map(|cause| format!("The topics are not refreshed yet: {cause}")));
         Ok(Changed { topics, warnings, uncopied: None })
     }
 
@@ -100,14 +102,17 @@ impl Links {
         self: &Arc<Self>,
         session: &Session,
         topics: &[String],
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Vec<String>, LinkError> {
         let deadline = self.now().monotonic.plus_ms(VERIFICATION_WAIT_MS);
         loop {
             self.cluster.sleep_ms(POLL_MS).await;
             let (reports, image) = (self.reports(session, None).await, self.image());
             let mut mirrors = topics.iter().filter_map(|name| image.mirror_named(name));
             if let Some(mirror) = mirrors.find(|mirror| mirror.state() == MirrorState::Stopped) {
-                return Err(format!("topic '{}' has stopped again, because {}", mirror.topic, mirror.reason));
+                return Err(LinkError::StoppedAgain {
+                    topic: mirror.topic.clone(),
+                    reason: mirror.reason.clone(),
+                });
             }
             let is_verified = |name: &&String| {
                 let mut partitions = image.topic(name).into_iter().flat_map(|topic| topic.partitions());

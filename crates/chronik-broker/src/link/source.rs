@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use chronik_link::LinkError;
+pub(super) use chronik_link::{Address, SourcePartition, describe_error};
 use chronik_metadata::LinkImage;
 use chronik_protocol::frame::{decode_response, encode_request};
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -27,11 +29,8 @@ const LIST_OFFSETS_VERSIONS: (i16, i16) = (2, 7);
 /// The maximum number of addresses whose versions are remembered.
 const ADDRESSES_MAX: usize = 1_000;
 
-pub(crate) type Address = (String, u16);
 /// The version ranges of a broker, by API key.
 type Versions = BTreeMap<i16, (i16, i16)>;
-/// A partition of the source.
-pub(super) type SourcePartition = (Arc<str>, i32);
 
 /// The source of a link.
 pub(crate) struct Source {
@@ -71,22 +70,6 @@ pub(super) enum Position {
     LastStable,
 }
 
-/// Names an error of the source, with the remedy if there is one.
-pub(crate) fn describe_error(code: i16) -> String {
-    let Some(error) = ErrorCode::from_code(code) else { return format!("the source returned error {code}") };
-    let needs = [
-        (ErrorCode::TopicAuthorizationFailed, "Read and DescribeConfigs on the topic"),
-        (ErrorCode::GroupAuthorizationFailed, "Describe on the group"),
-        (ErrorCode::ClusterAuthorizationFailed, "this operation on the cluster"),
-    ];
-    match needs.into_iter().find(|(denial, _)| *denial == error) {
-        Some((_, needs)) => {
-            format!("the source denies access ({}); allow the link's user {needs}", error.name())
-        }
-        None => format!("the source returned {}", error.name()),
-    }
-}
-
 fn parse_address(text: &str) -> Option<Address> {
     let (host, port) = text.trim().rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -105,13 +88,12 @@ impl View {
 }
 
 impl Source {
-    pub(super) fn new(client: Arc<dyn SourceClient>, link: &LinkImage) -> Result<Self, String> {
-        let parse = |text: &String| {
-            parse_address(text).ok_or_else(|| format!("the source '{text}' is not HOST:PORT"))
-        };
+    pub(super) fn new(client: Arc<dyn SourceClient>, link: &LinkImage) -> Result<Self, LinkError> {
+        let parse =
+            |text: &String| parse_address(text).ok_or_else(|| LinkError::InvalidAddress(text.clone()));
         let bootstrap = link.sources.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         if bootstrap.is_empty() {
-            return Err("a link needs the address of its source, as --source HOST:PORT".to_owned());
+            return Err(LinkError::NoAddress);
         }
         Ok(Self {
             client,
@@ -122,12 +104,17 @@ impl Source {
         })
     }
 
+    /// The number of brokers in the latest metadata.
+    pub(super) fn broker_count(&self) -> usize {
+        self.brokers.lock().len()
+    }
+
     /// The newest version within `wanted` that a broker supports.
     pub(crate) async fn version<Q: Message>(
         &self,
         (address, channel): (&Address, SourceChannel),
         wanted: (i16, i16),
-    ) -> Result<i16, String> {
+    ) -> Result<i16, LinkError> {
         let known = self.versions.lock().get(address).map(|all| all.get(&Q::API_KEY).copied());
         let range = if let Some(range) = known {
             range
@@ -145,7 +132,7 @@ impl Source {
         };
         let version = range
             .and_then(|(min, max)| Some(max.min(wanted.1)).filter(|version| min.max(wanted.0) <= *version));
-        version.ok_or_else(|| format!("the source at {}:{} is too old for {}", address.0, address.1, Q::NAME))
+        version.ok_or_else(|| LinkError::TooOld { address: address.clone(), api: Q::NAME })
     }
 
     /// Sends a request in a given version.
@@ -154,15 +141,16 @@ impl Source {
         (address, channel): (&Address, SourceChannel),
         version: i16,
         request: &Q,
-    ) -> Result<R, String> {
-        let frame =
-            encode_request(0, Some(CLIENT_ID), request, version).map_err(|error| error.to_string())?;
+    ) -> Result<R, LinkError> {
+        let frame = encode_request(0, Some(CLIENT_ID), request, version)
+            .map_err(|error| LinkError::Client(error.to_string()))?;
         let (done, response) = callback();
         self.client.call(address, channel, frame, done);
-        let frame = response.await.unwrap_or_else(|| Err("the link's client has stopped".to_owned()));
+        let frame = response.await.ok_or(LinkError::Stopping)?.map_err(LinkError::Client);
         let frame = frame.inspect_err(|_| drop(self.versions.lock().remove(address)))?;
-        let invalid = |error| format!("the {} of {}:{} is invalid: {error}", R::NAME, address.0, address.1);
-        Ok(decode_response(&frame, version).map_err(invalid)?.1)
+        let invalid =
+            |cause| LinkError::InvalidResponse { address: address.clone(), message: R::NAME, cause };
+        Ok(decode_response(&frame, version).map_err(|error| invalid(error.to_string()))?.1)
     }
 
     /// Sends a request on the control channel, in the newest version within `versions`.
@@ -171,13 +159,13 @@ impl Source {
         address: &Address,
         versions: (i16, i16),
         request: &Q,
-    ) -> Result<R, String> {
+    ) -> Result<R, LinkError> {
         let to = (address, SourceChannel::Control);
         self.call_in(to, self.version::<Q>(to, versions).await?, request).await
     }
 
     /// The metadata of some topics, or with `None` of all, from any broker that responds. It creates no topic.
-    pub(crate) async fn view(&self, topics: Option<Vec<String>>) -> Result<View, String> {
+    pub(crate) async fn view(&self, topics: Option<Vec<String>>) -> Result<View, LinkError> {
         let named = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
         let topics = topics.map(|names| names.into_iter().map(named).collect());
         let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
@@ -199,7 +187,7 @@ impl Source {
             // A caller may give up before the next address has responded.
             self.turn.store(turn + 1, Ordering::Relaxed);
         }
-        Err(format!("cannot reach the source: {}", cause.as_deref().unwrap_or("it has no active broker")))
+        Err(cause.map_or(LinkError::NoBroker, |cause| LinkError::Unreachable(Box::new(cause))))
     }
 
     /// Looks up an offset of each partition at its leader.
@@ -208,7 +196,7 @@ impl Source {
         view: &View,
         partitions: impl Iterator<Item = SourcePartition>,
         position: Position,
-    ) -> BTreeMap<SourcePartition, Result<i64, String>> {
+    ) -> BTreeMap<SourcePartition, Result<i64, LinkError>> {
         let (mut by_leader, mut results) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         for (topic, index) in partitions {
             if let Some((address, epoch)) = view.leader(&topic, index) {
@@ -217,7 +205,7 @@ impl Source {
                 let code = view.topics.get(&topic).map(|it| it.error_code).filter(|code| *code != 0);
                 results.insert(
                     (topic, index),
-                    Err(describe_error(code.unwrap_or(ErrorCode::LeaderNotAvailable.code()))),
+                    Err(LinkError::Code(code.unwrap_or(ErrorCode::LeaderNotAvailable.code()))),
                 );
             }
         }
@@ -232,7 +220,7 @@ impl Source {
         address: &Address,
         partitions: Vec<(SourcePartition, i32)>,
         position: Position,
-    ) -> BTreeMap<SourcePartition, Result<i64, String>> {
+    ) -> BTreeMap<SourcePartition, Result<i64, LinkError>> {
         let timestamp = if position == Position::Start { -2 } else { -1 };
         let mut topics = BTreeMap::<_, Vec<_>>::new();
         for ((topic, partition_index), current_leader_epoch) in partitions.iter().cloned() {
@@ -252,15 +240,15 @@ impl Source {
             ..Default::default()
         };
         let response = self.call::<_, ListOffsetsResponse>(address, LIST_OFFSETS_VERSIONS, &request).await;
-        let missing = response.as_ref().err().map_or("the source has omitted the partition", |error| error);
+        let missing = response.as_ref().err().unwrap_or(&LinkError::Omitted);
         let mut results: BTreeMap<_, _> =
-            partitions.into_iter().map(|(it, _)| (it, Err(missing.to_owned()))).collect();
+            partitions.into_iter().map(|(it, _)| (it, Err(missing.clone()))).collect();
         for topic in response.map(|response| response.topics).unwrap_or_default() {
             let name: Arc<str> = topic.name.into();
             for found in topic.partitions {
                 if let Some(slot) = results.get_mut(&(Arc::clone(&name), found.partition_index)) {
                     let is_valid = found.error_code == 0 && 0 <= found.offset;
-                    *slot = if is_valid { Ok(found.offset) } else { Err(describe_error(found.error_code)) };
+                    *slot = if is_valid { Ok(found.offset) } else { Err(LinkError::Code(found.error_code)) };
                 }
             }
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_controller::{NewTopic, Placer, TopicDefaults, is_internal_topic, plan_topic};
+use chronik_link::{LinkError, TopicProblem};
 use chronik_metadata::{
     Command, ConfigResource, LinkImage, MetadataImage, MirrorImage, MirrorState, SetConfig, SetLink,
     SetMirror, TopicImage,
@@ -80,7 +81,7 @@ impl Links {
         session: &Session,
         view: &View,
         scope: Scope,
-    ) -> Result<TopicPlan, String> {
+    ) -> Result<TopicPlan, LinkError> {
         let (image, link) = (self.image(), &session.link);
         let is_wanted = |(name, topic): &(&Arc<str>, &SourceTopic)| {
             let is_own = image
@@ -138,19 +139,22 @@ impl Links {
                 None => None,
             };
             let planned = match (image.mirror_named(name), image.topic(name)) {
-                (Some(mirror), topic) if mirror.link == link.name => match topic.filter(|it| it.id == mirror.topic_id.get()) {
-                    Some(topic) if mirror.state().is_copying() && mismatch(session, view, mirror).is_none() => {
-                        follow(&mut placer, (mirror, topic), source, configs)
+                (Some(mirror), topic) if mirror.link == link.name => {
+                    match topic.filter(|it| it.id == mirror.topic_id.get()) {
+                        Some(topic)
+                            if mirror.state().is_copying() && mismatch(session, view, mirror).is_none() =>
+                        {
+                            follow(&mut placer, (mirror, topic), source, configs)
+                        }
+                        None if mirror.state() != MirrorState::Promoted => Err(TopicProblem::Deleted),
+                        Some(_) | None => continue,
                     }
-                    None if mirror.state() != MirrorState::Promoted => {
-                        Err("was deleted here, and is not copied; name it in `chronik link resume` to copy it again".to_owned())
-                    }
-                    Some(_) | None => continue,
-                },
-                (Some(_), _) | (None, Some(_)) => Err("already exists here, and is not mirrored; delete it here, or exclude it with --topics".to_owned()),
+                }
+                (Some(_), _) | (None, Some(_)) => Err(TopicProblem::Exists),
                 (None, None) => {
                     let Some(configs) = configs else {
-                        plan.changed.uncopied = Some(format!("Topic '{name}' has configs that cannot be read"));
+                        plan.changed.uncopied =
+                            Some(format!("Topic '{name}' has configs that cannot be read"));
                         continue;
                     };
                     let planned = self.plan_mirror(&image, &mut placer, link, (name, source), configs);
@@ -177,7 +181,7 @@ impl Links {
         link: &LinkImage,
         (name, source): (&str, &SourceTopic),
         configs: TopicOverrides,
-    ) -> Result<Vec<Command>, String> {
+    ) -> Result<Vec<Command>, TopicProblem> {
         let wanted = NewTopic {
             name: name.to_owned(),
             partition_count: i32::try_from(source.leaders.len()).unwrap_or(i32::MAX),
@@ -194,7 +198,7 @@ impl Links {
         // Never the source's id: after a failback, that of a deleted topic whose objects and logs may remain (META-5).
         let new_id = || self.cluster.random.uuid();
         let mut planned = plan_topic(image, placer, &wanted, &defaults, new_id)
-            .map_err(|error| format!("cannot be created here: {}", error.message))?;
+            .map_err(|error| TopicProblem::Creation(error.message))?;
         let mirror = MirrorImage {
             topic: name.to_owned(),
             link: link.name.clone(),
@@ -208,13 +212,10 @@ impl Links {
     }
 
     /// Makes the mirrors match the source. Returns the topics that were created.
-    pub(crate) async fn refresh_topics(&self, session: &Session, scope: Scope) -> Result<Changed, String> {
+    pub(crate) async fn refresh_topics(&self, session: &Session, scope: Scope) -> Result<Changed, LinkError> {
         let view = session.source.view(None).await?;
         if view.cluster_id != session.link.source_cluster_id {
-            return Err(format!(
-                "the source's address now belongs to another cluster, with the id {}",
-                view.cluster_id
-            ));
+            return Err(LinkError::OtherCluster(view.cluster_id));
         }
         let mut attempts_left = 3;
         let changed = loop {
@@ -223,7 +224,7 @@ impl Links {
                 Ok(()) => break changed,
                 // Another broker may have made the same changes.
                 Err(_) if 0 < attempts_left => attempts_left -= 1,
-                Err(cause) => return Err(format!("cannot create or change the mirrors: {cause}")),
+                Err(cause) => return Err(LinkError::Topics(cause.into())),
             }
         };
         if !changed.topics.is_empty() {
@@ -253,7 +254,7 @@ impl Links {
         Ok(changed)
     }
 
-    async fn propose_topics(&self, topics: Vec<Vec<Command>>) -> Result<(), String> {
+    async fn propose_topics(&self, topics: Vec<Vec<Command>>) -> Result<(), LinkError> {
         let mut batches: Vec<Vec<Command>> = Vec::new();
         for commands in topics {
             match batches.last_mut().filter(|batch| batch.len() < BATCH_COMMANDS) {
@@ -264,7 +265,7 @@ impl Links {
         for batch in batches {
             let (done, applied) = callback();
             self.controller.propose_new_partitions(batch, done);
-            applied.await.ok_or("the broker is stopping")?.map_err(|error| error.to_string())?;
+            applied.await.ok_or(LinkError::Stopping)??;
         }
         Ok(())
     }
@@ -276,12 +277,11 @@ fn follow(
     (mirror, topic): (&MirrorImage, &TopicImage),
     source: &SourceTopic,
     configs: Option<TopicOverrides>,
-) -> Result<Vec<Command>, String> {
+) -> Result<Vec<Command>, TopicProblem> {
     let (mut commands, first) = (Vec::new(), topic.next_partition().get());
     if let Ok(count @ 1..) = i32::try_from(source.leaders.len()).map(|count| count - first) {
-        let replicas = placer
-            .place_additional(topic, count)
-            .map_err(|it| format!("cannot get more partitions: {}", it.message))?;
+        let replicas =
+            placer.place_additional(topic, count).map_err(|it| TopicProblem::Growth(it.message))?;
         commands = placer.assignment_commands(
             topic.id,
             first,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_link::LinkError;
 use chronik_metadata::{MirrorImage, MirrorState};
 use chronik_types::MonotonicMs;
 
@@ -52,7 +53,7 @@ impl Links {
     }
 
     /// Records it as the reason of a recently promoted mirror if the source has received records since.
-    async fn report_late_records(&self, session: &Session) -> Result<(), String> {
+    async fn report_late_records(&self, session: &Session) -> Result<(), LinkError> {
         let (image, link, now_ms) = (self.image(), &session.link.name, self.now().wall.get());
         let is_watched =
             |mirror: &MirrorImage| mirror.state() == MirrorState::Promoted && now_ms < mirror.deadline_ms;

@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use chronik_coordinator::Producer;
-use chronik_log::{AppendError, AppendOrigin, LogError, TransactionNumber};
-use chronik_metadata::MetadataImage;
+use chronik_link::epochs;
+use chronik_log::{AppendError, AppendOrigin, EpochEndOffset, LogError, TransactionNumber};
+use chronik_metadata::{MetadataImage, MirrorState};
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, patch_append};
 use chronik_types::{LeaderEpoch, Now, Offset};
 use parking_lot::Mutex;
@@ -40,6 +41,33 @@ impl Partition {
 
     pub(super) fn was_elected_as_mirror(&self) -> bool {
         self.mirror.is_mirror.load(Ordering::Acquire)
+    }
+
+    /// The end of a client's leader epoch, given `end_of` for local epochs. An epoch of a link's source ends with the
+    /// copied records (ADR 58).
+    pub(crate) fn client_epoch_end(
+        &self,
+        leader_epoch: LeaderEpoch,
+        end_of: impl FnOnce(LeaderEpoch) -> Option<EpochEndOffset>,
+    ) -> Option<EpochEndOffset> {
+        match self.last_copied_epoch(leader_epoch) {
+            Some(last) => end_of(last).map(|end| EpochEndOffset { leader_epoch, ..end }),
+            None => end_of(leader_epoch),
+        }
+    }
+
+    fn last_copied_epoch(&self, client: LeaderEpoch) -> Option<LeaderEpoch> {
+        let image = self.services.metadata.image();
+        let mirror = image.mirror(image.topic_by_id(self.topic_id)?)?;
+        // A partition that was added after the promotion has no copied records.
+        let promoted = if mirror.state() == MirrorState::Promoted {
+            Some(mirror.promoted_epoch(self.index)?.get())
+        } else {
+            None
+        };
+        let current = self.log.latest_epoch()?.get();
+        // The log may not have begun the promotion's epoch yet.
+        epochs::last_copied(client.get(), current, promoted).map(|last| LeaderEpoch(last.min(current)))
     }
 
     /// Plans a reset, in case that this broker leads in `epoch`.
@@ -76,7 +104,9 @@ impl Partition {
         if let Some(first_epoch) = topic.and_then(|topic| image.mirror(topic)?.promoted_epoch(self.index)) {
             let copied = self.log.end_offset_for_epoch(LeaderEpoch(first_epoch.get() - 1));
             let copied_end = copied.map_or(Offset::ZERO, |end| end.end_offset);
-            let is_copied = |first: Offset| first < copied_end;
+            // A log that starts after the copied records, as a restored one may, returns its own start instead.
+            let is_end_known = epoch == first_epoch || self.log.log_start_offset() < copied_end;
+            let is_copied = |first: Offset| is_end_known && first < copied_end;
             // A single node keeps its leader epoch when it restarts.
             let is_just_promoted = epoch == first_epoch && self.log.log_end_offset() == copied_end;
             for open in self.log.open_transactions() {

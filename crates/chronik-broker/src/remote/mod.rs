@@ -31,8 +31,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{META_TOPIC, TRANSACTIONS_TOPIC};
+use chronik_executor::Executor;
 use chronik_metadata::{Command, ConfigResource, MetadataImage, PartitionKey, ProposeError, RemoteHead};
-use chronik_remote::{Executor, Reader, Store};
+use chronik_remote::{Reader, Store};
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
 

@@ -62,6 +62,11 @@ pub(super) fn collect(
         "Partitions led by this node that a link cannot copy now.",
         |sample| links.iter().try_for_each(|link| sample(&[("link", &link.name)], link.problem_count)),
     )?;
+    into.gauges(
+        "chronik_link_failing_offset_copies",
+        "Groups, or brokers of the source, whose offsets this node could not copy in its last attempt.",
+        |sample| links.iter().try_for_each(|link| sample(&[("link", &link.name)], link.offset_failure_count)),
+    )?;
     into.counters(
         "chronik_link_copied_bytes",
         "Bytes that this node has copied from the source of a link.",

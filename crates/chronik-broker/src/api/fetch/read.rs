@@ -383,8 +383,9 @@ fn divergence(
         return Ok(None);
     }
     let log = partition.log();
-    let end =
-        log.end_offset_for_epoch(LeaderEpoch(fetch.last_fetched_epoch)).ok_or(ErrorCode::OffsetOutOfRange)?;
+    let (epoch, end_of) = (LeaderEpoch(fetch.last_fetched_epoch), |epoch| log.end_offset_for_epoch(epoch));
+    let end = if is_replica { end_of(epoch) } else { partition.client_epoch_end(epoch, end_of) };
+    let end = end.ok_or(ErrorCode::OffsetOutOfRange)?;
     let start = if is_replica { log.log_start_offset() } else { log.retained_start_offset() };
     if fetch.fetch_offset < start.get() {
         return Err(ErrorCode::OffsetOutOfRange);
@@ -396,5 +397,5 @@ fn divergence(
     if end.is_none() || is_replica {
         return Ok(end);
     }
-    Ok(log.end_offset_for_consumers(LeaderEpoch(fetch.last_fetched_epoch)).filter(diverges))
+    Ok(partition.client_epoch_end(epoch, |epoch| log.end_offset_for_consumers(epoch)).filter(diverges))
 }

@@ -4,19 +4,24 @@
 mod access;
 mod settings;
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 
+use chronik_link::LinkError;
 use chronik_metadata::{LINK_FORMAT, MirrorState, RemoveLink};
 use chronik_protocol::messages::{
     AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
 };
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, MonotonicMs};
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::api::requester::Requester;
 use crate::broker::Broker;
+use crate::connection::Connection;
 use crate::context::RequestContext;
 use crate::link::{Changed, Links, Promotion, mirrors};
 
@@ -38,6 +43,29 @@ impl InFlight {
 impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.request_count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The client of a change.
+struct Caller {
+    connection: Arc<Connection>,
+    received_at: MonotonicMs,
+}
+
+impl Caller {
+    /// Runs a change, which takes no further step once the client has given up.
+    async fn awaiting(
+        &self,
+        mut change: impl Future<Output = Result<Changed, LinkError>> + Unpin,
+    ) -> Result<Changed, LinkError> {
+        poll_fn(|task| {
+            if self.connection.is_closed() {
+                Poll::Ready(Err(LinkError::Abandoned))
+            } else {
+                change.poll_unpin(task)
+            }
+        })
+        .await
     }
 }
 
@@ -110,34 +138,49 @@ impl Api for AlterLink {
         Arc::clone(&broker.links.executor).spawn(async move {
             let _in_flight = in_flight;
             let ((verb, past), name) = (action.verbs(), &request.name);
-            context.reply(&match Box::pin(alter(&broker, action, &request)).await {
+            let caller = Caller { connection: Arc::clone(&context.connection), received_at: context.now.monotonic };
+            let change = Box::pin(alter(&broker, action, &request, &caller));
+            // A promotion cancels itself, because it must release its mirrors.
+            let result = if action == Action::Promote { change.await } else { caller.awaiting(change).await };
+            context.reply(&match result {
                 Ok(Changed { topics, warnings, .. }) => {
                     if !request.validate_only {
                         tracing::info!(target: "audit::topics", "{past} link '{name}' ({} topics) for {requester}", topics.len());
                     }
                     AlterLinkResponse { topics, warnings, ..Default::default() }
                 }
-                Err(cause) => refusal(ErrorCode::PolicyViolation, format!("Cannot {verb} link '{name}': {cause}.")),
+                Err(cause) => refusal(cause.error_code(), format!("Cannot {verb} link '{name}': {cause}.")),
             });
         });
     }
 }
 
-async fn alter(broker: &Broker, action: Action, request: &AlterLinkRequest) -> Result<Changed, String> {
+async fn alter(
+    broker: &Broker,
+    action: Action,
+    request: &AlterLinkRequest,
+    caller: &Caller,
+) -> Result<Changed, LinkError> {
     let links = &broker.links;
-    if links.cluster.current_image().await.map_err(|error| error.to_string())?.format_version() < LINK_FORMAT
+    if links
+        .cluster
+        .current_image()
+        .await
+        .map_err(|error| LinkError::Metadata(error.to_string()))?
+        .format_version()
+        < LINK_FORMAT
     {
-        return Err("not all nodes support links yet; finish the upgrade".to_owned());
+        return Err(LinkError::Upgrading);
     }
     match action {
         Action::Create | Action::Alter => settings::set(broker, request, action == Action::Create).await,
-        Action::Promote if request.denies_writes && request.is_failover => {
-            Err("--deny-writes needs the source, which --failover does without".to_owned())
-        }
+        Action::Promote if request.denies_writes && request.is_failover => Err(LinkError::DenyInFailover),
         Action::Promote => {
             let promotion = Promotion {
                 topics: request.topics.clone(),
                 timeout_ms: u64::try_from(request.timeout_ms).unwrap_or(0).min(TIMEOUT_MS_MAX),
+                received_at: caller.received_at,
+                connection: Arc::clone(&caller.connection),
                 denies_writes: request.denies_writes,
                 is_failover: request.is_failover,
                 validate_only: request.validate_only,
@@ -152,18 +195,15 @@ async fn alter(broker: &Broker, action: Action, request: &AlterLinkRequest) -> R
     }
 }
 
-async fn delete(links: &Links, request: &AlterLinkRequest) -> Result<Changed, String> {
+async fn delete(links: &Links, request: &AlterLinkRequest) -> Result<Changed, LinkError> {
     let (name, mut changed) = (&request.name, Changed::default());
     links
         .change(|image| {
-            image.link(name).ok_or("it does not exist; see `chronik link list`")?;
+            image.link(name).ok_or_else(|| LinkError::UnknownLink(name.clone()))?;
             let left = mirrors(image, name).filter(|(mirror, _)| mirror.state() != MirrorState::Promoted);
-            let left: Vec<_> = left.map(|(mirror, _)| &*mirror.topic).take(10).collect();
+            let left: Vec<_> = left.map(|(mirror, _)| mirror.topic.clone()).collect();
             if !left.is_empty() {
-                return Err(format!(
-                    "some topics are not promoted, such as {}; promote or delete them first",
-                    left.join(", ")
-                ));
+                return Err(LinkError::HasMirrors(left));
             }
             changed.topics = mirrors(image, name).map(|(mirror, _)| mirror.topic.clone()).collect();
             Ok((!request.validate_only)
@@ -225,10 +265,13 @@ impl Api for DescribeLinks {
 async fn describe(
     links: &Arc<Links>,
     mut request: DescribeLinksRequest,
-) -> Result<DescribeLinksResponse, String> {
-    if !request.is_local || request.refreshes {
+) -> Result<DescribeLinksResponse, LinkError> {
+    if !request.is_local {
         // Without a quorum, this node's image is the best there is.
         links.cluster.current_image().await.ok();
+    } else if request.refreshes {
+        // With an outdated image, this broker would skip groups that it coordinates.
+        links.cluster.current_image().await?;
     }
     let all = || links.cluster.metadata.image().links().map(|link| link.name.clone()).collect();
     let names: Vec<String> = request.name.take().map_or_else(all, |name| vec![name]);

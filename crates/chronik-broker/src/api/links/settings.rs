@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_link::LinkError;
 use chronik_metadata::{Command, LinkImage, LinkSettings, MetadataImage, SetLink};
 use chronik_protocol::messages::AlterLinkRequest;
 
@@ -75,24 +76,28 @@ pub(super) async fn set(
     broker: &Broker,
     request: &AlterLinkRequest,
     is_new: bool,
-) -> Result<Changed, String> {
+) -> Result<Changed, LinkError> {
     let (links, image) = (&broker.links, broker.cluster.metadata.image());
-    let mut link = requested_link(&image, request, is_new)?;
+    let mut link = requested_link(&image, request, is_new).map_err(LinkError::Settings)?;
     let trial = links.open(Arc::new(link.clone()))?;
     let view = links.within(SOURCE_WAIT_MS, trial.source.view(None)).await?;
     if image.cluster_id() == Some(&view.cluster_id) {
-        return Err(format!("the source is this cluster itself, or has its id {}", view.cluster_id));
+        return Err(LinkError::Settings(format!(
+            "the source is this cluster itself, or has its id {}",
+            view.cluster_id
+        )));
     } else if !is_new && view.cluster_id != link.source_cluster_id {
         let (found, known) = (&view.cluster_id, &link.source_cluster_id);
-        return Err(format!(
+        return Err(LinkError::Settings(format!(
             "the source is another cluster, with the id {found} instead of {known}; create a new link for it"
-        ));
+        )));
     }
     link.source_cluster_id.clone_from(&view.cluster_id);
     let mut commands: Vec<Command> = Vec::new();
     if request.copies_acls || request.copies_quotas {
         let warnings;
-        (commands, warnings) = access::copy(broker, &trial.source, &view, request).await?;
+        (commands, warnings) =
+            access::copy(broker, &trial.source, &view, request).await.map_err(LinkError::Settings)?;
         link.access_warnings = bounded(warnings);
     }
     let mut changed = if request.validate_only {
@@ -106,10 +111,12 @@ pub(super) async fn set(
         let expected_revision = std::mem::replace(&mut link.revision, random().max(1));
         let producer_id_floor = if image.producer_id_floor() == 0 { floor } else { 0 };
         commands.push(SetLink { link: link.clone(), expected_revision, producer_id_floor }.into());
-        broker.cluster.propose(commands).await.map_err(|error| error.to_string())?;
+        broker.cluster.propose(commands).await?;
         // The controller repeats this if it fails.
-        let refreshed = links.refresh_topics(&*links.session(&link.name)?, Scope::AllTopics).await;
-        refreshed.unwrap_or_else(|cause| Changed { warnings: vec![cause], ..Changed::default() })
+        let refreshed = links
+            .within(SOURCE_WAIT_MS, links.refresh_topics(&*links.session(&link.name)?, Scope::AllTopics))
+            .await;
+        refreshed.unwrap_or_else(|cause| Changed { warnings: vec![cause.to_string()], ..Changed::default() })
     };
     if is_new && changed.topics.is_empty() && changed.warnings.is_empty() {
         changed

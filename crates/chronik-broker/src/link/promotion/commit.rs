@@ -2,24 +2,30 @@
 
 use std::sync::Arc;
 
+use chronik_link::offsets::is_offset_failure;
+use chronik_link::promotion::Offsets;
+use chronik_link::{LinkError, epochs};
 use chronik_metadata::{
     BeginLeaderEpoch, Command, MetadataImage, MirrorImage, MirrorState, PartitionKey, SetMirror,
 };
 
 use super::Driver;
-use super::look::Ends;
 use crate::link::source::View;
 
 /// How long the source is watched for records that arrive after the promotion.
 const WATCH_MS: i64 = 10 * 60 * 1000;
-/// How far the leader epochs are raised if the source's are unknown.
-const UNKNOWN_EPOCHS_MARGIN: i32 = 10_000;
+/// The maximum number of failed offset copies that a failover reports, so that the records are reported too.
+const OFFSET_FAILURES_MAX: usize = 10;
 
 impl Driver<'_> {
     /// Promotes the mirrors as they are, and returns what they may lack.
-    pub(super) async fn fail_over(&self) -> Result<Vec<String>, String> {
-        let (reports, image, mut warnings) =
-            (self.links.reports(self.session, None).await, self.links.image(), Vec::new());
+    pub(super) async fn fail_over(&self) -> Result<Vec<String>, LinkError> {
+        let reports =
+            self.guarded("collecting the brokers' reports", self.links.reports(self.session, None)).await?;
+        let failures = reports.warnings.iter().filter(|it| is_offset_failure(it)).take(OFFSET_FAILURES_MAX);
+        let failures =
+            failures.map(|it| format!("Groups may continue at outdated offsets, or have none. {it}"));
+        let (image, mut warnings) = (self.links.image(), failures.collect::<Vec<_>>());
         let mut caught_up = Vec::new();
         for topic in self.topics.iter().filter_map(|name| image.topic(name)) {
             for (index, _) in topic.partitions() {
@@ -56,17 +62,16 @@ impl Driver<'_> {
 
     /// Proposes the batch that promotes the mirrors. Their leader epochs become higher than the source's, so that
     /// clients that have seen those accept this cluster's metadata.
-    pub(super) async fn commit(&self, source: Option<(&View, &Ends)>) -> Result<(), String> {
+    pub(super) async fn commit(&self, source: Option<(&View, &Offsets)>) -> Result<(), LinkError> {
         let plan = |image: &MetadataImage| {
+            self.check_awaited("the promotion")?;
             let mut commands: Vec<Command> = Vec::new();
             for mut mirror in self.mirrors(image)? {
                 let Some(topic) = image.topic(&mirror.topic) else { continue };
                 for (index, state) in topic.partitions() {
                     let at_source = source.and_then(|(view, _)| view.leader(&topic.name, index.get()));
-                    let own = state.leader_epoch.get();
-                    let highest =
-                        at_source.map_or(own.saturating_add(UNKNOWN_EPOCHS_MARGIN), |it| own.max(it.1));
-                    let leader_epoch = highest.saturating_add(1);
+                    let leader_epoch =
+                        epochs::promoted(state.leader_epoch.get(), at_source.map(|(_, epoch)| epoch));
                     commands.push(
                         BeginLeaderEpoch {
                             partition: PartitionKey { topic_id: topic.id, index }.into(),
@@ -79,7 +84,7 @@ impl Driver<'_> {
                         let end = ends.get(&(Arc::clone(&topic.name), index.get()));
                         mirror
                             .promoted_offsets
-                            .push(*end.ok_or("a partition was added just now; repeat the promotion")?);
+                            .push(*end.ok_or_else(|| LinkError::NewPartitions(mirror.topic.clone()))?);
                     }
                 }
                 mirror.set_state(MirrorState::Promoted);
@@ -90,6 +95,27 @@ impl Driver<'_> {
             }
             Ok(commands)
         };
-        self.links.change(plan).await
+        match self.links.change(plan).await {
+            Err(unknown @ LinkError::OutcomeUnknown(_)) => match self.settle().await {
+                Ok(true) => Ok(()),
+                Ok(false) => Err(LinkError::NotCommitted),
+                Err(_) => Err(unknown),
+            },
+            result => result,
+        }
+    }
+
+    /// Returns whether a batch with an unknown outcome has promoted the mirrors. It first raises the version of one of
+    /// them, so that the batch is rejected if it arrives later.
+    async fn settle(&self) -> Result<bool, LinkError> {
+        let first =
+            |image: &MetadataImage| Some(MirrorImage::clone(image.mirror_named(self.topics.first()?)?));
+        let touch = |mirror| SetMirror { mirror, removes: false }.into();
+        self.links.change(|image| Ok(first(image).map(touch).into_iter().collect())).await?;
+        let image = self.links.image();
+        Ok(self
+            .topics
+            .iter()
+            .all(|name| image.mirror_named(name).is_some_and(|it| it.state() == MirrorState::Promoted)))
     }
 }

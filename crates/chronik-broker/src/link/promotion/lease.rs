@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::pin::pin;
 
+use chronik_link::LinkError;
 use chronik_metadata::{MetadataImage, MirrorImage, MirrorState, SetMirror};
 use chronik_types::ErrorCode;
 use futures_util::future::{Either, select};
 
-use super::Obstacle::{self, Permanent};
-use super::{Driver, POLL_MS, SOURCE_WAIT_MS};
+use super::Obstacle::{self, Permanent, Temporary};
+use super::{Driver, GRACE_MS, POLL_MS, SOURCE_WAIT_MS};
 use crate::link::source::View;
 use crate::link::{Links, Session, deny};
 
@@ -22,7 +23,7 @@ impl Links {
         &self,
         session: &Session,
         is_failed: &(impl Fn(&MirrorImage) -> bool + Sync),
-    ) -> Result<(), String> {
+    ) -> Result<(), LinkError> {
         let (link, is_failed) =
             (&session.link.name, |it: &MirrorImage| it.state() != MirrorState::Promoted && is_failed(it));
         let resume = |mirror: &mut MirrorImage| {
@@ -61,19 +62,19 @@ impl Links {
 
 impl Driver<'_> {
     /// Makes the mirrors `promoting`, and denies writes to the source if that is requested.
-    pub(super) async fn begin(&mut self, view: &View) -> Result<(), Obstacle> {
+    pub(super) async fn begin(&self, view: &View) -> Result<(), Obstacle> {
         if !self.request.denies_writes {
             return self.hold(&BTreeSet::new()).await;
         }
-        let existing = deny::denied_topics(self.session, &view.origin).await.map_err(Permanent)?;
+        let existing = self.denied_topics(view).await?;
         let denied = self.topics.iter().filter(|topic| !existing.contains(*topic)).cloned().collect();
         self.hold(&denied).await?;
         let acls = denied.iter().map(|topic| deny::deny_of(topic)).collect();
-        deny::add(self.session, &view.origin, acls).await.map_err(Permanent)
+        self.guarded("denying writes", deny::add(self.session, &view.origin, acls)).await?.map_err(Permanent)
     }
 
     /// Allows everything but writes again on the topics that were open to everyone until they got the DENY.
-    pub(super) async fn restore_access(&self) -> Result<(), String> {
+    pub(super) async fn restore_access(&self) -> Result<(), LinkError> {
         let (session, mirrors) = (self.session, self.mirrors(&self.links.image())?);
         let view = session.source.view(Some(self.topics.clone())).await?;
         let is_locked = |mirror: &MirrorImage| {
@@ -87,30 +88,62 @@ impl Driver<'_> {
         deny::add(session, &view.origin, topics.iter().map(|topic| deny::allow_of(topic)).collect()).await
     }
 
-    pub(super) async fn renew_lease(&mut self) -> Result<(), Obstacle> {
-        if self.lease_ms.is_some_and(|lease_ms| lease_ms - self.links.now().wall.get() < LEASE_MS * 2 / 3) {
-            self.hold(&BTreeSet::new()).await?;
-        }
-        Ok(())
+    pub(super) async fn denied_topics(&self, view: &View) -> Result<BTreeSet<String>, Obstacle> {
+        self.guarded("reading the source's ACLs", deny::denied_topics(self.session, &view.origin))
+            .await?
+            .map_err(Permanent)
     }
 
-    /// Waits for work that may take longer than the lease.
-    pub(super) async fn while_renewing<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Obstacle> {
-        let (links, mut work) = (self.links, pin!(work));
+    pub(super) fn lease(&self) -> Option<i64> {
+        *self.lease_ms.lock()
+    }
+
+    /// Fails if the client no longer waits for the result.
+    pub(super) fn check_awaited(&self, step: &'static str) -> Result<(), Obstacle> {
+        if self.request.connection.is_closed() {
+            Err(Permanent(LinkError::Abandoned))
+        } else if self.request.deadline().plus_ms(GRACE_MS) <= self.links.now().monotonic {
+            Err(Temporary(LinkError::Unfinished(step)))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Waits for work for as long as the client waits, and renews the lease meanwhile.
+    pub(super) async fn guarded<T>(
+        &self,
+        step: &'static str,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Obstacle> {
+        let mut work = pin!(work);
         loop {
-            let outcome = match select(work.as_mut(), pin!(links.cluster.sleep_ms(POLL_MS))).await {
-                Either::Left((outcome, _)) => Some(outcome),
-                Either::Right(_) => None,
-            };
-            self.renew_lease().await?;
-            if let Some(outcome) = outcome {
+            self.check_awaited(step)?;
+            if self.lease().is_some_and(|lease_ms| lease_ms - self.links.now().wall.get() < LEASE_MS * 2 / 3)
+            {
+                self.hold(&BTreeSet::new()).await?;
+            }
+            if let Either::Left((outcome, _)) =
+                select(work.as_mut(), pin!(self.links.cluster.sleep_ms(POLL_MS))).await
+            {
                 return Ok(outcome);
             }
         }
     }
 
+    /// Returns the mirrors to `mirroring` after a failure, and adds to its cause what is left to the controller.
+    pub(super) async fn release(&self, cause: LinkError) -> LinkError {
+        let lease_ms = self.lease();
+        let is_own = |it: &MirrorImage| {
+            Some(it.deadline_ms) == lease_ms && self.topics.binary_search(&it.topic).is_ok()
+        };
+        let ended = self.links.within(SOURCE_WAIT_MS, self.links.end_promotions(self.session, &is_own)).await;
+        let is_denied =
+            ended.is_err() && self.request.denies_writes && !matches!(cause, LinkError::OutcomeUnknown(_));
+        if is_denied { LinkError::StillDenied(cause.into()) } else { cause }
+    }
+
     /// Makes the mirrors `promoting` for another lease, and records that the `denied` ones get the DENY.
-    async fn hold(&mut self, denied: &BTreeSet<String>) -> Result<(), Obstacle> {
+    async fn hold(&self, denied: &BTreeSet<String>) -> Result<(), Obstacle> {
         let deadline_ms = self.links.now().wall.get() + LEASE_MS;
         let plan = |image: &MetadataImage| {
             let hold = |mut mirror: MirrorImage| {
@@ -125,24 +158,21 @@ impl Driver<'_> {
             Ok(self.mirrors(image)?.into_iter().map(hold).collect())
         };
         self.links.change(plan).await.map_err(Permanent)?;
-        self.lease_ms = Some(deadline_ms);
+        *self.lease_ms.lock() = Some(deadline_ms);
         Ok(())
     }
 
     /// The mirrors of the promotion, if it can still go on. It takes them over from another promotion at its beginning.
-    pub(super) fn mirrors(&self, image: &MetadataImage) -> Result<Vec<MirrorImage>, String> {
+    pub(super) fn mirrors(&self, image: &MetadataImage) -> Result<Vec<MirrorImage>, LinkError> {
         let check = |name: &String| {
             let mirror = image.topic(name).and_then(|topic| image.read_only_mirror(topic));
-            let mirror =
-                mirror.ok_or_else(|| format!("topic '{name}' was promoted or deleted by another request"))?;
+            let mirror = mirror.ok_or_else(|| LinkError::Superseded(name.clone()))?;
             let is_held =
-                mirror.state() == MirrorState::Promoting && Some(mirror.deadline_ms) == self.lease_ms;
+                mirror.state() == MirrorState::Promoting && Some(mirror.deadline_ms) == self.lease();
             if mirror.state() == MirrorState::Stopped && !self.request.is_failover {
-                Err(format!("topic '{name}' is stopped, because {}", mirror.reason))
-            } else if self.lease_ms.is_some() && !is_held {
-                Err(format!(
-                    "the promotion of '{name}' was interrupted by another one, or has stalled; repeat it"
-                ))
+                Err(LinkError::Stopped { topic: name.clone(), reason: mirror.reason.clone() })
+            } else if self.lease().is_some() && !is_held {
+                Err(LinkError::Interrupted(name.clone()))
             } else {
                 Ok(MirrorImage::clone(mirror))
             }
