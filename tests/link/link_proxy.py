@@ -6,7 +6,7 @@ import contextlib
 import socket
 import struct
 import threading
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator
 
 from ports import free_port
@@ -24,6 +24,8 @@ class Proxy:
         self.requests: Counter[int] = Counter()
         # Changes each Fetch response.
         self.rewrite: Callable[[bytes], bytes] = lambda response: response
+        # Changes each response, given its API key and version.
+        self.translate: Callable[[int, int, bytes], bytes] = lambda key, version, response: response
         # While this is clear, Fetch responses wait here.
         self.passes_fetches = threading.Event()
         self.passes_fetches.set()
@@ -74,22 +76,22 @@ class Proxy:
                 if not self._is_reachable:
                     return
                 self._sockets |= {client, server}
-            # The correlation ids of Fetch requests.
-            fetches: set[bytes] = set()
+            # The API keys and versions of the requests in flight.
+            pending: deque[tuple[int, int]] = deque()
 
             def on_request(frame: bytes) -> bytes:
-                (key,) = struct.unpack_from(">h", frame)
+                key, version = struct.unpack_from(">hh", frame)
                 self.requests[key] += 1
                 if hook := self._hooks.get(key):
                     hook()
-                if key == wire.FETCH:
-                    fetches.add(frame[4:8])
+                pending.append((key, version))
                 return frame
 
             def on_response(frame: bytes) -> bytes:
-                if frame[:4] not in fetches:
+                key, version = pending.popleft()
+                frame = self.translate(key, version, frame)
+                if key != wire.FETCH:
                     return frame
-                fetches.remove(frame[:4])
                 self.passes_fetches.wait()
                 return self.rewrite(frame)
 

@@ -139,6 +139,13 @@ groups:
         annotations:
           summary: "Link {{ $labels.link }} cannot copy {{ $value }} partitions"
           runbook: docs/troubleshooting.md#links
+      - alert: LinkOffsetCopyFails
+        expr: sum by (job, link) (chronik_link_failing_offset_copies) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Link {{ $labels.link }} cannot copy some group offsets"
+          runbook: docs/troubleshooting.md#links
       - alert: LinkTopicStopped
         expr: max by (job, link) (chronik_link_topics{state="stopped"}) > 0
         for: 1m
