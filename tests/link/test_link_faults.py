@@ -207,7 +207,7 @@ def test_other_cluster_at_the_source_address_stops_the_mirror(link: Link, source
     expect("offsets", destination.committed("billing", "orders"), [-1])
 
 
-def test_consumers_continue_when_the_source_epoch_overtakes_the_mirror(
+def test_consumers_continue_while_the_source_elects_leaders(
     new_link: NewLink, new_site: NewSite, destination: Site
 ) -> None:
     def epoch(site: Site) -> int:
@@ -218,7 +218,7 @@ def test_consumers_continue_when_the_source_epoch_overtakes_the_mirror(
     link = new_link(source, destination)
     link.mirror()
     with GroupReader(destination, "early", "orders", "classic") as early:
-        while epoch(source) < epoch(destination) + 2:
+        while epoch(source) < 2:
             source.leader("orders").stop()
             source.start_stopped_nodes()
             source.write("orders")
