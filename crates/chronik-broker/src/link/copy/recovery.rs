@@ -42,7 +42,7 @@ impl Links {
             match self.apply_remedy(session, &sent, suspect, remedy) {
                 Ok(planned) => commands.extend(planned),
                 Err(reason) => {
-                    drop(session.copier.lock().stops.insert(Arc::clone(&sent.partition.topic), reason))
+                    drop(session.copier.lock().stops.insert(Arc::clone(&sent.partition.topic), reason));
                 }
             }
         }

@@ -111,9 +111,9 @@ impl Links {
         if mirrors(&self.image(), &session.link.name).any(|(mirror, _)| mirror.state().is_copying()) {
             match session.source.view(Some(Vec::new())).await {
                 Ok(view) if view.cluster_id == session.link.source_cluster_id => {
-                    let copies: Vec<_> =
+                    let requests: Vec<_> =
                         view.brokers.values().map(|it| self.copy_offsets_at(session, it, promoted)).collect();
-                    for result in join_all(copies).await {
+                    for result in join_all(requests).await {
                         match result {
                             Ok(part) => copied.merge(part),
                             Err(cause) => copied.failures.push(OffsetFailure::Source(cause)),
@@ -124,7 +124,7 @@ impl Links {
                     }
                 }
                 Ok(view) => {
-                    copied.failures.push(OffsetFailure::Source(LinkError::OtherCluster(view.cluster_id)))
+                    copied.failures.push(OffsetFailure::Source(LinkError::OtherCluster(view.cluster_id)));
                 }
                 Err(cause) => copied.failures.push(OffsetFailure::Source(cause)),
             }
@@ -241,14 +241,14 @@ impl Links {
                     failure = Some(OffsetFailure::NoLeader {
                         group: id.clone(),
                         partition: (name.into(), partition),
-                    })
+                    });
                 }
                 (Err(code), _) => {
                     failure = Some(OffsetFailure::Partition {
                         group: id.clone(),
                         partition: (name.into(), partition),
                         cause: LinkError::Code(code),
-                    })
+                    });
                 }
             }
         }
