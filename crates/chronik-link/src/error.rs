@@ -95,6 +95,9 @@ pub enum LinkError {
     MissingAtSource(String),
     #[error("topic '{0}' is promoted; delete it here to copy it again")]
     AlreadyPromoted(String),
+    /// The mirror has `deletion.protection`.
+    #[error("{0}")]
+    Protected(String),
     #[error("topic '{topic}' differs from its source: {reason}")]
     Differs { topic: String, reason: StopReason },
     #[error("topic '{topic}' is stopped, because {reason}")]

@@ -64,7 +64,7 @@ impl Links {
                     (MirrorState::Stopped, cause) => cause.is_some(),
                 };
                 if removes && exists(image, &mirror) {
-                    crate::config::check_deletable(image, name)?;
+                    crate::config::check_deletable(image, name).map_err(LinkError::Protected)?;
                     commands.push(DeleteTopic::new(mirror.topic_id.get()).into());
                 }
                 mirror.set_state(MirrorState::Mirroring);

@@ -295,7 +295,6 @@ impl RestoreMirror {
         };
         let mirror = MirrorImage {
             topic: before.topic.clone(),
-            version: 1,
             topic_id: before.topic_id,
             state: MirrorState::Promoted.into(),
             has_gaps: before.has_gaps,
@@ -308,9 +307,7 @@ impl RestoreMirror {
 
 impl Record for RestoreMirror {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
-        let links = draft.links_mut();
-        links.mirrors.insert_mut(self.mirror.topic.clone(), Arc::new(self.mirror.clone()));
-        links.used_topic_ids.insert_mut(self.mirror.topic_id.get());
+        draft.put_mirror_without_link(self.mirror.clone());
         Ok(CommandOutput::Done)
     }
 }
