@@ -327,6 +327,7 @@ impl Client {
     ) -> Result<Q::Answer, ClientError> {
         if !Q::IS_CHANGE
             && let Some(mut pooled) = self.take_idle(address)
+            && pooled.renew_session(&self.shared.security, deadline).is_ok()
         {
             match pooled.ask(request, deadline) {
                 Err(ClientError::Closed { .. } | ClientError::Broken { .. }) => {}

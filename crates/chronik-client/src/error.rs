@@ -129,7 +129,7 @@ pub enum ClientError {
 
 impl ClientError {
     /// Describes the cause without repeating the address.
-    fn cause(&self) -> String {
+    pub(crate) fn cause(&self) -> String {
         if let Self::Connect { source, .. } = self { without_errno(source) } else { self.to_string() }
     }
 

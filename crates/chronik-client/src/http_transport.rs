@@ -26,14 +26,19 @@ pub(crate) fn get(
     header: Option<(&str, &str)>,
     deadline: Deadline,
 ) -> Result<Response<Body>, Error> {
-    let config = Config::builder().proxy(None).max_redirects(0).http_status_as_error(false).build();
-    let buffers = LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
-    let connector = OpenConnector(Mutex::new(Some(StreamTransport { stream, buffers, deadline })));
-    let mut request = Agent::with_parts(config, connector, NoResolver).get(url).header("Connection", "close");
+    let mut request = agent(stream, deadline).get(url).header("Connection", "close");
     if let Some((name, value)) = header {
         request = request.header(name, value);
     }
     request.call()
+}
+
+/// An agent for one request over `stream`.
+pub(crate) fn agent(stream: Stream, deadline: Deadline) -> Agent {
+    let config = Config::builder().proxy(None).max_redirects(0).http_status_as_error(false).build();
+    let buffers = LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
+    let connector = OpenConnector(Mutex::new(Some(StreamTransport { stream, buffers, deadline })));
+    Agent::with_parts(config, connector, NoResolver)
 }
 
 /// Skips name resolution, since the stream is already connected.

@@ -46,7 +46,7 @@ pub enum FetchError {
 }
 
 /// Parses an HTTP or HTTPS URL without credentials.
-fn parse(url: &str) -> Option<(Uri, Address)> {
+pub(crate) fn parse(url: &str) -> Option<(Uri, Address)> {
     let url: Uri = url.parse().ok()?;
     let default_port = match url.scheme_str()? {
         "http" => 80,
@@ -99,7 +99,7 @@ pub fn fetch_document<'a>(
     Err(unusable_redirect("too many redirects"))
 }
 
-fn is_https(url: &Uri) -> bool {
+pub(crate) fn is_https(url: &Uri) -> bool {
     url.scheme_str() == Some("https")
 }
 

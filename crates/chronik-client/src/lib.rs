@@ -15,6 +15,7 @@ mod http;
 mod http_transport;
 mod https;
 mod link_settings;
+mod oauth;
 mod partitioner;
 mod properties;
 mod providers;

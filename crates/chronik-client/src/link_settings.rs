@@ -8,15 +8,26 @@ use std::collections::BTreeMap;
 
 use chronik_tls::{Content, Source};
 
+use crate::oauth;
 use crate::security::{Security, SecurityError};
 use crate::tls::OpenFile;
 use crate::unsupported::applies;
 
 /// The properties that a link stores as they are.
-const TEXTS: [&str; 18] = [
+const TEXTS: [&str; 28] = [
+    "https.ca.pem",
     "sasl.jaas.config",
     "sasl.mechanism",
     "sasl.mechanisms",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.extensions",
+    "sasl.oauthbearer.header.urlencode",
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.token",
+    "sasl.oauthbearer.token.endpoint.url",
     "sasl.password",
     "sasl.username",
     "security.protocol",
@@ -33,25 +44,32 @@ const TEXTS: [&str; 18] = [
     "ssl.truststore.certificates",
     "ssl.truststore.password",
 ];
-/// The properties that name a file, each with the setting that stores its content.
-const FILES: [(&str, &str); 5] = [
+/// The properties that name a file, each with the setting that stores its content. The `https` stores stand for
+/// the `ssl` stores in `sasl.jaas.config`, which are those for the token endpoint.
+const FILES: [(&str, &str); 8] = [
+    ("https.ca.location", "https.ca.content"),
+    ("https.keystore.location", "https.keystore.content"),
+    ("https.truststore.location", "https.truststore.content"),
     ("ssl.ca.location", "ssl.ca.content"),
     ("ssl.certificate.location", "ssl.certificate.content"),
     ("ssl.key.location", "ssl.key.content"),
     ("ssl.keystore.location", "ssl.keystore.content"),
     ("ssl.truststore.location", "ssl.truststore.content"),
 ];
-const SUPPORTED_MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
+const SUPPORTED_MECHANISMS: [&str; 4] = ["OAUTHBEARER", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// The other mechanisms that an error may name.
-const KNOWN_MECHANISMS: [&str; 3] = ["AWS_MSK_IAM", "GSSAPI", "OAUTHBEARER"];
+const KNOWN_MECHANISMS: [&str; 2] = ["AWS_MSK_IAM", "GSSAPI"];
 /// The size of all settings. They are stored in the metadata log. A system's CA bundle has about 250 kB.
 const SETTINGS_BYTES_MAX: usize = 512 * 1024;
 
 /// Validates client properties without placeholders, and converts them to a link's settings. It reads the files that
 /// they name, and omits every property that does not affect the connection.
 pub fn link_settings(properties: &BTreeMap<String, String>) -> Result<BTreeMap<String, Vec<u8>>, String> {
-    let texts =
-        properties.iter().filter(|(name, _)| TEXTS.contains(&name.as_str()) && applies(properties, name));
+    let is_used = |name: &str| {
+        let is_for_tokens = name.starts_with("sasl.oauthbearer.") || name.starts_with("https.");
+        applies(properties, name) && (!is_for_tokens || uses_tokens(properties))
+    };
+    let texts = properties.iter().filter(|(name, _)| TEXTS.contains(&name.as_str()) && is_used(name));
     let settings: BTreeMap<String, Vec<u8>> =
         texts.map(|(name, value)| (name.clone(), value.clone().into_bytes())).collect();
     let settings = RefCell::new(settings);
@@ -88,9 +106,20 @@ impl Security {
                 );
             }
         }
-        build(&properties, &|name, stored_as| {
-            Ok(Source::Loaded(Content::new(name, settings.get(stored_as).cloned().unwrap_or_default())))
+        build(&properties, &|name, _| {
+            let content = content_setting(name).and_then(|stored_as| settings.get(stored_as));
+            Ok(Source::Loaded(Content::new(name, content.cloned().unwrap_or_default())))
         })
+    }
+
+    /// Makes authentication fail, without a request to the token endpoint, unless that is among these comma-separated
+    /// URLs. Without a list, it must use HTTPS or be a loopback address.
+    #[must_use]
+    pub fn with_allowed_token_urls(mut self, urls: Option<&str>) -> Self {
+        if let Some(tokens) = self.sasl.as_mut().and_then(|sasl| sasl.tokens.as_mut()) {
+            tokens.restrict(urls);
+        }
+        self
     }
 
     /// Returns whether a text, such as a server's error message, contains the SASL password.
@@ -117,14 +146,31 @@ fn check_size(settings: &BTreeMap<String, Vec<u8>>) -> Result<(), String> {
     Ok(())
 }
 
-fn build(properties: &BTreeMap<String, String>, open: OpenFile<'_>) -> Result<Security, String> {
+fn mechanism(properties: &BTreeMap<String, String>) -> Option<&str> {
     let mechanism = ["sasl.mechanism", "sasl.mechanisms"].iter().find_map(|name| properties.get(*name));
-    if let Some(mechanism) = mechanism.map(|it| it.trim()).filter(|_| applies(properties, "sasl.mechanism"))
+    mechanism.map(|it| it.trim()).filter(|_| applies(properties, "sasl.mechanism"))
+}
+
+fn uses_tokens(properties: &BTreeMap<String, String>) -> bool {
+    mechanism(properties).is_some_and(|it| it.eq_ignore_ascii_case("OAUTHBEARER"))
+}
+
+fn build(properties: &BTreeMap<String, String>, open: OpenFile<'_>) -> Result<Security, String> {
+    if uses_tokens(properties)
+        && properties.get(oauth::URL).is_some_and(|url| oauth::file_path(url).is_some())
+    {
+        return Err(format!(
+            "a link cannot read its token from a file; set {} to the issuer's URL",
+            oauth::URL
+        ));
+    }
+    if let Some(mechanism) = mechanism(properties)
         && !SUPPORTED_MECHANISMS.iter().any(|it| it.eq_ignore_ascii_case(mechanism))
     {
         let known = KNOWN_MECHANISMS.into_iter().find(|it| it.eq_ignore_ascii_case(mechanism));
         return Err(format!(
-            "links do not support {} in sasl.mechanism; use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or a client certificate",
+            "links do not support {} in sasl.mechanism; use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or a \
+             client certificate",
             known.unwrap_or("the mechanism")
         ));
     }
@@ -190,8 +236,8 @@ mod tests {
             ("security.protocol=SASL_SSL\nsasl.mechanism=hunter2".to_owned(), "sasl.mechanism"),
             ("security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI".to_owned(), "do not support GSSAPI"),
             (
-                "security.protocol=SASL_SSL\nsasl.mechanisms=oauthbearer".to_owned(),
-                "do not support OAUTHBEARER",
+                "security.protocol=SASL_PLAINTEXT\nsasl.mechanisms=OAUTHBEARER".to_owned(),
+                "sasl.oauthbearer.token.endpoint.url",
             ),
             (
                 "security.protocol=SSL\nssl.truststore.certificates=hunter2".to_owned(),

@@ -23,6 +23,8 @@ pub(crate) fn authenticate(
     let address = connection.address().clone();
     let auth_error = |reason: String| ClientError::NotLetIn { address: address.clone(), reason };
     let failed = |failure: AuthenticationFailure| auth_error(failure.to_string());
+    let token = user.tokens.as_ref().map(|tokens| tokens.get(deadline)).transpose();
+    let token = token.map_err(|error| auth_error(error.to_string()))?;
     let mechanism = user.mechanism.name().to_owned();
     let offered = connection.ask(&SaslHandshakeRequest { mechanism }, deadline)?;
     if offered.error_code != 0 {
@@ -56,16 +58,22 @@ pub(crate) fn authenticate(
             send(format!("\0{}\0{}", user.user, user.password.expose()).into_bytes())?;
         }
         Mechanism::OAuthBearer => {
-            let challenge = send(
-                format!("n,,\u{1}auth=Bearer {}\u{1}{}\u{1}", user.password.expose(), user.extensions)
-                    .into_bytes(),
-            )?;
-            if !challenge.is_empty() {
+            let token = token.unwrap_or_default();
+            let message = format!("n,,\u{1}auth=Bearer {}\u{1}{}\u{1}", token.expose(), user.extensions);
+            let result = send(message.into_bytes()).and_then(|challenge| {
+                if challenge.is_empty() {
+                    return Ok(());
+                }
                 // The server sent an error challenge. RFC 7628 requires a one-byte reply, after which the server
                 // returns the error.
                 send(vec![1])?;
-                return Err(auth_error("the token was rejected".to_owned()));
+                Err(auth_error("the token was rejected".to_owned()))
+            });
+            if let (Err(ClientError::NotLetIn { reason, .. }), Some(tokens)) = (&result, &user.tokens) {
+                tokens.note_rejection();
+                return Err(auth_error(reason.replace(token.expose(), "***")));
             }
+            result?;
         }
     }
     Ok((lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms)))

@@ -9,7 +9,8 @@ use chronik_security::{JaasEntry, Mechanism, Secret};
 use thiserror::Error;
 
 use crate::console_handshake::Visitor;
-use crate::tls::{OpenFile, Tls};
+use crate::oauth::{self, Tokens};
+use crate::tls::{Get, OpenFile, Tls};
 
 /// The TLS and SASL settings of a client. The default is plaintext without authentication, as in Kafka.
 #[derive(Clone, Debug, Default)]
@@ -28,9 +29,11 @@ pub struct Security {
 #[derive(Clone, Debug)]
 pub(crate) struct SaslCredentials {
     pub(crate) mechanism: Mechanism,
-    /// Empty for OAUTHBEARER, where `password` holds a token that identifies the user.
+    /// Empty for OAUTHBEARER, like the password.
     pub(crate) user: String,
     pub(crate) password: Secret,
+    /// Only for OAUTHBEARER.
+    pub(crate) tokens: Option<Tokens>,
     /// The SASL extensions of OAUTHBEARER, each as `NAME=VALUE` followed by U+0001.
     pub(crate) extensions: String,
 }
@@ -98,7 +101,7 @@ impl Security {
         let checks_names = !matches!(algorithm, Some("" | "none"));
         Ok(Self {
             tls: is_encrypted.then(|| Tls::from_settings(&get, open, checks_names)).transpose()?,
-            sasl: uses_sasl.then(|| SaslCredentials::from_settings(&get)).transpose()?,
+            sasl: uses_sasl.then(|| SaslCredentials::from_settings(&get, open)).transpose()?,
             http_token: None,
             console_user: None,
         })
@@ -123,7 +126,7 @@ impl Security {
 }
 
 impl SaslCredentials {
-    fn from_settings<'a>(get: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Self, SecurityError> {
+    fn from_settings(get: Get<'_, '_>, open: OpenFile<'_>) -> Result<Self, SecurityError> {
         const MECHANISM: &str = "sasl.mechanism";
         let name = get(&[MECHANISM, "sasl.mechanisms"]).ok_or(SecurityError::Missing(
             "security.protocol requires SASL, but sasl.mechanism is not set; the usual choice is SCRAM-SHA-512",
@@ -140,16 +143,14 @@ impl SaslCredentials {
             get(&["sasl.jaas.config"]).map(|text| JaasEntry::parse(text).ok_or(unreadable)).transpose()?;
         let option = |name: &str| Some(entry.as_ref()?.options.get(name)?.expose().to_owned());
         if mechanism == Mechanism::OAuthBearer {
-            let token = option("token").or_else(|| get(&["sasl.oauthbearer.token"]).map(str::to_owned));
-            let token = token.ok_or(SecurityError::Missing(
-                "OAUTHBEARER requires the token in sasl.oauthbearer.token; this client cannot fetch one",
-            ))?;
-            let options = entry.iter().flat_map(|entry| &entry.options);
-            let extensions = options.filter_map(|(name, value)| {
-                Some(format!("{}={}\u{1}", name.strip_prefix("extension_")?, value.expose()))
+            let options = entry.map(|entry| entry.options).unwrap_or_default();
+            return Ok(Self {
+                mechanism,
+                user: String::new(),
+                password: Secret::default(),
+                tokens: Some(Tokens::from_settings(get, &options, open)?),
+                extensions: oauth::extensions(get, &options)?,
             });
-            let (password, extensions) = (token.as_str().into(), extensions.collect());
-            return Ok(Self { mechanism, user: String::new(), password, extensions });
         }
         if option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
             return Err(SecurityError::Missing(
@@ -165,7 +166,13 @@ impl SaslCredentials {
                  sasl.username and sasl.password",
             ));
         };
-        Ok(Self { mechanism, user, password: password.as_str().into(), extensions: String::new() })
+        Ok(Self {
+            mechanism,
+            user,
+            password: password.as_str().into(),
+            tokens: None,
+            extensions: String::new(),
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use rustls::{ClientConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use crate::security::SecurityError;
 
 /// Returns the value of the first of these properties that is set.
-type Get<'f, 'a> = &'f dyn Fn(&[&str]) -> Option<&'a str>;
+pub(crate) type Get<'f, 'a> = &'f dyn Fn(&[&str]) -> Option<&'a str>;
 
 /// Returns the content of a file, given the name and the value of its setting.
 pub(crate) type OpenFile<'f> = &'f dyn Fn(&str, &str) -> Result<Source, StoreError>;

@@ -37,7 +37,7 @@ pub(crate) fn applies(properties: &BTreeMap<String, String>, name: &str) -> bool
     let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
     match name.split('.').next() {
         Some("ssl") => has_tls,
-        Some("sasl") => has_sasl,
+        Some("sasl" | "https") => has_sasl,
         Some(_) | None => name != "security.providers" || has_tls || has_sasl,
     }
 }

@@ -53,18 +53,22 @@ const LIMITS: Limits = Limits {
 pub(crate) struct LinkConnector {
     limits: Limits,
     thread_count: Arc<AtomicUsize>,
+    /// `link.oauthbearer.allowed.urls`.
+    allowed_token_urls: Option<String>,
 }
 
-impl Default for LinkConnector {
-    fn default() -> Self {
-        Self { limits: LIMITS, thread_count: Arc::default() }
+impl LinkConnector {
+    pub(crate) fn new(allowed_token_urls: Option<String>) -> Self {
+        Self { limits: LIMITS, thread_count: Arc::default(), allowed_token_urls }
     }
 }
 
 impl SourceConnector for LinkConnector {
     fn open(&self, settings: &BTreeMap<String, Vec<u8>>) -> Result<Arc<dyn SourceClient>, String> {
         Ok(Arc::new(LinkClient {
-            security: Arc::new(Security::of_link(settings)?),
+            security: Arc::new(
+                Security::of_link(settings)?.with_allowed_token_urls(self.allowed_token_urls.as_deref()),
+            ),
             limits: self.limits,
             thread_count: Arc::clone(&self.thread_count),
             routes: Arc::default(),

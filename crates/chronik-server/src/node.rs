@@ -170,7 +170,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         wake: wake_callback(Arc::clone(&wakers), channels.clone()),
     }));
     let broker = Arc::clone(&node.broker);
-    broker.links.set_connector(Arc::new(LinkConnector::default()));
+    broker.links.set_connector(Arc::new(LinkConnector::new(config.link_oauthbearer_allowed_urls.clone())));
     if let Some(loggers) = loggers {
         broker.set_loggers(Box::new(loggers));
     }

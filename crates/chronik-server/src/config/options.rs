@@ -380,6 +380,8 @@ with_group_options! {
         "sasl.oauthbearer.sub.claim.name" sasl_oauthbearer_sub_claim_name: String = "sub";
         /// The allowed clock skew between this node and the token issuer, in seconds.
         "sasl.oauthbearer.clock.skew.seconds" sasl_oauthbearer_clock_skew_seconds: u32 = "30" in 0..=INT;
+        /// The token endpoints that links may contact, as complete URLs separated by commas.
+        "link.oauthbearer.allowed.urls" link_oauthbearer_allowed_urls: Option<String> = "", shown "HTTPS and loopback URLs";
         /// How long a SASL session lasts before the client must re-authenticate, in milliseconds. Clients do so
         /// automatically. 0 disables re-authentication (KIP-368).
         "connections.max.reauth.ms" connections_max_reauth_ms: u64 = "0" in 0..=LONG;

@@ -126,7 +126,7 @@ fn serve(mut stream: TcpStream, authentication: &SaslAuthenticateResponse, repor
 }
 
 fn client(limits: Limits) -> Arc<dyn SourceClient> {
-    LinkConnector { limits, ..LinkConnector::default() }.open(&BTreeMap::new()).unwrap()
+    LinkConnector { limits, ..LinkConnector::new(None) }.open(&BTreeMap::new()).unwrap()
 }
 
 fn sasl_client() -> Arc<dyn SourceClient> {
@@ -137,7 +137,7 @@ fn sasl_client() -> Arc<dyn SourceClient> {
         ("sasl.password", "hunter2"),
     ];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.into()));
-    LinkConnector { limits: PATIENT, ..LinkConnector::default() }.open(&settings.into()).unwrap()
+    LinkConnector { limits: PATIENT, ..LinkConnector::new(None) }.open(&settings.into()).unwrap()
 }
 
 #[test]
