@@ -16,6 +16,8 @@ use crate::snapshot::SnapshotError;
 
 /// The first format with links.
 pub const LINK_FORMAT: u32 = 8;
+/// The first format in which links have excluded topics, topic configs, copied groups and OAUTHBEARER.
+pub const LINK_OPTIONS_FORMAT: u32 = 9;
 
 /// The client properties and files with which a link connects. They contain credentials, so `Debug` omits them.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -65,6 +67,23 @@ pub struct LinkImage {
     /// The warnings from the last copy of topics and configs.
     #[prost(string, repeated, tag = "10")]
     pub topic_warnings: Vec<String>,
+    /// Matches the whole names of topics that are not mirrored, although they match `topics_regex`.
+    #[prost(string, tag = "30")]
+    pub excluded_topics_regex: String,
+    /// The configs that mirrors get instead of the source's.
+    #[prost(btree_map = "string, string", tag = "31")]
+    pub topic_configs: BTreeMap<String, String>,
+}
+
+impl LinkImage {
+    /// Whether it needs [`LINK_OPTIONS_FORMAT`].
+    pub fn has_newer_options(&self) -> bool {
+        let mechanism =
+            ["sasl.mechanism", "sasl.mechanisms"].iter().find_map(|it| self.settings.values.get(*it));
+        mechanism.is_some_and(|it| it.trim_ascii().eq_ignore_ascii_case(b"OAUTHBEARER"))
+            || !self.excluded_topics_regex.is_empty()
+            || !self.topic_configs.is_empty()
+    }
 }
 
 /// The state of a mirror.
@@ -195,6 +214,10 @@ pub struct SetLink {
 }
 
 impl Record for SetLink {
+    fn format_version(&self, first: u32) -> u32 {
+        if self.link.has_newer_options() { LINK_OPTIONS_FORMAT } else { first }
+    }
+
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         let name = &self.link.name;
         if draft.next.link(name).map_or(0, |link| link.revision) != self.expected_revision {
@@ -230,6 +253,7 @@ impl Record for RemoveLink {
                 return Err(changed("mirror", &mirror.topic));
             }
         }
+        draft.forget_copied_groups(&self.name);
         draft.links_mut().by_name.remove_mut(&self.name);
         Ok(CommandOutput::Done)
     }

@@ -9,6 +9,7 @@ mod acl;
 mod broker;
 mod cluster;
 mod config;
+mod copied_group;
 mod credential;
 mod deleted_topic;
 mod deletion;
@@ -37,6 +38,7 @@ pub use broker::{
 };
 pub use cluster::{SetClusterId, SetFormatVersion, cluster_identity, reported_cluster_id};
 pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig, group_config_format, group_weight};
+pub use copied_group::SetCopiedGroup;
 pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};
 pub use deleted_topic::{
     DeletedPartition, DeletedTopic, ExpireDeletedTopic, NoteGroupsRestored, RestoreDeletedTopic,
@@ -49,8 +51,8 @@ pub use feature::{
     GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, SetFeatureLevel, SupportedFeature,
 };
 pub use link::{
-    BeginLeaderEpoch, LINK_FORMAT, LinkImage, LinkSettings, MirrorImage, MirrorState, RemoveLink,
-    RestoreMirror, SetLink, SetMirror, TopicIdMessage,
+    BeginLeaderEpoch, LINK_FORMAT, LINK_OPTIONS_FORMAT, LinkImage, LinkSettings, MirrorImage, MirrorState,
+    RemoveLink, RestoreMirror, SetLink, SetMirror, TopicIdMessage,
 };
 pub use member::{AdmitNode, ForgetNode, MemberImage, NODES_LEAVING_CONFIG, RemovedDisk};
 pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateIsr};
@@ -222,6 +224,7 @@ records! {
         60 ExpireDeletedTopic,
         61 RestoreDeletedTopic,
         63 RestoreMirror,
+        67 SetCopiedGroup,
     }
 }
 
@@ -266,6 +269,7 @@ sections! {
     retention_settings: retention_settings::RetentionSettings,
     deletions: deletion::Deletions,
     deleted_topics: deleted_topic::DeletedTopics,
+    copied_groups: copied_group::CopiedGroups,
 }
 
 macro_rules! topic_id_field {

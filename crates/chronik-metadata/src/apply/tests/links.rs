@@ -84,3 +84,18 @@ fn credentials_are_omitted_from_debug_output_and_backups() {
     assert!(has_password(&image) && !has_password(&image.without_link_settings()));
     assert!(!format!("{image:?}").contains("sasl.password"));
 }
+
+#[test]
+fn copied_groups_are_in_snapshots_and_end_with_their_link() {
+    let entry = SetCopiedGroup {
+        link: "old".to_owned(),
+        group: "jobs".to_owned(),
+        warnings: vec!["unreadable".to_owned()],
+        ..SetCopiedGroup::default()
+    };
+    assert_eq!(accept(&orders(), vec![entry.clone().into()]).copied_group_count(), 0);
+    let image = accept(&orders(), vec![set_link(7, 0).into(), entry.clone().into()]);
+    let image = MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap();
+    assert_eq!(image.copied_groups("old").collect::<Vec<_>>(), [&entry]);
+    assert_eq!(accept(&image, vec![remove_link()]).copied_group_count(), 0);
+}
