@@ -12,6 +12,7 @@ pub mod group_configs;
 mod ignored;
 mod kafka_names;
 mod loggers;
+pub mod mirrored;
 mod offset_reset;
 mod protection;
 mod remote;

@@ -1,0 +1,157 @@
+//! Table tests of the configs of mirrors and copied groups.
+//!
+//! Configs are written as `a=1 b=2`. At the source, `^` marks a broker's value and `_` a default.
+
+use chronik_metadata::{
+    Command, CommandBatch, ConfigResource, CreateTopic, FORMAT_VERSION_MAX, SetFormatVersion,
+};
+use chronik_types::{LogIndex, NodeId, Term, TopicId};
+
+use super::*;
+use crate::configs::{BrokerValues, TOPIC_CONFIGS};
+
+fn map(text: &str) -> ConfigMap {
+    let text = text.replace("TIERED", "remote.storage.enable=true");
+    let pairs = text.split_whitespace().filter_map(|it| it.split_once('='));
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+fn source(text: &str) -> Vec<SourceConfig> {
+    let config = |(name, value): (String, String)| {
+        let origin = match name.chars().next() {
+            Some('^') => Origin::Broker,
+            Some('_') => Origin::Default,
+            _ => Origin::Own,
+        };
+        SourceConfig { name: name.trim_start_matches(['^', '_']).to_owned(), value, origin }
+    };
+    map(text).into_iter().map(config).collect()
+}
+
+fn apply(image: &MetadataImage, commands: Vec<Command>) -> MetadataImage {
+    let index = LogIndex(image.applied_index().get() + 1);
+    image.apply(index, Term(1), &CommandBatch::new(commands)).unwrap().image
+}
+
+/// A cluster with the topic `t`, and these configs of a resource. `BUCKET` among the broker's gives it remote storage.
+fn cluster(broker: &str, resource: &ConfigResource, own: &str) -> (BrokerConfigs, MetadataImage) {
+    let image = apply(&MetadataImage::default(), vec![SetFormatVersion::new(FORMAT_VERSION_MAX).into()]);
+    let set = map(own).into_iter().map(|(name, value)| SetConfig::new(resource, name, Some(value)).into());
+    let create = Command::from(CreateTopic::new("t".to_owned(), TopicId(7), 1, 1));
+    let image = apply(&image, [create].into_iter().chain(set).collect());
+    let values =
+        map(broker).into_iter().collect::<BrokerValues>().with_remote_storage(broker.contains("BUCKET"));
+    (BrokerConfigs::new(NodeId(1), Vec::new(), &values, &image), image)
+}
+
+fn kinds(followed: &Followed) -> String {
+    let kind = |it: &Difference| format!("{it:?}").split(' ').next().unwrap().to_owned();
+    followed.differences.iter().map(kind).collect::<Vec<_>>().join(" ")
+}
+
+fn after(own: &str, followed: &Followed) -> ConfigMap {
+    let mut configs = map(own);
+    for SetConfig { key, value, .. } in &followed.commands {
+        configs.remove(key);
+        configs.extend(value.clone().map(|value| (key.clone(), value)));
+    }
+    configs
+}
+
+fn new_mirror(broker: &str, link: &str, there: &str) -> Followed {
+    let (configs, image) = cluster(broker, &ConfigResource::BrokerDefault, "");
+    TopicRules { configs: &configs, image: &image, link_configs: &map(link) }.follow(
+        "new",
+        &source(there),
+        &map(""),
+    )
+}
+
+#[test]
+fn every_inherited_topic_config_is_copied_or_reported() {
+    for def in TOPIC_CONFIGS.iter().filter(|def| def.broker_synonym.is_some()) {
+        let values = ["2", "2000000", "0.25", "true", "false", "zstd", "compact", "LogAppendTime"];
+        let value =
+            values.into_iter().find(|it| *it != def.default && def.normalize(it).is_ok()).unwrap_or("2");
+        let followed = new_mirror("BUCKET", "", &format!("TIERED ^{}={value}", def.name));
+        let is_reported = followed.differences.iter().any(|it| it.to_string().starts_with(def.name));
+        assert_ne!(followed.copied.get(def.name).is_some_and(|it| it == value), is_reported, "{}", def.name);
+    }
+}
+
+#[test]
+fn new_mirror_gets_the_effective_configs() {
+    let limits = "message.timestamp.after.max.ms=5 message.timestamp.before.max.ms=9";
+    // This broker, the link, the source, the mirror's configs and the differences.
+    for (broker, link, there, expected, differences) in [
+        ("", "", "_segment.ms=604800000 _vendor.a=1 leader.replication.throttled.replicas=*", "", ""),
+        ("", "", "^min.insync.replicas=2 _retention.ms=5", "min.insync.replicas=2 retention.ms=5", ""),
+        ("log.retention.ms=5", "", "_retention.ms=604800000", "retention.ms=604800000", ""),
+        ("log.retention.ms=-1", "", "^retention.ms=-1", "retention.ms=-1", ""),
+        ("min.insync.replicas=2", "", "_min.insync.replicas=1", "", "Value"),
+        ("min.insync.replicas=2", "", "min.insync.replicas=1", "min.insync.replicas=1", ""),
+        ("", "", "^message.timestamp.difference.max.ms=9 ^message.timestamp.after.max.ms=5", limits, ""),
+        ("", "", "^segment.bytes=100 ^vendor.a=1 vendor.b=1", "", "Refused Unknown Unknown"),
+        ("", "retention.ms=9", "retention.ms=5", "retention.ms=9", ""),
+        ("", "", "TIERED local.retention.ms=5", "", "NotTiered"),
+        ("BUCKET", "", "TIERED ^local.retention.ms=5", "TIERED local.retention.ms=5", ""),
+        (
+            "BUCKET",
+            "",
+            "TIERED remote.log.copy.disable=true remote.log.delete.on.disable=true",
+            "TIERED",
+            "Value",
+        ),
+        ("BUCKET", "remote.storage.enable=false", "TIERED", "remote.storage.enable=false", "NotTiered"),
+        ("BUCKET", "TIERED local.retention.ms=9", "cleanup.policy=compact", "cleanup.policy=compact", ""),
+        (
+            "BUCKET",
+            "TIERED local.retention.ms=9",
+            "retention.ms=5",
+            "TIERED retention.ms=5 local.retention.ms=5",
+            "",
+        ),
+    ] {
+        let followed = new_mirror(broker, link, there);
+        assert_eq!((&followed.copied, &*kinds(&followed)), (&map(expected), differences), "{there}");
+    }
+}
+
+#[test]
+fn existing_mirror_follows_valid_changes_and_keeps_local_ones() {
+    let deletable = "TIERED remote.log.delete.on.disable=true";
+    // What was copied, the mirror's configs, the source, the configs afterwards and the differences.
+    for (before, own, there, expected, differences) in [
+        ("segment.ms=1", "segment.ms=1", "_segment.ms=604800000", "", ""),
+        ("segment.ms=1", "segment.ms=2", "segment.ms=1", "segment.ms=2", "Value"),
+        ("segment.ms=1", "segment.ms=2", "segment.ms=3", "segment.ms=3", ""),
+        ("", "segment.ms=2", "^segment.ms=3", "segment.ms=2", "Value"),
+        ("TIERED", deletable, "remote.storage.enable=false", deletable, ""),
+        ("TIERED", "TIERED", "cleanup.policy=compact segment.ms=1", "TIERED segment.ms=1", "Refused"),
+    ] {
+        let (configs, image) = cluster("BUCKET", &ConfigResource::Topic("t".into()), own);
+        let rules = TopicRules { configs: &configs, image: &image, link_configs: &map("") };
+        let followed = rules.follow("t", &source(there), &map(before));
+        assert_eq!((after(own, &followed), &*kinds(&followed)), (map(expected), differences), "{there}");
+    }
+}
+
+#[test]
+fn group_follows_the_source_but_keeps_local_values() {
+    let limit = |count: u8| format!("share.delivery.count.limit={count}");
+    let (three, four, none) = (&*limit(3), &*limit(4), "");
+    let queue = "share.isolation.level=read_committed errors.deadletterqueue.topic.name=dlq.a";
+    for (before, own, there, expected, differences) in [
+        (none, none, queue, queue, ""),
+        (none, none, &format!("^{three} ^consumer.session.timeout.ms=50000"), three, ""),
+        (none, none, "streams.num.standby.replicas=1", "streams.num.standby.replicas=1", ""),
+        (three, three, four, four, ""),
+        (three, three, &format!("_{}", limit(5)), none, ""),
+        (none, three, four, three, "Value"),
+        (none, none, &format!("{queue} {} share.vendor=1", limit(99)), queue, "Unknown Refused"),
+    ] {
+        let (configs, image) = cluster("", &ConfigResource::Group("g".into()), own);
+        let followed = follow_group((&configs, &image), ("g", "Share"), &source(there), &map(before));
+        assert_eq!((after(own, &followed), &*kinds(&followed)), (map(expected), differences), "{there}");
+    }
+}

@@ -1,0 +1,164 @@
+//! The configs of a mirror.
+
+use std::collections::BTreeMap;
+
+use chronik_metadata::{ConfigMap, ConfigResource, DELETION_FORMAT, MetadataImage};
+
+use super::{Difference, Followed, Origin, SourceConfig, changed_names};
+use crate::api_error::ApiError;
+use crate::configs::topic::number;
+use crate::configs::{
+    BrokerConfigs, BrokerValues, ConfigSource, DELETION_PROTECTION, MIN_INSYNC_REPLICAS, TopicConfigDef,
+    check_remote_constraints, effective, resource_type,
+};
+use crate::topics::check_configs;
+
+const TIERED: &str = "remote.storage.enable";
+const BACKUP: &str = "remote.backup.enable";
+const COPY_DISABLED: &str = "remote.log.copy.disable";
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+/// Before Kafka 4.0, it limits timestamps in each direction that has no limit of its own.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+
+/// The source's valid values of the configs that Chronik has.
+type Known = BTreeMap<&'static str, (&'static TopicConfigDef, String, Origin)>;
+
+/// Validates the configs that a link sets on its mirrors, and returns them in canonical form.
+pub fn check_link_configs(
+    configs: &[(String, Option<String>)],
+    image: &MetadataImage,
+    values: &BrokerValues,
+) -> Result<ConfigMap, ApiError> {
+    let checked = check_configs(configs)?;
+    // The other configs differ between mirrors, so they get the values that allow the most.
+    let lenient = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+    let lenient = lenient.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+    check_remote_constraints(image, "", &lenient.chain(checked.clone()).collect(), values)
+        .map_err(|message| ApiError::new(chronik_types::ErrorCode::InvalidConfig, message))?;
+    Ok(checked)
+}
+
+/// What the configs of a link's mirrors depend on, besides their sources.
+#[derive(Clone, Copy)]
+pub struct TopicRules<'a> {
+    /// This broker's configs.
+    pub configs: &'a BrokerConfigs,
+    /// The current metadata.
+    pub image: &'a MetadataImage,
+    /// The configs that the link sets.
+    pub link_configs: &'a ConfigMap,
+}
+
+impl TopicRules<'_> {
+    /// Plans the configs of a mirror. `before` is what was last copied; only changes since then are applied, so that
+    /// local changes stay. A topic that does not exist yet is to be created with [`Followed::copied`].
+    pub fn follow(&self, topic: &str, source: &[SourceConfig], before: &ConfigMap) -> Followed {
+        let (values, none) = (self.configs.values(), ConfigMap::new());
+        let current = self.image.configs(&ConfigResource::Topic(topic.into())).map_or(&none, |found| found);
+        let mut followed = Followed { copied: before.clone(), ..Followed::default() };
+        let known = known_configs(source, &mut followed.differences);
+        let is_source_tiered = known.get(TIERED).is_some_and(|(_, value, _)| value == "true");
+        let copies_tiering =
+            is_source_tiered && (values.has_remote_storage() || number(TIERED, current, &values));
+        let mut wanted = ConfigMap::new();
+        for (&name, (def, value, origin)) in &known {
+            let is_wanted = match name {
+                COPY_DISABLED => false,
+                DELETION_PROTECTION if self.image.format_version() < DELETION_FORMAT => false,
+                _ if is_tiering(name) && !copies_tiering => false,
+                _ if *origin == Origin::Own || before.get(name) == Some(value) => true,
+                _ if current.contains_key(name) && !before.contains_key(name) => false,
+                _ => is_inherited_value_needed(def, value, &values),
+            };
+            wanted.extend(is_wanted.then(|| (name.to_owned(), value.clone())));
+        }
+        wanted.extend(self.link_configs.clone());
+        // Turning tiering off deletes the records that are only in the bucket.
+        if before.get(TIERED).is_some_and(|it| it == "true") && !wanted.contains_key(TIERED) {
+            let kept = before
+                .iter()
+                .filter(|(name, _)| is_tiering(name))
+                .map(|(name, it)| (name.clone(), it.clone()));
+            wanted = kept.chain(wanted).collect();
+        }
+        fit_tiering(&mut wanted, number(TIERED, current, &values), &values);
+        let next = if self.image.topic(topic).is_some() {
+            let names = changed_names(before, &wanted);
+            followed.apply((self.configs, self.image), (resource_type::TOPIC, topic), current, &wanted, names)
+        } else {
+            followed.copied.clone_from(&wanted);
+            wanted
+        };
+        let is_tiered: bool = number(TIERED, &next, &values);
+        followed.differences.extend((is_source_tiered && !is_tiered).then_some(Difference::NotTiered));
+        for (name, (def, there, _)) in known {
+            if !self.link_configs.contains_key(name) && (!is_tiering(name) || is_source_tiered && is_tiered) {
+                followed.compare(name, effective(def, &next, &values).0, &there);
+            }
+        }
+        followed
+    }
+}
+
+fn is_tiering(name: &str) -> bool {
+    name != BACKUP && (name.starts_with("remote.") || name.starts_with("local.retention."))
+}
+
+fn known_configs(source: &[SourceConfig], differences: &mut Vec<Difference>) -> Known {
+    let find = |name: &str| source.iter().find(|it| it.name == name);
+    let unlimited = TIMESTAMP_LIMITS
+        .into_iter()
+        .filter(|name| find(name).is_none_or(|it| it.value.parse() == Ok(i64::MAX)));
+    let translated = unlimited.filter_map(|name| Some((name, find(TIMESTAMP_DIFFERENCE)?)));
+    let mut known = Known::new();
+    for (name, config) in source.iter().map(|it| (it.name.as_str(), it)).chain(translated) {
+        // Throttles name the source's brokers.
+        if name.ends_with(".throttled.replicas") || [TIMESTAMP_DIFFERENCE, DELETE_ON_DISABLE].contains(&name)
+        {
+            continue;
+        }
+        match TopicConfigDef::find(name).map(|def| (def, def.normalize(&config.value))) {
+            Some((def, Ok(value))) => drop(known.insert(def.name, (def, value, config.origin))),
+            Some((_, Err(cause))) => differences.push(Difference::refused(name, &cause)),
+            None => differences.extend(config.unknown()),
+        }
+    }
+    known
+}
+
+/// Whether a value that the source's topic inherits must be set on the mirror.
+fn is_inherited_value_needed(def: &TopicConfigDef, there: &str, values: &BrokerValues) -> bool {
+    let none = ConfigMap::new();
+    let (here, origin) = effective(def, &none, values);
+    let (number_here, number_there) = (here.parse::<i64>().ok(), there.parse::<i64>().ok());
+    // A cluster keeps its own backup policy, and the durability that its operator has raised.
+    let stays_local = match def.name {
+        BACKUP => true,
+        MIN_INSYNC_REPLICAS => number_there < number_here,
+        "flush.messages" | "flush.ms" => number_here < number_there,
+        _ => false,
+    };
+    // The other nodes may lack a setting of this one.
+    let is_same_everywhere =
+        here == there && (here == def.default || origin == ConfigSource::DynamicDefaultBroker);
+    !stays_local && !is_same_everywhere
+}
+
+/// Adapts tiering configs, which a link sets on all its mirrors alike, to one topic.
+fn fit_tiering(wanted: &mut ConfigMap, is_tiered_now: bool, values: &BrokerValues) {
+    if !is_tiered_now && number::<String>("cleanup.policy", wanted, values).contains("compact") {
+        wanted.retain(|name, _| !is_tiering(name));
+    }
+    if !number::<bool>(TIERED, wanted, values) {
+        return;
+    }
+    for (total, local) in
+        [("retention.bytes", "local.retention.bytes"), ("retention.ms", "local.retention.ms")]
+    {
+        let [total, limit] = [total, local].map(|name| number::<i64>(name, wanted, values));
+        if 0 <= total && (limit == -1 || total < limit) {
+            wanted.insert(local.to_owned(), total.to_string());
+        }
+    }
+}
