@@ -17,7 +17,7 @@ pub(crate) struct Confirmation {
     yes: bool,
     /// Show the change without applying it.
     #[arg(long, conflicts_with = "yes")]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 /// The changes that a command is about to make.

@@ -2,7 +2,7 @@
 
 mod relay;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ pub struct Connection {
     address: Address,
     /// The node's minimum and maximum version, by API key.
     versions: BTreeMap<i16, (i16, i16)>,
-    /// The names of the cluster's finalized features.
-    features: BTreeSet<String>,
+    /// The levels of the cluster's finalized features.
+    features: BTreeMap<String, i16>,
     /// When to authenticate again, if the SASL session expires.
     session_renewal: Option<Deadline>,
     correlation_id: i32,
@@ -48,7 +48,7 @@ impl Connection {
             stream,
             address: address.clone(),
             versions: BTreeMap::new(),
-            features: BTreeSet::new(),
+            features: BTreeMap::new(),
             session_renewal: None,
             correlation_id: 0,
         };
@@ -62,7 +62,7 @@ impl Connection {
         let ranges = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         self.versions = ranges.collect();
         let features = response.finalized_features.into_iter().filter(|it| it.max_version_level > 0);
-        self.features = features.map(|feature| feature.name).collect();
+        self.features = features.map(|feature| (feature.name, feature.max_version_level)).collect();
         Ok(())
     }
 
@@ -93,7 +93,8 @@ impl Connection {
     /// Returns the version used for `Q`, or `None` if the client and the node have none in common.
     pub fn version_of<Q: Ask>(&self) -> Option<i16> {
         if let Some(feature) = Q::FEATURE {
-            return self.features.contains(feature).then_some(Q::VERSION_MAX);
+            // Level 1 announces version 0.
+            return self.features.get(feature).map(|level| (level - 1).min(Q::VERSION_MAX));
         }
         let (first, last) = self.versions.get(&Q::API_KEY)?;
         let version = (*last).min(Q::VERSION_MAX);

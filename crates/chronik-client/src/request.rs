@@ -142,7 +142,8 @@ mod groups {
 /// The requests that manage links.
 mod links {
     use chronik_protocol::messages::{
-        AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
+        AlterLinkRequest, AlterLinkRequestV1, AlterLinkResponse, AlterLinkResponseV1, DescribeLinksRequest,
+        DescribeLinksResponse,
     };
 
     use super::Ask;
@@ -152,6 +153,14 @@ mod links {
     impl Ask for AlterLinkRequest {
         type Answer = AlterLinkResponse;
         const VERSION_MAX: i16 = 0;
+        const IS_CHANGE: bool = true;
+        const IS_LONG: bool = true;
+        const FEATURE: Option<&'static str> = Some(LINK_FEATURE);
+    }
+
+    impl Ask for AlterLinkRequestV1 {
+        type Answer = AlterLinkResponseV1;
+        const VERSION_MAX: i16 = 1;
         const IS_CHANGE: bool = true;
         const IS_LONG: bool = true;
         const FEATURE: Option<&'static str> = Some(LINK_FEATURE);

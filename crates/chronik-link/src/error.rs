@@ -57,6 +57,10 @@ pub enum LinkError {
     CannotDeny(i16),
 
     // Copying.
+    #[error("not everything can be copied. {}", .0.join(". "))]
+    Uncopyable(Vec<String>),
+    #[error("for the groups' configs, {0}")]
+    GroupConfigs(Box<Self>),
     #[error("cannot fetch from the source: {0}")]
     Fetch(Box<Self>),
     #[error("the source's quota throttles the link by {throttle_ms} ms per fetch")]
@@ -110,9 +114,7 @@ pub enum LinkError {
     // Promotion.
     #[error("--deny-writes needs the source, which --failover does without")]
     DenyInFailover,
-    #[error(
-        "not all topics are mirrored. {0}; correct that, exclude it with --topics, or name the topics to promote"
-    )]
+    #[error("not all topics are mirrored. {0}. To promote the others, name them")]
     Incomplete(String),
     #[error("one promotion can have {0} partitions; name fewer topics")]
     TooManyPartitions(usize),
@@ -176,19 +178,6 @@ impl From<LinkError> for String {
     fn from(error: LinkError) -> Self {
         error.to_string()
     }
-}
-
-/// Why a topic of the source is not mirrored completely.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum TopicProblem {
-    #[error("was deleted here, and is not copied; name it in `chronik link resume` to copy it again")]
-    Deleted,
-    #[error("already exists here, and is not mirrored; delete it here, or exclude it with --topics")]
-    Exists,
-    #[error("cannot be created here: {0}")]
-    Creation(String),
-    #[error("cannot get more partitions: {0}")]
-    Growth(String),
 }
 
 const KEEP: &str = "keep these records with `chronik link promote --failover`";

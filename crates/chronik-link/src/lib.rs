@@ -12,6 +12,7 @@ pub mod copy;
 pub mod epochs;
 mod error;
 pub mod fetch_session;
+pub mod findings;
 pub mod legacy;
 pub mod offsets;
 pub mod promotion;
@@ -20,7 +21,7 @@ pub mod recovery;
 
 use std::sync::Arc;
 
-pub use error::{LinkError, StopReason, TopicProblem, describe_error};
+pub use error::{LinkError, StopReason, describe_error};
 
 /// The versions of `Fetch`. Kafka 2.1 has the first, and the last names topics by id.
 pub const FETCH_VERSIONS: (i16, i16) = (10, 13);

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_client::{Address, Client, Deadline};
-use chronik_protocol::messages::AlterLinkRequest;
-use chronik_protocol::messages::alter_link_request::LinkSetting;
+use chronik_client::{Address, Client, ClientError, Deadline};
+use chronik_protocol::frame::FrameError;
+use chronik_protocol::messages::AlterLinkRequestV1;
+use chronik_protocol::messages::alter_link_request_v1::{LinkSetting, LinkTopicConfig};
 use chronik_types::ErrorCode;
 
 use super::{cause, send};
@@ -20,6 +21,12 @@ pub struct LinkOptions {
     pub settings: Option<BTreeMap<String, Vec<u8>>>,
     /// Matches the whole names of the topics to mirror.
     pub topics_regex: Option<String>,
+    /// Matches the whole names of topics to leave out.
+    pub excluded_topics_regex: Option<String>,
+    /// Changes of the configs that the link sets on its mirrors. `None` removes one.
+    pub topic_configs: Vec<(String, Option<String>)>,
+    /// Whether a validation only warns of what cannot be copied, as the change itself does.
+    pub is_preview: bool,
     /// Matches the whole ids of the groups whose offsets are copied.
     pub groups_regex: Option<String>,
     /// The limit on copying, or 0 for none.
@@ -89,13 +96,13 @@ impl LinkChange {
         }
     }
 
-    fn request(&self, deadline: Deadline) -> AlterLinkRequest {
+    fn request(&self, deadline: Deadline) -> AlterLinkRequestV1 {
         let base =
-            AlterLinkRequest { timeout_ms: crate::changes::timeout_ms(deadline), ..Default::default() };
+            AlterLinkRequestV1 { timeout_ms: crate::changes::timeout_ms(deadline), ..Default::default() };
         match self {
-            Self::Create(options) => AlterLinkRequest { action: 0, ..options.request(base) },
-            Self::Alter(options) => AlterLinkRequest { action: 1, ..options.request(base) },
-            Self::Promote { topics, promotion, wait } => AlterLinkRequest {
+            Self::Create(options) => AlterLinkRequestV1 { action: 0, ..options.request(base) },
+            Self::Alter(options) => AlterLinkRequestV1 { action: 1, ..options.request(base) },
+            Self::Promote { topics, promotion, wait } => AlterLinkRequestV1 {
                 action: 2,
                 topics: topics.clone(),
                 denies_writes: *promotion == Promotion::DenyingWrites,
@@ -104,20 +111,25 @@ impl LinkChange {
                 ..base
             },
             Self::Resume { topics, truncates } => {
-                AlterLinkRequest { action: 3, topics: topics.clone(), truncates: *truncates, ..base }
+                AlterLinkRequestV1 { action: 3, topics: topics.clone(), truncates: *truncates, ..base }
             }
-            Self::Delete => AlterLinkRequest { action: 4, ..base },
+            Self::Delete => AlterLinkRequestV1 { action: 4, ..base },
         }
     }
 }
 
 impl LinkOptions {
-    fn request(&self, base: AlterLinkRequest) -> AlterLinkRequest {
+    fn request(&self, base: AlterLinkRequestV1) -> AlterLinkRequestV1 {
         let setting = |(name, value): (String, Vec<u8>)| LinkSetting { name, value: value.into() };
-        AlterLinkRequest {
+        AlterLinkRequestV1 {
             sources: self.sources.as_ref().map(|all| all.iter().map(ToString::to_string).collect()),
             settings: self.settings.clone().map(|all| all.into_iter().map(setting).collect()),
             topics_regex: self.topics_regex.clone(),
+            excluded_topics_regex: self.excluded_topics_regex.clone(),
+            topic_configs: (self.topic_configs.iter().cloned())
+                .map(|(name, value)| LinkTopicConfig { name, value })
+                .collect(),
+            is_preview: self.is_preview,
             groups_regex: self.groups_regex.clone(),
             bytes_per_second: self
                 .bytes_per_second
@@ -138,7 +150,7 @@ pub fn alter_link(
     validate_only: bool,
     deadline: Deadline,
 ) -> Result<LinkOutcome, AdminError> {
-    let request = AlterLinkRequest { name: name.to_owned(), validate_only, ..change.request(deadline) };
+    let request = AlterLinkRequestV1 { name: name.to_owned(), validate_only, ..change.request(deadline) };
     let operation = match change {
         LinkChange::Promote { .. } | LinkChange::Resume { .. } => {
             format!("cannot {} the topics of link {name}", change.action())
@@ -153,6 +165,15 @@ pub fn alter_link(
                 operation: format!("the request to {} link {name} got no response", change.action()),
                 reason: format!("{error}. It may have been applied; check with 'chronik link list'"),
             });
+        }
+        // Version 0 cannot hold these options.
+        Err(AdminError::Client(ClientError::Protocol { source, .. }))
+            if matches!(*source, FrameError::Encode { .. })
+                && (request.excluded_topics_regex.is_some() || !request.topic_configs.is_empty()) =>
+        {
+            let reason =
+                "--exclude-topics and --topic-config require data format 9; finish the upgrade of all nodes";
+            return Err(AdminError::Rejected { operation, reason: reason.to_owned() });
         }
         response => response?,
     };

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chronik_metadata::{LINK_FORMAT, MetadataImage, SUPPORTED_FEATURES};
+use chronik_metadata::{LINK_FORMAT, LINK_OPTIONS_FORMAT, MetadataImage, SUPPORTED_FEATURES};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame;
 use chronik_protocol::messages::api_versions_response_v5::{
@@ -87,7 +87,8 @@ fn add_features(image: &MetadataImage, version: i16, response: &mut ApiVersionsR
         .map(|feature| (feature.name, feature.min_level, feature.max_level, image.feature_level(feature)));
     let fixed =
         FIXED_FEATURES.iter().map(|feature| (feature.name, feature.level, feature.level, feature.level));
-    let links = (LINK_FORMAT <= image.format_version()).then_some(("chronik.link.version", 1, 1, 1));
+    let link_level = 1 + i16::from(LINK_OPTIONS_FORMAT <= image.format_version());
+    let links = (LINK_FORMAT <= image.format_version()).then_some(("chronik.link.version", 1, 2, link_level));
     for (name, min_version, max_version, level) in adjustable.chain(fixed).chain(links) {
         if 0 < min_version || LEVEL_ZERO_FROM <= version {
             let name = name.to_owned();

@@ -3,16 +3,18 @@
 //! | Who | Does | Module |
 //! |---|---|---|
 //! | the leader of a mirror's partition | fetches its records as a consumer | `copy` |
-//! | the coordinator of a group | copies its offsets | `offsets` |
+//! | the coordinator of a group | copies its configs and offsets | `offsets` |
 //! | the controller | follows topics, partitions and configs; ends unfinished promotions; looks for late records | `topics`, `upkeep` |
 //! | the broker that receives a request | collects the state of all brokers; drives a promotion | `report`, `promotion` |
 //!
 //! All of it runs as futures on one thread, which a broker without links never wakes. The rules are in
 //! [`chronik_link`].
 
+mod configs;
 mod copy;
 mod deny;
 mod offsets;
+mod preflight;
 mod promotion;
 mod report;
 mod resume;
@@ -108,11 +110,18 @@ pub(crate) struct Session {
     pub(crate) link: Arc<LinkImage>,
     pub(crate) source: Source,
     topic_filter: Regex,
+    excluded_filter: Regex,
     group_filter: Regex,
     copier: Mutex<Copier>,
     /// Whether the link was altered or deleted, so that the session's tasks end.
     is_over: AtomicBool,
     offset_copy: offsets::State,
+}
+
+impl Session {
+    fn wants_groups(&self) -> bool {
+        !matches!(&*self.link.groups_regex, "" | "^$")
+    }
 }
 
 /// Compiles a filter that matches whole names.
@@ -258,6 +267,7 @@ impl Links {
         let connector = self.connector.get().ok_or(LinkError::Starting)?;
         Ok(Arc::new(Session {
             topic_filter: filter("--topics", &link.topics_regex)?,
+            excluded_filter: filter("--exclude-topics", &link.excluded_topics_regex)?,
             group_filter: filter("--groups", &link.groups_regex)?,
             source: Source::new(connector.open(&link.settings.values).map_err(LinkError::Settings)?, &link)?,
             copier: Mutex::default(),

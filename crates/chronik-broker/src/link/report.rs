@@ -262,6 +262,9 @@ impl Links {
             topics.push(described);
         }
         warnings.extend(ends.err().filter(|_| warnings.is_empty()).map(|cause| cause.to_string()));
+        if mirrors(&image, &link.name).any(|(mirror, _)| mirror.state() != MirrorState::Promoted) {
+            reports.warnings.extend(self.group_config_warnings(&link.name, None));
+        }
         let stored = link.topic_warnings.iter().chain(&link.access_warnings).cloned();
         DescribedLink {
             name: link.name.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_link::LinkError;
-pub(super) use chronik_link::{Address, SourcePartition, describe_error};
+pub(super) use chronik_link::{Address, SourcePartition};
 use chronik_metadata::LinkImage;
 use chronik_protocol::frame::{decode_response, encode_request};
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -58,6 +58,8 @@ pub(super) struct SourceTopic {
     /// Zero if the source has no topic ids.
     pub(super) id: TopicId,
     pub(super) is_internal: bool,
+    /// The lowest of its partitions, because one that is being reassigned has more.
+    pub(super) replica_count: usize,
     /// The leader and its epoch, by partition.
     pub(super) leaders: BTreeMap<i32, (i32, i32)>,
 }
@@ -266,6 +268,7 @@ fn view_of(response: MetadataResponse, origin: Address) -> View {
             error_code: topic.error_code,
             id: topic.topic_id,
             is_internal: topic.is_internal,
+            replica_count: topic.partitions.iter().map(|it| it.replica_nodes.len()).min().unwrap_or(0),
             leaders,
         };
         Some((topic.name?.into(), found))

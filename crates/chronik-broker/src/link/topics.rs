@@ -1,38 +1,24 @@
 //! Creates the mirrors of a source's topics, and follows their partitions and configs.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_controller::{NewTopic, Placer, TopicDefaults, is_internal_topic, plan_topic};
-use chronik_link::{LinkError, TopicProblem};
+use chronik_link::LinkError;
+use chronik_link::findings::{Finding, Findings};
 use chronik_metadata::{
-    Command, ConfigResource, LinkImage, MetadataImage, MirrorImage, MirrorState, SetConfig, SetLink,
-    SetMirror, TopicImage,
+    Command, LinkImage, MetadataImage, MirrorImage, MirrorState, SetLink, SetMirror, TopicImage,
 };
-use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use chronik_protocol::messages::describe_configs_response::DescribeConfigsResult;
-use chronik_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use chronik_types::ErrorCode;
 
 use super::copy::mismatch;
-use super::source::{SourceTopic, View, describe_error};
+use super::source::{SourceTopic, View};
 use super::{Changed, Links, Session, bounded};
 use crate::cluster::callback;
-use crate::config::{BrokerValues, ConfigSource, TopicConfigDef, TopicOverrides, effective, resource_type};
+use crate::config::TopicOverrides;
+use crate::config::mirrored::{Followed, TopicRules};
 
-/// The maximum number of topics in one `DescribeConfigs`.
-const DESCRIBED_TOPICS_MAX: usize = 500;
 /// A batch of commands is proposed once it has this many.
 const BATCH_COMMANDS: usize = 5_000;
-/// The configs that are also copied if the topic only inherits them. A different default here would delete or reject
-/// records.
-const INHERITED_CONFIGS: [&str; 6] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.message.bytes",
-    "message.timestamp.type",
-    "retention.bytes",
-    "retention.ms",
-];
 /// The topics of Kafka's brokers that they do not report as internal.
 const SYSTEM_TOPICS: [&str; 2] = ["__cluster_metadata", "__remote_log_metadata"];
 
@@ -49,29 +35,30 @@ pub(crate) struct TopicPlan {
     /// The commands of each topic.
     commands: Vec<Vec<Command>>,
     pub(crate) changed: Changed,
+    /// The source of the warnings in `changed`.
+    pub(crate) findings: Findings,
 }
 
-/// The configs to copy from a topic's description, and the names of those that cannot be copied.
-fn configs_to_copy(
-    described: &DescribeConfigsResult,
-    values: &BrokerValues,
-) -> (TopicOverrides, Vec<String>) {
-    let (mut copied, mut skipped, none) = (TopicOverrides::new(), Vec::new(), TopicOverrides::new());
-    for config in &described.configs {
-        let (name, is_own) = (config.name.as_str(), config.config_source == ConfigSource::DynamicTopic as i8);
-        if name.ends_with(".throttled.replicas") || !is_own && !INHERITED_CONFIGS.contains(&name) {
-            continue;
-        }
-        let is_tiering = name.starts_with("remote.") || name.starts_with("local.retention.");
-        let def = TopicConfigDef::find(name).filter(|_| !is_tiering);
-        match def.zip(config.value.as_ref()).and_then(|(def, value)| Some((def, def.normalize(value).ok()?)))
-        {
-            Some((def, value)) if !is_own && effective(def, &none, values).0 == value => {}
-            Some((_, value)) => drop(copied.insert(name.to_owned(), value)),
-            None => skipped.push(name.to_owned()),
-        }
+impl Session {
+    fn selects(&self, name: &str, topic: &SourceTopic) -> bool {
+        let is_system = topic.is_internal || is_internal_topic(name) || SYSTEM_TOPICS.contains(&name);
+        !is_system && self.topic_filter.is_match(name) && !self.excluded_filter.is_match(name)
     }
-    (copied, skipped)
+
+    /// The source's topics that are to be copied.
+    pub(crate) fn wanted_topics(&self, image: &MetadataImage, view: &View) -> Vec<String> {
+        let is_wanted = |(name, topic): &(&Arc<str>, &SourceTopic)| {
+            let own = image.mirror_named(name).filter(|mirror| mirror.link == self.link.name);
+            !topic.leaders.is_empty()
+                && match own {
+                    Some(mirror) if image.topic_by_id(mirror.topic_id.get()).is_some() => {
+                        mirror.state() != MirrorState::Promoted
+                    }
+                    Some(_) | None => self.selects(name, topic),
+                }
+        };
+        view.topics.iter().filter(is_wanted).map(|(name, _)| name.to_string()).collect()
+    }
 }
 
 impl Links {
@@ -83,93 +70,69 @@ impl Links {
         scope: Scope,
     ) -> Result<TopicPlan, LinkError> {
         let (image, link) = (self.image(), &session.link);
-        let is_wanted = |(name, topic): &(&Arc<str>, &SourceTopic)| {
-            let is_own = image
-                .mirror_named(name)
-                .map(|mirror| mirror.link == link.name && mirror.state().is_copying());
-            let is_system = topic.is_internal || is_internal_topic(name) || SYSTEM_TOPICS.contains(&&***name);
-            !topic.leaders.is_empty()
-                && (is_own == Some(true) || !is_system && session.topic_filter.is_match(name))
-        };
-        let wanted: Vec<_> = view.topics.iter().filter(is_wanted).collect();
-        let needs_configs = |name: &&Arc<str>| match image.mirror_named(name) {
-            Some(mirror) => {
-                scope == Scope::AllTopics && mirror.link == link.name && mirror.state().is_copying()
-            }
+        let wanted = session.wanted_topics(&image, view);
+        let needs_configs = |name: &&str| match image.mirror_named(name) {
+            Some(mirror) => scope == Scope::AllTopics && mirror.link == link.name,
             None => image.topic(name).is_none(),
         };
-        let names: Vec<_> = wanted.iter().map(|(name, _)| *name).filter(needs_configs).collect();
-        let (mut described, values) = (BTreeMap::new(), self.cluster.configs.values());
-        for chunk in names.chunks(DESCRIBED_TOPICS_MAX) {
-            let resource = |name: &&Arc<str>| DescribeConfigsResource {
-                resource_type: resource_type::TOPIC,
-                resource_name: name.to_string(),
-                configuration_keys: None,
-            };
-            let request = DescribeConfigsRequest {
-                resources: chunk.iter().map(resource).collect(),
-                ..Default::default()
-            };
-            let response: DescribeConfigsResponse =
-                session.source.call(&view.origin, (1, 4), &request).await?;
-            for result in response.results {
-                let configs = if result.error_code == 0 {
-                    Ok(configs_to_copy(&result, &values))
-                } else {
-                    Err(result.error_code)
-                };
-                described.insert(result.resource_name, configs);
-            }
-        }
+        let names: Vec<_> = wanted.iter().map(String::as_str).filter(needs_configs).collect();
+        let mut described = session.source.topic_configs(&view.origin, &names).await?;
         let (image, mut plan) = (self.image(), TopicPlan::default());
+        let rules =
+            TopicRules { configs: &self.cluster.configs, image: &image, link_configs: &link.topic_configs };
         let mut placer = Placer::new(&image);
-        for (name, source) in wanted {
-            let mut warn = |text: String| plan.changed.warnings.push(format!("Topic '{name}' {text}"));
-            let configs = match described.remove(&**name) {
-                Some(Err(code)) => {
-                    warn(format!("has configs that cannot be read: {}", describe_error(code)));
-                    None
-                }
-                Some(Ok((configs, skipped))) => {
-                    if !skipped.is_empty() {
-                        warn(format!("has configs that are not copied: {}", skipped.join(", ")));
-                    }
-                    Some(configs)
-                }
-                None => None,
-            };
+        let unreadable = |code| Finding::UnreadableConfigs(LinkError::Code(code));
+        for (name, source) in &view.topics {
+            if wanted.binary_search_by(|it| (**it).cmp(name)).is_err() {
+                plan.findings
+                    .topic(name, Finding::of_omitted(name).filter(|_| image.mirror_named(name).is_none()));
+                continue;
+            }
+            let (configs, mut found) = (described.remove(&**name), Vec::new());
             let planned = match (image.mirror_named(name), image.topic(name)) {
-                (Some(mirror), topic) if mirror.link == link.name => {
-                    match topic.filter(|it| it.id == mirror.topic_id.get()) {
-                        Some(topic)
-                            if mirror.state().is_copying() && mismatch(session, view, mirror).is_none() =>
-                        {
-                            follow(&mut placer, (mirror, topic), source, configs)
-                        }
-                        None if mirror.state() != MirrorState::Promoted => Err(TopicProblem::Deleted),
-                        Some(_) | None => continue,
+                (Some(mirror), _) if mirror.link == link.name && mirror.state() == MirrorState::Promoted => {
+                    continue;
+                }
+                (Some(mirror), Some(topic))
+                    if mirror.link == link.name && topic.id == mirror.topic_id.get() =>
+                {
+                    let configs = configs.and_then(|it| it.map_err(|code| found.push(unreadable(code))).ok());
+                    let followed = configs.map(|it| rules.follow(name, &it, &mirror.copied_configs));
+                    let replica_count =
+                        topic.partitions().map(|(_, it)| it.target().len()).min().unwrap_or(0);
+                    found.extend(differences(source, replica_count, followed.as_ref()));
+                    found.extend(session.excluded_filter.is_match(name).then_some(Finding::StillMirrored));
+                    if mirror.state().is_copying() && mismatch(session, view, mirror).is_none() {
+                        follow(&mut placer, (mirror, topic), source, followed)
+                    } else {
+                        Ok(Vec::new())
                     }
                 }
-                (Some(_), _) | (None, Some(_)) => Err(TopicProblem::Exists),
+                (Some(mirror), _) if mirror.link == link.name => Err(Finding::Deleted),
+                (Some(_), _) | (None, Some(_)) => Err(Finding::Exists),
                 (None, None) => {
-                    let Some(configs) = configs else {
-                        plan.changed.uncopied =
-                            Some(format!("Topic '{name}' has configs that cannot be read"));
-                        continue;
-                    };
-                    let planned = self.plan_mirror(&image, &mut placer, link, (name, source), configs);
-                    if let Err(cause) = &planned {
-                        plan.changed.uncopied = Some(format!("Topic '{name}' {cause}"));
+                    let configs = configs.unwrap_or(Err(ErrorCode::UnknownTopicOrPartition.code()));
+                    let planned = configs.map_err(unreadable).and_then(|configs| {
+                        let followed = rules.follow(name, &configs, &TopicOverrides::new());
+                        let replica_count =
+                            placer.clamp_factor(self.cluster.config.default_replication_factor.into());
+                        found.extend(differences(source, replica_count, Some(&followed)));
+                        self.plan_mirror(&image, &mut placer, link, (name, source), followed.copied)
+                    });
+                    match &planned {
+                        Ok(_) => plan.changed.topics.push(name.to_string()),
+                        Err(cause) => plan.changed.uncopied = Some(format!("Topic '{name}': {cause}")),
                     }
-                    planned.inspect(|_| plan.changed.topics.push(name.to_string()))
+                    planned
                 }
             };
             match planned {
                 Ok(commands) => plan.commands.extend(Some(commands).filter(|commands| !commands.is_empty())),
-                Err(cause) => plan.changed.warnings.push(format!("Topic '{name}' {cause}")),
+                Err(cause) => found.push(cause),
             }
+            plan.findings.topic(name, found);
         }
-        plan.changed.warnings = bounded(plan.changed.warnings);
+        plan.changed.warnings = bounded(plan.findings.warnings());
         Ok(plan)
     }
 
@@ -181,7 +144,7 @@ impl Links {
         link: &LinkImage,
         (name, source): (&str, &SourceTopic),
         configs: TopicOverrides,
-    ) -> Result<Vec<Command>, TopicProblem> {
+    ) -> Result<Vec<Command>, Finding> {
         let wanted = NewTopic {
             name: name.to_owned(),
             partition_count: i32::try_from(source.leaders.len()).unwrap_or(i32::MAX),
@@ -198,7 +161,7 @@ impl Links {
         // Never the source's id: after a failback, that of a deleted topic whose objects and logs may remain (META-5).
         let new_id = || self.cluster.random.uuid();
         let mut planned = plan_topic(image, placer, &wanted, &defaults, new_id)
-            .map_err(|error| TopicProblem::Creation(error.message))?;
+            .map_err(|error| Finding::Creation(error.message))?;
         let mirror = MirrorImage {
             topic: name.to_owned(),
             link: link.name.clone(),
@@ -219,7 +182,7 @@ impl Links {
         }
         let mut attempts_left = 3;
         let changed = loop {
-            let TopicPlan { commands, changed } = self.plan_topics(session, &view, scope).await?;
+            let TopicPlan { commands, changed, .. } = self.plan_topics(session, &view, scope).await?;
             match self.propose_topics(commands).await {
                 Ok(()) => break changed,
                 // Another broker may have made the same changes.
@@ -271,17 +234,24 @@ impl Links {
     }
 }
 
+/// How a mirror with `here` replicas and these configs differs from its source.
+fn differences(source: &SourceTopic, here: usize, configs: Option<&Followed>) -> Vec<Finding> {
+    let there = source.replica_count;
+    let configs =
+        configs.into_iter().flat_map(|it| &it.differences).map(|it| Finding::Config(it.to_string()));
+    configs.chain((here < there).then_some(Finding::FewerReplicas { here, there })).collect()
+}
+
 /// The commands that give a mirror the source's new partitions, and its changes of configs.
 fn follow(
     placer: &mut Placer,
     (mirror, topic): (&MirrorImage, &TopicImage),
     source: &SourceTopic,
-    configs: Option<TopicOverrides>,
-) -> Result<Vec<Command>, TopicProblem> {
+    configs: Option<Followed>,
+) -> Result<Vec<Command>, Finding> {
     let (mut commands, first) = (Vec::new(), topic.next_partition().get());
     if let Ok(count @ 1..) = i32::try_from(source.leaders.len()).map(|count| count - first) {
-        let replicas =
-            placer.place_additional(topic, count).map_err(|it| TopicProblem::Growth(it.message))?;
+        let replicas = placer.place_additional(topic, count).map_err(|it| Finding::Growth(it.message))?;
         commands = placer.assignment_commands(
             topic.id,
             first,
@@ -289,17 +259,10 @@ fn follow(
             topic.partitions().next().and_then(|it| it.1.wanted),
         );
     }
-    let (resource, before) = (ConfigResource::Topic(Arc::clone(&topic.name)), &mirror.copied_configs);
-    let copied_configs = configs.unwrap_or_else(|| before.clone());
-    let removed = before.keys().filter(|name| !copied_configs.contains_key(*name));
-    let set =
-        copied_configs.iter().filter(|(name, value)| before.get(*name) != Some(value)).map(|(name, _)| name);
-    commands.extend(
-        removed
-            .chain(set)
-            .map(|name| SetConfig::new(&resource, name, copied_configs.get(name).cloned()).into()),
-    );
-    if !commands.is_empty() {
+    let (changes, copied_configs) =
+        configs.map_or_else(|| (Vec::new(), mirror.copied_configs.clone()), |it| (it.commands, it.copied));
+    commands.extend(changes.into_iter().map(Command::from));
+    if !commands.is_empty() || copied_configs != mirror.copied_configs {
         // This also rejects the batch if the mirror was promoted meanwhile.
         commands.push(
             SetMirror { mirror: MirrorImage { copied_configs, ..mirror.clone() }, removes: false }.into(),

@@ -21,11 +21,12 @@ pub(crate) enum Command {
     #[command(
         mut_arg("source", |source| source.required(true)),
         after_help = "-b and --command-config address Chronik. The copies are read-only mirrors until they are \
-         promoted. The source is only read.\n\nExamples:\n  chronik link create old --source kafka-1:9092 --dry-run\n  \
+         promoted. The source is only read. A dry run exits with code 1 if something cannot be \
+         copied.\n\nExamples:\n  chronik link create old --source kafka-1:9092 --dry-run\n  \
          chronik link create old --source kafka-1:9093 --source-config source.properties --with acls,quotas --yes"
     )]
     Create(Definition),
-    /// Change a link's addresses, credentials, filters or rate.
+    /// Change a link's addresses, credentials, filters, topic configs or rate.
     #[command(
         after_help = "Options that are not given stay as they are.\n\nExamples:\n  chronik link alter old \
          --source-config rotated.properties --yes\n  chronik link alter old --rate 0 --yes"
@@ -115,14 +116,19 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
     let (name, change, confirmation) = match command {
         Command::List => return link_status::list(session),
         Command::Status(arguments) => return link_status::run(session, &arguments),
-        Command::Create(it) => (it.name, LinkChange::Create(it.options.load()?), it.confirmation),
+        Command::Create(it) => {
+            (it.name, LinkChange::Create(it.options.load(it.confirmation)?), it.confirmation)
+        }
         Command::Alter(it) if it.options.is_empty() => {
             return Err(CliError::Usage(
-                "nothing to change; use --source, --source-config, --topics, --groups, --with or --rate"
+                "nothing to change; use --source, --source-config, --topics, --exclude-topics, --topic-config, \
+                 --groups, --with or --rate"
                     .to_owned(),
             ));
         }
-        Command::Alter(it) => (it.name, LinkChange::Alter(it.options.load()?), it.confirmation),
+        Command::Alter(it) => {
+            (it.name, LinkChange::Alter(it.options.load(it.confirmation)?), it.confirmation)
+        }
         Command::Promote(it) => {
             let promotion = match (it.failover, it.deny_writes) {
                 (true, _) => Promotion::Failover,

@@ -10,9 +10,10 @@ use chronik_client::{
 };
 use clap::{Args, ValueEnum};
 
+use crate::confirm::Confirmation;
 use crate::error::CliError;
 use crate::output::note;
-use crate::settings::parse_size;
+use crate::settings::{self, Change, parse_size};
 use crate::text_file;
 
 /// What a link copies, from where, and how fast.
@@ -28,7 +29,14 @@ pub(crate) struct Options {
     /// Mirror the topics whose whole names match. A new link mirrors all but the internal topics.
     #[arg(long, value_parser = regex, value_name = "REGEX")]
     topics: Option<String>,
-    /// Copy the offsets of the groups whose whole ids match. A new link copies those of all groups.
+    /// Leave out the topics whose whole names match. An empty value excludes none.
+    #[arg(long, value_parser = regex, value_name = "REGEX")]
+    exclude_topics: Option<String>,
+    /// Set a config on all mirrors instead of the source's, such as local.retention.ms=1h. An empty value removes it.
+    /// Can be repeated.
+    #[arg(long, value_parser = settings::parse, value_name = "NAME=VALUE")]
+    topic_config: Vec<Change>,
+    /// Copy the offsets and configs of the groups whose whole ids match. A new link copies those of all groups.
     #[arg(long, value_parser = regex, value_name = "REGEX")]
     groups: Option<String>,
     /// Also copy these, once.
@@ -49,16 +57,21 @@ impl Options {
     pub(super) const fn is_empty(&self) -> bool {
         matches!(self, Self { source: None, source_config: None, topics: None, groups: None, rate: None, .. })
             && self.with.is_empty()
+            && self.exclude_topics.is_none()
+            && self.topic_config.is_empty()
     }
 
     /// Parses the addresses and reads the files.
-    pub(super) fn load(self) -> Result<LinkOptions, CliError> {
+    pub(super) fn load(self, confirmation: Confirmation) -> Result<LinkOptions, CliError> {
         let sources = self.source.map(|text| parse_addresses(&text, DEFAULT_PORT)).transpose();
         let settings = self.source_config.map(|file| read_settings(&file, &|name| std::env::var(name).ok()));
         Ok(LinkOptions {
             sources: sources.map_err(|error| CliError::Usage(format!("--source: {error}")))?,
             settings: settings.transpose()?,
             topics_regex: self.topics,
+            excluded_topics_regex: self.exclude_topics,
+            topic_configs: self.topic_config,
+            is_preview: !confirmation.dry_run,
             groups_regex: self.groups,
             bytes_per_second: self.rate,
             copies_acls: self.with.contains(&Extra::Acls),
@@ -88,7 +101,8 @@ fn parse_settings(text: &str, variable: VariableLookup<'_>) -> Result<Parsed, St
         .map_err(|(line, _)| format!("line {line} has an invalid \\u escape; write a backslash as \\\\"))?;
     // An application's other properties may have placeholders that cannot be resolved here.
     properties.retain(|name, value| {
-        let is_security = ["security.", "sasl.", "ssl."].iter().any(|prefix| name.starts_with(prefix));
+        let is_security =
+            ["security.", "sasl.", "ssl.", "https."].iter().any(|prefix| name.starts_with(prefix));
         is_security || is_provider_setting(name) || !value.contains("${")
     });
     resolve_placeholders(&mut properties, variable, &mut |path| std::fs::read(path))

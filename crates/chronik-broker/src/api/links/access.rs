@@ -6,7 +6,7 @@ use chronik_metadata::{AddAcl, Command, MetadataImage, SetClientQuota};
 use chronik_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::{
-    AlterLinkRequest, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    AlterLinkRequestV1, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 use chronik_types::ErrorCode;
@@ -25,7 +25,7 @@ pub(super) async fn copy(
     broker: &Broker,
     source: &Source,
     view: &View,
-    request: &AlterLinkRequest,
+    request: &AlterLinkRequestV1,
 ) -> Result<(Vec<Command>, Vec<String>), String> {
     let (image, mut commands, mut warnings) = (broker.cluster.metadata.image(), Vec::new(), Vec::new());
     if request.copies_acls {

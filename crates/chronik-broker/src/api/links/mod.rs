@@ -12,7 +12,7 @@ use std::task::Poll;
 use chronik_link::LinkError;
 use chronik_metadata::{LINK_FORMAT, MirrorState, RemoveLink};
 use chronik_protocol::messages::{
-    AlterLinkRequest, AlterLinkResponse, DescribeLinksRequest, DescribeLinksResponse,
+    AlterLinkRequestV1, AlterLinkResponseV1, DescribeLinksRequest, DescribeLinksResponse,
 };
 use chronik_types::{ErrorCode, MonotonicMs};
 use futures_util::FutureExt as _;
@@ -102,23 +102,23 @@ impl Action {
 pub(super) struct AlterLink;
 
 impl Api for AlterLink {
-    type Request = AlterLinkRequest;
-    type Response = AlterLinkResponse;
+    type Request = AlterLinkRequestV1;
+    type Response = AlterLinkResponseV1;
 
-    const VERSIONS: (i16, i16) = (0, 0);
+    const VERSIONS: (i16, i16) = (0, 1);
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: Resource::Cluster });
 
-    fn rejected(_request: AlterLinkRequest, error: ErrorCode, text: &str) -> Option<AlterLinkResponse> {
-        Some(AlterLinkResponse {
+    fn rejected(_request: AlterLinkRequestV1, error: ErrorCode, text: &str) -> Option<AlterLinkResponseV1> {
+        Some(AlterLinkResponseV1 {
             error_code: error.code(),
             error_message: Some(text.to_owned()),
             ..Default::default()
         })
     }
 
-    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterLinkRequest) {
-        let refusal = |error: ErrorCode, text| AlterLinkResponse {
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterLinkRequestV1) {
+        let refusal = |error: ErrorCode, text| AlterLinkResponseV1 {
             error_code: error.code(),
             error_message: Some(text),
             ..Default::default()
@@ -147,7 +147,7 @@ impl Api for AlterLink {
                     if !request.validate_only {
                         tracing::info!(target: "audit::topics", "{past} link '{name}' ({} topics) for {requester}", topics.len());
                     }
-                    AlterLinkResponse { topics, warnings, ..Default::default() }
+                    AlterLinkResponseV1 { topics, warnings, ..Default::default() }
                 }
                 Err(cause) => refusal(cause.error_code(), format!("Cannot {verb} link '{name}': {cause}.")),
             });
@@ -158,7 +158,7 @@ impl Api for AlterLink {
 async fn alter(
     broker: &Broker,
     action: Action,
-    request: &AlterLinkRequest,
+    request: &AlterLinkRequestV1,
     caller: &Caller,
 ) -> Result<Changed, LinkError> {
     let links = &broker.links;
@@ -195,7 +195,7 @@ async fn alter(
     }
 }
 
-async fn delete(links: &Links, request: &AlterLinkRequest) -> Result<Changed, LinkError> {
+async fn delete(links: &Links, request: &AlterLinkRequestV1) -> Result<Changed, LinkError> {
     let (name, mut changed) = (&request.name, Changed::default());
     links
         .change(|image| {

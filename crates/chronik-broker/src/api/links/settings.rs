@@ -1,14 +1,19 @@
 //! Creates a link or changes its settings, after reaching the source with them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_link::LinkError;
-use chronik_metadata::{Command, LinkImage, LinkSettings, MetadataImage, SetLink};
-use chronik_protocol::messages::AlterLinkRequest;
+use chronik_link::findings::{Finding, Findings};
+use chronik_metadata::{Command, LINK_OPTIONS_FORMAT, LinkImage, LinkSettings, MetadataImage, SetLink};
+use chronik_protocol::messages::AlterLinkRequestV1;
+use futures_util::future::join;
 
 use super::access;
 use crate::broker::Broker;
-use crate::link::{Changed, Scope, bounded};
+use crate::config::BrokerValues;
+use crate::config::mirrored::check_link_configs;
+use crate::link::{Changed, Scope, Session, View, bounded};
 
 /// The maximum number of links. Each has connections to every broker of its source.
 const LINKS_MAX: usize = 32;
@@ -35,7 +40,8 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
 /// The link with the requested changes.
 fn requested_link(
     image: &MetadataImage,
-    request: &AlterLinkRequest,
+    values: &BrokerValues,
+    request: &AlterLinkRequestV1,
     is_new: bool,
 ) -> Result<LinkImage, String> {
     let mut link = match image.link(&request.name) {
@@ -58,10 +64,26 @@ fn requested_link(
         link.settings =
             LinkSettings { values: settings.iter().map(|it| (it.name.clone(), it.value.to_vec())).collect() };
     }
+    link.excluded_topics_regex = request.excluded_topics_regex.clone().unwrap_or(link.excluded_topics_regex);
+    if !request.topic_configs.is_empty() {
+        let changes = request.topic_configs.iter().map(|it| (it.name.clone(), it.value.clone()));
+        let all: BTreeMap<_, _> =
+            link.topic_configs.into_iter().map(|(name, it)| (name, Some(it))).chain(changes).collect();
+        let set: Vec<_> = all.into_iter().filter(|(_, value)| value.is_some()).collect();
+        link.topic_configs = check_link_configs(&set, image, values)
+            .map_err(|error| format!("--topic-config is refused: {}", error.message))?;
+    }
+    if link.has_newer_options() && image.format_version() < LINK_OPTIONS_FORMAT {
+        return Err(format!(
+            "OAUTHBEARER, --exclude-topics and --topic-config require data format {LINK_OPTIONS_FORMAT}; finish the \
+             upgrade of all nodes"
+        ));
+    }
     let texts = link
         .sources
         .iter()
-        .chain([&link.topics_regex, &link.groups_regex])
+        .chain([&link.topics_regex, &link.excluded_topics_regex, &link.groups_regex])
+        .chain(link.topic_configs.values())
         .chain(link.settings.values.keys());
     let size_bytes = texts.map(String::len).chain(link.settings.values.values().map(Vec::len)).sum::<usize>();
     if SETTINGS_BYTES_MAX < size_bytes {
@@ -72,13 +94,28 @@ fn requested_link(
     Ok(link)
 }
 
+/// Adds what the link cannot read at the source.
+async fn check_source(
+    broker: &Broker,
+    (session, view): (&Session, &View),
+    is_new: bool,
+    findings: &mut Findings,
+) {
+    let topics = session.wanted_topics(&broker.cluster.metadata.image(), view);
+    if is_new && topics.is_empty() {
+        findings.source(&Finding::NoTopics);
+    }
+    broker.links.preflight((session, view), &topics, true, findings).await;
+}
+
 pub(super) async fn set(
     broker: &Broker,
-    request: &AlterLinkRequest,
+    request: &AlterLinkRequestV1,
     is_new: bool,
 ) -> Result<Changed, LinkError> {
     let (links, image) = (&broker.links, broker.cluster.metadata.image());
-    let mut link = requested_link(&image, request, is_new).map_err(LinkError::Settings)?;
+    let mut link = requested_link(&image, &broker.cluster.configs.values(), request, is_new)
+        .map_err(LinkError::Settings)?;
     let trial = links.open(Arc::new(link.clone()))?;
     let view = links.within(SOURCE_WAIT_MS, trial.source.view(None)).await?;
     if image.cluster_id() == Some(&view.cluster_id) {
@@ -101,7 +138,13 @@ pub(super) async fn set(
         link.access_warnings = bounded(warnings);
     }
     let mut changed = if request.validate_only {
-        links.plan_topics(&*links.open(Arc::new(link.clone()))?, &view, Scope::AllTopics).await?.changed
+        let session = links.open(Arc::new(link.clone()))?;
+        let mut plan = links.plan_topics(&session, &view, Scope::AllTopics).await?;
+        check_source(broker, (&session, &view), is_new, &mut plan.findings).await;
+        if !request.is_preview {
+            plan.findings.check()?;
+        }
+        Changed { warnings: bounded(plan.findings.warnings()), ..plan.changed }
     } else {
         let random = || {
             u64::from(broker.cluster.random.next_u32()) << 32 | u64::from(broker.cluster.random.next_u32())
@@ -113,16 +156,16 @@ pub(super) async fn set(
         commands.push(SetLink { link: link.clone(), expected_revision, producer_id_floor }.into());
         broker.cluster.propose(commands).await?;
         // The controller repeats this if it fails.
-        let refreshed = links
-            .within(SOURCE_WAIT_MS, links.refresh_topics(&*links.session(&link.name)?, Scope::AllTopics))
-            .await;
-        refreshed.unwrap_or_else(|cause| Changed { warnings: vec![cause.to_string()], ..Changed::default() })
-    };
-    if is_new && changed.topics.is_empty() && changed.warnings.is_empty() {
+        let (session, mut findings) = (links.session(&link.name)?, Findings::default());
+        let refresh =
+            links.within(SOURCE_WAIT_MS, Box::pin(links.refresh_topics(&session, Scope::AllTopics)));
+        let (refreshed, ()) =
+            join(refresh, check_source(broker, (&trial, &view), is_new, &mut findings)).await;
+        let mut changed = refreshed
+            .unwrap_or_else(|cause| Changed { warnings: vec![cause.to_string()], ..Changed::default() });
+        changed.warnings.extend(bounded(findings.warnings()));
         changed
-            .warnings
-            .push("No topic of the source matches --topics, or the link's user may describe none".to_owned());
-    }
+    };
     changed.warnings.extend(link.access_warnings);
     Ok(changed)
 }

@@ -2,6 +2,7 @@
 //!
 //! A copied offset is capped at the mirror's high watermark.
 
+mod group_configs;
 mod read;
 mod store;
 
@@ -45,6 +46,8 @@ pub(super) struct State {
     failures: Mutex<Vec<OffsetFailure>>,
     /// The groups that had offsets in mirrors when the source last showed them.
     readers: Mutex<BTreeSet<String>>,
+    /// The groups whose configs the source has denied.
+    denied_configs: Mutex<BTreeSet<String>>,
     /// The start offsets that were last set, by share group, topic and partition.
     share_offsets: Mutex<BTreeMap<(String, SourcePartition), i64>>,
 }
@@ -70,6 +73,8 @@ pub(super) struct Copied {
     has_seen_groups: bool,
     /// The groups with offsets in mirrors.
     readers: BTreeSet<String>,
+    /// The groups whose configs follow the source's.
+    configured: BTreeSet<String>,
 }
 
 impl Copied {
@@ -78,6 +83,7 @@ impl Copied {
         self.notes.extend(other.notes);
         self.has_seen_groups |= other.has_seen_groups;
         self.readers.extend(other.readers);
+        self.configured.extend(other.configured);
     }
 }
 
@@ -120,6 +126,7 @@ impl Links {
                         }
                     }
                     if copied.failures.is_empty() {
+                        self.forget_other_groups(session, &copied).await;
                         denials = find_denials(session, &view.origin, &copied).await;
                     }
                 }
@@ -172,6 +179,7 @@ impl Links {
             }
         }
         let (mut reports, mut moving) = (None, BTreeSet::new());
+        let types = listed.groups.iter().map(|it| (&*it.group_id, &*it.group_type)).collect();
         let chunks = group_ids
             .chunks(GROUPS_MAX)
             .map(|ids| (ids, false))
@@ -185,6 +193,9 @@ impl Links {
             let is_moving =
                 |group: &&Group| group.offsets.iter().any(|it| promoted.binary_search(&it.name).is_ok());
             moving.extend(groups.iter().filter(is_moving).map(|group| group.id.clone()));
+            copied.merge(
+                self.copy_group_configs((session, address), (&groups, &types), !promoted.is_empty()).await,
+            );
             if reports.is_none() {
                 reports = Some(self.reports(session, None).await);
             }
@@ -275,13 +286,18 @@ impl Links {
     }
 }
 
+/// Whether the link lacks the permission to describe groups in general.
+pub(super) async fn are_groups_denied(session: &Session, address: &Address) -> Result<bool, LinkError> {
+    let groups = committed_offsets(session, address, &[PROBE_GROUP.to_owned()], false).await?;
+    Ok(groups.iter().any(|group| group.error_code == ErrorCode::GroupAuthorizationFailed.code()))
+}
+
 /// Finds out whether groups are missing from a copy because the link may not describe them. The source omits such groups
 /// from its list without an error. Any of its brokers reports a denial, even if it is not the coordinator.
 async fn find_denials(session: &Session, address: &Address, copied: &Copied) -> Vec<OffsetFailure> {
     let (readers, code) = (&session.offset_copy.readers, ErrorCode::GroupAuthorizationFailed.code());
     let mut ids: Vec<_> = readers.lock().difference(&copied.readers).take(GROUPS_MAX).cloned().collect();
-    let wants_groups = !matches!(&*session.link.groups_regex, "" | "^$");
-    ids.extend((wants_groups && !copied.has_seen_groups).then(|| PROBE_GROUP.to_owned()));
+    ids.extend((session.wants_groups() && !copied.has_seen_groups).then(|| PROBE_GROUP.to_owned()));
     let probed =
         if ids.is_empty() { Ok(Vec::new()) } else { committed_offsets(session, address, &ids, false).await };
     let groups = match probed {

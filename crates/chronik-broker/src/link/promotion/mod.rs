@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_link::LinkError;
+use chronik_link::findings::{Findings, may_concern};
 use chronik_link::promotion::{self, Step};
 use chronik_metadata::{COMMANDS_PER_BATCH_MAX, MetadataImage, MirrorState};
 use chronik_types::MonotonicMs;
@@ -139,15 +140,20 @@ impl Links {
                 )
             });
             warnings.splice(..0, not_promoted);
-            // They name the topics that are not mirrored, and so not promoted.
-            warnings.extend(image.link(link).into_iter().flat_map(|it| it.topic_warnings.clone()));
         }
+        // These lists have their own limits, so that the warnings about partitions do not displace them.
+        warnings = bounded(warnings);
+        if !request.validate_only || request.is_failover {
+            let stored = self.image().link(link).map(|it| it.topic_warnings.clone());
+            warnings.extend(driver.relevant(stored.unwrap_or_default()));
+        }
+        warnings.extend(self.group_config_warnings(link, Some(&named)));
         if !request.validate_only
             && self.within(WRITABLE_WAIT_MS, self.await_writable(session, &named)).await.is_err()
         {
             warnings.insert(0, "Some partitions do not accept records yet; see `chronik status`".to_owned());
         }
-        Ok(Changed { topics: named, warnings: bounded(warnings), uncopied: None })
+        Ok(Changed { topics: named, warnings, uncopied: None })
     }
 
     /// Waits until all leaders accept records.
@@ -207,10 +213,27 @@ impl Driver<'_> {
         let (view, poll) = self.poll().await?;
         if self.request.denies_writes {
             self.denied_topics(&view).await?;
+            self.links.within(SOURCE_WAIT_MS, self.session.source.check_may_deny(&view.origin)).await?;
         }
+        let topic_warnings = self.guarded("the check of the topics", Box::pin(self.check_topics())).await??;
         let copied = self.copy_offsets().await?;
         let waits = poll.blockers().map(|cause| format!("The promotion would wait, because {cause}"));
-        Ok(waits.chain(copied.warnings).collect())
+        Ok(topic_warnings.into_iter().chain(waits).chain(copied.warnings).collect())
+    }
+
+    /// Fails if a topic cannot be copied. Returns the current warnings about the topics.
+    async fn check_topics(&self) -> Result<Vec<String>, LinkError> {
+        let (view, mut findings) = (self.session.source.view(None).await?, Findings::default());
+        let changed = self.links.plan_topics(self.session, &view, Scope::AllTopics).await?.changed;
+        self.request.check_complete(&changed)?;
+        self.links.preflight((self.session, &view), &self.topics, false, &mut findings).await;
+        findings.check().map(|()| self.relevant(changed.warnings))
+    }
+
+    /// Omits the warnings about topics that the request does not name.
+    fn relevant(&self, mut warnings: Vec<String>) -> Vec<String> {
+        warnings.retain(|it| self.request.topics.is_empty() || may_concern(it, &self.topics));
+        warnings
     }
 
     /// Takes one step. Returns the warnings if it was the last.
