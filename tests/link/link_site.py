@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -21,6 +21,7 @@ from schema_codec import Message, Schemas, error_codes
 TIMEOUT_S = 120.0
 SET, DELETE = 0, 1
 TRANSACTION_KEY = 1
+GROUP_RESOURCE = 32
 NOT_ENOUGH_REPLICAS, TOPIC_AUTHORIZATION_FAILED, POLICY_VIOLATION = 19, 29, 44
 # NOT_LEADER_OR_FOLLOWER, and the errors of a node that does not know the partition or its leader yet.
 LEADER_ERRORS = {3, 5, 6}
@@ -231,21 +232,27 @@ class Site:
         expect("errors of CreatePartitions", self.try_grow(topic, count), set())
         self.offset(topic, count - 1)
 
-    def configs(self, topic: str) -> dict[str, str | None]:
+    def configs(self, name: str, kind: int = TOPIC_RESOURCE) -> dict[str, str | None]:
         """Return the effective configs of a topic."""
         self.catch_up(self._default_address())
-        resource = {"ResourceType": TOPIC_RESOURCE, "ResourceName": topic, "ConfigurationKeys": None}
+        resource = {"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}
         (result,) = until_successful(lambda: self.demand("DescribeConfigs", 4, {"Resources": [resource]}))["Results"]
         return {config["Name"]: config["Value"] for config in result["Configs"]}
 
-    def configure(self, topic: str, values: dict[str, str | None]) -> None:
+    def configure(self, name: str, values: Mapping[str, str | None], kind: int = TOPIC_RESOURCE) -> None:
         """Set configs of a topic. A value of `None` removes one."""
         configs = [
             {"Name": key, "ConfigOperation": DELETE if value is None else SET, "Value": value}
             for key, value in values.items()
         ]
-        resource = {"ResourceType": TOPIC_RESOURCE, "ResourceName": topic, "Configs": configs}
+        resource = {"ResourceType": kind, "ResourceName": name, "Configs": configs}
         self.demand("IncrementalAlterConfigs", 1, {"Resources": [resource]})
+
+    def group_configs(self, group: str) -> dict[str, str | None]:
+        return self.configs(group, GROUP_RESOURCE)
+
+    def configure_group(self, group: str, values: Mapping[str, str | None]) -> None:
+        self.configure(group, values, GROUP_RESOURCE)
 
     # --- records
 
@@ -296,7 +303,7 @@ class Site:
         wanted = {"Name": topic, "Partitions": [{"PartitionIndex": partition, "Timestamp": which}]}
         request = {"ReplicaId": -1, "IsolationLevel": int(is_committed), "Topics": [wanted]}
         response = until_successful(
-            lambda: self.demand("ListOffsets", 7, request, self.leader_address(topic, partition))
+            lambda: self.demand("ListOffsets", 8, request, self.leader_address(topic, partition))
         )
         return response["Topics"][0]["Partitions"][0]["Offset"]
 

@@ -13,6 +13,7 @@ from link_site import Site
 from link_tool import Link
 
 import prerequisites
+from checks import expect
 from schema_codec import Schemas
 
 pytestmark = [
@@ -49,6 +50,22 @@ def test_everything_follows_from_kafka(link: Link, new_link: NewLink, release: s
     link_scenarios.group_offsets_follow(named("groups"), "clicks", "consumer" if release == "4.4" else "classic")
     if release == "4.4":
         link_scenarios.share_start_offsets_follow(named("shares"), "jobs")
+
+
+def test_dry_run_passes_and_configs_of_kafka_carry_over_without_warnings(link: Link, release: str) -> None:
+    kafka, chronik = link.source, link.destination
+    kafka.fill("tasks")
+    kafka.commit("auditors", "tasks", [2])
+    if release == "4.4":
+        kafka.configure_group("cleaners", {"share.isolation.level": "read_committed"})
+        kafka.set_start_offsets("cleaners", "tasks", [3])
+    plan = link.json("create", "--source", kafka.link_address, "--topics", "tasks", "--dry-run")
+    link.create("--topics", "tasks")
+    expect("warnings", plan["warnings"] + link.sync()["warnings"], [])
+    here, there = chronik.configs("tasks"), kafka.configs("tasks")
+    expect("configs that differ", [name for name in here.keys() & there if here[name] != there[name]], [])
+    if release == "4.4":
+        expect("isolation", chronik.group_configs("cleaners")["share.isolation.level"], "read_committed")
 
 
 def test_gaps_and_unlimited_retention_of_kafka_hold_here(new_link: NewLink, source: Site, new_site: NewSite) -> None:

@@ -7,17 +7,15 @@ from __future__ import annotations
 
 import re
 import shlex
-import textwrap
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from cli_tool import printed
 from link_kafka import mirror_maker, single_kafka
 from link_load import PARTITIONS, GroupReader, read_committed
+from link_runbook import Runbook, with_bucket
 from link_site import Site, Transaction, await_value, expect_same_records, keyed_batch, until_successful
 from link_tool import Link
-from pages import BLOCK, ROOT, Block, Rule, is_as_shown
 
 import kafka_tools
 import wire
@@ -32,7 +30,6 @@ pytestmark = [
     pytest.mark.chronik_only,
 ]
 
-PAGE = ROOT / "docs/migration.md"
 TOPIC, GROUP = "orders", "billing"
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -40,39 +37,15 @@ AUTHORIZER = {
 }
 
 
-class Runbook:
-    """The page's blocks from the start of the migration on. They must be used in order."""
-
-    def __init__(self, link: Link, kafka_libs: Path) -> None:
-        self.tool = link.tool
-        self.get_offsets = shlex.join(kafka_tools.command(kafka_libs, kafka_tools.GET_OFFSETS))
-        text = PAGE.read_text().partition("## Copy without a link")[0]
-        text = text.replace("kafka:9092", link.source.bootstrap).replace("chronik:9092", link.destination.bootstrap)
-        self.remaining = [Block(PAGE.name, it[1], textwrap.dedent(it[2]), None, Rule()) for it in BLOCK.finditer(text)]
-
-    def take(self, key: str) -> Block:
-        """Return the next block, which must contain `key`."""
-        block = self.remaining.pop(0)
-        assert key in block.text, f"the next block of {PAGE.name} lacks {key!r}:\n{block.text}"
-        return block
-
-    def shell(self, commands: str) -> str:
-        """Run commands that must all succeed, and return their standard output."""
-        done = self.tool.shell("set -e\n" + commands.replace("kafka-get-offsets.sh", self.get_offsets))
-        expect(f"exit code of {commands} ({printed(done)})", done.returncode, 0)
-        return done.stdout.decode()
-
-    def run(self, key: str) -> None:
-        """Run the next block, and compare its output with the page."""
-        for command, shown in self.take(key).commands():
-            output = self.shell(command)
-            assert not shown or is_as_shown(shown, output), f"{command}prints\n{output}and the page shows\n{shown}"
-
-
 @pytest.fixture
 def source(schemas: Schemas, kafka_libs: Path, logs: Path) -> Iterator[Site]:
     with single_kafka(schemas, kafka_libs, logs, AUTHORIZER) as site:
         yield site
+
+
+@pytest.fixture
+def destination(new_site: Callable[..., Site], tmp_path: Path) -> Site:
+    return new_site(with_bucket(tmp_path))
 
 
 def committed_records(site: Site) -> list[list[tuple[object, ...]]]:
@@ -111,8 +84,9 @@ def move_to_chronik(runbook: Runbook, link: Link) -> None:
 
     for step in ("acl create", "link create", "link status"):
         runbook.run(step)
+    chronik.nodes[2].kill()
     # The ACL of --deny-writes, for the first step of the way back.
-    runbook.shell(runbook.take("link promote").commands()[0][0].replace("--yes", "--deny-writes --yes"))
+    runbook.run("link promote", "--deny-writes")
     for step in ("group describe", "link delete"):
         runbook.run(step)
     expect_same_records(kafka, chronik, TOPIC)
@@ -123,7 +97,12 @@ def test_mirror_maker_returns_each_new_record_once_and_the_group_continues(
     new_link: Callable[..., Link], source: Site, destination: Site, kafka_libs: Path, logs: Path
 ) -> None:
     kafka, chronik, link = source, destination, new_link(source, destination)
-    runbook = Runbook(link, kafka_libs)
+    replacements = {
+        "kafka:9092": kafka.bootstrap,
+        "chronik:9092": chronik.bootstrap,
+        "kafka-get-offsets.sh": shlex.join(kafka_tools.command(kafka_libs, kafka_tools.GET_OFFSETS)),
+    }
+    runbook = Runbook(link.tool, "docs/migration.md", ("## Prepare", "## Copy without a link"), replacements)
     move_to_chronik(runbook, link)
     Transaction(chronik, TOPIC, name="committed").end()
     Transaction(chronik, TOPIC, name="aborted").end(commits=False)
