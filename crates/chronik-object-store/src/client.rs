@@ -1,4 +1,4 @@
-//! Runs a backend's operations on their own threads, with bounded concurrency, deadlines and quick retries.
+//! Runs a backend's operations on their own threads, with bounded concurrency, deadlines and retries.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,14 +9,16 @@ use chronik_remote::{Bucket, BucketDone, BucketError, Listed, PutMode, Store};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 
-use crate::OpenError;
 use crate::backend::{Attempt, Backend};
 use crate::cloud::Cloud;
 use crate::deadline::Deadline;
 use crate::directory::Directory;
 use crate::failure::Failure;
 use crate::location::Location;
+use crate::retry::retry;
+use crate::settings::Settings;
 use crate::variables::Variables;
+use crate::{Caller, OpenError, Opened};
 
 /// The threads for HTTP and for callbacks. One can hash an upload while the other serves reads.
 const WORKER_THREADS: usize = 2;
@@ -28,26 +30,34 @@ const CONTROL_WRITES_MAX: usize = 2;
 const MAINTENANCE_MAX: usize = 4;
 /// The threads for name lookups and credential files, beyond one for each operation in flight.
 const SPARE_BLOCKING_THREADS: usize = 2;
-/// The pause before each retry. Callers retry with longer pauses.
-const RETRY_PAUSES: &[Duration] = &[Duration::from_millis(50), Duration::from_millis(250)];
 
 /// Creates the client for a location. `timeout` is the time for an operation on a small object.
 pub(crate) fn connect(
     location: &Location,
     variables: &Variables,
+    caller: Caller,
     timeout: Duration,
-) -> Result<Store, OpenError> {
-    let store = match &location.bucket {
-        Some((provider, name)) => Cloud::new(*provider, name, &location.path, variables)
-            .and_then(|cloud| Client::start(cloud, location, timeout)),
-        None => Client::start(Directory::new(location.path.as_ref()), location, timeout),
+) -> Result<Opened, OpenError> {
+    let unusable = |cause| OpenError::Client { location: location.to_string(), cause };
+    let Some((provider, name)) = &location.bucket else {
+        let store = Client::start(Directory::new(location.path.as_ref(), caller), location, caller, timeout);
+        return Ok(Opened { store: store.map_err(unusable)?, warnings: Vec::new() });
     };
-    store.map_err(|cause| OpenError::Client { location: location.to_string(), cause })
+    let Settings { variables, unsupported, warnings, copies, .. } =
+        Settings::resolve(*provider, variables).map_err(unusable)?;
+    if caller == Caller::Command && !unsupported.is_empty() {
+        return Err(unusable(unsupported.join("; ")));
+    }
+    let warnings = [unsupported, warnings].concat();
+    let cloud =
+        Cloud::new(*provider, name, &location.path, &variables, copies, &warnings).map_err(unusable)?;
+    Ok(Opened { store: Client::start(cloud, location, caller, timeout).map_err(unusable)?, warnings })
 }
 
 struct Client<B> {
     backend: Arc<B>,
     location: String,
+    caller: Caller,
     timeout: Duration,
     /// `None` only while it is dropped.
     runtime: Option<Runtime>,
@@ -60,7 +70,7 @@ struct Client<B> {
 }
 
 impl<B: Backend> Client<B> {
-    fn start(backend: B, location: &Location, timeout: Duration) -> Result<Store, String> {
+    fn start(backend: B, location: &Location, caller: Caller, timeout: Duration) -> Result<Store, String> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(WORKER_THREADS)
             .max_blocking_threads(
@@ -73,6 +83,7 @@ impl<B: Backend> Client<B> {
         Ok(Store::new(Arc::new(Self {
             backend: Arc::new(backend),
             location: location.to_string(),
+            caller,
             timeout,
             runtime: Some(runtime),
             reads: Arc::new(Semaphore::new(B::READS_MAX)),
@@ -131,18 +142,6 @@ async fn run<T: Send + 'static>(
     Some(joined?.unwrap_or_else(|_| Err(Failure::new("the bucket's client has stopped"))))
 }
 
-/// Repeats an attempt after each of `pauses` while its failure is transient.
-async fn retry<T, F: Attempt<T>>(pauses: &[Duration], attempt: impl Fn() -> F) -> Result<T, Failure> {
-    for pause in pauses {
-        match attempt().await {
-            Err(failure) if failure.is_transient => {}
-            result => return result,
-        }
-        tokio::time::sleep(*pause).await;
-    }
-    attempt().await
-}
-
 fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
     items.sort_unstable();
     items
@@ -156,12 +155,9 @@ impl<B: Backend> Bucket for Client<B> {
     fn put(&self, key: &str, bytes: Bytes, mode: PutMode, done: BucketDone<()>) {
         let (backend, name, deadline) = (Arc::clone(&self.backend), key.to_owned(), self.deadline());
         deadline.allow_bytes(bytes.len() as u64);
-        let (verb, pauses) = match mode {
-            PutMode::Overwrite => ("write", RETRY_PAUSES),
-            // After a lost response, a retry would report this write's own object as another writer's.
-            PutMode::Create => ("create", &[][..]),
-        };
-        let work = async move { retry(pauses, || backend.put(&name, bytes.clone(), mode)).await };
+        let verb = if mode == PutMode::Create { "create" } else { "write" };
+        let (caller, limit) = (self.caller, Arc::clone(&deadline));
+        let work = async move { retry(caller, &limit, || backend.put(&name, bytes.clone(), mode)).await };
         // Eviction waits for checkpoints, so they must not wait behind uploads.
         let is_control = key.starts_with("checkpoints/") || key.starts_with("owner/");
         let permits = if is_control { &self.control_writes } else { &self.writes };
@@ -174,22 +170,23 @@ impl<B: Backend> Bucket for Client<B> {
             return done(Ok(Bytes::new()));
         }
         let (backend, name, deadline) = (Arc::clone(&self.backend), key.to_owned(), self.deadline());
-        let limit = Arc::clone(&deadline);
-        let work = async move { retry(RETRY_PAUSES, || backend.get(&name, range.clone(), &limit)).await };
+        let (caller, limit) = (self.caller, Arc::clone(&deadline));
+        let work = async move { retry(caller, &limit, || backend.get(&name, range.clone(), &limit)).await };
         self.spawn(("read", key), &self.reads, deadline, work, done);
     }
 
     fn list(&self, prefix: &str, done: BucketDone<Vec<Listed>>) {
         let (backend, name, deadline) = (Arc::clone(&self.backend), prefix.to_owned(), self.deadline());
-        let limit = Arc::clone(&deadline);
-        let work = async move { retry(RETRY_PAUSES, || backend.list(&name, &limit)).await.map(sorted) };
+        let (caller, limit) = (self.caller, Arc::clone(&deadline));
+        let work = async move { retry(caller, &limit, || backend.list(&name, &limit)).await.map(sorted) };
         self.spawn(("list", prefix), &self.maintenance, deadline, work, done);
     }
 
     fn list_prefixes(&self, prefix: &str, done: BucketDone<Vec<String>>) {
-        let (backend, name) = (Arc::clone(&self.backend), prefix.to_owned());
-        let work = async move { retry(RETRY_PAUSES, || backend.list_prefixes(&name)).await.map(sorted) };
-        self.spawn(("list", prefix), &self.maintenance, self.deadline(), work, done);
+        let (backend, name, deadline) = (Arc::clone(&self.backend), prefix.to_owned(), self.deadline());
+        let (caller, limit) = (self.caller, Arc::clone(&deadline));
+        let work = async move { retry(caller, &limit, || backend.list_prefixes(&name)).await.map(sorted) };
+        self.spawn(("list", prefix), &self.maintenance, deadline, work, done);
     }
 
     fn delete(&self, keys: Vec<String>, done: BucketDone<()>) {
@@ -199,8 +196,8 @@ impl<B: Backend> Bucket for Client<B> {
             [first, others @ ..] => format!("{first} and {} more", others.len()),
         };
         let (backend, deadline) = (Arc::clone(&self.backend), self.deadline());
-        let limit = Arc::clone(&deadline);
-        let work = async move { retry(RETRY_PAUSES, || backend.delete(&keys, &limit)).await };
+        let (caller, limit) = (self.caller, Arc::clone(&deadline));
+        let work = async move { retry(caller, &limit, || backend.delete(&keys, &limit)).await };
         self.spawn(("delete", &shown), &self.maintenance, deadline, work, done);
     }
 }

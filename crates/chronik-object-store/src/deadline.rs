@@ -35,6 +35,11 @@ impl Deadline {
         self.postpone(Instant::now() + self.timeout);
     }
 
+    /// Adds the time of a pause.
+    pub(crate) fn extend(&self, pause: Duration) {
+        *self.at.lock() += pause;
+    }
+
     fn postpone(&self, until: Instant) {
         let mut at = self.at.lock();
         *at = until.max(*at);

@@ -7,19 +7,30 @@ use chronik_remote::BucketErrorKind;
 /// The longest cause that is taken from a library, in characters.
 const CAUSE_CHARS_MAX: usize = 240;
 
+/// Whether and when a retry may succeed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transience {
+    Permanent,
+    /// At once.
+    Brief,
+    /// The server is overloaded or down.
+    Unavailable,
+    /// After a second. The server has not executed the request.
+    Throttled,
+}
+
 /// A failed attempt.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) kind: BucketErrorKind,
     /// The cause, and the remedy if one is known.
     pub(crate) text: String,
-    /// Whether an immediate retry may succeed.
-    pub(crate) is_transient: bool,
+    pub(crate) transience: Transience,
 }
 
 impl Failure {
     pub(crate) fn new(text: impl Into<String>) -> Self {
-        Self { kind: BucketErrorKind::Failed, text: text.into(), is_transient: false }
+        Self { kind: BucketErrorKind::Failed, text: text.into(), transience: Transience::Permanent }
     }
 
     pub(crate) fn not_found() -> Self {

@@ -7,6 +7,7 @@ use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::{Certificate, ClientOptions};
 
 use crate::location::Provider;
+use crate::settings::read_text;
 use crate::variables::Variables;
 
 /// The hosts that no proxy can reach: this machine, and the services that give it credentials.
@@ -93,8 +94,9 @@ pub(crate) fn options(
     }
     if let Some(path) = variables.get("AWS_CA_BUNDLE").filter(|_| provider == Provider::S3 && !is_plain) {
         let pem =
-            std::fs::read(path).map_err(|error| format!("cannot read the file in AWS_CA_BUNDLE: {error}"))?;
-        let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
+            read_text(path).map_err(|error| format!("cannot read the file in AWS_CA_BUNDLE: {error}"))?;
+        let certificates =
+            Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|found| !found.is_empty());
         let certificates =
             certificates.ok_or("the file in AWS_CA_BUNDLE has no valid certificates in PEM format")?;
         options = certificates.into_iter().fold(options, ClientOptions::with_root_certificate);

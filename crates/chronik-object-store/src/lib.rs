@@ -18,6 +18,8 @@ mod failure;
 mod http;
 mod location;
 mod probe;
+mod retry;
+mod settings;
 mod variables;
 
 use chronik_remote::Store;
@@ -45,13 +47,33 @@ pub enum OpenError {
     },
 }
 
+/// The user of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller {
+    /// A node, which repeats failed operations itself. An unsupported setting is only a warning, so that a node that has
+    /// passed the probe starts again after an upgrade.
+    Node,
+    /// A command or the probe. It waits longer for an overloaded server, refuses unsupported settings, and changes
+    /// nothing by reading or listing.
+    Command,
+}
+
+/// A bucket's client.
+#[derive(Debug)]
+pub struct Opened {
+    /// The bucket.
+    pub store: Store,
+    /// One line for each of the provider's settings that has no effect.
+    pub warnings: Vec<String>,
+}
+
 /// Creates the client for the bucket at `url`, without contacting it. The endpoint, the region and the credentials come
 /// from the provider's environment variables.
 ///
 /// Dropping the last clone of the store abandons the operations in flight.
-pub fn open(url: &str) -> Result<Store, OpenError> {
+pub fn open(url: &str, caller: Caller) -> Result<Opened, OpenError> {
     let location = url.parse().map_err(OpenError::Url)?;
-    client::connect(&location, &Variables::of_process(), deadline::TIMEOUT)
+    client::connect(&location, &Variables::of_process(), caller, deadline::TIMEOUT)
 }
 
 #[cfg(test)]

@@ -8,11 +8,11 @@ use thiserror::Error;
 
 use crate::location::Location;
 use crate::variables::Variables;
-use crate::{OpenError, block_on, client, directory};
+use crate::{Caller, OpenError, block_on, client, directory};
 
 /// How long each operation of the probe may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the probe tries a create-only write, which the client never retries.
+/// How often the probe tries a create-only write whose outcome is unknown.
 const CREATE_ATTEMPTS: usize = 3;
 const CONTENT: &[u8] = b"Chronik tests this bucket, and then deletes this object.\n";
 
@@ -37,7 +37,7 @@ impl From<OpenError> for ProbeError {
 }
 
 /// Writes, reads, lists and deletes objects under `probe/<random>/`, and blocks meanwhile. It creates the directory of a
-/// file URL if that is missing.
+/// file URL if that is missing. A server that limits the writes per key delays it by a few seconds.
 pub fn probe(url: &str) -> Result<(), ProbeError> {
     probe_with(&url.parse().map_err(OpenError::Url)?, &Variables::of_process(), TIMEOUT)
 }
@@ -52,7 +52,7 @@ pub(crate) fn probe_with(
             ProbeError(format!("cannot create {location}: {}", directory::explain(&error).text))
         })?;
     }
-    let store = client::connect(location, variables, timeout)?;
+    let store = client::connect(location, variables, Caller::Command, timeout)?.store;
     let random =
         getrandom::u64().map_err(|error| ProbeError(format!("cannot get a random number: {error}")))?;
     let prefix = format!("probe/{random:016x}/");

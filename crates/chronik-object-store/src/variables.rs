@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use crate::location::Provider;
 
 /// Names that the providers' own tools read, with the library's name for each.
-const ALIASES: [(&str, &str); 5] = [
+pub(crate) const ALIASES: [(&str, &str); 5] = [
     ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT"),
     ("AZURE_STORAGE_ACCOUNT", "AZURE_STORAGE_ACCOUNT_NAME"),
     ("AZURE_STORAGE_KEY", "AZURE_STORAGE_ACCOUNT_KEY"),
     ("AZURE_STORAGE_SERVICE_ENDPOINT", "AZURE_STORAGE_ENDPOINT"),
     ("IDENTITY_ENDPOINT", "AZURE_IDENTITY_ENDPOINT"),
 ];
-/// The fields of `AZURE_STORAGE_CONNECTION_STRING`, with the variable for each.
-const CONNECTION_FIELDS: [(&str, &str); 4] = [
-    ("AccountName", "AZURE_STORAGE_ACCOUNT_NAME"),
-    ("AccountKey", "AZURE_STORAGE_ACCOUNT_KEY"),
-    ("SharedAccessSignature", "AZURE_STORAGE_SAS_TOKEN"),
-    ("BlobEndpoint", "AZURE_STORAGE_ENDPOINT"),
+/// The sources of S3 credentials that precede the instance metadata service, each with the variables that it needs.
+const S3_CREDENTIAL_SOURCES: [&[&str]; 4] = [
+    &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+    &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+    &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
 /// Words in the name of a variable that holds a secret.
 const SECRET_WORDS: [&str; 4] = ["KEY", "SECRET", "TOKEN", "CONNECTION_STRING"];
@@ -30,6 +30,7 @@ pub(crate) fn trim(value: &str) -> &str {
 }
 
 /// Environment variables with trimmed values. Empty ones count as unset.
+#[derive(Clone)]
 pub(crate) struct Variables(BTreeMap<String, String>);
 
 impl Variables {
@@ -43,17 +44,30 @@ impl Variables {
     pub(crate) fn new(variables: impl IntoIterator<Item = (String, String)>) -> Self {
         let trimmed = variables.into_iter().map(|(name, value)| (name, trim(&value).to_owned()));
         let mut variables = Self(trimmed.filter(|(_, value)| !value.is_empty()).collect());
-        let aliased = ALIASES.iter().filter_map(|(alias, name)| Some((*name, variables.get(alias)?)));
-        let connection = variables.get("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
-        let fields = connection.split(';').filter_map(|field| {
-            let (key, value) = field.trim().split_once('=')?;
-            Some((CONNECTION_FIELDS.iter().find(|(known, _)| known.eq_ignore_ascii_case(key))?.1, value))
-        });
-        let implied: Vec<_> = aliased.chain(fields).map(|(name, value)| (name, value.to_owned())).collect();
-        for (name, value) in implied {
-            variables.0.entry(name.to_owned()).or_insert(value);
+        for (alias, name) in ALIASES {
+            let value = variables.get(alias).unwrap_or_default().to_owned();
+            variables.set_default(name, &value);
         }
         variables
+    }
+
+    /// An empty value unsets the variable.
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
+        self.0.remove(name);
+        self.set_default(name, value);
+    }
+
+    /// Sets a variable that is unset.
+    pub(crate) fn set_default(&mut self, name: &str, value: &str) {
+        if !value.is_empty() {
+            self.0.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        }
+    }
+
+    /// Whether an S3 client can work without the instance metadata service.
+    pub(crate) fn has_s3_credentials(&self) -> bool {
+        let is_complete = |names: &&[&str]| names.iter().all(|name| self.get(name).is_some());
+        self.is_true("AWS_SKIP_SIGNATURE") || S3_CREDENTIAL_SOURCES.iter().any(is_complete)
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {

@@ -4,6 +4,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use chronik_metadata::{ConfigResource, MetadataImage, TopicImage};
+use chronik_object_store::{Caller, Opened};
 use chronik_remote::Store;
 use chronik_types::log_event::PROGRESS;
 use thiserror::Error;
@@ -27,12 +28,14 @@ pub(crate) enum RemoteStartError {
 
 /// Creates the bucket's client, if there is a URL. It does not contact the bucket.
 pub(crate) fn open(config: &Config) -> Result<Option<Store>, RemoteStartError> {
-    let open = |url| chronik_object_store::open(url).map_err(|error| unusable(config, &error));
-    let store = config.remote_storage_url.as_ref().map(|url| open(url.expose())).transpose()?;
-    if let Some(store) = &store {
-        tracing::info!(name: PROGRESS, "Remote storage: {}", store.location());
+    let Some(url) = &config.remote_storage_url else { return Ok(None) };
+    let Opened { store, warnings } =
+        chronik_object_store::open(url.expose(), Caller::Node).map_err(|error| unusable(config, &error))?;
+    tracing::info!(name: PROGRESS, "Remote storage: {}", store.location());
+    for warning in warnings {
+        tracing::warn!("Remote storage ignores a setting: {warning}");
     }
-    Ok(store)
+    Ok(Some(store))
 }
 
 /// Tries every operation on the bucket, if there is a URL.

@@ -74,8 +74,9 @@ struct Partition {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let store =
-        chronik_object_store::open(&arguments.url).map_err(|error| CliError::Usage(error.to_string()))?;
+    let store = chronik_object_store::open(&arguments.url, chronik_object_store::Caller::Command)
+        .map_err(|error| CliError::Usage(error.to_string()))?
+        .store;
     let source = chronik_object_store::block_on(Source::choose(&store)).map_err(|error| {
         let (operation, reason) = (format!("cannot inspect {}", store.location()), error.to_string());
         if matches!(error, SourceError::Remote(RemoteError::Bucket(_))) {

@@ -1,19 +1,13 @@
 //! Turns the library's errors into a cause and a remedy.
-//!
-//! The library's text contains the request's URL and the response's body, which may repeat a key id, a token or a
-//! signature. Only the status, the error code and the expected region are taken from a response. The library has no
-//! public type for them, so they are found in its text.
 
 use object_store::Error;
-use object_store::client::HttpError;
 
-use crate::failure::{Failure, chain, root_cause, sanitize};
+use super::response::{Response, is_connection_error};
+use crate::failure::{Failure, Transience, chain, root_cause, sanitize};
 use crate::http::Endpoint;
 use crate::location::Provider;
 use crate::variables::Variables;
 
-/// The longest error code or region that is taken from a response.
-const WORD_BYTES_MAX: usize = 48;
 const MISSING_BUCKET_CODES: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 const CREDENTIAL_CODES: [&str; 7] = [
     "AuthenticationFailed",
@@ -25,52 +19,21 @@ const CREDENTIAL_CODES: [&str; 7] = [
     "SignatureDoesNotMatch",
 ];
 const REGION_CODES: [&str; 3] = ["AuthorizationHeaderMalformed", "InvalidRegion", "PermanentRedirect"];
-
-/// An error response.
-struct Response {
-    /// 200 for the failure of one key in a bulk deletion.
-    status: u16,
-    /// Empty if the body has none.
-    code: String,
-    region: Option<String>,
-}
-
-impl Response {
-    fn of(error: &Error) -> Option<Self> {
-        let text = chain(error).map(ToString::to_string).collect::<Vec<_>>().join(" ");
-        let word = |start: &str, end: char| {
-            let (word, _) = text.split_once(start)?.1.split_once(end)?;
-            let is_word = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-            (is_word && word.len() <= WORD_BYTES_MAX).then(|| word.to_owned())
-        };
-        let status = match word("status code: ", ' ').and_then(|status| status.parse().ok()) {
-            Some(status) => status,
-            None if text.contains("Received redirect without LOCATION") => 301,
-            None if text.contains("(code: ") || text.contains("Server returned error response") => 200,
-            None => return None,
-        };
-        let code = word("<Code>", '<').or_else(|| word("(code: ", ')')).unwrap_or_default();
-        Some(Self { status, code, region: word("<Region>", '<') })
-    }
-
-    fn has_code(&self, codes: &[&str]) -> bool {
-        codes.contains(&self.code.as_str())
-    }
-
-    fn is_transient(&self) -> bool {
-        matches!(self.status, 408 | 429 | 500 | 502..=504)
-            || self.has_code(&["InternalError", "RequestTimeout"])
-    }
-}
-
-/// Whether a range starts at or after the end of its object.
-pub(super) fn is_beyond_end(error: &Error) -> bool {
-    Response::of(error).is_some_and(|response| response.status == 416)
-}
-
-fn is_connection_error(error: &Error) -> bool {
-    chain(error).any(<dyn std::error::Error>::is::<HttpError>)
-}
+/// Google Cloud Storage serves archived objects like any others.
+const ARCHIVE_CODES: [&str; 3] = ["BlobArchived", "BlobBeingRehydrated", "InvalidObjectState"];
+/// Bulk deletions have no code for a locked object.
+const LOCK_PHRASES: [&str; 9] = [
+    "blobimmutabledueto",
+    "hold and cannot be",
+    "is immutable",
+    "objectlockedbybucketpolicy",
+    "objectunderactivehold",
+    "protected by object lock",
+    "retention policy",
+    "retentionpolicynotmet",
+    "worm protected",
+];
+const KMS_PHRASES: [&str; 5] = ["<code>kms.", "kms is not", "kms key", "kms:decrypt", "kms:generatedatakey"];
 
 /// Explains the errors of one bucket.
 pub(super) struct Explainer {
@@ -79,6 +42,8 @@ pub(super) struct Explainer {
     /// The server, for remedies.
     server: String,
     secrets: Vec<String>,
+    /// The warnings about settings without effect, which may explain missing credentials.
+    ignored: Vec<String>,
 }
 
 impl Explainer {
@@ -87,6 +52,7 @@ impl Explainer {
         bucket: &str,
         endpoint: Option<&Endpoint>,
         variables: &Variables,
+        ignored: &[String],
     ) -> Self {
         let server = match (endpoint, provider) {
             (Some(endpoint), _) => format!("{} ({})", endpoint.url, endpoint.variable),
@@ -94,7 +60,18 @@ impl Explainer {
             (None, Provider::Google) => "Google Cloud Storage".to_owned(),
             (None, Provider::Azure) => "the Azure storage account (AZURE_STORAGE_ACCOUNT_NAME)".to_owned(),
         };
-        Self { provider, bucket: bucket.to_owned(), server, secrets: variables.secrets(provider) }
+        Self {
+            provider,
+            bucket: bucket.to_owned(),
+            server,
+            secrets: variables.secrets(provider),
+            ignored: ignored.to_vec(),
+        }
+    }
+
+    /// Adds the settings without effect to a message.
+    pub(super) fn with_ignored(&self, text: &str) -> String {
+        self.ignored.iter().fold(text.to_owned(), |text, warning| format!("{text}; {warning}"))
     }
 
     pub(super) fn connection_remedy(&self) -> String {
@@ -121,7 +98,7 @@ impl Explainer {
     pub(super) fn credentials(&self, error: &Error) -> Failure {
         let (cause, variables) = (self.cause(error), self.provider.credential_variables());
         let text = format!("cannot get credentials: {cause}; set {variables}, or check this machine's role");
-        Failure { is_transient: self.request(error).is_transient, ..Failure::new(text) }
+        Failure { transience: self.request(error).transience, ..Failure::new(self.with_ignored(&text)) }
     }
 
     /// Explains the failure of a request for an object that may be missing.
@@ -142,7 +119,8 @@ impl Explainer {
             response.as_ref().is_some_and(|it| it.status == 409 && it.code != "BlobAlreadyExists");
         if matches!(error, Error::AlreadyExists { .. }) && !is_conflict {
             Failure::exists()
-        } else if matches!(error, Error::NotImplemented { .. }) || response.is_some_and(|it| it.status == 501)
+        } else if matches!(error, Error::NotImplemented { .. })
+            || response.is_some_and(|it| it.status == 501 && !it.mentions(&KMS_PHRASES))
         {
             Failure::new(format!("{}; {}", self.cause(error), crate::probe::CREATE_REMEDY))
         } else {
@@ -153,17 +131,17 @@ impl Explainer {
     /// Explains any other failed request.
     pub(super) fn request(&self, error: &Error) -> Failure {
         let cause = self.cause(error);
-        let (remedy, is_transient) = match Response::of(error) {
-            Some(response) => (self.remedy(&response), response.is_transient()),
+        let (remedy, transience) = match Response::of(error) {
+            Some(response) => (self.remedy(&response), response.transience()),
             None if cause.contains("certificate") => (
                 format!("check the certificate of {}, or name its CA's file in SSL_CERT_FILE", self.server),
-                false,
+                Transience::Permanent,
             ),
-            None if cause.contains("InvalidContentType") => (self.protocol_remedy(), false),
-            None if is_connection_error(error) => (self.connection_remedy(), true),
-            None => (self.protocol_remedy(), false),
+            None if cause.contains("InvalidContentType") => (self.protocol_remedy(), Transience::Permanent),
+            None if is_connection_error(error) => (self.connection_remedy(), Transience::Brief),
+            None => (self.protocol_remedy(), Transience::Permanent),
         };
-        Failure { is_transient, ..Failure::new(format!("{cause}; {remedy}")) }
+        Failure { transience, ..Failure::new(format!("{cause}; {remedy}")) }
     }
 
     fn cause(&self, error: &Error) -> String {
@@ -193,11 +171,31 @@ impl Explainer {
         } else if is_s3 && (response.has_code(&REGION_CODES) || response.status == 301) {
             let region = response.region.as_deref().unwrap_or("the bucket's region");
             format!("set AWS_REGION to {}", sanitize(region, &self.secrets))
+        } else if response.has_code(&ARCHIVE_CODES) {
+            "the object is archived: restore it to a storage class that can be read at once, and exclude the prefix from \
+             the lifecycle rules that archive objects".to_owned()
+        } else if response.mentions(&LOCK_PHRASES) {
+            "Object Lock, a retention policy or a hold protects the object: Chronik must be able to delete keys, so \
+             protect the objects' versions instead".to_owned()
+        } else if response.status == 429
+            || response.has_code(&["KMS.ThrottlingException", "ServerBusy", "SlowDown"])
+        {
+            format!("{} limits the request rate: try again later, or raise its limit", self.server)
+        } else if response.mentions(&KMS_PHRASES) {
+            let key = if is_s3 { "AWS_SSE_KMS_KEY_ID or the bucket's key" } else { "the bucket's key" };
+            format!(
+                "the KMS key cannot be used: check {key}, and the permission to encrypt and decrypt with it"
+            )
+        } else if response.status == 400 && response.mentions(&["object lock", "missingcontentmd5"]) {
+            "Object Lock needs a checksum: use a server that accepts AWS_CHECKSUM_ALGORITHM=sha256".to_owned()
         } else if response.status == 403 || response.has_code(&["AccessDenied"]) {
             format!(
                 "access is denied: check {credentials}, and allow them to read, write, list and delete objects"
             )
-        } else if response.is_transient() || response.status == 409 || response.status == 507 {
+        } else if response.transience() != Transience::Permanent
+            || response.status == 409
+            || response.status == 507
+        {
             format!("check the state of {}", self.server)
         } else {
             self.protocol_remedy()

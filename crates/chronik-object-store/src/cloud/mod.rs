@@ -1,7 +1,9 @@
 //! A bucket on S3, Google Cloud Storage or Azure Blob Storage.
 
+mod checksum;
 mod errors;
 mod providers;
+mod response;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,17 +11,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_remote::{BucketErrorKind, Listed, PutMode};
 use futures_util::{StreamExt as _, stream};
-use object_store::ObjectStore;
 use object_store::path::Path;
+use object_store::{Error, GetResult, ObjectStore};
 
 use crate::backend::{Backend, get_options, path, put_options};
 use crate::deadline::Deadline;
 use crate::failure::Failure;
 use crate::http::Endpoint;
 use crate::location::Provider;
+use crate::settings::CleanCopy;
 use crate::variables::Variables;
 use errors::Explainer;
 use providers::Service;
+use response::{Response, is_connection_error};
 
 /// How many keys are deleted together. It is the most that one S3 request takes.
 const DELETE_BATCH_KEYS_MAX: usize = 1_000;
@@ -29,6 +33,7 @@ pub(crate) struct Cloud {
     /// Empty, or with a trailing slash.
     prefix: String,
     explainer: Explainer,
+    copies: Vec<CleanCopy>,
 }
 
 impl Cloud {
@@ -38,12 +43,14 @@ impl Cloud {
         bucket: &str,
         path: &str,
         variables: &Variables,
+        copies: Vec<CleanCopy>,
+        warnings: &[String],
     ) -> Result<Self, String> {
         let endpoint = Endpoint::find(provider, variables)?;
-        let explainer = Explainer::new(provider, bucket, endpoint.as_ref(), variables);
+        let explainer = Explainer::new(provider, bucket, endpoint.as_ref(), variables, warnings);
         let service = Service::new(provider, bucket, endpoint.as_ref(), variables, &explainer)?;
         let prefix = path.strip_prefix('/').map(|path| format!("{path}/")).unwrap_or_default();
-        Ok(Self { service, prefix, explainer })
+        Ok(Self { service, prefix, explainer, copies })
     }
 
     fn path(&self, key: &str) -> Result<Path, Failure> {
@@ -52,36 +59,17 @@ impl Cloud {
 
     /// The store, once it has credentials. A failure to get them must not be blamed on the bucket, and is not cached.
     async fn store(&self) -> Result<&dyn ObjectStore, Failure> {
+        for copy in &self.copies {
+            // The last token serves while its file is being replaced.
+            drop(copy.update());
+        }
         if let Some(refresh) = &self.service.refresh_credentials {
             refresh().await.map_err(|error| self.explainer.credentials(&error))?;
         }
         Ok(&*self.service.store)
     }
-}
 
-impl Backend for Cloud {
-    const IS_CANCELLABLE: bool = true;
-    const READS_MAX: usize = 32;
-
-    fn timeout_remedy(&self) -> String {
-        self.explainer.connection_remedy()
-    }
-
-    async fn put(&self, key: &str, bytes: Bytes, mode: PutMode) -> Result<(), Failure> {
-        let result = self.store().await?.put_opts(&self.path(key)?, bytes.into(), put_options(mode)).await;
-        result.map(drop).map_err(|error| match mode {
-            PutMode::Overwrite => self.explainer.request(&error),
-            PutMode::Create => self.explainer.create(&error),
-        })
-    }
-
-    async fn get(&self, key: &str, range: Option<Range<u64>>, deadline: &Deadline) -> Result<Bytes, Failure> {
-        let is_range = range.is_some();
-        let response = match self.store().await?.get_opts(&self.path(key)?, get_options(range)).await {
-            Ok(response) => response,
-            Err(error) if is_range && errors::is_beyond_end(&error) => return Ok(Bytes::new()),
-            Err(error) => return Err(self.explainer.object(&error)),
-        };
+    async fn read_body(&self, response: GetResult, deadline: &Deadline) -> Result<Bytes, Failure> {
         let size_bytes = response.range.end.saturating_sub(response.range.start);
         deadline.allow_bytes(size_bytes);
         // The library would abort on an absurd size, and a small result would keep the connection's large buffer alive.
@@ -98,6 +86,63 @@ impl Backend for Cloud {
             body.extend_from_slice(&chunk);
         }
         if body.len() == size { Ok(body.into()) } else { Err(wrong_size()) }
+    }
+
+    /// A 404 without the code for a missing object may be about the bucket, or come from a proxy. A listing then fails too.
+    async fn explain_read(&self, store: &dyn ObjectStore, path: &Path, error: &Error) -> Failure {
+        let failure = self.explainer.object(error);
+        if failure.kind == BucketErrorKind::NotFound
+            && !Response::of(error).is_some_and(|response| response.has_code(&["BlobNotFound", "NoSuchKey"]))
+            && let Err(error) = store.list_with_delimiter(Some(path)).await
+        {
+            return self.explainer.request(&error);
+        }
+        failure
+    }
+}
+
+impl Backend for Cloud {
+    const IS_CANCELLABLE: bool = true;
+    const READS_MAX: usize = 32;
+
+    fn timeout_remedy(&self) -> String {
+        self.explainer.connection_remedy()
+    }
+
+    async fn put(&self, key: &str, bytes: Bytes, mode: PutMode) -> Result<(), Failure> {
+        let (store, path) = (self.store().await?, self.path(key)?);
+        let result = match &self.service.checksum {
+            Some(checksum) => checksum.put(store, &path, bytes, mode).await,
+            None => store.put_opts(&path, bytes.into(), put_options(mode)).await,
+        };
+        result.map(drop).map_err(|error| match mode {
+            PutMode::Overwrite => self.explainer.request(&error),
+            PutMode::Create => self.explainer.create(&error),
+        })
+    }
+
+    async fn get(&self, key: &str, range: Option<Range<u64>>, deadline: &Deadline) -> Result<Bytes, Failure> {
+        let (store, path) = (self.store().await?, self.path(key)?);
+        let error = match store.get_opts(&path, get_options(range.clone())).await {
+            Ok(response) => return self.read_body(response, deadline).await,
+            Err(error) => error,
+        };
+        match (range, Response::of(&error)) {
+            (Some(_), Some(response)) if response.status == 416 => return Ok(Bytes::new()),
+            // Some servers ignore a range that exceeds the object, and the library rejects their response.
+            (Some(range), None) if !is_connection_error(&error) => {
+                if let Ok(whole) = store.get_opts(&path, get_options(None)).await
+                    && whole.meta.size <= range.end
+                {
+                    let bytes = self.read_body(whole, deadline).await?;
+                    return Ok(
+                        bytes.slice(usize::try_from(range.start).unwrap_or(usize::MAX).min(bytes.len())..)
+                    );
+                }
+            }
+            _ => {}
+        }
+        Err(self.explain_read(store, &path, &error).await)
     }
 
     async fn list(&self, prefix: &str, deadline: &Arc<Deadline>) -> Result<Vec<Listed>, Failure> {

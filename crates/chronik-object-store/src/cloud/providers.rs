@@ -9,6 +9,7 @@ use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{CredentialProvider, ObjectStore, RetryConfig};
 
+use super::checksum::ChecksumSwitch;
 use super::errors::Explainer;
 use crate::http::{self, Connector, Endpoint};
 use crate::location::Provider;
@@ -26,13 +27,6 @@ const HEADER_VARIABLES: [&str; 9] = [
     "AZURE_STORAGE_TOKEN",
     "GOOGLE_BEARER_TOKEN",
 ];
-/// The sources of S3 credentials that precede the instance metadata service, each with the variables that it needs.
-const S3_CREDENTIAL_SOURCES: [&[&str]; 4] = [
-    &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
-    &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
-    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
-    &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
-];
 
 type Refresh = Box<dyn Fn() -> BoxFuture<'static, object_store::Result<()>> + Send + Sync>;
 
@@ -41,6 +35,8 @@ pub(super) struct Service {
     pub(super) store: Box<dyn ObjectStore>,
     /// Gets new credentials unless the cached ones are valid. `None` if requests are anonymous.
     pub(super) refresh_credentials: Option<Refresh>,
+    /// `None` unless the provider is S3 and no variable selects a checksum.
+    pub(super) checksum: Option<ChecksumSwitch>,
 }
 
 impl Service {
@@ -54,10 +50,10 @@ impl Service {
         let is_anonymous = variables
             .of(provider)
             .any(|(name, _)| name.ends_with("_SKIP_SIGNATURE") && variables.is_true(name));
-        check_variables(provider, variables, is_anonymous)?;
+        check_variables(provider, variables).map_err(|cause| explainer.with_ignored(&cause))?;
         let options = http::options(provider, endpoint, variables)?;
         let is_plain = endpoint.is_some_and(|endpoint| endpoint.is_plain);
-        // `client` retries instead. The library would also retry create-only writes, and log each retry.
+        // `retry` retries instead. The library would mistake a create-only write's own object for another one.
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         // The builders have the same methods, but no common trait.
         macro_rules! build {
@@ -65,17 +61,23 @@ impl Service {
                 let builder = $builder.with_client_options(options).with_retry(retry);
                 let builder = settings(provider, endpoint, variables)
                     .fold(builder, |builder, (key, value)| builder.with_config(key, value));
-                let store = builder.$with_bucket(bucket).with_http_connector(Connector { is_plain }).build();
-                let store = store.map_err(|error| explainer.setup(&error))?;
+                let builder = builder.$with_bucket(bucket).with_http_connector(Connector { is_plain });
+                let store = builder.clone().build().map_err(|error| explainer.setup(&error))?;
+                let builder = builder.with_credentials(Arc::clone(store.credentials()));
                 let refresh_credentials = (!is_anonymous).then(|| refresh(store.credentials()));
-                Self { store: Box::new(store), refresh_credentials }
+                (Self { store: Box::new(store), refresh_credentials, checksum: None }, builder)
             }};
         }
         Ok(match provider {
-            // TLS protects the payload, so that it need not be hashed.
-            Provider::S3 => build!(AmazonS3Builder::new().with_unsigned_payload(!is_plain), with_bucket_name),
-            Provider::Google => build!(GoogleCloudStorageBuilder::new(), with_bucket_name),
-            Provider::Azure => build!(MicrosoftAzureBuilder::new(), with_container_name),
+            Provider::S3 => {
+                // TLS protects the payload, so that it need not be hashed.
+                let (service, builder) =
+                    build!(AmazonS3Builder::new().with_unsigned_payload(!is_plain), with_bucket_name);
+                let is_automatic = variables.get("AWS_CHECKSUM_ALGORITHM").is_none();
+                Self { checksum: is_automatic.then(|| ChecksumSwitch::new(builder)), ..service }
+            }
+            Provider::Google => build!(GoogleCloudStorageBuilder::new(), with_bucket_name).0,
+            Provider::Azure => build!(MicrosoftAzureBuilder::new(), with_container_name).0,
         })
     }
 }
@@ -100,7 +102,7 @@ fn refresh<T: 'static>(credentials: &Arc<dyn CredentialProvider<Credential = T>>
     })
 }
 
-fn check_variables(provider: Provider, variables: &Variables, is_anonymous: bool) -> Result<(), String> {
+fn check_variables(provider: Provider, variables: &Variables) -> Result<(), String> {
     let is_garbled = |(name, value): &(&str, &str)| {
         HEADER_VARIABLES.contains(name) && !value.bytes().all(|byte| byte.is_ascii_graphic())
     };
@@ -109,11 +111,9 @@ fn check_variables(provider: Provider, variables: &Variables, is_anonymous: bool
             "{name} contains a space, a line break or a character that is not ASCII; correct it"
         ));
     }
-    let is_complete = |names: &&[&str]| names.iter().all(|name| variables.get(name).is_some());
     if provider == Provider::S3
         && variables.is_true("AWS_EC2_METADATA_DISABLED")
-        && !is_anonymous
-        && !S3_CREDENTIAL_SOURCES.iter().any(is_complete)
+        && !variables.has_s3_credentials()
     {
         return Err(format!("there are no credentials; set {}", provider.credential_variables()));
     }

@@ -3,51 +3,64 @@
 //! Only the probe creates the directory. If it is missing later, as when its file system is not mounted, operations fail:
 //! it must neither seem empty nor receive objects that the real one lacks.
 
+mod root;
 mod walk;
+mod write;
 
 use std::error::Error;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Once};
 
 use bytes::Bytes;
-use chronik_remote::{Listed, PutMode};
+use chronik_remote::{Listed, PutMode, checkpoint, keys};
 use object_store::local::LocalFileSystem;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 
-use crate::backend::{Backend, get_options, path, put_options};
+use crate::Caller;
+use crate::backend::{Backend, get_options, path};
 use crate::deadline::Deadline;
-use crate::failure::{Failure, chain, root_cause, sanitize};
+use crate::failure::{Failure, Transience, chain, root_cause, sanitize};
+use root::Root;
 
 pub(crate) struct Directory {
-    root: Arc<Path>,
+    root: Arc<Root>,
+    caller: Caller,
     sweep: Once,
 }
 
 impl Directory {
-    pub(crate) fn new(root: &Path) -> Self {
-        Self { root: root.into(), sweep: Once::new() }
+    pub(crate) fn new(root: &Path, caller: Caller) -> Self {
+        Self { root: Arc::new(Root::new(root)), caller, sweep: Once::new() }
     }
 
     /// Runs a function on the root, if that exists, on a thread that may block.
     async fn with_root<T: Send + 'static>(
         &self,
-        function: impl FnOnce(&Path) -> Result<T, Failure> + Send + 'static,
+        function: impl FnOnce(&Root, &File) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         let root = Arc::clone(&self.root);
-        let task = tokio::task::spawn_blocking(move || match root.metadata() {
-            Ok(metadata) if metadata.is_dir() => function(&root),
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(explain(&error)),
-            Ok(_) | Err(_) => Err(Failure::new("the directory does not exist; mount it, or correct the URL")),
-        });
+        let task = tokio::task::spawn_blocking(move || root.with(|directory| function(&root, directory)));
         task.await.map_err(|error| explain(&error))?
     }
 
     async fn store(&self) -> Result<LocalFileSystem, Failure> {
-        let store =
-            self.with_root(|root| LocalFileSystem::new_with_prefix(root).map_err(|error| explain(&error)));
+        let store = self.with_root(|root, _| {
+            LocalFileSystem::new_with_prefix(&root.path).map_err(|error| explain(&error))
+        });
         Ok(store.await?.with_fsync(true).with_automatic_cleanup(true))
+    }
+
+    /// Tells a missing object from a root that was missing during the read.
+    async fn confirm_missing(&self, key: &str) -> Failure {
+        let key = key.to_owned();
+        match self.with_root(move |root, _| Ok(root.path.join(key).is_file())).await {
+            Ok(false) => Failure::not_found(),
+            Ok(true) => explain(&io::Error::from(io::ErrorKind::NotFound)),
+            Err(failure) => failure,
+        }
     }
 
     /// Removes the staging files of this node's previous process, once they are old enough. Listings remove any others.
@@ -59,7 +72,7 @@ impl Directory {
                 tokio::task::spawn_blocking(move || {
                     for prefix in walk::OWN_PREFIXES {
                         // Operations report a failing directory.
-                        drop(walk::walk(&root, prefix, &mut |_, _| Ok(())));
+                        drop(walk::walk(&root.path, prefix, true, &mut |_, _| Ok(())));
                     }
                 });
             });
@@ -77,8 +90,8 @@ pub(crate) fn explain(error: &(dyn Error + 'static)) -> Failure {
         "check that the directory is mounted, and that this user may read and write it"
     };
     // A deletion removes empty directories, possibly one that a write has just created.
-    let is_transient = kind == Some(NotFound);
-    Failure { is_transient, ..Failure::new(format!("{}; {remedy}", sanitize(&root_cause(error), &[]))) }
+    let transience = if kind == Some(NotFound) { Transience::Brief } else { Transience::Permanent };
+    Failure { transience, ..Failure::new(format!("{}; {remedy}", sanitize(&root_cause(error), &[]))) }
 }
 
 impl Backend for Directory {
@@ -91,20 +104,22 @@ impl Backend for Directory {
 
     async fn put(&self, key: &str, bytes: Bytes, mode: PutMode) -> Result<(), Failure> {
         self.sweep_once();
-        match self.store().await?.put_opts(&path(key)?, bytes.into(), put_options(mode)).await {
-            Ok(_) => Ok(()),
-            Err(object_store::Error::AlreadyExists { .. }) if mode == PutMode::Create => {
-                Err(Failure::exists())
+        let key = path(key)?.to_string();
+        self.with_root(move |root, directory| {
+            if key.starts_with(keys::DATA) || key.starts_with(checkpoint::PREFIX) {
+                root.check_owned(directory)?;
             }
-            Err(error) => Err(explain(&error)),
-        }
+            let is_written = write::write(directory, &key, &bytes, mode).map_err(|error| explain(&error))?;
+            is_written.then_some(()).ok_or_else(Failure::exists)
+        })
+        .await
     }
 
     async fn get(&self, key: &str, range: Option<Range<u64>>, deadline: &Deadline) -> Result<Bytes, Failure> {
         // The library rejects a range that starts at the end of the file, so the range is applied here.
         let mut file = match self.store().await?.get_opts(&path(key)?, get_options(None)).await {
             Ok(file) => file,
-            Err(object_store::Error::NotFound { .. }) => return Err(Failure::not_found()),
+            Err(object_store::Error::NotFound { .. }) => return Err(self.confirm_missing(key).await),
             Err(error) => return Err(explain(&error)),
         };
         if let Some(range) = range {
@@ -120,9 +135,10 @@ impl Backend for Directory {
     async fn list(&self, prefix: &str, deadline: &Arc<Deadline>) -> Result<Vec<Listed>, Failure> {
         path(prefix)?;
         let (prefix, deadline) = (prefix.to_owned(), Arc::clone(deadline));
-        self.with_root(move |root| {
+        let sweeps = self.caller == Caller::Node;
+        self.with_root(move |root, _| {
             let mut listed = Vec::new();
-            let walked = walk::walk(root, &prefix, &mut |key, file| {
+            let walked = walk::walk(&root.path, &prefix, sweeps, &mut |key, file| {
                 deadline.renew();
                 listed.push(Listed { key, size_bytes: file.metadata()?.len() });
                 Ok(())
@@ -133,9 +149,12 @@ impl Backend for Directory {
     }
 
     async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Failure> {
-        let listing = self.store().await?.list_with_delimiter(Some(&path(prefix)?)).await;
-        let found = listing.map_err(|error| explain(&error))?.common_prefixes;
-        Ok(found.iter().map(|path| format!("{path}/")).collect())
+        path(prefix)?;
+        let prefix = prefix.to_owned();
+        self.with_root(move |root, _| {
+            walk::subdirectories(&root.path, &prefix).map_err(|error| explain(&error))
+        })
+        .await
     }
 
     async fn delete(&self, keys: &[String], deadline: &Deadline) -> Result<(), Failure> {

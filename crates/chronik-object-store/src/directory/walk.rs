@@ -1,6 +1,6 @@
 //! Lists a directory's objects, and removes what killed writers have left.
 //!
-//! The library writes an object as `name#1` and then renames it. It can neither list nor delete such a staging file.
+//! An object is written to the staging file `name#number`, which is then renamed.
 
 use std::fs::{self, DirEntry};
 use std::io;
@@ -17,16 +17,17 @@ pub(super) const OWN_PREFIXES: [&str; 4] = ["checkpoints/", "data/", "owner/", "
 /// Receives an object's key and its file.
 pub(super) type Visitor<'a> = dyn FnMut(String, &DirEntry) -> io::Result<()> + 'a;
 
-/// Visits the objects below a prefix, which is empty or ends with a slash. Files may vanish meanwhile.
-pub(super) fn walk(root: &Path, prefix: &str, visit: &mut Visitor<'_>) -> io::Result<()> {
+/// Visits the objects below a prefix, which is empty or ends with a slash. Files may vanish meanwhile. If it `sweeps`,
+/// it also removes abandoned files.
+pub(super) fn walk(root: &Path, prefix: &str, sweeps: bool, visit: &mut Visitor<'_>) -> io::Result<()> {
     let directory = root.join(prefix);
-    let may_remove = is_ours(prefix) && is_abandoned(&directory);
+    let may_remove = sweeps && is_ours(prefix) && is_abandoned(&directory);
     let entries = match fs::read_dir(&directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
-        match visit_entry(root, prefix, &entry?, visit) {
+        match visit_entry(root, prefix, &entry?, sweeps, visit) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
@@ -39,21 +40,37 @@ pub(super) fn walk(root: &Path, prefix: &str, visit: &mut Visitor<'_>) -> io::Re
     Ok(())
 }
 
-fn visit_entry(root: &Path, prefix: &str, entry: &DirEntry, visit: &mut Visitor<'_>) -> io::Result<()> {
+fn visit_entry(
+    root: &Path,
+    prefix: &str,
+    entry: &DirEntry,
+    sweeps: bool,
+    visit: &mut Visitor<'_>,
+) -> io::Result<()> {
     let name = entry.file_name();
     // No key has such a name, and only the superuser can read `lost+found`.
     let Some(name) = name.to_str().filter(|name| *name != "lost+found") else { return Ok(()) };
     if entry.file_type()?.is_dir() {
-        return walk(root, &format!("{prefix}{name}/"), visit);
+        return walk(root, &format!("{prefix}{name}/"), sweeps, visit);
     }
     if !is_staging(name) {
         return visit(format!("{prefix}{name}"), entry);
     }
-    if is_abandoned(&entry.path()) && is_ours(prefix) {
+    if sweeps && is_abandoned(&entry.path()) && is_ours(prefix) {
         // The next listing tries again.
         drop(fs::remove_file(entry.path()));
     }
     Ok(())
+}
+
+/// The prefixes one level below a prefix.
+pub(super) fn subdirectories(root: &Path, prefix: &str) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(root.join(prefix)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?.collect::<io::Result<Vec<_>>>()?,
+    };
+    let directories = entries.iter().filter(|entry| !entry.file_type().is_ok_and(|kind| kind.is_file()));
+    Ok(directories.filter_map(|entry| Some(format!("{prefix}{}/", entry.file_name().to_str()?))).collect())
 }
 
 fn is_staging(name: &str) -> bool {

@@ -72,6 +72,9 @@ fn listing_removes_the_files_of_a_killed_writer() {
     for name in [files[0], files[1], files[3], files[4], "data/a/0", "data/b/0"] {
         make_old(name);
     }
+    let command = crate::open(&format!("file://{}", root.path().display()), Caller::Command).unwrap();
+    assert_eq!(keys(&command.store, ""), ["data/b/0/kept"]);
+    assert!(files.iter().all(|name| path(name).exists()), "a command changes nothing");
     assert_eq!(keys(&open(root.path(), PATIENT), ""), ["data/b/0/kept"]);
     assert_eq!(files.map(|name| path(name).exists()), [false, false, true, true, true]);
     assert!(!path("data/a").exists());
@@ -98,4 +101,50 @@ fn probe_of_an_unusable_path_names_it() {
     let url = format!("file://{}/bucket", file.path().display());
     let message = crate::probe(&url).unwrap_err().to_string();
     assert!(message.contains(&url) && message.contains("Not a directory"), "{message}");
+}
+
+#[test]
+fn directory_that_vanishes_during_operations_is_neither_created_nor_empty() {
+    let parent = tempfile::tempdir().unwrap();
+    let (root, moved) = (parent.path().join("bucket"), parent.path().join("moved"));
+    fs::create_dir(&root).unwrap();
+    let store = open(&root, PATIENT);
+    put(&store, "owner/1", PutMode::Create).unwrap();
+    for round in 0..30 {
+        let start = |id| {
+            let write = store.put(&format!("data/{round}/{id}/a"), Bytes::new(), PutMode::Overwrite);
+            (write, store.get("owner/1", None), store.list("owner/"))
+        };
+        let operations: Vec<_> = (0..16).map(start).collect();
+        for (id, (write, read, listing)) in operations.into_iter().enumerate() {
+            if id == round % 2 {
+                fs::rename(&root, &moved).unwrap();
+            }
+            assert!(
+                block_on(write).is_err()
+                    || [&root, &moved].iter().any(|it| it.join(format!("data/{round}/{id}/a")).exists())
+            );
+            assert!(!block_on(read).is_err_and(|error| error.kind == BucketErrorKind::NotFound));
+            assert!(!block_on(listing).is_ok_and(|listed| listed.is_empty()));
+        }
+        assert!(!root.exists());
+        fs::rename(&moved, &root).unwrap();
+    }
+}
+
+#[test]
+fn empty_mount_point_receives_no_uploads() {
+    let parent = tempfile::tempdir().unwrap();
+    let (root, volume) = (parent.path().join("bucket"), parent.path().join("volume"));
+    fs::create_dir(&root).unwrap();
+    let store = open(&root, PATIENT);
+    put(&store, "owner/1", PutMode::Create).unwrap();
+    fs::rename(&root, &volume).unwrap();
+    fs::create_dir(&root).unwrap();
+    for key in ["data/1", "checkpoints/1/1"] {
+        assert!(put(&store, key, PutMode::Create).unwrap_err().message.contains("is mounted"));
+    }
+    assert_eq!(entries(&root), 0);
+    fs::rename(&volume, &root).unwrap();
+    put(&store, "data/1", PutMode::Create).unwrap();
 }

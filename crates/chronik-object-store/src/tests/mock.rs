@@ -19,7 +19,7 @@ pub(super) struct Request {
     /// The decoded path and query.
     pub(super) target: String,
     pub(super) headers: BTreeMap<String, String>,
-    body: String,
+    pub(super) body: String,
 }
 
 /// What the server does instead of serving a request.

@@ -2,6 +2,8 @@
 
 mod directory;
 mod mock;
+mod profiles;
+mod restrictions;
 mod s3;
 mod settings;
 
@@ -12,7 +14,7 @@ use bytes::Bytes;
 use chronik_remote::{BucketError, BucketErrorKind, PutMode, Store};
 
 use crate::variables::Variables;
-use crate::{OpenError, block_on, client};
+use crate::{Caller, OpenError, block_on, client};
 
 /// The timeout of tests that do not wait for it.
 const PATIENT: Duration = Duration::from_mins(2);
@@ -26,7 +28,7 @@ fn variables(pairs: &[(&str, &str)]) -> Variables {
 }
 
 fn connect(url: &str, variables: &Variables, timeout: Duration) -> Result<Store, OpenError> {
-    client::connect(&url.parse().unwrap(), variables, timeout)
+    client::connect(&url.parse().unwrap(), variables, Caller::Node, timeout).map(|opened| opened.store)
 }
 
 fn put(store: &Store, key: &str, mode: PutMode) -> Result<(), BucketError> {

@@ -4,13 +4,13 @@ use super::mock::{Fault, KEY_ID, Mock, Request, error, response};
 use super::*;
 use crate::probe::probe_with;
 
-fn probe(mock: &Mock, timeout: Duration) -> Result<(), String> {
+pub(super) fn probe(mock: &Mock, timeout: Duration) -> Result<(), String> {
     let location = "s3://bucket/prefix".parse().unwrap();
     probe_with(&location, &mock.variables(&[]), timeout).map_err(|error| error.to_string())
 }
 
 /// A fault for the first `count` requests.
-fn first(mut count: usize, fault: fn(&Request) -> Fault) -> impl FnMut(&Request) -> Option<Fault> {
+pub(super) fn first(mut count: usize, fault: fn(&Request) -> Fault) -> impl FnMut(&Request) -> Option<Fault> {
     move |request| {
         count = count.checked_sub(1)?;
         Some(fault(request))

@@ -2,6 +2,8 @@
 
 use super::mock::{Fault, KEY_ID, Mock, error};
 use super::*;
+use crate::location::Provider;
+use crate::settings::Settings;
 
 #[test]
 fn untidy_variables_work_and_loopback_bypasses_the_proxy() {
@@ -91,4 +93,71 @@ fn azure_connection_string_is_used_and_its_signature_stays_hidden() {
     mock.set_faults(|_| Some(Fault::Raw(String::new())));
     let closed = failure();
     assert!(closed.contains("is reachable") && !closed.contains("hunter2"), "{closed}");
+}
+
+#[test]
+fn kms_key_alone_turns_encryption_on() {
+    let mock = Mock::start();
+    let store =
+        connect("s3://bucket", &mock.variables(&[("AWS_SSE_KMS_KEY_ID", "alias/a")]), PATIENT).unwrap();
+    put(&store, "a", PutMode::Overwrite).unwrap();
+    let headers = mock.take_requests().remove(0).headers;
+    assert_eq!(headers["x-amz-server-side-encryption"], "aws:kms");
+    assert_eq!(headers["x-amz-server-side-encryption-aws-kms-key-id"], "alias/a");
+}
+
+#[test]
+fn variable_without_effect_is_unsupported_unless_another_replaces_it() {
+    let keys = &[("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")][..];
+    for (provider, name, replacement) in [
+        (Provider::S3, "AWS_ROLE_ARN", keys),
+        (Provider::S3, "AWS_SECRET_KEY", keys),
+        (Provider::S3, "AWS_CONTAINER_CREDENTIALS_FULL_URI", keys),
+        (Provider::S3, "AWS_USE_FIPS_ENDPOINT", &[("AWS_ENDPOINT_URL", "a")]),
+        (Provider::S3, "AWS_SSE_CUSTOMER_KEY_BASE64", &[("AWS_SERVER_SIDE_ENCRYPTION", "sse-c")]),
+        (Provider::Google, "STORAGE_EMULATOR_HOST", &[("GOOGLE_BASE_URL", "a")]),
+        (Provider::Google, "GOOGLE_CLOUD_UNIVERSE_DOMAIN", &[("GOOGLE_BASE_URL", "a")]),
+        (Provider::Google, "GOOGLE_CREDENTIALS", &[("GOOGLE_BEARER_TOKEN", "a")]),
+        (Provider::Azure, "AZURE_CLIENT_CERTIFICATE_PATH", &[("AZURE_STORAGE_KEY", "a")]),
+        (Provider::Azure, "AZURE_CLIENT_SECRET", &[("AZURE_CLIENT_ID", "a"), ("AZURE_TENANT_ID", "b")]),
+    ] {
+        let unsupported = |others: &[_]| {
+            Settings::resolve(provider, &variables(&[&[(name, "true")], others].concat()))
+                .unwrap()
+                .unsupported
+                .concat()
+        };
+        assert!(unsupported(&[]).starts_with(name), "{name}");
+        assert_eq!(unsupported(replacement), "");
+    }
+}
+
+#[test]
+fn unknown_variable_is_a_warning() {
+    let given =
+        variables(&[("AWS_REGOIN", "a"), ("AWS_REGION", "a"), ("AWS_EXECUTION_ENV", "a"), ("AZURE_X", "a")]);
+    let settings = Settings::resolve(Provider::S3, &given).unwrap();
+    assert_eq!(settings.warnings, ["Chronik does not read AWS_REGOIN; check the spelling"]);
+    assert!(settings.unsupported.is_empty());
+}
+
+#[test]
+fn azure_endpoint_follows_the_suffix() {
+    let resolve = |fields: &str| {
+        let given = variables(&[("AZURE_STORAGE_CONNECTION_STRING", &format!("AccountName=me;{fields}"))]);
+        Settings::resolve(Provider::Azure, &given).map(|settings| settings.variables)
+    };
+    for (fields, endpoint) in [
+        ("EndpointSuffix=cloud.invalid", Some("https://me.blob.cloud.invalid")),
+        (
+            "DefaultEndpointsProtocol=http; endpointsuffix=cloud.invalid;",
+            Some("http://me.blob.cloud.invalid"),
+        ),
+        ("EndpointSuffix=cloud.invalid;BlobEndpoint=http://127.0.0.1", Some("http://127.0.0.1")),
+        ("DefaultEndpointsProtocol=http;EndpointSuffix=core.windows.net", None),
+    ] {
+        assert_eq!(resolve(fields).unwrap().get("AZURE_STORAGE_ENDPOINT"), endpoint);
+    }
+    assert!(resolve("EndpointSuffix=a b").err().unwrap().contains("EndpointSuffix"));
+    assert!(resolve("UseDevelopmentStorage=true").unwrap().is_true("AZURE_STORAGE_USE_EMULATOR"));
 }
