@@ -3,6 +3,9 @@
 use chronik_metadata::{ConfigResource, TopicImage};
 use chronik_types::TopicId;
 
+use crate::bucket::Store;
+use crate::checkpoint::{self, CheckpointId};
+use crate::error::RemoteError;
 use crate::restore::{Source, is_internal_topic, is_restored_config, is_restored_topic};
 
 /// The records that a partition would have.
@@ -78,6 +81,25 @@ fn describe_topic(source: &Source, topic: &TopicImage) -> TopicBackup {
             && image.config(&resource, "remote.backup.enable").or_else(inherited) == Some("false"),
         partitions: partitions.collect(),
     }
+}
+
+/// When the oldest and the newest checkpoint were taken, in milliseconds since the epoch.
+pub async fn times_ms(store: &Store) -> Result<Option<(i64, i64)>, RemoteError> {
+    let ids = checkpoint::list(store).await?;
+    Ok(first_time_ms(store, ids.iter()).await?.zip(first_time_ms(store, ids.iter().rev()).await?))
+}
+
+async fn first_time_ms(
+    store: &Store,
+    ids: impl Iterator<Item = &CheckpointId>,
+) -> Result<Option<i64>, RemoteError> {
+    for &id in ids {
+        match checkpoint::read_info(store, id).await {
+            Err(error) if error.is_unusable() => {}
+            result => return Ok(Some(result?.taken_at_ms)),
+        }
+    }
+    Ok(None)
 }
 
 /// Counts the settings that would be restored.

@@ -26,6 +26,7 @@ pub mod rollback;
 mod salvage;
 pub mod takeover;
 pub mod undelete;
+pub mod verify;
 
 pub use bucket::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, PutMode, Store};
 pub use error::RemoteError;

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{AdminError, counted, iso_time};
-use chronik_remote::RemoteError;
+use chronik_admin::{counted, iso_time};
 use chronik_remote::checkpoint::Checkpoint;
 use chronik_remote::inspect::{self, TopicBackup};
-use chronik_remote::restore::{Source, SourceError, retention};
+use chronik_remote::restore::retention;
+use chronik_remote::verify::{Depth, Verification};
 use chronik_types::TimestampMs;
 use clap::Args;
 use serde::Serialize;
 
+use super::remote_bucket::{self, Bucket, Finding};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, bytes, clean, dash};
 use crate::session::Session;
@@ -19,13 +20,13 @@ use crate::session::Session;
 #[derive(Debug, Args)]
 #[command(
     after_help = "Credentials and the endpoint come from the provider's variables, as for a node. Exits with code 1 if the \
-     bucket has no intact checkpoint.\n\nExamples:\n  chronik remote inspect s3://backups/production\n  chronik remote \
+     bucket has no intact checkpoint, and with code 10 if objects are missing.\
+     \n\nExamples:\n  chronik remote inspect s3://backups/production\n  chronik remote \
      inspect file:///mnt/backups --format json"
 )]
 pub(crate) struct Arguments {
-    /// Read the bucket at this value of remote.storage.url.
-    #[arg(value_name = "URL")]
-    url: String,
+    #[command(flatten)]
+    bucket: Bucket,
 }
 
 #[derive(Serialize)]
@@ -38,6 +39,11 @@ struct Backup {
     is_complete: bool,
     /// The time of the checkpoint with the groups' offsets.
     offsets_time: Option<String>,
+    /// The times of the oldest and the newest checkpoint.
+    restorable_from: Option<String>,
+    restorable_until: Option<String>,
+    problem_count: usize,
+    problems: Vec<Finding>,
     is_secured: bool,
     topics: Vec<Topic>,
     cluster_config_count: usize,
@@ -74,27 +80,22 @@ struct Partition {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let store = chronik_object_store::open(&arguments.url, chronik_object_store::Caller::Command)
-        .map_err(|error| CliError::Usage(error.to_string()))?
-        .store;
-    let source = chronik_object_store::block_on(Source::choose(&store)).map_err(|error| {
-        let (operation, reason) = (format!("cannot inspect {}", store.location()), error.to_string());
-        if matches!(error, SourceError::Remote(RemoteError::Bucket(_))) {
-            CliError::Unreachable { origin: None, source: AdminError::Unavailable { operation, reason } }
-        } else {
-            CliError::Rejected(AdminError::Rejected { operation, reason })
-        }
-    })?;
-    let backup = describe(store.location(), &source);
-    if session.is_json() {
-        session.output.json(&backup)?;
+    let store = arguments.bucket.open()?;
+    let failure = |error| remote_bucket::failure("inspect", &store, &error);
+    let checked = arguments.bucket.check(&store, Depth::Listing).map_err(failure)?;
+    let times_ms =
+        chronik_object_store::block_on(inspect::times_ms(&store)).map_err(|error| failure(error.into()))?;
+    let backup = describe(store.location(), &checked, times_ms);
+    let printed = if session.is_json() {
+        session.output.json(&backup).map_err(CliError::from)
     } else {
-        print(session, &backup)?;
-    }
-    Ok(Exit::Success)
+        print(session, &backup).and_then(|()| remote_bucket::print(&mut session.output, &checked.problems))
+    };
+    remote_bucket::exit(&checked.problems, &mut session.output, printed)
 }
 
-fn describe(location: &str, source: &Source) -> Backup {
+fn describe(location: &str, checked: &Verification, times_ms: Option<(i64, i64)>) -> Backup {
+    let Verification { source, problems, .. } = checked;
     let (newest, counts) = (&source.newest, inspect::setting_counts(source));
     let time = |checkpoint: &Checkpoint| iso_time(TimestampMs(checkpoint.info.taken_at_ms));
     let topics: Vec<Topic> = inspect::topics(source).into_iter().map(describe_topic).collect();
@@ -116,6 +117,10 @@ fn describe(location: &str, source: &Source) -> Backup {
         checkpoint_time: time(newest),
         is_complete: newest.info.is_complete,
         offsets_time: time(&source.offsets),
+        restorable_from: times_ms.and_then(|(oldest, _)| iso_time(TimestampMs(oldest))),
+        restorable_until: times_ms.and_then(|(_, newest)| iso_time(TimestampMs(newest))),
+        problem_count: problems.count,
+        problems: remote_bucket::describe(problems),
         is_secured: newest.image.is_secured(),
         topics,
         cluster_config_count: counts.cluster_configs,
@@ -162,6 +167,14 @@ fn print(session: &mut Session, backup: &Backup) -> Result<(), CliError> {
         ("Cluster id", backup.cluster_id.clone()),
         ("Generation", backup.generation.to_string()),
         ("Checkpoint", format!("{} ({completeness})", dash(backup.checkpoint_time.as_ref()))),
+        (
+            "Restorable",
+            format!(
+                "{} to {}",
+                dash(backup.restorable_from.as_ref()),
+                dash(backup.restorable_until.as_ref())
+            ),
+        ),
         ("Group offsets", dash(backup.offsets_time.as_ref())),
         ("Settings", settings.join(", ")),
     ] {

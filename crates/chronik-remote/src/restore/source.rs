@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use super::{POSITION_TOPICS, format_time};
 use crate::bucket::Store;
-use crate::checkpoint::{self, Checkpoint, CheckpointId};
+use crate::checkpoint::{self, Checkpoint, CheckpointId, CheckpointInfo};
 use crate::error::RemoteError;
 use crate::keys::object_key;
 use crate::owner;
@@ -98,6 +98,11 @@ impl Source {
         RestoreSource { generation, index, offsets_index: self.offsets.id().index }
     }
 
+    /// Whether the offsets are as old as they should be. Otherwise no such checkpoint was usable.
+    pub(crate) fn has_safe_offsets(&self) -> bool {
+        is_safe(self.offsets.info, self.newest.info)
+    }
+
     /// The head with the records that a partition of the newest checkpoint gets.
     pub fn head(&self, topic: &TopicImage, index: PartitionIndex) -> Option<&Arc<RemoteHead>> {
         let checkpoint = if POSITION_TOPICS.contains(&&*topic.name) { &self.offsets } else { &self.newest };
@@ -137,6 +142,11 @@ async fn newest_until(
     })
 }
 
+fn is_safe(offsets: CheckpointInfo, newest: CheckpointInfo) -> bool {
+    let safe_ms = newest.taken_at_ms.saturating_sub_unsigned(newest.upload_interval_ms.saturating_mul(2));
+    offsets.is_complete || offsets.taken_at_ms <= safe_ms
+}
+
 /// The older checkpoint to take the offsets from, if there is one.
 async fn older_offsets(
     store: &Store,
@@ -146,12 +156,10 @@ async fn older_offsets(
     if newest.info.is_complete || offset_manifests(&newest.image, &newest.image).is_empty() {
         return Ok(None);
     }
-    let safe_ms =
-        newest.info.taken_at_ms.saturating_sub_unsigned(newest.info.upload_interval_ms.saturating_mul(2));
     let mut first = 0;
     for (position, &id) in ids.iter().enumerate().rev() {
         match checkpoint::read_info(store, id).await {
-            Ok(info) if info.is_complete || info.taken_at_ms <= safe_ms => {
+            Ok(info) if is_safe(info, newest.info) => {
                 first = position;
                 break;
             }

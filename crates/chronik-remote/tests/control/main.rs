@@ -10,3 +10,4 @@ mod restore;
 mod restore_retention;
 mod restore_time;
 mod rollback;
+mod verify;
