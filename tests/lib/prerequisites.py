@@ -74,6 +74,11 @@ def minio() -> Path:
     return installed(CACHE / "minio/bin/minio", "minio")
 
 
+def azurite() -> Path:
+    """Return Azurite's blob server, which runs with `node`."""
+    return installed(ROOT / "tests/remote/azurite/node_modules/.bin/azurite-blob", "azurite")
+
+
 def go_suite() -> Path:
     """Return the test program for franz-go and Sarama."""
     return installed(CACHE / "go-suite", "go")

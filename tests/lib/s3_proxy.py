@@ -19,12 +19,14 @@ from cluster import eventually
 # delay: forward the request later. hang: forward it when the fault ends, even if its sender has died. corrupt: flip a
 # bit of the response. truncate: close the connection in the middle of the response. lose-reply: forward the request,
 # and close the connection. The others are in `REFUSALS`.
-Kind = Literal["delay", "hang", "corrupt", "truncate", "lose-reply", "deny", "expire", "fail", "miss"]
+Kind = Literal["delay", "hang", "corrupt", "truncate", "lose-reply", "deny", "expire", "fail", "lock", "miss"]
 # The status and S3's error code of faults that do not forward the request.
 REFUSALS = {
     "deny": (403, "AccessDenied"),
     "expire": (400, "ExpiredToken"),
     "fail": (503, "SlowDown"),
+    # Only for requests without a checksum, as with Object Lock.
+    "lock": (400, "InvalidRequest"),
     "miss": (404, "NoSuchKey"),
 }
 
@@ -86,7 +88,7 @@ class Handler(BaseHTTPRequestHandler):
         span = range(int(bounds[1]), int(bounds[2]) + 1) if bounds else None
         fault = self.server.record(Request(self.command, unquote(self.path), span))
         kind = fault.kind if fault else ""
-        if kind in REFUSALS:
+        if kind in REFUSALS and not (kind == "lock" and "x-amz-checksum-sha256" in self.headers):
             status, code = REFUSALS[kind]
             text = f"<Error><Code>{code}</Code><Message>An injected fault</Message></Error>".encode()
             self.respond(status, [("Content-Type", "application/xml"), ("Content-Length", str(len(text)))], text)

@@ -39,7 +39,7 @@ def client_variables(port: int) -> dict[str, str]:
 
 def forget_cloud_variables() -> None:
     """Keep the developer's own credentials and endpoints from the processes that this one starts."""
-    for name in [name for name in os.environ if name.startswith("AWS_")]:
+    for name in [name for name in os.environ if name.startswith(("AWS_", "AZURE_"))]:
         del os.environ[name]
 
 
