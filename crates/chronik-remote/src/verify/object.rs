@@ -11,7 +11,7 @@ use crate::object::{Block, Trailer};
 
 /// The blocks that start within the same multiple of this size are downloaded together.
 const READ_BYTES: u64 = 2 << 20;
-pub(super) const WRONG_SIZE: &str = "its size differs from that in the manifest";
+const WRONG_SIZE: &str = "its size differs from that in the manifest";
 
 /// Returns whether the object was found to have only empty batches.
 pub(super) async fn check(reads: &Reads<'_>, key: &str, entry: &ObjectEntry) -> Result<bool, Problem> {

@@ -9,8 +9,9 @@ use chronik_types::PartitionIndex;
 use futures_util::{StreamExt as _, stream};
 
 use super::{Depth, Findings, Problem, ProblemKind, Reads, object};
+use crate::audit::Audit;
 use crate::checkpoint::{self, Checkpoint, CheckpointId};
-use crate::keys::{commit_of, partition_prefix};
+use crate::keys::{commit_of, object_key};
 use crate::manifest::{Manifest, ObjectEntry, Page, PageEntry, Span};
 use crate::restore::is_internal_topic;
 
@@ -23,10 +24,7 @@ pub(super) struct Target {
     pub(super) checkpoint: CheckpointId,
     pub(super) contents: RemoteContents,
     topic: Arc<str>,
-    prefix: String,
-    /// The generation and the version of the head.
-    commit: (u64, u64),
-    start_offset: i64,
+    head: Arc<RemoteHead>,
     is_compacted: bool,
 }
 
@@ -35,7 +33,7 @@ impl Target {
         checkpoint: &Checkpoint,
         topic: &TopicImage,
         index: PartitionIndex,
-        head: &RemoteHead,
+        head: &Arc<RemoteHead>,
     ) -> Option<Self> {
         let (image, key) = (&checkpoint.image, PartitionKey { topic_id: topic.id, index });
         let policy = image.config(&ConfigResource::Topic(Arc::clone(&topic.name)), "cleanup.policy");
@@ -45,24 +43,26 @@ impl Target {
             checkpoint: checkpoint.id(),
             contents: head.contents.clone()?,
             topic: Arc::clone(&topic.name),
-            prefix: partition_prefix(key),
-            commit: (head.generation, head.version),
-            start_offset: head.start_offset,
+            head: Arc::clone(head),
             is_compacted: is_internal_topic(&topic.name) || policy.is_some_and(|it| it.contains("compact")),
         })
     }
 
     pub(super) fn offsets(&self) -> Range<i64> {
-        self.start_offset..self.contents.end_offset
+        self.head.start_offset..self.contents.end_offset
     }
 
     pub(super) fn locate(&self, problem: Problem, offsets: Range<i64>) -> Problem {
         let partition = Some((Arc::clone(&self.topic), self.key.index.get()));
-        Problem { partition, offsets: offsets.start.max(self.start_offset)..offsets.end, ..problem }
+        Problem { partition, offsets: offsets.start.max(self.head.start_offset)..offsets.end, ..problem }
     }
 
     fn key_of(&self, name: &str) -> String {
-        format!("{}{name}", self.prefix)
+        object_key(self.key, name)
+    }
+
+    fn commit(&self) -> (u64, u64) {
+        (self.head.generation, self.head.version)
     }
 }
 
@@ -93,34 +93,54 @@ pub(super) async fn check<'a>(
     target: &'a Target,
     earlier: &BTreeMap<PartitionKey, Verified>,
 ) -> Outcome<'a> {
-    let precedes = |it: &Verified| it.commit.0 == target.commit.0 && it.commit <= target.commit;
+    let precedes = |it: &Verified| it.commit.0 == target.commit().0 && it.commit <= target.commit();
     let mut outcome = Outcome {
         target,
         problems: Findings::default(),
         gaps: Findings::default(),
         has_expired: false,
         verified: earlier.get(&target.key).copied().filter(precedes),
-        next_offset: target.start_offset,
-        intact_from: target.start_offset,
+        next_offset: target.head.start_offset,
+        intact_from: target.head.start_offset,
     };
-    match outcome.check_manifest(reads).await {
-        Ok(()) => outcome.verified = Some(Verified { commit: target.commit, offset: outcome.intact_from }),
+    let checked = if reads.depth == Depth::Listing {
+        outcome.check_listing(reads).await
+    } else {
+        outcome.check_manifest(reads).await
+    };
+    match checked {
+        Ok(()) => outcome.verified = Some(Verified { commit: target.commit(), offset: outcome.intact_from }),
         Err(problem) => outcome.fail(problem, target.offsets()),
     }
-    if outcome.problems.listed.iter().any(|problem| problem.kind == ProblemKind::Missing) {
+    // A manifest that is deleted just after its listing appears to be corrupt.
+    if outcome.problems.listed.iter().any(|problem| problem.kind != ProblemKind::Unchecked) {
         let found = checkpoint::read_info(reads.store, target.checkpoint).await;
         outcome.has_expired = found.is_err_and(|error| error.is_not_found());
     }
     outcome
 }
 
-/// The size of each object of a partition, by its key.
-type Listing = BTreeMap<String, u64>;
-
 impl Outcome<'_> {
     fn fail(&mut self, problem: Problem, offsets: Range<i64>) {
         (self.next_offset, self.intact_from) = (offsets.end, offsets.end);
         self.problems.add(self.target.locate(problem, offsets));
+    }
+
+    async fn check_listing(&mut self, reads: &Reads<'_>) -> Result<(), Problem> {
+        let target = self.target;
+        let audit = reads.request(Audit::run(reads.store, target.key, &target.head)).await;
+        let audit = audit.map_err(|error| Problem::of(&target.key_of(""), &error))?;
+        for lost in audit.lost {
+            let key = target.key_of(&lost.name);
+            let problem = if audit.listed.contains_key(&lost.name) {
+                Problem::corrupt(&key, "its size or its checksum is wrong")
+            } else {
+                Problem::missing(&key)
+            };
+            self.fail(problem, lost.offsets);
+        }
+        audit.found.iter().for_each(|entry| reads.count(entry));
+        Ok(())
     }
 
     async fn check_manifest(&mut self, reads: &Reads<'_>) -> Result<(), Problem> {
@@ -130,38 +150,26 @@ impl Outcome<'_> {
         if manifest.objects.last().map(|last| last.span.end_offset) != Some(target.contents.end_offset) {
             return Err(Problem::corrupt(&key, "its end offset differs from that in the checkpoint"));
         }
-        manifest.remove_below(target.start_offset);
-        let mut listing = None;
-        if reads.depth == Depth::Listing {
-            let listed = reads
-                .store
-                .list(&target.prefix)
-                .await
-                .map_err(|error| Problem::of(&target.prefix, &error.into()))?;
-            listing = Some(listed.into_iter().map(|it| (it.key, it.size_bytes)).collect());
-        }
+        manifest.remove_below(target.head.start_offset);
         for entry in &manifest.pages {
             match read_page(reads, &target.key_of(&entry.name), entry).await {
-                Ok(page) => self.check_objects(reads, &page.objects, listing.as_ref()).await,
+                Ok(page) => self.check_objects(reads, &page.objects).await,
                 Err(problem) => self.fail(problem, entry.span.base_offset..entry.span.end_offset),
             }
         }
-        self.check_objects(reads, &manifest.objects, listing.as_ref()).await;
+        self.check_objects(reads, &manifest.objects).await;
         Ok(())
     }
 
-    async fn check_objects(&mut self, reads: &Reads<'_>, entries: &[ObjectEntry], listing: Option<&Listing>) {
+    async fn check_objects(&mut self, reads: &Reads<'_>, entries: &[ObjectEntry]) {
         let (target, verified) = (self.target, self.verified);
-        let retained = entries.iter().filter(|entry| target.start_offset < entry.span.end_offset);
+        let retained = entries.iter().filter(|entry| target.head.start_offset < entry.span.end_offset);
         let checks = stream::iter(retained).map(|entry| async move {
             let key = target.key_of(&entry.name);
             let covers =
                 |it: Verified| commit_of(&entry.name) <= Some(it.commit) && it.offset < entry.span.end_offset;
-            let result = if verified.is_some_and(covers) {
-                Ok(false)
-            } else {
-                check_object(reads, &key, entry, listing).await
-            };
+            let result =
+                if verified.is_some_and(covers) { Ok(false) } else { check_object(reads, &key, entry).await };
             (key, entry.span, result)
         });
         let mut results = checks.buffered(OBJECTS_MAX);
@@ -189,21 +197,8 @@ async fn read_page(reads: &Reads<'_>, key: &str, entry: &PageEntry) -> Result<Pa
 }
 
 /// Returns whether the object was found to have only empty batches.
-async fn check_object(
-    reads: &Reads<'_>,
-    key: &str,
-    entry: &ObjectEntry,
-    listing: Option<&Listing>,
-) -> Result<bool, Problem> {
-    let is_empty = match listing.map(|sizes| sizes.get(key)) {
-        None => object::check(reads, key, entry).await?,
-        Some(None) => return Err(Problem::missing(key)),
-        Some(Some(size)) if *size == entry.trailer_range().end => false,
-        Some(Some(_)) => return Err(Problem::corrupt(key, object::WRONG_SIZE)),
-    };
-    reads.advance(|progress| {
-        progress.object_count += 1;
-        progress.done_bytes = progress.done_bytes.saturating_add(entry.span.size_bytes);
-    });
+async fn check_object(reads: &Reads<'_>, key: &str, entry: &ObjectEntry) -> Result<bool, Problem> {
+    let is_empty = object::check(reads, key, entry).await?;
+    reads.count(entry);
     Ok(is_empty)
 }

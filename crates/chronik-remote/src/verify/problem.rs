@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::checkpoint::{self, CheckpointId};
 use crate::error::RemoteError;
+use crate::keys::DATA;
 
 /// How many findings are kept. The others are only counted.
 const LISTED_MAX: usize = 1_000;
@@ -85,8 +86,11 @@ impl Problem {
 fn repair(key: &str) -> &'static str {
     if key.starts_with(checkpoint::PREFIX) {
         "restore it from the bucket's versions or from a copy, or delete it; a restore uses another checkpoint instead"
+    } else if key.starts_with(DATA) {
+        "run 'chronik remote flush' if the cluster still has the records, or restore the object from the bucket's \
+         versions or from a copy; the topic config remote.lost.objects.skip=true gives its records up"
     } else {
-        "restore it from the bucket's versions or from a copy; otherwise see docs/backup.md#verify-a-bucket"
+        "restore it from the bucket's versions or from a copy"
     }
 }
 

@@ -3,14 +3,12 @@
 use std::cell::Cell;
 use std::ops::Range;
 
-use bytes::Bytes;
-
 use super::{Depth, Problem, Progress};
+use crate::audit::read_checked;
 use crate::bucket::{BucketError, BucketErrorKind, Store};
 use crate::error::RemoteError;
+use crate::manifest::ObjectEntry;
 
-/// How often bytes are downloaded before they count as corrupt. The damage may have happened in transit.
-const ATTEMPTS_MAX: u32 = 3;
 /// After this many failures in a row, no more requests are sent. In an outage, each would wait for its deadline.
 const FAILURES_MAX: u32 = 100;
 
@@ -38,6 +36,14 @@ impl<'a> Reads<'a> {
         (self.observe)(progress);
     }
 
+    /// Counts a data object that has passed.
+    pub(super) fn count(&self, entry: &ObjectEntry) {
+        self.advance(|progress| {
+            progress.object_count += 1;
+            progress.done_bytes = progress.done_bytes.saturating_add(entry.span.size_bytes);
+        });
+    }
+
     /// Downloads and decodes an object, or a range of it.
     pub(super) async fn get<T>(
         &self,
@@ -45,24 +51,24 @@ impl<'a> Reads<'a> {
         range: Option<Range<u64>>,
         decode: impl Fn(&str, &[u8]) -> Result<T, RemoteError>,
     ) -> Result<T, Problem> {
-        let mut attempt = 1;
-        loop {
-            match self.request(key, range.clone()).await.and_then(|bytes| decode(key, &bytes)) {
-                Err(RemoteError::Corrupt { .. }) if attempt < ATTEMPTS_MAX => attempt += 1,
-                result => return result.map_err(|error| Problem::of(key, &error)),
-            }
-        }
+        self.request(read_checked(self.store, key, range, decode))
+            .await
+            .map_err(|error| Problem::of(key, &error))
     }
 
-    async fn request(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, RemoteError> {
+    /// Runs reads that have not started yet, unless the bucket keeps failing.
+    pub(super) async fn request<T>(
+        &self,
+        reads: impl Future<Output = Result<T, RemoteError>>,
+    ) -> Result<T, RemoteError> {
         if FAILURES_MAX <= self.failure_count.get() {
             let cause = format!("it was skipped, because {FAILURES_MAX} reads in a row had failed");
             return Err(BucketError::new(BucketErrorKind::Failed, cause).into());
         }
-        let result = self.store.get(key, range).await;
-        let has_failed = result.as_ref().is_err_and(|error| error.kind == BucketErrorKind::Failed);
+        let result = reads.await;
+        let has_failed = result.as_ref().is_err_and(|error| !error.is_unusable());
         self.failure_count.update(|count| if has_failed { count + 1 } else { 0 });
         (self.observe)(self.progress.get());
-        Ok(result?)
+        result
     }
 }

@@ -155,7 +155,7 @@ fn intact_objects_with_wrong_contents_are_corrupt() {
     let later = upload(&cluster, partition(1, 1), objects(2..3));
     cluster.checkpoint(10);
     cluster.bucket.write(&later[1], cluster.bucket.read(&keys[2]));
-    assert_eq!(listed(&check(&cluster, Depth::Listing).problems), [(ProblemKind::Corrupt, &*later[1], 0..3)]);
+    assert_eq!(listed(&check(&cluster, Depth::Indexes).problems), [(ProblemKind::Corrupt, &*later[1], 0..3)]);
 }
 
 #[test]
