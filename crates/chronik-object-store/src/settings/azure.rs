@@ -83,7 +83,11 @@ fn apply_connection_string(variables: &mut Variables) -> Result<(), String> {
     if variables.first(Provider::Azure.endpoint_variables()).is_some() {
         return Ok(());
     }
-    if is_emulated && !variables.is_true("AZURE_STORAGE_USE_EMULATOR") {
+    // A variable that names an account overrides the connection string.
+    if is_emulated
+        && variables.get(ACCOUNT) == field("AccountName")
+        && !variables.is_true("AZURE_STORAGE_USE_EMULATOR")
+    {
         if field("DevelopmentStorageProxyUri").is_some() {
             return Err(format!(
                 "DevelopmentStorageProxyUri in {CONNECTION} is not supported; use BlobEndpoint"

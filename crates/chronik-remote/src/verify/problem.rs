@@ -63,7 +63,10 @@ impl Problem {
     }
 
     pub(super) fn corrupt(key: &str, cause: &str) -> Self {
-        Self::new(ProblemKind::Corrupt, key, cause, repair(key))
+        // A flush compares only the sizes of objects.
+        let replace = "restore it from the bucket's versions or from a copy; if the cluster still has the records, you can \
+            instead move it out of the prefix and run 'chronik remote flush'";
+        Self::new(ProblemKind::Corrupt, key, cause, if key.starts_with(DATA) { replace } else { repair(key) })
     }
 
     pub(super) fn expired(id: CheckpointId) -> Self {
