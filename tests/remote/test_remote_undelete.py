@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from brokers import GROUP_KEY, TOPIC_RESOURCE, error_code
 from remote_site import LONG_TIMEOUTS, RETAINED, Site, until_reported
-from remote_storage import Directory, S3Prefix
+from remote_storage import URL, Directory, S3Prefix
 from remote_topic import UNTIERED, RemoteTopic
 from remote_transactions import TransactionalWriter, values_of
 from s3_proxy import S3Proxy
@@ -98,7 +98,7 @@ def test_all_kinds_of_topics_return_after_a_restore_and_survive_the_next(
 ) -> None:
     def restore(old: Site) -> Site:
         old.flush()
-        cluster_id = old.cluster_id()
+        cluster_id = old.report("verify", directory.variables[URL])["cluster_id"]
         old.erase()
         return new_site(1, directory, RETAINED | {"restore": cluster_id}).start()
 

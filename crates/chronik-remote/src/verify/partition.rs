@@ -58,7 +58,7 @@ impl Target {
     }
 
     fn key_of(&self, name: &str) -> String {
-        object_key(self.key, name)
+        object_key(self.head.storage_key(self.key), name)
     }
 
     fn commit(&self) -> (u64, u64) {
