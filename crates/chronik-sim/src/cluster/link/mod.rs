@@ -93,7 +93,7 @@ impl World {
         let (seed, mut rng) = (!self.seed, Rng::new(!self.seed));
         let plan = destination_plan(&self.plan, link, &mut rng);
         self.trace.record(format_args!("DESTINATION {plan:?}"));
-        let operator = operator::Operator::new(&mut rng);
+        let operator = operator::Operator::new(&mut rng, plan.topic_configs("t0"));
         let mut destination = Self::new(seed, plan, rng, None, is_traced);
         destination.configure_checkers();
         destination.checkers.remote.is_lossy = link.truncates;

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use chronik_metadata::{ConfigResource, MirrorState};
-use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use chronik_metadata::MirrorState;
+use chronik_protocol::messages::alter_link_request_v1::LinkTopicConfig;
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::{
-    AlterLinkRequest, AlterLinkResponse, IncrementalAlterConfigsRequest, OffsetCommitResponse,
-    ProduceRequest, ProduceResponse,
+    AlterLinkRequestV1, AlterLinkResponseV1, OffsetCommitResponse, ProduceRequest, ProduceResponse,
 };
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::TimestampMs;
@@ -19,6 +18,7 @@ use crate::cluster::direct::{Offsets, Slot, VERSION, commit, read};
 use crate::cluster::effects::position;
 use crate::cluster::node::START_MS;
 use crate::cluster::planted_bugs::PlantedBug;
+use crate::cluster::remote::TopicConfigs;
 use crate::cluster::world::World;
 use crate::rng::Rng;
 
@@ -28,8 +28,8 @@ const GROUP: &str = "moving";
 const CREATE: i8 = 0;
 const PROMOTE: i8 = 2;
 const RESUME: i8 = 3;
-/// Kafka's code for the topic resource type.
-const TOPIC_RESOURCE: i8 = 2;
+/// The first version of `AlterLink` with topic configs.
+const LINK_VERSION: i16 = 1;
 
 /// The longest pause between two actions under load.
 const PAUSE_MS_MAX: u64 = 300;
@@ -42,54 +42,41 @@ const FAULTS_MS: u64 = 12_000;
 
 pub(super) struct Operator {
     bytes_per_second: i64,
+    /// The configs that the link sets on all mirrors.
+    topic_configs: TopicConfigs,
     next_at_ms: u64,
     /// The responses to `Produce` requests for mirrors.
     writes: Vec<Slot>,
 }
 
 impl Operator {
-    pub(super) fn new(rng: &mut Rng) -> Self {
+    pub(super) fn new(rng: &mut Rng, topic_configs: TopicConfigs) -> Self {
         let bytes_per_second = if rng.chance(30) { LOW_BYTES_PER_SECOND } else { 0 };
-        Self { bytes_per_second, next_at_ms: 0, writes: Vec::new() }
+        Self { bytes_per_second, topic_configs, next_at_ms: 0, writes: Vec::new() }
     }
 
-    fn create(&self) -> AlterLinkRequest {
+    fn create(&self) -> AlterLinkRequestV1 {
         let sources = Some((1..=3).map(|node| format!("node-{node}:9092")).collect());
-        AlterLinkRequest { sources, bytes_per_second: self.bytes_per_second, ..action(CREATE) }
+        let config = |(name, value): &(&str, String)| LinkTopicConfig {
+            name: (*name).to_owned(),
+            value: Some(value.clone()),
+        };
+        let topic_configs = self.topic_configs.iter().map(config).collect();
+        AlterLinkRequestV1 {
+            sources,
+            topic_configs,
+            bytes_per_second: self.bytes_per_second,
+            ..action(CREATE)
+        }
     }
 }
 
-fn action(action: i8) -> AlterLinkRequest {
-    AlterLinkRequest { action, name: LINK.to_owned(), ..Default::default() }
+fn action(action: i8) -> AlterLinkRequestV1 {
+    AlterLinkRequestV1 { action, name: LINK.to_owned(), ..Default::default() }
 }
 
 /// The destination.
 impl World {
-    /// Turns tiering on for the mirrors that should have it.
-    fn tier_mirrors(&mut self) {
-        let (Some(remote), Some(image)) = (&self.plan.remote, self.newest_image()) else { return };
-        let resources = image.mirrors_of(LINK).filter_map(|mirror| {
-            let is_new = image
-                .config(&ConfigResource::Topic(mirror.topic.as_str().into()), "remote.storage.enable")
-                .is_none();
-            let set = |(name, value): (&str, _)| AlterableConfig {
-                name: name.to_owned(),
-                config_operation: 0,
-                value: Some(value),
-            };
-            let configs: Vec<_> = remote.topic_configs(&mirror.topic).into_iter().map(set).collect();
-            (is_new && !configs.is_empty()).then(|| AlterConfigsResource {
-                resource_type: TOPIC_RESOURCE,
-                resource_name: mirror.topic.clone(),
-                configs,
-            })
-        });
-        let request = IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() };
-        if !request.resources.is_empty() {
-            self.submit(None, 1, &request);
-        }
-    }
-
     /// Produces a record to the leader of a random mirror.
     fn write_to_mirror(&mut self) -> Option<Slot> {
         let image = self.newest_image()?;
@@ -131,13 +118,12 @@ impl World {
             return;
         }
         if image.link(LINK).is_none() {
-            destination.submit(None, 0, &operator.create());
+            destination.submit(None, LINK_VERSION, &operator.create());
         } else if self.rng.chance(15) {
             // Without a timeout there is no quiet period, so the mirrors return to `mirroring`.
             let is_failover = self.bug == Some(PlantedBug::PromoteUnderLoad);
-            destination.submit(None, 0, &AlterLinkRequest { is_failover, ..action(PROMOTE) });
+            destination.submit(None, LINK_VERSION, &AlterLinkRequestV1 { is_failover, ..action(PROMOTE) });
         } else {
-            destination.tier_mirrors();
             operator.writes.extend(destination.write_to_mirror());
         }
         let (coordinator, offsets) = (self.coordinator(), self.random_offsets());
@@ -148,9 +134,9 @@ impl World {
         Ok(&mut self.link.as_mut().ok_or("the history has no link")?.destination)
     }
 
-    fn alter_link(&mut self, request: &AlterLinkRequest) -> Result<(), String> {
-        let slot = self.destination()?.submit(None, 0, request);
-        let response: AlterLinkResponse = self.response(&slot, 0)?;
+    fn alter_link(&mut self, request: &AlterLinkRequestV1) -> Result<(), String> {
+        let slot = self.destination()?.submit(None, LINK_VERSION, request);
+        let response: AlterLinkResponseV1 = self.response(&slot, LINK_VERSION)?;
         self.trace.record(format_args!("{} OPERATOR {}: {response:?}", self.now_ms, request.action));
         if response.error_code == 0 { Ok(()) } else { Err(response.error_message.unwrap_or_default()) }
     }
@@ -167,9 +153,9 @@ impl World {
                 let text = format!("{} has stopped, because {}", stopped.topic, stopped.reason);
                 self.checkers.report(Rule::Promotions, text);
             }
-            self.alter_link(&AlterLinkRequest { truncates: true, ..action(RESUME) })?;
+            self.alter_link(&AlterLinkRequestV1 { truncates: true, ..action(RESUME) })?;
         }
-        self.alter_link(&AlterLinkRequest {
+        self.alter_link(&AlterLinkRequestV1 {
             topics: topics.to_vec(),
             timeout_ms: PROMOTION_MS,
             ..action(PROMOTE)
