@@ -113,7 +113,8 @@ impl Checkers {
             }
         }
         let Some((_, begin, batches)) = first else { return };
-        if &*topic.name == DEAD_LETTER_TOPIC {
+        // A restored cluster has no share group, and may have dead letters of records that it has lost.
+        if &*topic.name == DEAD_LETTER_TOPIC && self.shares.plan.is_some() {
             self.final_dead_letters(&batches);
         }
         if &*topic.name == OUTPUT_TOPIC {
