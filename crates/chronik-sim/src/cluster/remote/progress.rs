@@ -45,12 +45,26 @@ impl World {
         self.checkers.check_evictions(&self.nodes);
     }
 
-    /// Gives the consumers time to read the bucket. If they are stuck, later checks report that. Returns whether the
+    /// Whether no replica of some partition has reached the end of its uploaded records.
+    fn is_adopting(&self) -> bool {
+        let Some(image) = self.checkers.newest_image() else { return false };
+        let ends: Vec<_> =
+            self.uploaded_logs(&image).map(|(_, key, log)| (key, log.log_end_offset().get())).collect();
+        image.remote_heads().any(|(key, head)| {
+            let longest = ends.iter().filter(|(of, _)| *of == key).map(|(_, end)| *end).max();
+            longest.is_some_and(|end| end < head.end_offset())
+        })
+    }
+
+    /// Gives leaders and consumers time to read the bucket. If they are stuck, later checks report that. Returns whether the
     /// history should continue.
     pub(in crate::cluster) fn run_while_consumers_advance(&mut self) -> bool {
         let end_ms = self.now_ms + READ_MS_MAX;
         let mut before = None;
-        while self.plan.remote.is_some() && self.now_ms < end_ms && before != Some(self.counts.read) {
+        while self.plan.remote.is_some()
+            && self.now_ms < end_ms
+            && (before != Some(self.counts.read) || self.is_adopting())
+        {
             before = Some(self.counts.read);
             if !self.run_until(self.now_ms + READ_PROGRESS_MS) {
                 return false;
