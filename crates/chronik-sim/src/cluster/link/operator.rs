@@ -110,7 +110,13 @@ impl World {
         }
         operator.writes.retain(|slot| 1 < Arc::strong_count(slot));
         let Some(image) = destination.newest_image() else { return };
-        let promoted = || image.mirrors_of(LINK).map(|mirror| mirror.state() == MirrorState::Promoted);
+        let exists = |name: &str| self.newest_image().is_some_and(|source| source.topic(name).is_some());
+        let promoted = || {
+            image
+                .mirrors_of(LINK)
+                .filter(|mirror| exists(&mirror.topic))
+                .map(|mirror| mirror.state() == MirrorState::Promoted)
+        };
         if promoted().any(|it| it) && !promoted().all(|it| it) {
             self.checkers.report(Rule::Promotions, "only some of the topics are promoted".to_owned());
         }
@@ -153,7 +159,14 @@ impl World {
                 let text = format!("{} has stopped, because {}", stopped.topic, stopped.reason);
                 self.checkers.report(Rule::Promotions, text);
             }
-            self.alter_link(&AlterLinkRequestV1 { truncates: true, ..action(RESUME) })?;
+            // The admin client may have failed to recreate a topic of the source.
+            let topics = topics
+                .iter()
+                .filter(|name| image.mirror_named(name).is_some_and(|it| it.state() == MirrorState::Stopped));
+            let topics: Vec<_> = topics.cloned().collect();
+            if !topics.is_empty() {
+                self.alter_link(&AlterLinkRequestV1 { topics, truncates: true, ..action(RESUME) })?;
+            }
         }
         self.alter_link(&AlterLinkRequestV1 {
             topics: topics.to_vec(),
