@@ -32,7 +32,7 @@ pub enum Finding {
     #[error("No group offsets are copied; allow the link's user Describe on the groups, or use --groups ''")]
     GroupsDenied,
     #[error("Cannot copy from broker {id} at its advertised address {}:{}: {cause}", .address.0, .address.1)]
-    Broker { id: i32, address: Address, cause: LinkError },
+    Broker { id: i32, address: Address, cause: Box<LinkError> },
     #[error("No topic of the source matches --topics, or the link's user may describe none")]
     NoTopics,
 

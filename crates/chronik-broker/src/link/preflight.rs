@@ -43,16 +43,20 @@ impl Links {
                 findings.topic(name, Finding::of_probe(ErrorCode::LeaderNotAvailable.code()));
             }
         }
-        let mut probes = Vec::new();
+        let mut pending = Vec::new();
         for (id, address) in &view.brokers {
             let request = fetch_beyond_ends(view, *id, topics);
-            probes
+            pending
                 .push(self.within(BROKER_WAIT_MS, Box::pin(probe(session, address, request, checks_groups))));
         }
-        let (results, mut hides_groups) = (join_all(probes).await, true);
+        let (results, mut hides_groups) = (join_all(pending).await, true);
         for ((id, address), result) in view.brokers.iter().zip(results) {
             let probed = result.unwrap_or_else(|cause| {
-                findings.source(&Finding::Broker { id: *id, address: address.clone(), cause });
+                findings.source(&Finding::Broker {
+                    id: *id,
+                    address: address.clone(),
+                    cause: Box::new(cause),
+                });
                 Probed::default()
             });
             for (name, finding) in probed.topics {

@@ -23,7 +23,7 @@ fn source(old: &mut Cluster) -> Source {
 fn with_brokers(name: &str, values: &[&str]) -> Cluster {
     let old = Cluster::new();
     old.apply(vec![SetFormatVersion::new(CONSISTENT_RESTORE_FORMAT).into()]);
-    let endpoints = old.image().broker(NodeId(1)).unwrap().endpoints.to_vec();
+    let endpoints = old.image().broker(NodeId(1)).unwrap().endpoints.clone();
     for (node_id, value) in (1..).zip(values) {
         let values = map(&[&SETTINGS[..], &[(name, *value)]].concat());
         old.apply(vec![

@@ -78,12 +78,12 @@ impl Links {
             let mut entry = SetCopiedGroup { warnings: Vec::new(), ..before.clone() };
             match configs {
                 Ok(configs) => {
-                    commands.extend(self.plan_group(image, &mut capacity, (group_type, configs), &mut entry))
+                    commands.extend(self.plan_group(image, &mut capacity, (group_type, configs), &mut entry));
                 }
                 Err(_) if !has_configs(group_type) => {}
                 Err(DENIED) => entry.warnings.push(Finding::GroupConfigsDenied.to_string()),
                 Err(code) => {
-                    entry.warnings.push(Finding::UnreadableConfigs(LinkError::Code(*code)).to_string())
+                    entry.warnings.push(Finding::UnreadableConfigs(LinkError::Code(*code)).to_string());
                 }
             }
             if before.is_empty() && !has_space {

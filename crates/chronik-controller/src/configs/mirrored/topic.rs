@@ -131,12 +131,12 @@ fn known_configs(source: &[SourceConfig], differences: &mut Vec<Difference>) -> 
 fn is_inherited_value_needed(def: &TopicConfigDef, there: &str, values: &BrokerValues) -> bool {
     let none = ConfigMap::new();
     let (here, origin) = effective(def, &none, values);
-    let (number_here, number_there) = (here.parse::<i64>().ok(), there.parse::<i64>().ok());
+    let (local, at_source) = (here.parse::<i64>().ok(), there.parse::<i64>().ok());
     // A cluster keeps its own backup policy, and the durability that its operator has raised.
     let stays_local = match def.name {
         BACKUP => true,
-        MIN_INSYNC_REPLICAS => number_there < number_here,
-        "flush.messages" | "flush.ms" => number_here < number_there,
+        MIN_INSYNC_REPLICAS => at_source < local,
+        "flush.messages" | "flush.ms" => local < at_source,
         _ => false,
     };
     // The other nodes may lack a setting of this one.

@@ -33,7 +33,9 @@ impl World {
             };
             match self.bug {
                 Some(PlantedBug::AdvanceRestoredOffsets) => {
-                    offsets.values_mut().for_each(|offset| *offset += 1)
+                    for offset in offsets.values_mut() {
+                        *offset += 1;
+                    }
                 }
                 Some(PlantedBug::ForgetRestoredGroups) => offsets.clear(),
                 _ => {}
