@@ -7,6 +7,7 @@ use chronik_metadata::{MetadataImage, PartitionKey};
 use chronik_remote::MemoryBucket;
 use chronik_remote::checkpoint::{Checkpoint, CheckpointId};
 use chronik_remote::keys::{commit_of, object_key, split_key};
+use chronik_types::Offset;
 
 use crate::cluster::checkers::{Checkers, Rule};
 use crate::cluster::node::Node;
@@ -82,7 +83,8 @@ impl Checkers {
                 let key = PartitionKey { topic_id: log.topic_id(), index: log.topic_partition().partition };
                 let uploads = self.remote.uploads.entry(key.into()).or_default();
                 uploads.log_end_offset = uploads.log_end_offset.max(log.log_end_offset().get());
-                let local_start = log.log_start_offset().get();
+                // A first segment that a fault has destroyed is not evicted. The replica knows that it lacks it.
+                let local_start = log.log_start_offset().get().min(log.hole().map_or(i64::MAX, Offset::get));
                 let head = checkpoint.as_ref().and_then(|checkpoint| checkpoint.remote_head(key));
                 let end = head.map_or(0, |head| head.end_offset());
                 if log.config().is_tiered
