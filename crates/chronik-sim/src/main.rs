@@ -75,6 +75,15 @@ struct Arguments {
     /// Add a bucket to each cluster, lose all disks, and restore the cluster.
     #[arg(long)]
     restore: bool,
+    /// Add a bucket to each cluster, and an operator who makes a mistake with it.
+    #[arg(long)]
+    mistakes: bool,
+    /// Add a bucket to each cluster, and delete and undelete a topic.
+    #[arg(long, conflicts_with_all = ["link", "destination_remote", "truncation"])]
+    undelete: bool,
+    /// Add a bucket and the topic of a schema registry to each cluster.
+    #[arg(long, conflicts_with_all = ["link", "destination_remote", "truncation"])]
+    schemas: bool,
     /// Link each cluster to a second one, and promote its topics there.
     #[arg(long, conflicts_with = "new_addresses")]
     link: bool,
@@ -174,6 +183,9 @@ impl Arguments {
                     consumer_protocol: self.consumer_protocol,
                     streams: self.streams,
                     restore: self.restore,
+                    mistakes: self.mistakes,
+                    undelete: self.undelete,
+                    schemas: self.schemas,
                     destination_remote: self.destination_remote,
                     truncation: self.truncation,
                     new_addresses: self.new_addresses,
@@ -362,7 +374,10 @@ mod progress {
             let report = if counts.remote.puts == 0 {
                 report
             } else {
-                format!("{report}\nbucket: {}, {} restored offsets", counts.remote, counts.restored_offsets)
+                format!(
+                    "{report}\nbucket: {}, {} restored offsets\noperator: {}",
+                    counts.remote, counts.restored_offsets, counts.operator
+                )
             };
             let report = if counts.promoted == 0 {
                 report

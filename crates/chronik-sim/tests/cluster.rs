@@ -138,6 +138,26 @@ fn remote_storage_keeps_every_record() {
     assert!(![failures, late_writes, corrupt_reads, outages, restores].contains(&0), "{seen}");
 }
 
+/// Checks TIER-5, TIER-6, the remedies and undeletions.
+#[test]
+fn cluster_recovers_from_an_operators_mistakes() {
+    let mut seen = Counts::default();
+    for seed in 0..REMOTE_SEEDS {
+        let outcome =
+            run(seed, Options { mistakes: true, undelete: true, schemas: true, ..Options::default() });
+        assert_eq!(
+            outcome.finding, None,
+            "chronik-sim cluster --plain --mistakes --undelete --schemas --seeds {seed}"
+        );
+        seen += outcome.counts;
+    }
+    assert!(
+        REMOTE_SEEDS / 2 <= seen.operator.mistake_count().min(seen.operator.undeletes),
+        "{}",
+        seen.operator
+    );
+}
+
 #[test]
 fn invariants_hold_when_the_seed_chooses_the_features() {
     for seed in 0..MIXED_SEEDS {

@@ -229,6 +229,20 @@ planted_bug_tests! {
         detects_restored_offsets_beyond_the_log: AdvanceRestoredOffsets breaks RestoredOffsets "outside the log";
         detects_groups_that_a_restore_loses: ForgetRestoredGroups breaks RestoredOffsets "without its offset";
     }
+    with [mistakes] {
+        detects_evictions_into_the_wrong_bucket: EvictWithoutProof breaks Proof "the cluster's bucket lacks";
+        detects_deletions_by_a_clone: CleanUpAsClone breaks Proof "an outdated clone";
+        detects_holds_without_a_mistake: LoseCheckpoints breaks Proof "without a mistake";
+        detects_holds_that_never_end: IgnoreReclaims breaks Remedies "has the hold";
+        detects_unreported_losses: HideLosses breaks Remedies "is not reported";
+    }
+    with [schemas] {
+        detects_records_uploaded_before_their_schemas: UploadSchemasLate breaks Schemas;
+    }
+    with [undelete] {
+        detects_records_that_an_undeletion_loses: AlterUploads breaks Undeletes "lacks";
+        detects_groups_that_an_undeletion_loses: ForgetRestoredGroups breaks Undeletes "the group has None";
+    }
     with [link] {
         detects_batches_that_a_link_skips: SkipSourceBatches breaks Mirrors "differs";
         detects_writes_to_mirrors: PromoteUnderLoad breaks Mirrors "has accepted a record";

@@ -55,6 +55,9 @@ impl World {
         }
         self.heal();
         self.clients.iter_mut().for_each(Client::finish);
+        if !self.finish_operating() {
+            return;
+        }
         if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
             return;
         }
@@ -110,6 +113,8 @@ impl World {
         }
         self.are_clients_stopped = true;
         self.check_restored_offsets();
+        self.check_undeleted_offsets();
+        self.give_up_object();
         self.wait_for_remote_storage();
     }
 

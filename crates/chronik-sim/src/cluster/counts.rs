@@ -5,6 +5,7 @@ use std::ops::AddAssign;
 
 use super::features::FeatureCounts;
 use super::plan::Fault;
+use super::remote::OperatorCounts;
 
 /// The statistics of one or more histories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub struct Counts {
     pub shares: ShareCounts,
     /// The use of remote storage.
     pub remote: RemoteCounts,
+    /// The operator's actions on the bucket.
+    pub operator: OperatorCounts,
 }
 
 impl AddAssign for Counts {
@@ -67,6 +70,7 @@ impl AddAssign for Counts {
         self.features += other.features;
         self.shares += other.shares;
         self.remote += other.remote;
+        self.operator += other.operator;
     }
 }
 

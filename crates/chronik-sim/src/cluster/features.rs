@@ -20,7 +20,7 @@ impl Options {
             (&mut self.consumer_protocol, 20),
             (&mut self.streams, 20),
             (&mut self.shares, 20),
-            (&mut self.remote, 22),
+            (&mut self.remote, 50),
             (&mut self.link, 15),
             (&mut self.cancels, 8),
         ];
@@ -29,6 +29,8 @@ impl Options {
         }
         // A link would lose a source whose nodes all change their addresses.
         self.link &= !self.new_addresses;
+        // It would also mirror the operator's topics.
+        self.link &= !self.undelete && !self.schemas;
         self.shares &= !self.truncation;
         self.destination_remote |= rng.chance(35) && self.mixed && self.link;
         self.truncation |= rng.chance(30)
@@ -39,7 +41,7 @@ impl Options {
             && self.faults.is_empty();
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
-        self.remote |= self.restore;
+        self.remote |= self.restore || self.mistakes || self.undelete || self.schemas;
     }
 }
 

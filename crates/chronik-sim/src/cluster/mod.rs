@@ -54,6 +54,7 @@ pub use counts::{Counts, FaultCounts, MessageCounts, RemoteCounts, ShareCounts};
 pub use features::FeatureCounts;
 pub use plan::Fault;
 pub use planted_bugs::PlantedBug;
+pub use remote::OperatorCounts;
 
 use crate::log_lines::LogLines;
 use plan::Plan;
@@ -82,6 +83,12 @@ pub struct Options {
     pub remote: bool,
     /// Whether to add a bucket, lose all disks, and restore the cluster.
     pub restore: bool,
+    /// Whether to add a bucket, and an operator's mistake with it.
+    pub mistakes: bool,
+    /// Whether to add a bucket, and to undelete a topic.
+    pub undelete: bool,
+    /// Whether to add a bucket, and the topic of a schema registry.
+    pub schemas: bool,
     /// Whether to link the cluster to a second one, and to promote its topics there.
     pub link: bool,
     /// Whether to add a link whose destination has a bucket.

@@ -20,7 +20,7 @@ use super::effects::{Channels, Effect, Effects, Incarnation, Metadata, Outbox, P
 use super::link::NodeConnector;
 use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
-use super::remote::NodeBucket;
+use super::remote::{NodeBucket, Operator};
 use super::removal::Membership;
 use super::watched_disk::{DiskFaults, WatchedDisk};
 
@@ -217,6 +217,7 @@ pub(super) struct Start<'a> {
     pub(super) plan: &'a Plan,
     pub(super) effects: &'a Effects,
     pub(super) up: &'a PeersUp,
+    pub(super) operator: &'a Operator,
     pub(super) bug: Option<PlantedBug>,
 }
 
@@ -246,10 +247,10 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     if let Some(shares) = &plan.shares {
         shares.configure(&mut config, plan, start.bug);
     }
-    if let Some(remote) = &plan.remote {
+    if let Some((remote, url)) = plan.remote.as_ref().zip(start.operator.mistake.url_of(incarnation)) {
         remote.configure(
             &mut config,
-            Store::new(Arc::new(NodeBucket { incarnation, effects: effects.clone() })),
+            Store::new(Arc::new(NodeBucket { incarnation, url, effects: effects.clone() })),
         );
     }
     if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {

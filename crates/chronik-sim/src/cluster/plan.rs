@@ -4,7 +4,7 @@
 
 use super::Options;
 use super::link::LinkPlan;
-use super::remote::{Disaster, RemotePlan, TopicConfigs};
+use super::remote::{Disaster, OperatorPlan, RemotePlan, TopicConfigs};
 use super::removal::Removal;
 use super::shares::SharePlan;
 use crate::rng::Rng;
@@ -214,6 +214,7 @@ impl Plan {
             let remote = RemotePlan::draw(seed, &mut plan, may_change_faults);
             let disaster = remote.disaster.or(options.restore.then_some(Disaster::UnderLoad));
             plan.remote.insert(remote).disaster = disaster;
+            OperatorPlan::add_to(&mut plan, seed, &options);
         }
         if options.new_addresses {
             plan.changes_addresses = true;

@@ -142,6 +142,16 @@ pub enum PlantedBug {
     AdvanceRestoredOffsets,
     /// A restore returns no group offsets.
     ForgetRestoredGroups,
+    /// Replicas evict without reading the objects.
+    EvictWithoutProof,
+    /// A clone of the cluster deletes objects.
+    CleanUpAsClone,
+    /// A reclaim has no effect.
+    IgnoreReclaims,
+    /// Leaders report no lost records.
+    HideLosses,
+    /// The schemas are uploaded like any other topic.
+    UploadSchemasLate,
     /// Brokers end the locks of a share group after half their duration.
     ExpireLocksEarly,
     /// Brokers release the records whose locks a member renews.
@@ -265,7 +275,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 106] = [
+    pub const ALL: [Self; 111] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -314,6 +324,11 @@ impl PlantedBug {
         Self::IgnoreShareIsolation,
         Self::AdvanceRestoredOffsets,
         Self::ForgetRestoredGroups,
+        Self::EvictWithoutProof,
+        Self::CleanUpAsClone,
+        Self::IgnoreReclaims,
+        Self::HideLosses,
+        Self::UploadSchemasLate,
         Self::ExpireLocksEarly,
         Self::ReleaseOnRenewal,
         Self::ReleaseOnAccept,

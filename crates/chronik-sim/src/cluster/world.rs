@@ -24,7 +24,7 @@ use super::network::{Endpoint, Network, Port, Requester};
 use super::node::{self, Node, Start};
 use super::plan::{Fault, Plan};
 use super::planted_bugs::{PlantedBug, strip_marker_numbers};
-use super::remote::SharedBucket;
+use super::remote::{Operator, SharedBucket};
 use super::shares::ObservedRequest;
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
@@ -68,6 +68,7 @@ pub(super) struct World {
     /// Whether the clients have stopped, because their observations are checked.
     pub(super) are_clients_stopped: bool,
     pub(super) bucket: SharedBucket,
+    pub(super) operator: Operator,
     /// The link from this cluster, if the history has one.
     pub(super) link: Option<Box<Link>>,
     /// The requests to the source of a link that are not sent yet.
@@ -136,6 +137,7 @@ impl World {
             healed_at_ms: 0,
             are_clients_stopped: false,
             bucket: SharedBucket::new(seed),
+            operator: Operator::default(),
             link: None,
             source_calls: Vec::new(),
             bug,
@@ -519,7 +521,14 @@ impl World {
         let node = &mut self.nodes[position];
         node.is_off = false;
         node.failed_syncs_before = node.disk.failed_sync_count();
-        let start = Start { seed, plan: &self.plan, effects: &self.effects, up: &self.up, bug: self.bug };
+        let start = Start {
+            seed,
+            plan: &self.plan,
+            effects: &self.effects,
+            up: &self.up,
+            bug: self.bug,
+            operator: &self.operator,
+        };
         match node::start(node, &start) {
             Ok(process) => {
                 self.trace.record(format_args!(

@@ -83,6 +83,14 @@ pub enum Rule {
     Checkpoints,
     /// TIER-4: after the faults, uploads catch up, replicas evict, and garbage disappears.
     RemoteProgress,
+    /// TIER-5: nothing is evicted or deleted without proof of the bucket, and only a mistake withholds that proof.
+    Proof,
+    /// TIER-6: a record is uploaded only after the schemas that preceded it.
+    Schemas,
+    /// After a mistake, lost objects are repaired or reported, and the documented remedy succeeds.
+    Remedies,
+    /// An undeleted topic has the records and the offsets of the deleted one.
+    Undeletes,
     /// A consumer can read every retained offset, in either tier, and skips no record.
     RemoteReads,
     /// Producers continue during an outage of the bucket.
@@ -107,7 +115,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 39] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -133,6 +141,10 @@ impl Rule {
         Self::FinalOffsets,
         Self::Checkpoints,
         Self::RemoteProgress,
+        Self::Proof,
+        Self::Schemas,
+        Self::Remedies,
+        Self::Undeletes,
         Self::RemoteReads,
         Self::Outage,
         Self::Restores,
@@ -172,6 +184,10 @@ impl Rule {
             Self::FinalOffsets => "TIER-2",
             Self::Checkpoints => "TIER-3",
             Self::RemoteProgress => "TIER-4",
+            Self::Proof => "TIER-5",
+            Self::Schemas => "TIER-6",
+            Self::Remedies => "TIER remedy",
+            Self::Undeletes => "TIER undelete",
             Self::RemoteReads => "TIER reads",
             Self::Outage => "TIER outage",
             Self::Restores => "TIER restore",

@@ -28,7 +28,7 @@ use crate::cluster::effects::node_id;
 use crate::cluster::network::Response;
 use crate::cluster::plan::{AdminPlan, Plan};
 use crate::cluster::planted_bugs::PlantedBug;
-use crate::cluster::remote::{KEYS_TOPIC, RemotePlan, TopicConfigs};
+use crate::cluster::remote::{KEYS_TOPIC, RemotePlan, SCHEMAS_TOPIC, TopicConfigs};
 use crate::cluster::shares::{DEAD_LETTER_TOPIC, DeadLetterQueue, SHARE_GROUP, STATE_TOPIC};
 
 const CREATE_VERSION: i16 = 7;
@@ -89,6 +89,7 @@ impl Admin {
         // Offsets are committed for a separate topic, which is never deleted.
         missing.push("kept".to_owned());
         missing.extend(plan.has_keys_topic().then(|| KEYS_TOPIC.to_owned()));
+        missing.extend(plan.remote.iter().flat_map(|remote| remote.operator.topics()));
         if plan.has_output_topic() {
             missing.push(OUTPUT_TOPIC.to_owned());
         }
@@ -123,6 +124,11 @@ impl Admin {
 
     pub(super) fn remove(&mut self, node: NodeId) {
         self.leaving = Some(node);
+    }
+
+    /// Creates a topic again that the operator has deleted.
+    pub(in crate::cluster) fn recreate(&mut self, name: &str) {
+        self.missing.push(name.to_owned());
     }
 
     /// Whether all topics have been created and no request is in flight.
@@ -189,7 +195,7 @@ impl Admin {
     fn create(&mut self, context: &mut Context<'_>, name: String) {
         let partition_count = match name.as_str() {
             "kept" => i32::from(OWNED_PARTITIONS),
-            KEYS_TOPIC => 1,
+            KEYS_TOPIC | SCHEMAS_TOPIC => 1,
             OUTPUT_TOPIC => OUTPUT_PARTITIONS,
             _ => self.partition_count,
         };
@@ -201,12 +207,15 @@ impl Admin {
             .map(|(name, value)| (name, value.to_owned()))
             .chain(self.topic_configs.get(&name).cloned().unwrap_or_default())
             .map(|(name, value)| CreatableTopicConfig { name: name.to_owned(), value: Some(value) });
+        let is_late = name == SCHEMAS_TOPIC && context.bug == Some(PlantedBug::UploadSchemasLate);
+        let late =
+            CreatableTopicConfig { name: "remote.upload.first".to_owned(), value: Some(false.to_string()) };
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
                 name: name.clone(),
                 num_partitions: partition_count,
                 replication_factor: self.replication_factor,
-                configs: configs.collect(),
+                configs: configs.chain(is_late.then_some(late)).collect(),
                 ..CreatableTopic::default()
             }],
             timeout_ms: 2_000,

@@ -62,6 +62,11 @@ impl Routing {
         Self { names, is_stale: true, ..Self::default() }
     }
 
+    pub(super) fn add_topic(&mut self, name: &str) {
+        self.names.push(name.to_owned());
+        self.invalidate();
+    }
+
     /// Marks the cache as stale.
     pub(super) fn invalidate(&mut self) {
         self.is_stale = true;

@@ -68,6 +68,11 @@ impl Scanner {
         }
     }
 
+    pub(in crate::cluster) fn add_topic(&mut self, name: &str) {
+        self.names.push(name.to_owned());
+        self.routing.add_topic(name);
+    }
+
     pub(super) fn finish(&mut self) {
         let has_output = self.names.iter().any(|name| name == OUTPUT_TOPIC);
         (self.scan, self.final_count) = (None, Some(if has_output { OUTPUT_PARTITIONS } else { 0 }));
@@ -278,7 +283,7 @@ impl Scan {
             for record in records.iter().filter(|(offset, _)| position <= *offset) {
                 context.checkers.served(image, self.key, record, self.is_read_committed);
                 if let Some(value) =
-                    record.1.value.as_deref().and_then(Value::decode).filter(|_| self.name != OUTPUT_TOPIC)
+                    record.1.value.as_deref().and_then(Value::decode).filter(|_| self.name.starts_with('t'))
                 {
                     context.checkers.read(self.key, record.0, value);
                 }

@@ -9,6 +9,10 @@ use chronik_remote::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, P
 
 use crate::cluster::effects::{Effect, Effects, Incarnation};
 
+/// The URL of the cluster's bucket, and one that is set by mistake.
+pub(super) const URL: &str = "s3://simulated";
+pub(super) const OTHER_URL: &str = "s3://other";
+
 /// An operation on the bucket.
 #[derive(Clone)]
 pub(super) enum Operation {
@@ -81,6 +85,7 @@ fn at_once<T: Send + 'static>(start: impl FnOnce(BucketDone<T>)) -> Result<T, Bu
 /// The bucket, as one process sees it.
 pub(in crate::cluster) struct NodeBucket {
     pub(in crate::cluster) incarnation: Incarnation,
+    pub(in crate::cluster) url: &'static str,
     pub(in crate::cluster) effects: Effects,
 }
 
@@ -93,7 +98,7 @@ impl NodeBucket {
 
 impl Bucket for NodeBucket {
     fn location(&self) -> &'static str {
-        "s3://simulated"
+        self.url
     }
 
     fn put(&self, key: &str, bytes: Bytes, mode: PutMode, done: BucketDone<()>) {

@@ -6,10 +6,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use chronik_metadata::MetadataLog as _;
 use chronik_remote::{BucketDone, BucketError, BucketErrorKind, MemoryBucket};
 
 use super::BucketPlan;
 use super::bucket::{Call, Operation, Output};
+use crate::cluster::checkers::Rule;
 use crate::cluster::effects::{Incarnation, node_id};
 use crate::cluster::event::Event;
 use crate::cluster::world::World;
@@ -42,6 +44,8 @@ pub(in crate::cluster) struct SharedBucket {
     /// The unanswered operations, and their results if they have one.
     pub(super) waiting: BTreeMap<u64, (BucketDone<Output>, Option<CallResult>)>,
     next_id: u64,
+    /// The successful writes, if another world checks them.
+    pub(super) writes: Option<Vec<Operation>>,
     /// The end of each node's outage.
     down_until_ms: BTreeMap<usize, u64>,
 }
@@ -54,6 +58,7 @@ impl SharedBucket {
             arriving: BTreeMap::new(),
             waiting: BTreeMap::new(),
             next_id: 0,
+            writes: None,
             down_until_ms: BTreeMap::new(),
         }
     }
@@ -114,6 +119,12 @@ impl World {
 
     /// Decides whether and when an operation takes effect, and when it is answered.
     pub(in crate::cluster) fn call_bucket(&mut self, Call { incarnation, mut operation, done }: Call) {
+        if let Operation::Delete { .. } = operation
+            && let Some(process) = self.process(Some(incarnation))
+        {
+            let image = process.handle.image();
+            self.checkers.deletion_sent(&image);
+        }
         let Some(remote) = &self.plan.remote else { return };
         let (faults, delay_ms_max) = (self.bucket_faults(), remote.bucket.delay_ms_max);
         let bucket = &mut self.bucket;
@@ -175,7 +186,18 @@ impl World {
         let Some((incarnation, operation, is_answered)) = self.bucket.arriving.remove(&id) else { return };
         let operation = self.alter_operation(operation);
         self.trace.record(format_args!("{} node {}: {operation}", self.now_ms, node_id(incarnation.node)));
-        let mut result = operation.clone().perform(&self.bucket.store);
+        let other = self
+            .operator
+            .mistake
+            .other_bucket_of(incarnation)
+            .filter(|_| self.bucket.waiting.contains_key(&id));
+        if other.is_some() && operation.is_write() {
+            self.checkers.report(Rule::Proof, format!("{operation} has reached another bucket"));
+        }
+        let mut result = operation.clone().perform(other.unwrap_or(&self.bucket.store));
+        if let Some(writes) = self.bucket.writes.as_mut().filter(|_| operation.is_write() && result.is_ok()) {
+            writes.push(operation.clone());
+        }
         let is_late = !self.bucket.waiting.contains_key(&id) || self.process(Some(incarnation)).is_none();
         let (faults, counts) = (self.bucket_faults(), &mut self.counts.remote);
         counts.late_writes += u64::from(is_late && operation.is_write());
@@ -188,7 +210,8 @@ impl World {
                 counts.deleted += keys.len() as u64;
                 self.checkers.objects_deleted(&self.bucket.store, keys);
             }
-            (Operation::Get { .. }, Ok(output)) => {
+            (Operation::Get { key, .. }, Ok(output)) => {
+                self.checkers.object_read(&self.bucket.store, key);
                 counts.gets += 1;
                 if faults.is_some_and(|faults| self.bucket.rng.chance(faults.corrupt_percent)) {
                     self.trace.record(format_args!("{} its response is corrupt", self.now_ms));

@@ -93,6 +93,8 @@ impl Contents {
 pub(in crate::cluster) struct Catalog {
     manifests: BTreeMap<String, Arc<Contents>>,
     objects: BTreeMap<String, Arc<Object>>,
+    /// The objects that a mistake has taken from the bucket.
+    pub(in crate::cluster) lost: BTreeMap<String, Bytes>,
 }
 
 impl Catalog {
@@ -104,13 +106,17 @@ impl Catalog {
         head: &RemoteHead,
     ) -> Result<Arc<Contents>, String> {
         let Some(uploaded) = &head.contents else { return Ok(Arc::default()) };
+        let partition = head.storage_key(partition);
         let (key, start) = (object_key(partition, &uploaded.manifest), head.start_offset);
         let objects = store.objects();
         if let Some(contents) = self.manifests.get(&key) {
-            let missing = contents.keys(start).find(|key| !objects.contains_key(*key));
+            let missing =
+                contents.keys(start).find(|key| !objects.contains_key(*key) && !self.lost.contains_key(*key));
             return missing.map_or_else(|| Ok(Arc::clone(contents)), |key| Err(format!("{key} is missing")));
         }
-        let get = |key: &str| objects.get(key).ok_or_else(|| format!("{key} is missing"));
+        let get = |key: &str| {
+            objects.get(key).or_else(|| self.lost.get(key)).ok_or_else(|| format!("{key} is missing"))
+        };
         let mut manifest = Manifest::decode(&key, get(&key)?).map_err(describe)?;
         manifest.remove_below(start);
         let mut contents = Contents { indexes: vec![(key.clone(), i64::MAX)], objects: Vec::new() };

@@ -4,6 +4,7 @@ mod bucket;
 mod calls;
 pub(super) mod contents;
 mod offsets;
+mod operator;
 mod planted_bugs;
 mod progress;
 mod restore;
@@ -19,6 +20,8 @@ use crate::rng::Rng;
 
 pub(super) use bucket::{Call, NodeBucket};
 pub(super) use calls::{BucketEvent, SharedBucket};
+pub use operator::OperatorCounts;
+pub(super) use operator::{Operator, OperatorPlan, SCHEMAS_TOPIC, UNDELETED_TOPIC};
 
 /// A compacted topic whose producer deletes keys, and never writes them again.
 pub(super) const KEYS_TOPIC: &str = "keys";
@@ -51,6 +54,8 @@ pub(super) enum Disaster {
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
     cluster_id: String,
+    /// The time that the restore names.
+    time_ms: Option<i64>,
     /// When the other cluster was lost.
     pub(super) lost_at_ms: u64,
 }
@@ -82,6 +87,7 @@ pub(super) struct RemotePlan {
     /// Whether the only fault is one long outage of the bucket.
     is_quiet: bool,
     pub(super) has_output_topic: bool,
+    pub(super) operator: OperatorPlan,
     pub(super) disaster: Option<Disaster>,
     /// Set if this cluster is restored.
     pub(super) origin: Option<Origin>,
@@ -133,13 +139,14 @@ impl RemotePlan {
             has_output_topic: 0 < plan.transactor_count,
             disaster: [Disaster::UnderLoad, Disaster::AtTheEnd].get(rng.index(6)).copied(),
             origin: None,
+            operator: OperatorPlan::default(),
         }
     }
 
     /// Sets the broker configs of remote storage.
     pub(super) fn configure(&self, config: &mut BrokerConfig, store: Store) {
         config.remote = RemoteConfig {
-            restore_time_ms: None,
+            restore_time_ms: self.origin.as_ref().and_then(|origin| origin.time_ms),
             store: Some(store),
             restore: self.origin.as_ref().map(|origin| origin.cluster_id.clone()),
             task_interval_ms: self.task_interval_ms,
@@ -155,6 +162,7 @@ impl RemotePlan {
 
     /// The configs of a new topic.
     pub(super) fn topic_configs(&self, name: &str) -> TopicConfigs {
+        let name = if name == operator::PAGED_TOPIC { OUTPUT_TOPIC } else { name };
         let Some(at) = ["t0", "t1", OUTPUT_TOPIC, KEYS_TOPIC].iter().position(|known| *known == name) else {
             return Vec::new();
         };

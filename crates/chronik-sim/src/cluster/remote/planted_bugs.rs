@@ -1,6 +1,7 @@
 //! The planted bugs that alter the bucket, and the bounds that remote storage sets for logs.
 
 use bytes::Bytes;
+use chronik_broker::Clock as _;
 use chronik_log::RemoteBounds;
 use chronik_metadata::MetadataLog as _;
 use chronik_protocol::records::BatchIter;
@@ -63,7 +64,12 @@ impl World {
                     }
                     PlantedBug::NeverEvict => RemoteBounds { evictable_below: Offset::ZERO, ..bounds },
                     PlantedBug::DropTombstonesEarly => RemoteBounds { uploaded_end: None, ..bounds },
-                    _ => return,
+                    PlantedBug::EvictWithoutProof if log.config().is_tiered => {
+                        let now = self.nodes[process.incarnation.node].clock.now();
+                        drop(log.evictable_end(now, false).map(|end| log.evict(now, end)));
+                        continue;
+                    }
+                    _ => continue,
                 };
                 log.set_remote_bounds(bounds, LogIndex(u64::MAX));
             }

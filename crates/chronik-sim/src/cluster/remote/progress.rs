@@ -41,6 +41,14 @@ impl World {
             let text = format!("only the bucket fails, but a batch from {since_ms} ms is not acknowledged");
             self.checkers.report(Rule::Outage, text);
         }
+        if !self.operator.mistake.is_made() {
+            self.checkers.check_no_alarm(&self.nodes, 0 < remote.bucket.corrupt_percent);
+        }
+        if remote.operator.mistake.is_some() {
+            self.checkers.check_proofs(&self.bucket.store, &self.nodes);
+        }
+        self.checkers.observe_schemas(&self.nodes);
+        self.operate_bucket();
         self.alter_bounds();
         self.checkers.check_evictions(&self.nodes);
     }
@@ -85,6 +93,7 @@ impl World {
         let ends: Vec<_> = self.uploaded_logs(&image).map(|(_, key, log)| (key, stable_end(&log))).collect();
         self.wait_for(CATCH_UP_MS_MAX, |world| world.not_uploaded(&ends));
         self.wait_for(CATCH_UP_MS_MAX, |world| world.not_evicted(&ends));
+        self.wait_for(CATCH_UP_MS_MAX, Self::any_hold);
         let garbage = self.checkers.garbage(&self.bucket.store);
         self.wait_for(CATCH_UP_MS_MAX + PERIODS_PER_SWEEP * retention_ms, |world| {
             let objects = world.bucket.store.objects();

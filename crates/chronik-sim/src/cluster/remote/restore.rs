@@ -29,10 +29,23 @@ impl World {
             return;
         };
         let (seed, mut rng) = (!self.seed, Rng::new(!self.seed));
-        let origin = Some(Origin { cluster_id, lost_at_ms: self.now_ms });
-        let remote =
-            RemotePlan { origin, disaster: None, is_quiet: false, is_lossy: self.plan.is_lossy(), ..remote };
-        let plan = restored_plan(&self.plan, remote, rng.chance(30));
+        let time_ms = remote
+            .operator
+            .restores_to_time
+            .then(|| self.checkers.choose_restore_time(&self.bucket.store, &mut rng))
+            .flatten();
+        self.counts.operator.timed_restores += u64::from(time_ms.is_some());
+        let operator = remote.operator.after_restore();
+        let origin = Some(Origin { cluster_id, time_ms, lost_at_ms: self.now_ms });
+        let remote = RemotePlan {
+            origin,
+            operator,
+            disaster: None,
+            is_quiet: false,
+            is_lossy: self.plan.is_lossy(),
+            ..remote
+        };
+        let plan = restored_plan(&self.plan, remote, rng.chance(30) && operator.mistake.is_none());
         let mut restored = Self::new(seed, plan, rng, self.bug, false);
         restored.checkers.only = self.checkers.only;
         restored.configure_checkers();
@@ -49,7 +62,8 @@ impl World {
         // The writes of the lost cluster still arrive, except for checkpoints, which would change the expected result.
         self.bucket.arriving.retain(|_, (_, operation, _)| match operation {
             Operation::Put { key, .. } => !is_checkpoint(key),
-            other => other.is_write(),
+            // A deletion might expire the chosen one.
+            other => other.is_write() && time_ms.is_none(),
         });
         for id in self.bucket.arriving.keys().copied().collect::<Vec<_>>() {
             let at_ms = self.now_ms + self.rng.below(LATE_MS_MAX);
@@ -58,6 +72,7 @@ impl World {
         if self.bug == Some(PlantedBug::RestoreOlderCheckpoint) {
             self.lose_newest_checkpoint();
         }
+        self.misconfigure_restore();
         for _ in 0..self.rng.below(KILLS_MAX + 1) {
             let (pause_ms, node) = (self.rng.below(KILLS_WITHIN_MS), self.rng.index(self.plan.node_count));
             if self.run_until(self.now_ms + pause_ms) {

@@ -1,13 +1,13 @@
 //! TIER-1, TIER-3 and TIER-4: the checkpoints in the bucket, and the objects that they need.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_metadata::{MetadataImage, PartitionKey};
 use chronik_remote::MemoryBucket;
 use chronik_remote::checkpoint::{Checkpoint, CheckpointId};
 use chronik_remote::keys::{commit_of, object_key, split_key};
-use chronik_types::Offset;
+use chronik_types::{Offset, PartitionIndex};
 
 use crate::cluster::checkers::{Checkers, Rule};
 use crate::cluster::node::Node;
@@ -25,6 +25,7 @@ impl Checkers {
 
     /// Checks that a new checkpoint is readable.
     pub(in crate::cluster) fn object_written(&mut self, store: &MemoryBucket, key: &str) {
+        self.remote.catalog.lost.remove(key);
         let Some(id) = CheckpointId::parse(key) else { return };
         // A checkpoint that arrives after a newer one was never retained.
         let is_newest = self.remote.checkpoints.keys().next_back().is_none_or(|newest| *newest <= id);
@@ -33,8 +34,9 @@ impl Checkers {
         };
         match Checkpoint::decode(key, &bytes) {
             Ok(Checkpoint { image, .. }) => {
-                self.check_readable(store, key, &image, image.remote_heads().map(|(key, _)| key));
+                self.check_readable(store, key, &image, |_| true);
                 self.remote.checkpoints.insert(id, Arc::new(image));
+                self.forget_lost_checkpoints();
             }
             Err(error) => self.report(Rule::Checkpoints, error.to_string()),
         }
@@ -53,7 +55,18 @@ impl Checkers {
         for (name, image) in
             self.remote.checkpoints.clone().into_iter().map(|(id, image)| (id.key(), image)).chain(current)
         {
-            self.check_readable(store, &name, &image, partitions.iter().copied());
+            self.check_readable(store, &name, &image, |key| partitions.contains(&key));
+        }
+        let deleted = self.remote.image.iter().flat_map(|image| image.deleted_topics());
+        let mut kept = deleted.filter(|it| it.undeleted_as.is_none()).flat_map(|deleted| {
+            (0..).map(PartitionIndex).zip(&deleted.partitions).filter_map(move |(index, partition)| {
+                Some((PartitionKey { topic_id: deleted.topic_id.get(), index }, partition.head.as_ref()?))
+            })
+        });
+        let cause = kept.find_map(|(key, head)| self.remote.catalog.read(store, key, head).err());
+        drop(kept);
+        if let Some(cause) = cause {
+            self.report(Rule::Checkpoints, format!("a topic can be undeleted, but {cause}"));
         }
     }
 
@@ -62,9 +75,9 @@ impl Checkers {
         store: &MemoryBucket,
         source: &str,
         image: &MetadataImage,
-        partitions: impl Iterator<Item = PartitionKey>,
+        is_affected: impl Fn(PartitionKey) -> bool,
     ) {
-        for (key, head) in partitions.filter_map(|key| Some((key, image.remote_head(key)?))) {
+        for (key, head) in image.remote_heads().filter(|(key, head)| is_affected(head.storage_key(*key))) {
             if let Err(cause) = self.remote.catalog.read(store, key, head) {
                 let (name, start) = (self.name_of(key.into()), head.start_offset);
                 self.report(
@@ -83,10 +96,11 @@ impl Checkers {
                 let key = PartitionKey { topic_id: log.topic_id(), index: log.topic_partition().partition };
                 let uploads = self.remote.uploads.entry(key.into()).or_default();
                 uploads.log_end_offset = uploads.log_end_offset.max(log.log_end_offset().get());
-                // A first segment that a fault has destroyed is not evicted. The replica knows that it lacks it.
+                // A replica whose disk has lost its first segment fetches it again.
                 let local_start = log.log_start_offset().get().min(log.hole().map_or(i64::MAX, Offset::get));
                 let head = checkpoint.as_ref().and_then(|checkpoint| checkpoint.remote_head(key));
-                let end = head.map_or(0, |head| head.end_offset());
+                // An undeleted topic begins with the objects of the deleted one.
+                let end = head.map_or(0, |head| head.end_offset()).max(uploads.inherited_end);
                 if log.config().is_tiered
                     && end < local_start
                     && image.topic_by_id(key.topic_id).is_some()
@@ -111,12 +125,19 @@ impl Checkers {
             let contents = self.remote.catalog.read(store, key, head).unwrap_or_default();
             needed.extend(contents.keys(head.start_offset).cloned());
         }
+        let stored_ids = image.stored_topic_ids();
+        let heads: BTreeMap<_, _> =
+            image.remote_heads().map(|(key, head)| (head.storage_key(key), head)).collect();
         let is_garbage = |key: &&String| match split_key(key) {
-            Some((partition, _)) if image.topic_by_id(partition.topic_id).is_none() => true,
+            // A reclaim leaves unknown topics to the operator.
+            Some((partition, _)) if !stored_ids.contains(&partition.topic_id) => {
+                image.remote_state().is_some_and(|state| !state.keeps(partition.topic_id))
+            }
             Some((partition, name)) => {
-                let version = image.remote_head(partition).map_or(0, |head| head.version);
-                !needed.contains(*key)
-                    && commit_of(name).is_none_or(|of| of <= (image.remote_generation(), version))
+                let commit = heads
+                    .get(&partition)
+                    .map_or((image.remote_generation(), 0), |head| (head.generation, head.version));
+                !needed.contains(*key) && commit_of(name).is_none_or(|of| of <= commit)
             }
             None => is_checkpoint(key),
         };

@@ -2,9 +2,13 @@
 //! decode each object once.
 
 mod checkpoints;
+mod losses;
 mod offsets;
+mod proof;
 mod reads;
 mod restores;
+mod schemas;
+mod undeletes;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +42,10 @@ struct Uploads {
     expired_before: i64,
     /// The highest log end offset that a replica has had.
     log_end_offset: i64,
+    /// The end offset with which the partition was undeleted.
+    inherited_end: i64,
+    /// The number of schemas that were committed before an offset was written.
+    schemas_before: BTreeMap<i64, i64>,
 }
 
 /// The observations of remote storage.
@@ -51,6 +59,10 @@ pub(in crate::cluster) struct RemoteHistory {
     /// The offsets that the groups of a restored cluster may have.
     restorable_offsets: BTreeMap<offsets::OffsetKey, offsets::Restorable>,
     catalog: Catalog,
+    /// The lost objects whose records the operator has given up.
+    given_up: BTreeSet<String>,
+    proofs: proof::Proofs,
+    undeletion: undeletes::Undeletion,
     /// The newest image that any node has applied.
     image: Option<Arc<MetadataImage>>,
     uploads: BTreeMap<PartitionKey, Uploads>,

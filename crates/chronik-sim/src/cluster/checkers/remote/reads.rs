@@ -9,6 +9,7 @@ use chronik_protocol::records::{BatchHeader, BatchIter};
 use crate::cluster::checkers::replicas::Stored;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
 use crate::cluster::clients::is_abort_marker;
+use crate::cluster::remote::UNDELETED_TOPIC;
 use crate::cluster::remote::contents::{Record, records_of};
 
 impl Checkers {
@@ -107,6 +108,8 @@ impl Checkers {
         }
         if self.is_compacted {
             self.check_latest_values(key, "log", start..i64::MAX, records.iter());
+        } else if &*log.topic_partition().topic == UNDELETED_TOPIC {
+            self.check_undeleted_records(key, start, &records);
         }
         (start, stored)
     }

@@ -3,19 +3,40 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use chronik_metadata::ConfigResource;
 use chronik_remote::MemoryBucket;
+use chronik_remote::checkpoint::{Checkpoint, CheckpointId};
 
 use super::Uploads;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule, Value};
+use crate::rng::Rng;
 
 impl Checkers {
+    /// Chooses the time of a random checkpoint, and forgets the checkpoints that a restore to that time skips.
+    pub(in crate::cluster) fn choose_restore_time(
+        &mut self,
+        store: &MemoryBucket,
+        rng: &mut Rng,
+    ) -> Option<i64> {
+        let time_of = |(key, bytes): (&String, &Bytes)| {
+            Some((CheckpointId::parse(key)?, Checkpoint::decode(key, bytes).ok()?.info.taken_at_ms))
+        };
+        let times: BTreeMap<_, _> = store.objects().iter().filter_map(time_of).collect();
+        let time_ms = times.values().nth(rng.index(times.len()))? + rng.below(2).cast_signed();
+        let (chosen, _) = times.iter().rfind(|(_, at_ms)| **at_ms <= time_ms)?;
+        self.remote.checkpoints.get(chosen)?;
+        self.remote.checkpoints.retain(|id, _| id <= chosen);
+        Some(time_ms)
+    }
+
     /// Takes over the observations of the lost cluster that its newest checkpoint covers.
     pub(in crate::cluster) fn restored_from(&mut self, lost: &mut Self, store: &MemoryBucket) {
         let Some(checkpoint) = lost.newest_checkpoint() else { return };
         self.expect_offsets(lost, &checkpoint, store);
         self.producer_ids = std::mem::take(&mut lost.producer_ids);
         self.remote.catalog = std::mem::take(&mut lost.remote.catalog);
+        self.remote.catalog.lost.clear();
         self.remote.checkpoints = std::mem::take(&mut lost.remote.checkpoints);
         for (stored_key, head) in checkpoint.remote_heads() {
             let (key, start) = (PartitionKey::from(stored_key), head.start_offset);

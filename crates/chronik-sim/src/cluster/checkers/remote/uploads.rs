@@ -11,7 +11,7 @@ use super::Uploads;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule, Value};
 use crate::cluster::clients::OUTPUT_TOPIC;
 use crate::cluster::remote::contents::{Contents, Record};
-use crate::cluster::remote::{KEYS_TOPIC, key_of};
+use crate::cluster::remote::{KEYS_TOPIC, UNDELETED_TOPIC, key_of};
 
 /// No record needs more than this, even in a batch of its own.
 const RECORD_BYTES_MAX: u64 = 420;
@@ -30,6 +30,7 @@ impl Checkers {
             return;
         }
         let earlier = self.remote.image.replace(Arc::clone(image));
+        self.check_undeletion(image);
         for (stored_key, head) in image.remote_heads() {
             let Some(topic) = image.topic_by_id(stored_key.topic_id) else { continue };
             let before = earlier.as_ref().and_then(|earlier| earlier.remote_head(stored_key));
@@ -43,7 +44,10 @@ impl Checkers {
             if before == Some(head) {
                 continue;
             }
-            if topic.name.starts_with('t') {
+            if head.contents.is_some() {
+                self.check_schemas(image, key, head.end_offset());
+            }
+            if topic.name.starts_with('t') || &*topic.name == UNDELETED_TOPIC {
                 self.check_start(key, head, wall_ms);
             }
             match self.remote.catalog.read(store, stored_key, head) {
@@ -92,11 +96,18 @@ impl Checkers {
 
     fn check_contents(&mut self, key: PartitionKey, topic: &str, head: &RemoteHead, contents: Arc<Contents>) {
         let (name, start) = (self.name_of(key), head.start_offset);
+        let is_compacted = self.is_compacted || topic.starts_with("__");
+        if let Some(uploads) =
+            self.remote.uploads.get(&key).filter(|_| !is_compacted && head.contents.is_some())
+        {
+            let former = Arc::clone(&uploads.contents);
+            self.check_repair(key, start, &former, &contents);
+        }
         let mut uploads = self.remote.uploads.remove(&key).unwrap_or_default();
         if head.contents.is_none() {
             uploads = Uploads { records: BTreeMap::new(), objects: [].into(), ..uploads };
         }
-        let (is_compacted, mut next) = (self.is_compacted || topic.starts_with("__"), start);
+        let mut next = start;
         let mut has_new_objects = false;
         for object in contents.objects(start) {
             let base = object.span.base_offset;

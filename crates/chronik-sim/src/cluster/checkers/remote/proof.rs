@@ -1,0 +1,111 @@
+//! TIER-5: nothing is evicted or deleted without proof of the bucket, and only a mistake withholds that proof.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use chronik_metadata::{MetadataImage, MetadataLog as _};
+use chronik_remote::evidence::Doubt;
+use chronik_remote::hold::Hold;
+use chronik_remote::{MemoryBucket, owner};
+
+use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
+use crate::cluster::effects::Incarnation;
+use crate::cluster::node::Node;
+
+/// What evictions are compared with.
+#[derive(Default)]
+pub(super) struct Proofs {
+    /// The data objects that a node has read from the cluster's bucket.
+    read: BTreeSet<String>,
+    /// The committed offsets in each tiered log at the last periodic check.
+    local: BTreeMap<(Incarnation, PartitionKey), Range<i64>>,
+}
+
+impl Checkers {
+    /// Whether an empty bucket has replaced the cluster's, and is not reclaimed. A lost owner object is no such case.
+    fn is_replaced(&self, store: &MemoryBucket) -> bool {
+        let generation = self.remote.image.as_ref().map_or(0, |image| image.remote_generation());
+        1 < self.remote.catalog.lost.len() && !store.objects().contains_key(&owner::key(generation))
+    }
+
+    /// Records a successful read.
+    pub(in crate::cluster) fn object_read(&mut self, store: &MemoryBucket, key: &str) {
+        if key.ends_with(".data") && !self.remote.proofs.read.contains(key) && !self.is_replaced(store) {
+            self.remote.proofs.read.insert(key.to_owned());
+        }
+    }
+
+    /// Checks that no replica has evicted records whose object is lost or in the wrong bucket, unless it was seen before.
+    pub(in crate::cluster) fn check_proofs(&mut self, store: &MemoryBucket, nodes: &[Node]) {
+        let (former, is_replaced) = (std::mem::take(&mut self.remote.proofs.local), self.is_replaced(store));
+        for (node, process) in nodes.iter().filter_map(|node| Some((node, node.serving()?))) {
+            for log in process.logs.logs().into_iter().filter(|log| log.config().is_tiered) {
+                let key =
+                    PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
+                let (replica, start) = ((process.incarnation, key), log.log_start_offset().get());
+                self.remote.proofs.local.insert(replica, start..log.high_watermark().get());
+                let Some((before, uploads)) = former.get(&replica).zip(self.remote.uploads.get(&key)) else {
+                    continue;
+                };
+                let evicted = before.start.max(self.deleted_before(key))..start.min(before.end);
+                let objects = uploads.contents.objects(evicted.start);
+                let unproven = objects
+                    .take_while(|it| !evicted.is_empty() && it.span.base_offset < evicted.end)
+                    .find(|it| {
+                        (is_replaced || self.remote.catalog.lost.contains_key(&it.key))
+                            && !self.remote.proofs.read.contains(&it.key)
+                    });
+                if let Some(object) = unproven {
+                    let text = format!(
+                        "node {} has evicted {evicted:?}, but the cluster's bucket lacks {}",
+                        node.id, object.key
+                    );
+                    self.report(Rule::Proof, text);
+                }
+            }
+        }
+    }
+
+    /// Checks a deletion that a node with this image sends.
+    pub(in crate::cluster) fn deletion_sent(&mut self, image: &MetadataImage) {
+        let location = image.remote_state().map(|state| &*state.location);
+        let mut active = image.registrations().filter(|node| !node.fenced).map(|node| node.id);
+        if let Some(id) = active
+            .find(|id| image.remote_location_of(*id) != location || image.bucket_report(*id).is_other_bucket)
+        {
+            self.report(Rule::Proof, format!("objects are deleted while node {id} lacks the bucket"));
+        }
+    }
+
+    /// Checks a deletion by a clone. One that is not outdated may delete what the original would.
+    pub(in crate::cluster) fn clone_deleted(
+        &mut self,
+        store: &MemoryBucket,
+        keys: &[String],
+        is_outdated: bool,
+    ) {
+        if is_outdated && !keys.is_empty() {
+            self.report(Rule::Proof, format!("an outdated clone has deleted {keys:?}"));
+        }
+        self.objects_deleted(store, keys);
+    }
+
+    /// Checks that no node calls for an operator who has made no mistake.
+    pub(in crate::cluster) fn check_no_alarm(&mut self, nodes: &[Node], has_corrupt_reads: bool) {
+        for (node, process) in nodes.iter().filter_map(|node| Some((node, node.serving()?))) {
+            let Some(stats) = process.broker.remote.stats() else { continue };
+            let hold = stats.hold.filter(|hold| match hold {
+                // A new node has not reported its URL yet.
+                Hold::OtherUrl(id) => process.handle.image().remote_location_of(*id).is_some(),
+                // Three corrupt downloads in a row count as a corrupt object, until the next examination.
+                Hold::Doubt(Doubt::Unrecognized) | Hold::OtherBucket(_) => !has_corrupt_reads,
+                hold => hold.needs_operator(),
+            });
+            if let Some(text) =
+                hold.map(|it| it.to_string()).or(stats.first_damage.filter(|_| !has_corrupt_reads))
+            {
+                self.report(Rule::Proof, format!("without a mistake, node {} reports: {text}", node.id));
+            }
+        }
+    }
+}
