@@ -296,6 +296,7 @@ impl Partition {
         let lies_within = first.base_offset < end && first.last_offset().is_some_and(|last| end <= last);
         if lies_within && (self.log.log_start_offset() == end || end <= leader_start) {
             self.log.truncate_fully_and_start_at(now, first.base_offset)?;
+            self.set_follower_high_watermark(first.base_offset);
         }
         Ok(())
     }

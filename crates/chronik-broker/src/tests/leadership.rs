@@ -511,16 +511,21 @@ fn with_flush_messages_a_follower_acknowledges_only_flushed_records() {
 
 #[test]
 fn kafka_6975_a_follower_that_starts_within_a_batch_appends_the_whole_batch() {
-    check_start_within_batch(0);
+    check_start_within_batch(0, Offset(4));
 }
 
 #[test]
 fn kafka_6975_a_follower_whose_records_the_leader_has_deleted_restarts_within_a_batch() {
-    check_start_within_batch(2);
+    check_start_within_batch(2, Offset(4));
+}
+
+#[test]
+fn a_follower_starts_within_a_batch_if_the_leader_has_committed_nothing_after_its_start() {
+    check_start_within_batch(0, Offset(2));
 }
 
 /// A follower with `record_count` records fetches from a leader whose log starts at the second record of a batch.
-fn check_start_within_batch(record_count: usize) {
+fn check_start_within_batch(record_count: usize, high_watermark: Offset) {
     let fixture = three_brokers();
     elect_leader(&fixture, 2);
     let partition = fixture.partition("shared", 0);
@@ -529,7 +534,7 @@ fn check_start_within_batch(record_count: usize) {
         leader_epoch,
         fetched_from: Offset(fetched_from),
         error,
-        high_watermark: Offset(4),
+        high_watermark,
         log_start_offset: Offset(2),
         diverging: None,
         records,
