@@ -4,7 +4,7 @@
 
 use super::Options;
 use super::link::LinkPlan;
-use super::remote::{Disaster, OperatorPlan, RemotePlan, TopicConfigs};
+use super::remote::{Disaster, KEYS_TOPIC, OperatorPlan, RemotePlan, TopicConfigs};
 use super::removal::Removal;
 use super::shares::SharePlan;
 use crate::rng::Rng;
@@ -242,6 +242,10 @@ impl Plan {
     /// The configs that remote storage and a link's source need in a new topic.
     pub(super) fn topic_configs(&self, name: &str) -> TopicConfigs {
         let mut configs = self.remote.as_ref().map(|remote| remote.topic_configs(name)).unwrap_or_default();
+        // A mirror that lags by more than this misses tombstones.
+        if self.link.is_some() && name == KEYS_TOPIC {
+            configs.push(("delete.retention.ms", 86_400_000.to_string()));
+        }
         // A lost marker would leave a transaction open, which rightly blocks a promotion.
         if self.link.is_some_and(|link| link.truncates) && name.starts_with('t') {
             configs.extend(lossy_configs());

@@ -77,8 +77,9 @@ type Record = (Option<Bytes>, Option<Bytes>);
 
 /// Describes a difference between two replicas of a compacted log, from offset `begin` on: different records at the
 /// same offset, or different latest offsets of a key. A deleted key counts as missing, because each replica drops its
-/// tombstones in its own time. A replica that still has a value for such a key differs.
-pub(super) fn difference(one: &[Stored], other: &[Stored], begin: i64) -> Option<String> {
+/// tombstones in its own time. A replica that still has a value for such a key differs. In a lossy history, a replica may
+/// have compacted a record in favour of one that is lost since, so only the first comparison applies.
+pub(super) fn difference(one: &[Stored], other: &[Stored], begin: i64, is_lossy: bool) -> Option<String> {
     let (one, other) = (records(one, begin), records(other, begin));
     let differs = one.iter().find(|(offset, record)| other.get(offset).is_some_and(|other| other != *record));
     if let Some((offset, record)) = differs {
@@ -86,7 +87,7 @@ pub(super) fn difference(one: &[Stored], other: &[Stored], begin: i64) -> Option
     }
     let (one, other) = (last_offsets(&one), last_offsets(&other));
     let keys = one.keys().chain(other.keys());
-    let differs = keys.into_iter().find(|key| one.get(*key) != other.get(*key));
+    let differs = keys.into_iter().find(|key| !is_lossy && one.get(*key) != other.get(*key));
     differs.map(|key| {
         format!("the latest record of key {key:?} is at {:?} and {:?}", one.get(key), other.get(key))
     })

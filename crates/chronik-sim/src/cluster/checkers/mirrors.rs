@@ -98,7 +98,7 @@ impl Checkers {
             return;
         }
         let difference = if self.is_compacted {
-            compaction::difference(&original.batches, &mirror.batches, begin)
+            compaction::difference(&original.batches, &mirror.batches, begin, false)
         } else {
             let (theirs, ours) = (original.batches_from(begin), mirror.batches_from(begin));
             let mut pairs =

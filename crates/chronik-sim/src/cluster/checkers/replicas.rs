@@ -84,7 +84,12 @@ impl Checkers {
             };
             let begin = begin.max(*other_begin);
             if self.is_compacted {
-                if let Some(text) = compaction::difference(&stored, batches, begin) {
+                if let Some(text) = compaction::difference(
+                    &stored,
+                    batches,
+                    begin,
+                    self.is_lossy() && !topic.name.starts_with("__"),
+                ) {
                     self.report(Rule::SameBytes, format!("{name} on nodes {id} and {other}: {text}"));
                 }
                 continue;
