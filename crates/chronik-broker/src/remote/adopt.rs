@@ -93,8 +93,11 @@ impl Remote {
     ) -> Result<bool, Failure> {
         self.access()?;
         let (key, log) = (partition.key(), partition.log());
+        // A tiered log may skip to the end of the evictable records, which is an eviction (TIER-5).
+        let may_skip = head.is_tiered && log.log_start_offset().get() < head.checkpointed_end_offset;
         // Other logs keep the records that they have in common with the bucket.
-        if log.config().cleanup_policy.compact && log.log_start_offset() < log.log_end_offset() {
+        if (log.config().cleanup_policy.compact || may_skip) && log.log_start_offset() < log.log_end_offset()
+        {
             Arc::clone(self).audit(Arc::clone(partition), epoch).await?;
             if let Some(damage) = self.audits.lock().damage(key) {
                 return Err(damage.message.clone().into());

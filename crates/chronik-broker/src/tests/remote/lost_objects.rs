@@ -60,6 +60,18 @@ fn only_the_lost_object_of_an_idle_backup_is_uploaded_again() {
 }
 
 #[test]
+fn adopting_tiered_leader_keeps_its_records_while_their_object_is_lost() {
+    let setup = uploaded(&[("remote.storage.enable", "true")]);
+    let (key, bytes) = lose(&setup, ".data", 0);
+    lose_from(&setup, 4);
+    setup.pass(1_000);
+    assert_eq!((setup.local_offsets(), setup.stats().damaged_count), (0..4, 1));
+    setup.bucket.inner.objects().insert(key, bytes);
+    setup.pass(REPAIR_MS);
+    assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
+}
+
+#[test]
 fn compacted_backup_with_a_lost_object_is_replaced_as_a_whole() {
     let setup = Setup::new(&[("cleanup.policy", "compact")]);
     for key in ["a", "b"] {
