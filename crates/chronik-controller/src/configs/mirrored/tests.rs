@@ -80,6 +80,17 @@ fn every_inherited_topic_config_is_copied_or_reported() {
 }
 
 #[test]
+fn configs_of_a_newer_format_are_reported_instead_of_copied() {
+    let (configs, _) = cluster("BUCKET", &ConfigResource::BrokerDefault, "");
+    let image = apply(&MetadataImage::default(), vec![SetFormatVersion::new(8).into()]);
+    let (there, none) = (source("TIERED deletion.protection=true remote.upload.first=true"), map(""));
+    let rules = TopicRules { configs: &configs, image: &image, link_configs: &none };
+    let followed = rules.follow("new", &there, &none);
+    assert_eq!(followed.copied, map("TIERED"));
+    assert_eq!(kinds(&followed), "Value Value");
+}
+
+#[test]
 fn new_mirror_gets_the_effective_configs() {
     let limits = "message.timestamp.after.max.ms=5 message.timestamp.before.max.ms=9";
     // This broker, the link, the source, the mirror's configs and the differences.
@@ -93,6 +104,14 @@ fn new_mirror_gets_the_effective_configs() {
         ("", "", "^message.timestamp.difference.max.ms=9 ^message.timestamp.after.max.ms=5", limits, ""),
         ("", "", "^segment.bytes=100 ^vendor.a=1 vendor.b=1", "", "Refused Unknown Unknown"),
         ("", "retention.ms=9", "retention.ms=5", "retention.ms=9", ""),
+        ("BUCKET", "", "TIERED remote.lost.objects.skip=true", "TIERED", ""),
+        (
+            "BUCKET",
+            "",
+            "cleanup.policy=compact remote.upload.first=true",
+            "cleanup.policy=compact remote.upload.first=true",
+            "",
+        ),
         ("", "", "TIERED local.retention.ms=5", "", "NotTiered"),
         ("BUCKET", "", "TIERED ^local.retention.ms=5", "TIERED local.retention.ms=5", ""),
         (

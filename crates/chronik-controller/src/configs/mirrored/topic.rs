@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use chronik_metadata::{ConfigMap, ConfigResource, DELETION_FORMAT, MetadataImage};
+use chronik_metadata::{
+    CONSISTENT_RESTORE_FORMAT, ConfigMap, ConfigResource, DELETION_FORMAT, MetadataImage,
+};
 
 use super::{Difference, Followed, Origin, SourceConfig, changed_names};
 use crate::api_error::ApiError;
+use crate::configs::remote_rules::SKIP_LOST;
 use crate::configs::topic::number;
 use crate::configs::{
     BrokerConfigs, BrokerValues, ConfigSource, DELETION_PROTECTION, MIN_INSYNC_REPLICAS, TopicConfigDef,
-    check_remote_constraints, effective, resource_type,
+    UPLOAD_FIRST, check_remote_constraints, effective, resource_type,
 };
 use crate::topics::check_configs;
 
@@ -66,6 +69,7 @@ impl TopicRules<'_> {
             let is_wanted = match name {
                 COPY_DISABLED => false,
                 DELETION_PROTECTION if self.image.format_version() < DELETION_FORMAT => false,
+                UPLOAD_FIRST if self.image.format_version() < CONSISTENT_RESTORE_FORMAT => false,
                 _ if is_tiering(name) && !copies_tiering => false,
                 _ if *origin == Origin::Own || before.get(name) == Some(value) => true,
                 _ if current.contains_key(name) && !before.contains_key(name) => false,
@@ -102,7 +106,8 @@ impl TopicRules<'_> {
 }
 
 fn is_tiering(name: &str) -> bool {
-    name != BACKUP && (name.starts_with("remote.") || name.starts_with("local.retention."))
+    ![BACKUP, UPLOAD_FIRST].contains(&name)
+        && (name.starts_with("remote.") || name.starts_with("local.retention."))
 }
 
 fn known_configs(source: &[SourceConfig], differences: &mut Vec<Difference>) -> Known {
@@ -113,8 +118,9 @@ fn known_configs(source: &[SourceConfig], differences: &mut Vec<Difference>) -> 
     let translated = unlimited.filter_map(|name| Some((name, find(TIMESTAMP_DIFFERENCE)?)));
     let mut known = Known::new();
     for (name, config) in source.iter().map(|it| (it.name.as_str(), it)).chain(translated) {
-        // Throttles name the source's brokers.
-        if name.ends_with(".throttled.replicas") || [TIMESTAMP_DIFFERENCE, DELETE_ON_DISABLE].contains(&name)
+        // Throttles name the source's brokers, and consent to a loss applies only to the source's bucket.
+        if name.ends_with(".throttled.replicas")
+            || [TIMESTAMP_DIFFERENCE, DELETE_ON_DISABLE, SKIP_LOST].contains(&name)
         {
             continue;
         }
