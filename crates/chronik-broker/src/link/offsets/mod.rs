@@ -13,10 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_coordinator::CopiedOffset;
 use chronik_link::offsets::OffsetFailure;
-use chronik_link::{Address, LinkError, SourcePartition};
+use chronik_link::{Address, LinkError};
 use chronik_metadata::MirrorState;
 use chronik_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, TopicId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
@@ -48,8 +48,8 @@ pub(super) struct State {
     readers: Mutex<BTreeSet<String>>,
     /// The groups whose configs the source has denied.
     denied_configs: Mutex<BTreeSet<String>>,
-    /// The start offsets that were last set, by share group, topic and partition.
-    share_offsets: Mutex<BTreeMap<(String, SourcePartition), i64>>,
+    /// The start offsets that were last set, by share group, topic id and partition.
+    share_offsets: Mutex<BTreeMap<(String, TopicId, i32), i64>>,
 }
 
 impl State {

@@ -1,7 +1,5 @@
 //! Writes copied offsets to this broker's coordinators.
 
-use std::sync::Arc;
-
 use chronik_coordinator::{CopiedOffset, Response, StateResult};
 use chronik_protocol::messages::AlterShareGroupOffsetsRequest;
 use chronik_protocol::messages::alter_share_group_offsets_request::{
@@ -57,7 +55,7 @@ impl Links {
         mut copies: Vec<CopiedOffset>,
     ) -> i16 {
         let (stored, key) = (&session.offset_copy.share_offsets, |it: &CopiedOffset| {
-            (id.to_owned(), (Arc::clone(&it.topic), it.partition))
+            (id.to_owned(), it.topic_id, it.partition)
         });
         copies.retain(|copy| stored.lock().get(&key(copy)) != Some(&copy.offset));
         // After a restart, it is unknown whether the group has advanced here. If it has, it must not be rewound.
