@@ -67,17 +67,39 @@ impl Api for CreateTopics {
             context.reply(&CreateTopicsResponse { topics, ..Default::default() });
             return;
         }
-        let broker_then = Arc::clone(broker);
-        broker.cluster.with_fresh_image(move |image| match image {
-            Ok(_) if deadline.is_over(&broker_then) => time_out(context, &request),
-            Ok(image) => create(&broker_then, context, &request, &image),
-            Err(error) => {
-                let error = ApiError::from(&error);
-                let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
-                context.reply(&CreateTopicsResponse { topics, ..Default::default() });
-            }
-        });
+        create_after_deletions(broker, context, request, deadline);
     }
+}
+
+/// Waits while a name belongs to a topic whose deletion has succeeded, but still uploads records.
+fn create_after_deletions(
+    broker: &Arc<Broker>,
+    context: RequestContext,
+    request: CreateTopicsRequest,
+    deadline: Deadline,
+) {
+    const POLL_MS: u64 = 100;
+    let is_deleting = |image: &MetadataImage, name: &str| {
+        image.topic(name).is_some_and(|topic| image.pending_deletion(topic.id).is_some())
+    };
+    let broker_then = Arc::clone(broker);
+    broker.cluster.with_fresh_image(move |image| match image {
+        Ok(_) if deadline.is_over(&broker_then) => time_out(context, &request),
+        Ok(image) if request.topics.iter().any(|topic| is_deleting(&image, &topic.name)) => {
+            let (cluster, weak) = (&broker_then.cluster, Arc::downgrade(&broker_then));
+            cluster.timers.run_at(cluster.clock.now().monotonic.plus_ms(POLL_MS), move |_| {
+                if let Some(broker) = weak.upgrade() {
+                    create_after_deletions(&broker, context, request, deadline);
+                }
+            });
+        }
+        Ok(image) => create(&broker_then, context, &request, &image),
+        Err(error) => {
+            let error = ApiError::from(&error);
+            let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
+            context.reply(&CreateTopicsResponse { topics, ..Default::default() });
+        }
+    });
 }
 
 /// Validates all topics against the same image, then proposes the valid ones.
