@@ -16,6 +16,7 @@ use chronik_types::{LeaderEpoch, Offset};
 use futures_channel::oneshot;
 
 use super::retention::abandon;
+use super::schemas::is_uploaded_first;
 use super::{Failure, Remote, is_backup_declined, yield_now};
 use crate::partition::{AdoptionError, Partition};
 
@@ -61,8 +62,10 @@ impl Remote {
                 partition.index,
                 head.end_offset(),
             );
-            // Tiered partitions and the groups' offsets do not wait for the downloads of other topics.
-            let is_bulk = from.get() < head.end_offset() && !is_internal_topic(&partition.topic);
+            // Tiered partitions, schemas and the groups' offsets do not wait for the downloads of other topics.
+            let is_bulk = from.get() < head.end_offset()
+                && !is_internal_topic(&partition.topic)
+                && !is_uploaded_first(&image, &partition.topic);
             let _permit = if is_bulk { Some(self.adoptions.acquire(1).await) } else { None };
             self.download(&partition, epoch, &head, from).await?;
         }

@@ -113,7 +113,8 @@ impl Remote {
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
     ) -> Result<(), Failure> {
-        let _permit = self.audit_permits.acquire(1).await;
+        let (audit_permits, repair_permits) = self.permits_of(&partition);
+        let _permit = audit_permits.acquire(1).await;
         let (key, store) = (partition.key(), &self.access()?.store);
         let ticket = self.audits.lock().begin(key);
         let mut head = RemoteHead::clone(&self.head(key));
@@ -131,7 +132,7 @@ impl Remote {
         }
         let mut damage = self.audits.lock().known_damage(key, remedies, audit.salvage_digest());
         if damage.is_none() && !audit.lost.is_empty() {
-            let _permit = self.repair_permits.acquire(1).await;
+            let _permit = repair_permits.acquire(1).await;
             let current = self.head(key);
             if current.version != head.version || current.start_offset != head.start_offset {
                 // The cleanup may have deleted these objects.

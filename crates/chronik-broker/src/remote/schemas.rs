@@ -18,7 +18,7 @@ use futures_util::future::{Either, select};
 use parking_lot::Mutex;
 
 use super::budget::Budget;
-use super::{Failure, Remote};
+use super::{CHECKS_MAX, Failure, REPAIRS_MAX, Remote};
 use crate::config::UPLOAD_FIRST;
 use crate::partition::Partition;
 use crate::peer::requests::SerialChannel;
@@ -47,6 +47,9 @@ pub(super) struct SchemaQueries {
     latest: Mutex<(u64, SchemaEnds)>,
     /// For the uploads of schemas, because the uploads that wait for them hold the other memory.
     upload_memory: Arc<Budget>,
+    /// Likewise for their audits and repairs, which keep them from being uploaded.
+    audit_permits: Arc<Budget>,
+    repair_permits: Arc<Budget>,
 }
 
 impl SchemaQueries {
@@ -56,6 +59,8 @@ impl SchemaQueries {
             begun_count: AtomicU64::new(0),
             latest: Mutex::new((0, Ok(Vec::new()))),
             upload_memory: Budget::new(object_bytes),
+            audit_permits: Budget::new(CHECKS_MAX),
+            repair_permits: Budget::new(REPAIRS_MAX),
         }
     }
 }
@@ -102,6 +107,15 @@ impl Remote {
     pub(super) fn upload_memory_of(&self, partition: &Partition) -> &Arc<Budget> {
         let is_first = is_uploaded_first(&self.cluster.metadata.image(), &partition.topic);
         if is_first { &self.schemas.upload_memory } else { &self.upload_memory }
+    }
+
+    /// The permits for a partition's audits, and for its repairs.
+    pub(super) fn permits_of(&self, partition: &Partition) -> (&Arc<Budget>, &Arc<Budget>) {
+        if is_uploaded_first(&self.cluster.metadata.image(), &partition.topic) {
+            (&self.schemas.audit_permits, &self.schemas.repair_permits)
+        } else {
+            (&self.audit_permits, &self.repair_permits)
+        }
     }
 
     /// Completes once the schemas of all records that a partition has now are uploaded.
