@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use chronik_controller::{ApiError, NewTopic, Placer, PlannedTopic, is_internal_topic};
-use chronik_metadata::{DELETION_FORMAT, MetadataImage, UndeleteTopic};
+use chronik_metadata::{ConfigResource, DELETION_FORMAT, DeletedTopic, MetadataImage, UndeleteTopic};
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
@@ -18,6 +18,8 @@ use chronik_types::{ErrorCode, TopicId};
 use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::context::RequestContext;
+
+const BACKUP_ENABLE: &str = "remote.backup.enable";
 
 fn check_support(image: &MetadataImage) -> Result<(), ApiError> {
     let cause = if image.remote_state().is_none() {
@@ -102,6 +104,21 @@ fn is_authorized(permissions: &Permissions<'_>, old: &str, new: &str) -> bool {
                 && may(Operation::Write, new))
 }
 
+/// The undeleted topic's configs. With its backup turned off, its leaders would abandon the records in the bucket.
+fn new_configs(image: &MetadataImage, deleted: &DeletedTopic) -> Vec<(String, Option<String>)> {
+    let mut all: Vec<_> = configs(deleted).map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
+    let default = image.config(&ConfigResource::BrokerDefault, "log.remote.backup.enable");
+    let value = deleted.configs.get(BACKUP_ENABLE).map(String::as_str).or(default);
+    let mut heads = deleted.partitions.iter().filter_map(|it| it.head.as_ref());
+    if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
+        && heads.any(|head| !head.is_tiered)
+    {
+        all.retain(|(name, _)| name != BACKUP_ENABLE);
+        all.push((BACKUP_ENABLE.to_owned(), Some("true".to_owned())));
+    }
+    all
+}
+
 /// Validates and places the undeleted topic, which the client may create.
 pub(super) fn plan(
     broker: &Broker,
@@ -145,7 +162,7 @@ pub(super) fn plan(
             .unwrap_or(i16::MAX),
         wanted_replicas: i16::try_from(deleted.replication_factor).unwrap_or(i16::MAX),
         assignments: Vec::new(),
-        configs: configs(deleted).map(|(name, value)| (name.clone(), Some(value.clone()))).collect(),
+        configs: new_configs(image, deleted),
     };
     let mut planned = broker.controller.plan_topic(image, placer, &wanted)?;
     planned

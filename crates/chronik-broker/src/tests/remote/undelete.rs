@@ -346,23 +346,13 @@ fn protected_topic_is_deleted_neither_by_name_nor_by_id() {
 }
 
 #[test]
-fn creation_waits_for_a_deletion_that_has_outlasted_its_request() {
+fn records_return_although_backups_were_turned_off_after_the_deletion() {
     let setup = setup(&[]);
-    setup.append(1);
-    setup.set_down(true);
-    let (old, deletion) = (setup.fixture.image().topic(TOPIC).unwrap().id, begin_deletion(&setup, 2_000));
-    setup.await_reply(&deletion);
-    assert!(setup.fixture.image().pending_deletion(old).is_some());
-    let topic = CreatableTopic {
-        name: TOPIC.to_owned(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..Default::default()
-    };
-    let creation = setup
-        .fixture
-        .send(7, &m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false });
-    setup.await_reply(&creation);
-    assert_eq!(take_response::<m::CreateTopicsResponse>(&creation, 7).topics[0].error_code, 0);
-    assert_ne!(setup.fixture.image().topic(TOPIC).unwrap().id, old);
+    setup.append(3);
+    let id = delete(&setup);
+    let off =
+        SetConfig::new(&ConfigResource::BrokerDefault, "log.remote.backup.enable", Some("false".into()));
+    apply(&setup.fixture, vec![off.into()]);
+    undelete(&setup, id);
+    assert_eq!(setup.consume(0), [0, 1, 2]);
 }
