@@ -121,8 +121,10 @@ pub fn describe_configs(
 }
 
 /// Describes the resources of one of Chronik's own types that match a name. `None` if the broker lacks the type.
+/// Without a node, any broker responds.
 pub fn describe_own_resources(
     client: &Client,
+    node: Option<i32>,
     (resource_type, name): (i8, &str),
     operation: &str,
     deadline: Deadline,
@@ -131,7 +133,11 @@ pub fn describe_own_resources(
         DescribeConfigsResource { resource_type, resource_name: name.to_owned(), configuration_keys: None };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     let mut resources = Vec::new();
-    for result in client.any(&request, deadline)?.results {
+    let response = match node {
+        Some(id) => client.node(id, &request, deadline)?,
+        None => client.any(&request, deadline)?,
+    };
+    for result in response.results {
         match to_error(result.error_code) {
             None => resources.push(result.configs.into_iter().map(Config::read).collect()),
             Some(chronik_types::ErrorCode::InvalidRequest) => return Ok(None),

@@ -34,6 +34,10 @@ pub struct Summary {
     pub undeleted_as: Option<String>,
     /// What the topic had, and does not get back.
     pub missing: Vec<String>,
+    /// After the undeletion, the number of partitions that the responding broker leads and has checked.
+    pub checked_count: usize,
+    /// The records of these partitions that the bucket has lost.
+    pub losses: Vec<String>,
 }
 
 impl Summary {
@@ -50,11 +54,14 @@ impl Summary {
             group_count: deleted.groups.len(),
             undeleted_as,
             missing: missing(deleted),
+            checked_count: 0,
+            losses: Vec::new(),
         }
     }
 
     /// The names and values of the configs in a response.
-    pub fn into_entries(self) -> impl Iterator<Item = (&'static str, String)> {
+    pub fn into_entries(mut self) -> impl Iterator<Item = (&'static str, String)> {
+        self.losses.truncate(PARTITION_LINES_MAX);
         let entries = [
             ("name", self.name),
             ("id", self.topic_id.to_string()),
@@ -63,6 +70,8 @@ impl Summary {
             ("partitions", self.partition_count.to_string()),
             ("records", self.record_count.to_string()),
             ("groups", self.group_count.to_string()),
+            ("checked.partitions", self.checked_count.to_string()),
+            ("losses", self.losses.join("\n")),
             ("missing", self.missing.join("\n")),
         ];
         entries.into_iter().chain(self.undeleted_as.map(|name| ("undeleted.as", name)))
@@ -80,6 +89,8 @@ impl Summary {
             group_count: value("groups")?.parse().ok()?,
             undeleted_as: value("undeleted.as").map(str::to_owned),
             missing: value("missing")?.lines().map(str::to_owned).collect(),
+            checked_count: value("checked.partitions")?.parse().ok()?,
+            losses: value("losses")?.lines().map(str::to_owned).collect(),
         })
     }
 }

@@ -81,7 +81,8 @@ fn summaries(
         None => (context.now.wall.get() < deleted.expires_at_ms).then(|| Summary::of(deleted, None)),
         Some(id) => {
             let topic = image.topic_by_id(id.get()).filter(|topic| is_visible(&topic.name))?;
-            Some(Summary::of(deleted, Some(topic.name.to_string())))
+            let (checked_count, losses) = broker.remote.audit_results(image, topic);
+            Some(Summary { checked_count, losses, ..Summary::of(deleted, Some(topic.name.to_string())) })
         }
     });
     Ok(summaries.collect())

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use chronik_metadata::{PartitionKey, RemoteHead};
+use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead, TopicImage};
 use chronik_remote::RemoteError;
 use chronik_types::MonotonicMs;
 
@@ -149,6 +149,26 @@ impl Remote {
     /// Has all partitions checked, once this node may write to the bucket.
     pub(crate) fn request_all_audits(&self) {
         self.audits.lock().wants_all = true;
+    }
+
+    /// Of a topic's partitions that this broker leads: how many need no more check, and the losses in these. Only a
+    /// tiered partition has a leader that has not downloaded its records.
+    pub(crate) fn audit_results(&self, image: &MetadataImage, topic: &TopicImage) -> (usize, Vec<String>) {
+        let (mut checked_count, mut losses) = (0, Vec::new());
+        for (index, state) in
+            topic.partitions().filter(|(_, state)| state.leader == Some(self.cluster.node_id()))
+        {
+            let key = PartitionKey { topic_id: topic.id, index };
+            let needs_check =
+                image.remote_head(key).is_some_and(|head| head.is_tiered && head.contents.is_some());
+            let has_led = self.schedule.lock().has_led(key, state.leader_epoch);
+            let audits = self.audits.lock();
+            if !needs_check || has_led && !audits.is_requested(key) {
+                checked_count += 1;
+                losses.extend(audits.damage(key).map(|damage| damage.message.clone()));
+            }
+        }
+        (checked_count, losses)
     }
 
     /// Carries out that request.

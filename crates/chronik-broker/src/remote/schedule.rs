@@ -96,6 +96,11 @@ impl Schedule {
         }
     }
 
+    /// Whether a partition was visited as leader in an epoch, so that the audit of its election is requested.
+    pub(super) fn has_led(&self, key: PartitionKey, epoch: LeaderEpoch) -> bool {
+        self.tracked.get(&key).is_some_and(|tracked| tracked.leader_epoch == Some(epoch))
+    }
+
     /// Makes the next round visit a partition.
     pub(super) fn visit(&mut self, key: PartitionKey) {
         self.changed.insert(key);

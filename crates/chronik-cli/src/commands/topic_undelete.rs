@@ -1,5 +1,6 @@
 //! `topic undelete`: lists deleted topics, and brings one back.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_admin::{
@@ -96,7 +97,7 @@ struct UndeleteOutput<'a> {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let old_name = arguments.topic.as_deref().unwrap_or_default();
-    let found = session.execute(|client, deadline| deleted_topics(client, old_name, deadline))?;
+    let found = session.execute(|client, deadline| deleted_topics(client, None, old_name, deadline))?;
     if arguments.list {
         return print_list(session, &found);
     }
@@ -152,8 +153,13 @@ fn time(at_ms: i64) -> String {
 }
 
 /// The deleted topics of a name, or all if it is empty. The latest deletion comes first.
-fn deleted_topics(client: &Client, name: &str, deadline: Deadline) -> Result<Vec<Summary>, AdminError> {
-    let described = describe_own_resources(client, (RESOURCE_TYPE, name), &operation(name), deadline)?;
+fn deleted_topics(
+    client: &Client,
+    node: Option<i32>,
+    name: &str,
+    deadline: Deadline,
+) -> Result<Vec<Summary>, AdminError> {
+    let described = describe_own_resources(client, node, (RESOURCE_TYPE, name), &operation(name), deadline)?;
     let parse = |configs: &Vec<Config>| {
         Summary::parse(|key| configs.iter().find(|it| it.name == key)?.value.as_deref())
     };
@@ -230,7 +236,7 @@ fn unfinished_work(
     name: &str,
     deadline: Deadline,
 ) -> Result<Option<String>, AdminError> {
-    let all = deleted_topics(client, &summary.name, deadline)?;
+    let all = deleted_topics(client, None, &summary.name, deadline)?;
     if let Some(current) = all.into_iter().find(|it| it.topic_id == summary.topic_id) {
         summary.missing = current.missing;
         if 0 < current.group_count {
@@ -247,7 +253,30 @@ fn unfinished_work(
     let first = OffsetSpec::Time(TimestampMs(0));
     let readable = offsets_at(client, &layout, available.into_keys(), first, deadline)?;
     let count = summary.partition_count.saturating_sub(readable.len());
-    Ok((0 < count).then(|| format!("the records of {} are not available yet", counted(count, "partition"))))
+    let is_checked = add_losses(client, &layout, summary, deadline)?;
+    if 0 < count {
+        return Ok(Some(format!("the records of {} are not available yet", counted(count, "partition"))));
+    }
+    Ok((!is_checked).then(|| "the leaders have not checked all objects in the bucket yet".to_owned()))
+}
+
+/// Adds the records that the bucket has lost to what is missing. Returns whether the leaders have finished their checks.
+fn add_losses(
+    client: &Client,
+    layout: &Layout,
+    summary: &mut Summary,
+    deadline: Deadline,
+) -> Result<bool, AdminError> {
+    let leaders: BTreeSet<i32> = layout.partitions().filter_map(|(_, partition)| partition.leader).collect();
+    let mut checked_count = 0_usize;
+    for leader in leaders {
+        let all = deleted_topics(client, Some(leader), &summary.name, deadline)?;
+        // Once the deleted topic has expired, only `chronik status` shows the losses.
+        let Some(own) = all.into_iter().find(|it| it.topic_id == summary.topic_id) else { return Ok(true) };
+        checked_count = checked_count.saturating_add(own.checked_count);
+        summary.missing.extend(own.losses);
+    }
+    Ok(summary.partition_count <= checked_count)
 }
 
 fn print_list(session: &mut Session, found: &[Summary]) -> Result<Exit, CliError> {

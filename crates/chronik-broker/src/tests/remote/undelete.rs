@@ -356,3 +356,17 @@ fn records_return_although_backups_were_turned_off_after_the_deletion() {
     undelete(&setup, id);
     assert_eq!(setup.consume(0), [0, 1, 2]);
 }
+
+#[test]
+fn leader_of_an_undeleted_tiered_topic_reports_a_lost_object() {
+    let setup = setup(&TIERED);
+    setup.upload(3);
+    let id = delete(&setup);
+    let key = setup.keys(".data").remove(1);
+    setup.bucket.inner.objects().remove(&key);
+    undelete(&setup, id);
+    setup.pass(5_000);
+    let summary = list(&setup.fixture).unwrap().remove(0);
+    assert_eq!((summary.checked_count, summary.losses.len()), (2, 1));
+    assert!(summary.losses[0].contains(&key), "{summary:?}");
+}
