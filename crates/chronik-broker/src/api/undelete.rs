@@ -77,8 +77,9 @@ fn summaries(
         image.deleted_topics().filter(|it| (name.is_empty() || it.name == name) && is_visible(&it.name));
     let mut found: Vec<_> = named.collect();
     found.sort_by_key(|it| Reverse((it.generation, it.index)));
+    let expired_until_ms = broker.deletions.expired_until_ms(context.now);
     let summaries = found.into_iter().filter_map(|deleted| match deleted.undeleted_as {
-        None => (context.now.wall.get() < deleted.expires_at_ms).then(|| Summary::of(deleted, None)),
+        None => (expired_until_ms < deleted.expires_at_ms).then(|| Summary::of(deleted, None)),
         Some(id) => {
             let topic = image.topic_by_id(id.get()).filter(|topic| is_visible(&topic.name))?;
             let (checked_count, losses) = broker.remote.audit_results(image, topic);
@@ -143,9 +144,10 @@ pub(super) fn plan(
             format!("'{name}' is the name of an internal topic."),
         ));
     }
-    let now_ms = broker.cluster.clock.now().wall.get();
-    let deleted =
-        image.deleted_topic(deleted_id).filter(|it| it.undeleted_as.is_none() && now_ms < it.expires_at_ms);
+    let expired_until_ms = broker.deletions.expired_until_ms(broker.cluster.clock.now());
+    let deleted = image
+        .deleted_topic(deleted_id)
+        .filter(|it| it.undeleted_as.is_none() && expired_until_ms < it.expires_at_ms);
     let Some(deleted) = deleted else {
         let message =
             format!("The topic with id {deleted_id} is not deleted, has expired or was undeleted already.");

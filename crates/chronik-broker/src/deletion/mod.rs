@@ -22,6 +22,7 @@ use chronik_metadata::{
     BeginDeletion, Command, CommandBatch, DELETION_FORMAT, DeleteTopic, Delta, MetadataImage, PartitionKey,
     ProposeError,
 };
+use chronik_remote::hold::Hold;
 use chronik_types::{MonotonicMs, Now, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
@@ -143,6 +144,15 @@ impl Deletions {
                 || topic.partitions().any(|(index, _)| has_objects(index)))
     }
 
+    /// The time up to which deleted topics have expired. None expires during a hold, which keeps their objects. But a
+    /// cluster that is being restored or recovered may list topics whose objects are deleted already.
+    pub(crate) fn expired_until_ms(&self, now: Now) -> i64 {
+        match self.remote.proof.hold() {
+            None | Some(Hold::Starting) => now.wall.get(),
+            Some(_) => i64::MIN,
+        }
+    }
+
     /// Follows a metadata change. Called on the apply thread.
     pub(crate) fn apply(&self, image: &MetadataImage, delta: &Delta) {
         if delta.heads_changed.iter().any(|key| image.pending_deletion(key.topic_id).is_some()) {
@@ -212,7 +222,7 @@ impl Deletions {
         if rounds.next_expiry <= now.monotonic {
             rounds.next_expiry = now.monotonic.plus_ms(self.cluster.config.remote.task_interval_ms);
             if is_controller {
-                commands.extend(expiry::plan(image, now.wall.get()));
+                commands.extend(expiry::plan(image, self.expired_until_ms(now)));
             }
         }
         commands

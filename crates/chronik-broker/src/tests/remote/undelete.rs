@@ -370,3 +370,16 @@ fn leader_of_an_undeleted_tiered_topic_reports_a_lost_object() {
     assert_eq!((summary.checked_count, summary.losses.len()), (2, 1));
     assert!(summary.losses[0].contains(&key), "{summary:?}");
 }
+
+#[test]
+fn deleted_topic_does_not_expire_during_a_hold() {
+    let setup = setup(&[]);
+    setup.append(3);
+    let id = delete(&setup);
+    setup.set_down(true);
+    setup.pass(2 * RETENTION_MS);
+    undelete(&setup, id);
+    setup.set_down(false);
+    setup.pass(30_000);
+    assert_eq!(setup.consume(0), [0, 1, 2]);
+}
