@@ -383,3 +383,25 @@ fn deleted_topic_does_not_expire_during_a_hold() {
     setup.pass(30_000);
     assert_eq!(setup.consume(0), [0, 1, 2]);
 }
+
+#[test]
+fn creation_waits_for_a_deletion_that_has_outlasted_its_request() {
+    let setup = setup(&[]);
+    setup.append(1);
+    setup.set_down(true);
+    let (old, deletion) = (setup.fixture.image().topic(TOPIC).unwrap().id, begin_deletion(&setup, 2_000));
+    setup.await_reply(&deletion);
+    assert!(setup.fixture.image().pending_deletion(old).is_some());
+    let topic = CreatableTopic {
+        name: TOPIC.to_owned(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let creation = setup
+        .fixture
+        .send(7, &m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, validate_only: false });
+    setup.await_reply(&creation);
+    assert_eq!(take_response::<m::CreateTopicsResponse>(&creation, 7).topics[0].error_code, 0);
+    assert_ne!(setup.fixture.image().topic(TOPIC).unwrap().id, old);
+}
