@@ -1,10 +1,11 @@
-"""Generates the fixture of a node with a bucket and a link, for formats 7 and 8.
+"""Generates the fixture of a node with a bucket and a link, from format 9 on.
 
     export PYTHONPATH=tests/lib:tests/cli
-    .cache/venv/tests/bin/python tests/stored/generate_remote.py CHRONIK-SERVER tests/stored/format-8
+    .cache/venv/tests/bin/python tests/stored/generate_remote.py CHRONIK-SERVER tests/stored/format-9
 
 `remote.tar.xz` holds `data`, the directory of a node that was killed, and `bucket`. Each topic has `VALUES`. Most
-records of `tiered` are evicted, `plain` is only backed up, `mirror` is read-only, and `promoted` was a mirror.
+records of `tiered` are evicted, `plain` is only backed up, `mirror` is read-only, and `promoted` was a mirror. `deleted`
+can be undeleted; the fixture of format 8 lacks it.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def with_bucket(binary: Path, directory: Path, name: str = "data") -> Chronik:
     node.configs = {
         "remote.storage.url": f"file://{directory}/bucket",
         "remote.log.manager.task.interval.ms": "500",
-        "remote.checkpoint.retention.ms": str(HOUR_MS),
+        "remote.checkpoint.retention.ms": str(1_000_000 * HOUR_MS),
         "log.retention.check.interval.ms": "500",
         "log.retention.ms": "-1",
         "offsets.retention.minutes": "2147483647",
@@ -61,7 +62,9 @@ def generate(binary: Path, directory: Path) -> None:
         tool.text("link", "create", "move", "--source", source.bootstrap, "--yes")
         tool.text("link", "promote", "move", "promoted", "--yes")
         tool.text("link", "status", "move", "--wait", "1m")
-        fill(tool, "plain")
+        fill(tool, "plain", "deletion.protection=true")
+        fill(tool, "deleted")
+        tool.text("topic", "delete", "deleted", "--yes")
         fill(tool, "tiered", "remote.storage.enable=true", "local.retention.bytes=1", "segment.bytes=1048576")
         tool.text("remote", "flush")
         first_segment = node.data_dir / "tiered-0" / f"{0:020}.log"

@@ -63,3 +63,13 @@ def test_stored_bucket_is_restored(node: Chronik) -> None:
     node.configs["restore"] = inspected["cluster_id"]
     node.start()
     expect_contents(node)
+
+
+@pytest.mark.parametrize("node", ARCHIVES[1:], ids=[archive.parent.name for archive in ARCHIVES[1:]], indirect=True)
+def test_stored_deletion_is_undone_and_a_protection_holds(node: Chronik) -> None:
+    node.start()
+    tool = expect_contents(node)
+    tool.text("topic", "undelete", "deleted", *LONG_TIMEOUTS)
+    records = tool.json_lines("consume", "deleted", "--from", "start", *LONG_TIMEOUTS)
+    expect("the records", [it["value"] for it in records], VALUES)
+    assert "deletion.protection" in tool.error_text("topic", "delete", "plain", "--yes", *LONG_TIMEOUTS)
