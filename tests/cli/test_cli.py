@@ -122,7 +122,7 @@ def test_every_help_example_works(tool: Tool) -> None:
         if line.startswith("chronik node remove"):
             # This needs a cluster: see test_cli_clusters.py and tests/cluster/test_elastic.py.
             continue
-        if line.startswith(("chronik link", "chronik remote")):
+        if line.startswith(("chronik link", "chronik remote", "chronik topic undelete")):
             # These need a source or a bucket: see tests/link and tests/remote.
             continue
         if line.startswith("chronik console"):

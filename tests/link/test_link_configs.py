@@ -128,7 +128,9 @@ def test_cluster_in_an_upgrade_refuses_the_new_options_but_copies_group_configs(
     file = link.client_properties(token)
     for option in (("--exclude-topics", "a"), ("--topic-config", "segment.ms=1"), ("--source-config", file)):
         expect_match("the refusal", link.run("alter", *option, code=REFUSED), "format 9")
-    expect("configs", destination.group_configs("workers"), source.group_configs("workers"))
+    # The retry backoff needs format 9 too.
+    expected = {name: it for name, it in source.group_configs("workers").items() if "share.retry." not in name}
+    expect("configs", destination.group_configs("workers"), expected)
 
 
 def test_dry_runs_fail_until_the_source_grants_every_permission(new_link: NewLink, new_source: NewSource) -> None:

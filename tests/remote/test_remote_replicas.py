@@ -116,11 +116,13 @@ def test_new_and_moved_replicas_copy_only_the_local_tail(site: Site, proxy: S3Pr
     topic = site.new_topic(replicas=[1])
     topic.write(4)
     local_start = topic.await_evicted()
+    # The eviction has read the objects' trailers.
+    reads = proxy.seen("GET", rf"{topic.prefix()}.*\.data")
     for replicas in ([1, 2], [3, 2]):
         topic.reassign(*replicas)
         for node in topic.running_replicas():
             assert topic.segment_offsets(node) == [local_start]
-    assert not proxy.seen("GET", rf"{topic.prefix()}.*\.data")
+    assert proxy.seen("GET", rf"{topic.prefix()}.*\.data") == reads
     assert topic.offset(EARLIEST) == 0
     topic.write(1)
     topic.await_evicted()
