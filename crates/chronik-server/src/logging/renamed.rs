@@ -64,8 +64,8 @@ pub(super) fn expand(filter: &Targets) -> Targets {
 /// The level of `target`: that of its nearest configured ancestor, under its current or its former name. If both are
 /// equally near, the current name wins.
 pub(super) fn effective_level(filter: &Targets, target: &str) -> LevelFilter {
-    let former = former_name(target);
-    let nearest = [Some(target), former.as_deref()].into_iter().flatten().filter_map(|name| {
+    let former = former_names(target);
+    let nearest = [target].into_iter().chain(former.iter().map(String::as_str)).filter_map(|name| {
         // Like `Targets`, match by string prefix and prefer the longest.
         let matches = filter.iter().filter_map(|(prefix, level)| Some((name.strip_prefix(prefix)?, level)));
         matches.min_by_key(|(rest, _)| rest.len())
@@ -74,9 +74,13 @@ pub(super) fn effective_level(filter: &Targets, target: &str) -> LevelFilter {
     nearest.map(|(_, level)| level).or(filter.default_level()).unwrap_or(LevelFilter::OFF)
 }
 
-fn former_name(target: &str) -> Option<String> {
+/// There are several if modules were merged.
+fn former_names(target: &str) -> Vec<String> {
     let rows = RENAMED.iter().filter_map(|(former, current)| Some((former, target.strip_prefix(current)?)));
-    rows.min_by_key(|(_, rest)| rest.len()).map(|(former, rest)| format!("{former}{rest}"))
+    let shortest = rows.clone().map(|(_, rest)| rest.len()).min();
+    rows.filter(|(_, rest)| Some(rest.len()) == shortest)
+        .map(|(former, rest)| format!("{former}{rest}"))
+        .collect()
 }
 
 #[cfg(test)]
