@@ -4,8 +4,8 @@
     .cache/venv/tests/bin/python tests/stored/generate_remote.py CHRONIK-SERVER tests/stored/format-9
 
 `remote.tar.xz` holds `data`, the directory of a node that was killed, and `bucket`. Each topic has `VALUES`. Most
-records of `tiered` are evicted, `plain` is only backed up, `mirror` is read-only, and `promoted` was a mirror. `deleted`
-can be undeleted; the fixture of format 8 lacks it.
+records of `tiered` are evicted, `plain` is only backed up, `mirror` is read-only, and `promoted` was a mirror.
+`deleted` can be undeleted; the fixture of format 8 lacks it.
 """
 
 from __future__ import annotations
