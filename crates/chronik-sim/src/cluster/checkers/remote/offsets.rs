@@ -59,7 +59,9 @@ impl Checkers {
     pub(super) fn expect_offsets(&mut self, lost: &Self, checkpoint: &MetadataImage, store: &MemoryBucket) {
         let Some(topic) = checkpoint.topic("__consumer_offsets") else { return };
         let offsets = PartitionKey { topic: topic.id, partition: 0 };
-        let certain_end = end_in_every_checkpoint(store, offsets);
+        // A restore to a time may choose a checkpoint that precedes the first upload of any group's state.
+        let uploaded_end = checkpoint.remote_head(offsets.into()).map_or(0, |head| head.end_offset());
+        let certain_end = end_in_every_checkpoint(store, offsets).min(uploaded_end);
         let records = lost.remote.uploads.get(&offsets).into_iter().flat_map(|uploads| &uploads.records);
         for (at, record) in records.filter(|(_, it)| !it.is_control && !it.is_aborted) {
             let Some((group, (name, partition))) = record.key.as_deref().and_then(offset_key) else {
