@@ -94,7 +94,7 @@ impl World {
         self.wait_for(CATCH_UP_MS_MAX, |world| world.not_uploaded(&ends));
         self.wait_for(CATCH_UP_MS_MAX, |world| world.not_evicted(&ends));
         self.wait_for(CATCH_UP_MS_MAX, Self::any_hold);
-        let garbage = self.checkers.garbage(&self.bucket.store);
+        let garbage = self.checkers.garbage(&self.bucket.store, self.nodes[0].clock.now().wall.get());
         self.wait_for(CATCH_UP_MS_MAX + PERIODS_PER_SWEEP * retention_ms, |world| {
             let objects = world.bucket.store.objects();
             let left = garbage.iter().find(|key| objects.contains_key(*key));

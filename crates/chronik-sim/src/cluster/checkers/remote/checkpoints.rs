@@ -118,7 +118,7 @@ impl Checkers {
     }
 
     /// The objects that the current heads do not need and that no later commit can refer to, and the checkpoints.
-    pub(in crate::cluster) fn garbage(&mut self, store: &MemoryBucket) -> Vec<String> {
+    pub(in crate::cluster) fn garbage(&mut self, store: &MemoryBucket, wall_ms: i64) -> Vec<String> {
         let Some(image) = self.newest_image() else { return Vec::new() };
         let mut needed = BTreeSet::new();
         for (key, head) in image.remote_heads() {
@@ -126,12 +126,20 @@ impl Checkers {
             needed.extend(contents.keys(head.start_offset).cloned());
         }
         let stored_ids = image.stored_topic_ids();
+        // A topic that was deleted while the controller's clock was ahead expires that much later.
+        let mut postponed = BTreeSet::new();
+        for deleted in image.deleted_topics() {
+            if wall_ms < deleted.deleted_at_ms {
+                postponed.extend(deleted.stored_topic_ids());
+            }
+        }
         let heads: BTreeMap<_, _> =
             image.remote_heads().map(|(key, head)| (head.storage_key(key), head)).collect();
         let is_garbage = |key: &&String| match split_key(key) {
             // A reclaim leaves unknown topics to the operator.
             Some((partition, _)) if !stored_ids.contains(&partition.topic_id) => {
                 image.remote_state().is_some_and(|state| !state.keeps(partition.topic_id))
+                    && !postponed.contains(&partition.topic_id)
             }
             Some((partition, name)) => {
                 let commit = heads
