@@ -7,6 +7,7 @@ use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_remote::evidence::Doubt;
 use chronik_remote::hold::Hold;
 use chronik_remote::{MemoryBucket, owner};
+use chronik_types::NodeId;
 
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
 use crate::cluster::effects::Incarnation;
@@ -19,6 +20,8 @@ pub(super) struct Proofs {
     read: BTreeSet<String>,
     /// The committed offsets in each tiered log at the last periodic check.
     local: BTreeMap<(Incarnation, PartitionKey), Range<i64>>,
+    /// The last leader that has skipped records that it had lost, and the local start that it has chosen.
+    skips: BTreeMap<PartitionKey, (NodeId, i64)>,
 }
 
 impl Checkers {
@@ -35,8 +38,28 @@ impl Checkers {
         }
     }
 
+    /// Notes the leaders whose logs start after all records that their processes have had (ADR 61).
+    fn observe_skips(&mut self, nodes: &[Node]) {
+        let proofs = &mut self.remote.proofs;
+        for (node, process) in nodes.iter().filter_map(|node| Some((node, node.serving()?))) {
+            let image = process.handle.image();
+            for log in process.logs.logs().into_iter().filter(|log| log.config().is_tiered) {
+                let (index, start) = (log.topic_partition().partition, log.log_start_offset().get());
+                let key = PartitionKey { topic: log.topic_id(), partition: index.get() };
+                let leader = image.topic_by_id(key.topic).and_then(|topic| topic.partition(index)?.leader);
+                let former_end = proofs.local.get(&(process.incarnation, key)).map_or(0, |it| it.end);
+                if leader == Some(node.id) && former_end < start {
+                    proofs.skips.insert(key, (node.id, start));
+                }
+            }
+        }
+    }
+
     /// Checks that no replica has evicted records whose object is lost or in the wrong bucket, unless it was seen before.
     pub(in crate::cluster) fn check_proofs(&mut self, store: &MemoryBucket, nodes: &[Node]) {
+        if self.is_lossy() {
+            self.observe_skips(nodes);
+        }
         let (former, is_replaced) = (std::mem::take(&mut self.remote.proofs.local), self.is_replaced(store));
         for (node, process) in nodes.iter().filter_map(|node| Some((node, node.serving()?))) {
             for log in process.logs.logs().into_iter().filter(|log| log.config().is_tiered) {
@@ -47,7 +70,9 @@ impl Checkers {
                 let Some((before, uploads)) = former.get(&replica).zip(self.remote.uploads.get(&key)) else {
                     continue;
                 };
-                let evicted = before.start.max(self.deleted_before(key))..start.min(before.end);
+                let skip = self.remote.proofs.skips.get(&key).filter(|(leader, _)| *leader != node.id);
+                let exempt_end = skip.map_or(0, |(_, offset)| *offset).max(self.deleted_before(key));
+                let evicted = before.start.max(exempt_end)..start.min(before.end);
                 let objects = uploads.contents.objects(evicted.start);
                 let unproven = objects
                     .take_while(|it| !evicted.is_empty() && it.span.base_offset < evicted.end)
