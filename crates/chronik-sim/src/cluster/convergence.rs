@@ -38,6 +38,9 @@ const REMOVAL_MS_MAX: u64 = 40_000;
 const SHARE_BACKLOG_MS_MAX: u64 = 30_000;
 /// How often the share group must advance meanwhile.
 const SHARE_PROGRESS_MS: u64 = 2_000;
+/// The extra time for a share group that reads through a cache of one block. Each reader that has left pins its block
+/// for five seconds (ADR 61).
+const PINNED_CACHE_MS_MAX: u64 = 15_000;
 
 impl World {
     /// Runs the whole history.
@@ -65,6 +68,9 @@ impl World {
             return;
         }
         let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
+        if self.has_single_block_cache() && self.share_backlog().is_some() {
+            self.run_while(PINNED_CACHE_MS_MAX, except_blocked);
+        }
         if !self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked) {
             return;
         }

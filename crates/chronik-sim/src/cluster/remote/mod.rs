@@ -23,6 +23,9 @@ pub(super) use calls::{BucketEvent, SharedBucket};
 pub use operator::OperatorCounts;
 pub(super) use operator::{Operator, OperatorPlan, SCHEMAS_TOPIC, UNDELETED_TOPIC};
 
+/// The size of the smallest read cache.
+const CACHE_BYTES_MIN: u64 = 8 << 10;
+
 /// A compacted topic whose producer deletes keys, and never writes them again.
 pub(super) const KEYS_TOPIC: &str = "keys";
 /// Topic configs, by name.
@@ -122,7 +125,7 @@ impl RemotePlan {
                 outage_pause_ms: rng.chance(50).then(|| 500 + rng.below(2_000)),
             },
             object_bytes: [600, 2_000, 8_000, 1 << 20][rng.index(4)],
-            cache_bytes: [8 << 10, 64 << 10, 4 << 20][rng.index(3)],
+            cache_bytes: [CACHE_BYTES_MIN, 64 << 10, 4 << 20][rng.index(3)],
             upload_interval_ms: [80, 300, 1_500][rng.index(3)],
             task_interval_ms,
             checkpoint_retention_ms: (task_interval_ms * [1, 2, 6][rng.index(3)]).min(1_000),

@@ -53,6 +53,11 @@ impl World {
         self.checkers.check_evictions(&self.nodes);
     }
 
+    /// Whether one block can fill a node's read cache.
+    pub(in crate::cluster) fn has_single_block_cache(&self) -> bool {
+        self.plan.remote.as_ref().is_some_and(|remote| remote.cache_bytes == super::CACHE_BYTES_MIN)
+    }
+
     /// Whether no replica of some partition has reached the end of its uploaded records.
     fn is_adopting(&self) -> bool {
         let Some(image) = self.checkers.newest_image() else { return false };
