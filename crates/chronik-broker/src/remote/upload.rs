@@ -89,6 +89,8 @@ impl Remote {
         } else {
             self.base_manifest(&partition, &head).await?
         };
+        // Read first, so that it holds for the stable offset.
+        let is_settled = partition.is_settled();
         let (stable, local_start) = (partition.last_stable_offset(), log.log_start_offset());
         // If the topic has become tiered meanwhile, the records below the local start may be evicted, not deleted.
         if self.head(key).is_tiered != head.is_tiered {
@@ -112,6 +114,10 @@ impl Remote {
         if end <= upload.next {
             // Retention has passed these records while the upload waited.
             return Ok(());
+        }
+        // A crash may set back both the cleaner's checkpoint and the high watermark, while the segments stay cleaned.
+        if is_compacted && !is_settled {
+            return Err("the high watermark has not caught up since the leader's election".into());
         }
         self.await_schemas(&partition).await?;
         let mut object_count = 0;
