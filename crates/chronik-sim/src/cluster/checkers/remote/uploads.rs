@@ -70,6 +70,7 @@ impl Checkers {
         if self.may_start_at(key, start) {
             return;
         }
+        let former_start = self.deleted_before(key);
         let (Some(plan), Some(uploads)) = (&self.remote.plan, self.remote.uploads.get_mut(&key)) else {
             return;
         };
@@ -85,7 +86,15 @@ impl Checkers {
             limit_bytes
                 <= spans.iter().map(|span| span.size_bytes).sum::<u64>() + later_count * RECORD_BYTES_MAX
         });
-        if head.is_tiered && (is_too_old || is_too_large) {
+        // The empty object that replaces given-up records expires as soon as it is the oldest.
+        let given_up = &self.remote.given_up;
+        let is_given_up = !given_up.is_empty()
+            && uploads
+                .contents
+                .objects(former_start)
+                .take_while(|it| it.records.is_empty() || given_up.contains(&it.key))
+                .any(|it| it.span.end_offset == start);
+        if head.is_tiered && (is_too_old || is_too_large || is_given_up) {
             uploads.expired_before = start;
         } else {
             let text =
