@@ -141,6 +141,12 @@ impl Checkers {
                 image.remote_state().is_some_and(|state| !state.keeps(partition.topic_id))
                     && !postponed.contains(&partition.topic_id)
             }
+            // An undeleted topic has inherited the topic's prefix, but no head in this partition (ADR 61).
+            Some((partition, _))
+                if image.topic_by_id(partition.topic_id).is_none() && !heads.contains_key(&partition) =>
+            {
+                false
+            }
             Some((partition, name)) => {
                 let commit = heads
                     .get(&partition)
