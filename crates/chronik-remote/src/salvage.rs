@@ -38,6 +38,13 @@ impl Gaps {
     }
 }
 
+/// Whether an object ends in the leader epoch that the head has there. A deposed leader may have uploaded other records
+/// at the same offsets, and a manifest that lists them.
+fn has_committed_epoch(head: &RemoteHead, entry: &ObjectEntry) -> bool {
+    let epoch = head.contents.as_ref().and_then(|it| it.epoch_at(entry.span.end_offset - 1));
+    epoch.is_none_or(|epoch| epoch.get() == entry.last_epoch)
+}
+
 impl Audit {
     /// Replaces a lost manifest or page in [`lost`](Self::lost) by the offsets for which no object is found, and returns
     /// the objects to copy. Retention counts from `now_ms` for those without timestamps.
@@ -66,8 +73,12 @@ impl Audit {
                 // A backup that the later objects have replaced has the values of deleted keys.
                 if !is_compacted || salvaged.iter().all(|later| reached <= later.span.base_offset) {
                     self.add_manifest(store, key, &manifest, head.start_offset).await?;
-                    self.found.retain(|entry| gaps.fill(entry.span));
-                    self.lost.retain(|lost| lost.entry.as_ref().is_some_and(|entry| gaps.fill(entry.span)));
+                    self.found.retain(|entry| has_committed_epoch(head, entry) && gaps.fill(entry.span));
+                    self.lost.retain(|lost| {
+                        lost.entry
+                            .as_ref()
+                            .is_some_and(|entry| has_committed_epoch(head, entry) && gaps.fill(entry.span))
+                    });
                 }
                 break;
             }
@@ -78,11 +89,7 @@ impl Audit {
                     .extend(unless_lost(read_checked(store, &object_key(key, name), None, describe).await)?);
             }
             entries.sort_by_key(|it| (std::cmp::Reverse(it.span.end_offset), it.span.base_offset));
-            // A deposed leader may have uploaded other records at the same offsets.
-            entries.retain(|entry| {
-                let epoch = head.contents.as_ref().and_then(|it| it.epoch_at(entry.span.end_offset - 1));
-                epoch.is_none_or(|epoch| epoch.get() == entry.last_epoch) && gaps.fill(entry.span)
-            });
+            entries.retain(|entry| has_committed_epoch(head, entry) && gaps.fill(entry.span));
             salvaged.extend(entries);
         }
         self.lost.extend(gaps.ranges.into_iter().map(|offsets| Lost { offsets, ..index.clone() }));
