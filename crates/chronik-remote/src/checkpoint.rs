@@ -9,7 +9,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use chronik_metadata::{Lineage, MetadataImage, SnapshotError};
+use chronik_metadata::{Lineage, MetadataImage, SNAPSHOT_VERSION_MAX, SnapshotError};
 use prost::Message;
 
 use crate::audit::read_checked;
@@ -26,6 +26,9 @@ const HEADER_BYTES_MAX: u64 = 1 << 10;
 /// The largest snapshot that is decompressed. A million partitions need a quarter of it.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 const COMPRESSION_LEVEL: i32 = 1;
+
+// No checksum covers the version of the snapshot's encoding, so an unknown one counts as corruption.
+const _: () = assert!(SNAPSHOT_VERSION_MAX == 1, "a new snapshot encoding needs a new envelope version");
 
 /// Identifies a checkpoint. A greater one is newer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
@@ -150,7 +153,7 @@ impl Checkpoint {
             .ok_or_else(|| RemoteError::corrupt(key, "it cannot be decompressed"))?;
         match MetadataImage::decode_snapshot(&snapshot) {
             Ok(image) => Ok(Self { info: header.info, image }),
-            Err(SnapshotError::UnknownVersion { found, .. }) => {
+            Err(SnapshotError::UnknownVersion { what: "format version", found, .. }) => {
                 Err(RemoteError::UnknownVersion { key: key.to_owned(), found })
             }
             Err(_) => Err(RemoteError::corrupt(key, "its metadata snapshot is invalid")),
@@ -199,4 +202,22 @@ pub(crate) async fn read_lineage(store: &Store, id: CheckpointId) -> Result<Line
 async fn read_header(store: &Store, id: CheckpointId) -> Result<Header, RemoteError> {
     read_checked(store, &id.key(), Some(0..HEADER_BYTES_MAX), |key, bytes| Ok(Header::split(key, bytes)?.0))
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flipped_bit_is_not_reported_as_a_newer_version() {
+        let checkpoint = Checkpoint { info: CheckpointInfo::default(), image: MetadataImage::default() };
+        let (key, bytes) = (checkpoint.id().key(), checkpoint.encode().unwrap());
+        assert!(Checkpoint::decode(&key, &bytes).is_ok());
+        for bit in 0..bytes.len() * 8 {
+            let mut damaged = bytes.to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            let result = Checkpoint::decode(&key, &damaged);
+            assert!(matches!(result, Ok(_) | Err(RemoteError::Corrupt { .. })), "bit {bit}: {result:?}");
+        }
+    }
 }
