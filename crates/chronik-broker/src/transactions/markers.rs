@@ -192,7 +192,7 @@ impl MarkerSender {
     }
 
     fn outcome(self: &Arc<Self>, now: Now, outcomes: Vec<(PendingMarker, ErrorCode)>) {
-        let mut placed: BTreeMap<usize, (Arc<EndingTransaction>, PartitionSet)> = BTreeMap::new();
+        let mut placed: BTreeMap<_, (Arc<EndingTransaction>, PartitionSet)> = BTreeMap::new();
         let mut postponed = Vec::new();
         for (marker, code) in outcomes {
             // A newer producer epoch exists only after this transaction has ended in all partitions, so
@@ -200,7 +200,7 @@ impl MarkerSender {
             if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch | ErrorCode::PolicyViolation)
             {
                 self.slow.lock().remove(&marker.key());
-                let key = Arc::as_ptr(&marker.end).addr();
+                let key = order_of(&marker);
                 let (_, partitions) =
                     placed.entry(key).or_insert_with(|| (Arc::clone(&marker.end), PartitionSet::default()));
                 partitions.insert(&marker.topic, marker.partition);
@@ -285,11 +285,21 @@ fn end_of(end: &EndingTransaction) -> TransactionEnd {
     }
 }
 
+/// Orders markers by transaction. The address differs between runs, so it only breaks ties.
+fn order_of(marker: &PendingMarker) -> (i64, i32, u64, usize) {
+    let end = &marker.end;
+    (
+        end.markers.producer.id.get(),
+        end.shard.leader_epoch().get(),
+        end.markers.number,
+        Arc::as_ptr(end).addr(),
+    )
+}
+
 /// Builds the request, and sorts `pending` into request order.
 fn request_of(pending: &mut [PendingMarker]) -> WriteTxnMarkersRequest {
     pending.sort_by(|one, other| {
-        let key = |marker: &PendingMarker| Arc::as_ptr(&marker.end).addr();
-        (key(one), &one.topic, one.partition).cmp(&(key(other), &other.topic, other.partition))
+        (order_of(one), &one.topic, one.partition).cmp(&(order_of(other), &other.topic, other.partition))
     });
     let mut request = WriteTxnMarkersRequest::default();
     for of_end in pending.chunk_by(|one, other| Arc::ptr_eq(&one.end, &other.end)) {
