@@ -48,6 +48,8 @@ pub(in crate::cluster) struct SharedBucket {
     pub(super) writes: Option<Vec<Operation>>,
     /// The end of each node's outage.
     down_until_ms: BTreeMap<usize, u64>,
+    /// How many downloads of each checkpoint in a row were chosen for corruption, by node.
+    corruption_counts: BTreeMap<(usize, String), u32>,
 }
 
 impl SharedBucket {
@@ -60,6 +62,7 @@ impl SharedBucket {
             next_id: 0,
             writes: None,
             down_until_ms: BTreeMap::new(),
+            corruption_counts: BTreeMap::new(),
         }
     }
 
@@ -72,6 +75,16 @@ impl SharedBucket {
     pub(super) fn disconnect(&mut self) {
         self.down_until_ms.clear();
         self.waiting.clear();
+    }
+
+    /// Three corrupt downloads in a row count as a corrupt checkpoint, for which a node may refuse a restore.
+    fn allows_corruption(&mut self, node: usize, key: &str, is_chosen: bool) -> bool {
+        if !key.starts_with(chronik_remote::checkpoint::PREFIX) {
+            return is_chosen;
+        }
+        let count = self.corruption_counts.entry((node, key.to_owned())).or_default();
+        *count = if is_chosen { *count + 1 } else { 0 };
+        (1..3).contains(count)
     }
 
     fn corrupt(&mut self, bytes: &Bytes) -> Bytes {
@@ -213,7 +226,8 @@ impl World {
             (Operation::Get { key, .. }, Ok(output)) => {
                 self.checkers.object_read(&self.bucket.store, key);
                 counts.gets += 1;
-                if faults.is_some_and(|faults| self.bucket.rng.chance(faults.corrupt_percent)) {
+                let is_chosen = faults.is_some_and(|faults| self.bucket.rng.chance(faults.corrupt_percent));
+                if self.bucket.allows_corruption(incarnation.node, key, is_chosen) {
                     self.trace.record(format_args!("{} its response is corrupt", self.now_ms));
                     output.bytes = self.bucket.corrupt(&output.bytes);
                     counts.corrupt_reads += 1;
