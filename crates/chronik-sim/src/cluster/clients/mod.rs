@@ -129,6 +129,7 @@ impl Context<'_> {
 }
 
 /// One client.
+#[expect(clippy::large_enum_variant, reason = "a history has only a few clients")]
 pub(super) enum Client {
     Admin(Admin),
     Producer(Producer),

@@ -72,7 +72,7 @@ impl World {
         world.run_until(self.now_ms);
         std::mem::swap(&mut self.bucket.store, &mut world.bucket.store);
         self.hash ^= world.hash;
-        for line in self.logged.iter().flat_map(|logged| logged.take()) {
+        for line in self.logged.iter().flat_map(crate::log_lines::LogLines::take) {
             self.trace.record(format_args!("{}     CLONE {line}", self.now_ms));
         }
         let mut writes = world.bucket.writes.take().unwrap_or_default();
@@ -84,7 +84,7 @@ impl World {
             self.trace.record(format_args!("{} CLONE {write}", self.now_ms));
             match write {
                 Operation::Delete { keys } => {
-                    self.checkers.clone_deleted(&self.bucket.store, &keys, clone.is_outdated)
+                    self.checkers.clone_deleted(&self.bucket.store, &keys, clone.is_outdated);
                 }
                 Operation::Put { key, .. } => has_checkpoint |= is_checkpoint(&key),
                 _ => {}

@@ -97,7 +97,7 @@ impl World {
             Mistake::OtherUrl | Mistake::RestoreWithOtherUrl => self.misconfigure(Some(OTHER_URL)),
             Mistake::OtherBucket => self.misconfigure(Some(URL)),
             Mistake::CurrentClone | Mistake::OutdatedClone => {
-                self.start_clone(mistake == Mistake::OutdatedClone)?
+                self.start_clone(mistake == Mistake::OutdatedClone)?;
             }
             Mistake::Unmounted | Mistake::Emptied => self.exchange_buckets(),
             Mistake::OlderCopyMounted | Mistake::RolledBack => {

@@ -134,7 +134,7 @@ impl World {
         }
         match self.committed_offsets(GROUP) {
             Ok(_) if self.bug == Some(PlantedBug::ForgetRestoredGroups) => {
-                self.checkers.undeleted_offsets(&Offsets::new())
+                self.checkers.undeleted_offsets(&Offsets::new());
             }
             Ok(offsets) => self.checkers.undeleted_offsets(&offsets),
             Err(cause) => self.checkers.report(Rule::Undeletes, format!("group {GROUP}: {cause}")),
