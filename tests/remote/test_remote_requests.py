@@ -30,9 +30,16 @@ RECORDS_PER_INTERVAL = 8
 
 def produce_round(producer: Producer, partitions: int, number: int) -> None:
     """Send one record to each partition."""
+    errors: list[object] = []
     for partition in range(partitions):
-        producer.produce(TOPIC, b"%d-%d" % (partition, number), partition=partition)
+        producer.produce(
+            TOPIC,
+            b"%d-%d" % (partition, number),
+            partition=partition,
+            on_delivery=lambda error, _: errors.append(error),
+        )
     assert producer.flush(300) == 0
+    assert errors == [None] * partitions
 
 
 def check_restore(new_site: Callable[..., Site], site: Site, partitions: int, rounds: int) -> None:
@@ -74,6 +81,6 @@ def test_ten_thousand_partitions_are_uploaded_and_restored(new_site: Callable[..
     partitions = 10_000
     site = new_site(1, directory, QUIET | {"remote.upload.interval.ms": "1000"}).start()
     assert site.chronik("topic", "create", TOPIC, "-p", str(partitions)).returncode == 0
-    produce_round(Producer({"bootstrap.servers": site.bootstrap, "retries": 0}), partitions, 0)
+    produce_round(Producer({"bootstrap.servers": site.bootstrap, "enable.idempotence": True}), partitions, 0)
     check_restore(new_site, site, partitions, 1)
     assert len(directory.sizes("data/")) == 2 * partitions
