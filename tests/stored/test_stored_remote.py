@@ -72,4 +72,5 @@ def test_stored_deletion_is_undone_and_a_protection_holds(node: Chronik) -> None
     tool.text("topic", "undelete", "deleted", *LONG_TIMEOUTS)
     records = tool.json_lines("consume", "deleted", "--from", "start", *LONG_TIMEOUTS)
     expect("the records", [it["value"] for it in records], VALUES)
-    assert "deletion.protection" in tool.error_text("topic", "delete", "plain", "--yes", *LONG_TIMEOUTS)
+    refused = tool.run("topic", "delete", "plain", "--yes", *LONG_TIMEOUTS)
+    assert refused.returncode == 1 and b"deletion.protection" in refused.stderr
