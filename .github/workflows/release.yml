@@ -1,4 +1,4 @@
-# Builds the packages, the image and the chart. A tag such as v0.1.0 publishes them; a manual run only builds them.
+# Builds the packages, the image and the chart. A tag such as v0.4.0 publishes them; a manual run only builds them.
 name: release
 
 on:
