@@ -263,10 +263,7 @@ impl Partition {
         if self.high_watermark() < high_watermark {
             self.set_follower_high_watermark(high_watermark);
         }
-        if self.log.log_start_offset() < log_start_offset {
-            self.log.delete_records(log_start_offset.min(self.high_watermark()))?;
-        }
-        Ok(())
+        self.follow_leader_start(log_start_offset)
     }
 
     /// Resolves a hole with the leader's log start offset. If this log starts later than it used to but no later than

@@ -4,7 +4,7 @@
 //! Uploaded offsets are final (TIER-2). A replica that is elected without them has no role until it has adopted them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use bytes::Bytes;
 use chronik_coordinator::Producer;
@@ -17,6 +17,7 @@ use chronik_types::{LeaderEpoch, Now, Offset};
 use parking_lot::Mutex;
 use thiserror::Error;
 
+use super::replicas::Role;
 use super::{Check, Partition, marker_batch};
 
 /// The state of a partition that only remote storage uses.
@@ -28,6 +29,8 @@ pub(super) struct RemoteFlags {
     lacks_producers: AtomicBool,
     /// Whether this replica has become the leader with records missing inside its log.
     has_led_with_holes: AtomicBool,
+    /// On a follower, the local start in its leader's latest response.
+    leader_start: AtomicI64,
 }
 
 /// Why a step of an adoption has failed.
@@ -216,6 +219,35 @@ impl Partition {
             }
             Ok(())
         })
+    }
+
+    /// On a follower, deletes what the leader has deleted. Records that the leader has only evicted stay until this
+    /// replica has found them in the bucket itself (TIER-5).
+    pub(super) fn follow_leader_start(&self, leader_start: Offset) -> Result<(), LogError> {
+        self.remote.leader_start.store(leader_start.get(), Ordering::SeqCst);
+        if self.log.log_start_offset() < leader_start {
+            let is_tiered = self.log.config().is_tiered;
+            let retained_start = if is_tiered { self.log.retained_start_offset() } else { leader_start };
+            self.delete_committed_below(leader_start.min(retained_start))?;
+        }
+        Ok(())
+    }
+
+    /// Does the same once a head shows that these records are deleted, because an idle leader sends no further response.
+    pub(crate) fn follow_head_start(&self, head: &RemoteHead) -> Result<(), LogError> {
+        let is_follower = matches!(self.replicas.lock().role, Role::Follower { .. });
+        if is_follower && self.log.hole().is_none() {
+            let leader_start = self.remote.leader_start.load(Ordering::SeqCst);
+            self.delete_committed_below(Offset(head.start_offset.min(leader_start)))?;
+        }
+        Ok(())
+    }
+
+    fn delete_committed_below(&self, offset: Offset) -> Result<(), LogError> {
+        if self.log.log_start_offset() < offset {
+            self.log.delete_records(offset.min(self.high_watermark()))?;
+        }
+        Ok(())
     }
 
     /// On an empty follower, skips the records that may be evicted if the broker is configured to (KIP-1023). Returns

@@ -1,5 +1,5 @@
 //! Evicts the segments of tiered logs. A replica does so only with proof of its bucket, and directly after it has found
-//! the objects with their records there (TIER-5). Followers also follow their leader's local start.
+//! the objects with their records there (TIER-5). Leaders and followers decide separately.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,7 +81,15 @@ impl Remote {
         let (head, store) = (self.head(key), &self.access()?.store);
         let offsets = log.log_start_offset().get().max(head.start_offset)..end.get();
         if let Some(offset) = first_lost_offset(store, key, &head, offsets).await? {
-            self.suspect_loss(key, offset);
+            if self.is_elected(&self.cluster.metadata.image(), key) {
+                self.suspect_loss(key, offset);
+            } else if self.head(key) == head {
+                return Err(format!(
+                    "the object with offset {offset} is missing or corrupt, so this follower keeps its records; if the \
+                     leader reports them as lost, make this node the leader"
+                )
+                .into());
+            }
         } else if self.proof.hold().is_none()
             && self.head(key).cleared_version == head.cleared_version
             && let Some(allowed) = self.evictable_end(key, log, is_early)

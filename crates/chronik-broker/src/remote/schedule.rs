@@ -212,7 +212,7 @@ impl Remote {
         led.collect()
     }
 
-    fn is_elected(&self, image: &MetadataImage, key: PartitionKey) -> bool {
+    pub(super) fn is_elected(&self, image: &MetadataImage, key: PartitionKey) -> bool {
         let state = image.topic_by_id(key.topic_id).and_then(|topic| topic.partition(key.index));
         state.is_some_and(|state| state.leader == Some(self.cluster.node_id()))
     }
@@ -316,7 +316,12 @@ impl Visit<'_> {
             (self.tracked.pending, self.tracked.position) = (None, Position::default());
             self.tracked.retention_at = self.now.monotonic;
         }
-        let Some(epoch) = epoch else { return };
+        let Some(epoch) = epoch else {
+            if self.partition.follow_head_start(&head).is_err() {
+                self.revisit_after(RETRY_MS.1);
+            }
+            return;
+        };
         let settings = self.remote.settings(self.image, &self.partition.topic);
         if !settings.keeps_objects() && head.contents.is_none() && !head.is_tiered {
             self.tracked.pending = None;

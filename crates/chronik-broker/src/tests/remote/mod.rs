@@ -1,6 +1,7 @@
 //! Remote storage on one node, with a bucket in memory.
 
 mod adoption;
+mod followers;
 mod lost_objects;
 mod proof;
 mod reads;

@@ -1,0 +1,65 @@
+//! A follower of a tiered partition follows its leader's deletions, but not its evictions.
+
+use chronik_metadata::{ConfigResource, SetConfig, SetLogStart};
+use chronik_types::Offset;
+
+use super::Setup;
+use crate::partition::LeaderResponse;
+use crate::tests::followers::{apply_response, as_stored, batch, empty_response};
+use crate::tests::leadership::{TOPIC, apply, create_shared, elect_leader};
+
+/// A follower with five committed records, none of which is in its bucket.
+fn follower() -> Setup {
+    let setup = Setup::new(&[]);
+    let fixture = &setup.fixture;
+    fixture.add_broker(2, false);
+    fixture.add_broker(3, false);
+    apply(fixture, create_shared(TOPIC));
+    elect_leader(fixture, 2);
+    set_head(&setup, 0, true);
+    for offset in 0..5 {
+        let records = as_stored(batch("value"), offset, 1);
+        apply_response(fixture, LeaderResponse { records, ..empty_response(1, offset, offset + 1) });
+    }
+    setup
+}
+
+fn set_head(setup: &Setup, start_offset: i64, is_tiered: bool) {
+    let (topic, name) = (ConfigResource::Topic("shared".into()), "remote.storage.enable".to_owned());
+    let partition = setup.fixture.partition("shared", 0).key().into();
+    let start =
+        SetLogStart { partition, leader_epoch: 1, start_offset, is_tiered, size: None, size_version: 0 };
+    apply(
+        &setup.fixture,
+        vec![SetConfig::new(&topic, name, Some(is_tiered.to_string())).into(), start.into()],
+    );
+    setup.pass(250);
+}
+
+fn report_leader_start(setup: &Setup, offset: i64) {
+    let response = LeaderResponse { log_start_offset: Offset(offset), ..empty_response(1, 5, 5) };
+    apply_response(&setup.fixture, response);
+}
+
+fn local_start(setup: &Setup) -> i64 {
+    setup.fixture.partition("shared", 0).log().log_start_offset().get()
+}
+
+#[test]
+fn follower_keeps_what_its_leader_has_evicted_until_it_is_deleted() {
+    let setup = follower();
+    report_leader_start(&setup, 4);
+    assert_eq!(local_start(&setup), 0);
+    set_head(&setup, 2, true);
+    assert_eq!(local_start(&setup), 2);
+    set_head(&setup, 4, false);
+    assert_eq!(local_start(&setup), 4);
+}
+
+#[test]
+fn follower_deletes_what_the_head_has_deleted_before_its_leader_responds() {
+    let setup = follower();
+    set_head(&setup, 2, true);
+    report_leader_start(&setup, 4);
+    assert_eq!(local_start(&setup), 2);
+}
