@@ -40,6 +40,8 @@ struct Removals {
     is_image_current: bool,
     /// The partitions that were reassigned away from this broker before the image caught up.
     reassigned: BTreeSet<(TopicId, PartitionIndex)>,
+    /// The topics whose deletion was replayed at startup, or arrived while the logs were being recovered.
+    missed_deletions: BTreeSet<TopicId>,
 }
 
 /// The open partitions of this broker.
@@ -125,6 +127,13 @@ impl Partitions {
         if !removals.is_image_current && !self.cluster.config.recovers_quorum {
             let reassigned = delta.partitions_changed.iter().filter(|change| self.is_reassigned_away(change));
             removals.reassigned.extend(reassigned.map(|change| (change.topic_id, change.partition)));
+        }
+    }
+
+    /// Records deleted topics that no delta reports, for [`clean_up_stray_logs`](Self::clean_up_stray_logs).
+    pub(crate) fn record_missed_deletions(&self, topics: Vec<TopicId>) {
+        if !self.cluster.config.recovers_quorum {
+            self.removals.lock().missed_deletions.extend(topics);
         }
     }
 
@@ -347,15 +356,16 @@ impl Partitions {
     ///
     /// | the log belongs to | action |
     /// |---|---|
+    /// | a topic whose deletion this process has applied | deleted |
     /// | a partition that was reassigned away while this broker caught up with the metadata | deleted |
     /// | any other partition of other nodes, as in or after a forced recovery, whose metadata may be wrong | set aside |
     /// | an earlier topic with an existing name, or a partition that its topic does not have | set aside |
     /// | no known topic: this node may have lost its metadata, or an operator copied it there | left unchanged |
     pub fn clean_up_stray_logs(&self) {
-        let reassigned = {
+        let (reassigned, deleted) = {
             let mut removals = self.removals.lock();
             removals.is_image_current = true;
-            std::mem::take(&mut removals.reassigned)
+            (std::mem::take(&mut removals.reassigned), std::mem::take(&mut removals.missed_deletions))
         };
         let now = self.cluster.clock.now();
         for log in self.logs.logs() {
@@ -367,6 +377,10 @@ impl Partitions {
             }
             let image = self.cluster.metadata.image();
             if self.awaits_deletion(log.topic_id()) {
+                continue;
+            }
+            if deleted.contains(&log.topic_id()) && image.topic_by_id(log.topic_id()).is_none() {
+                self.delete_log(now, log.topic_id(), name);
                 continue;
             }
             // A directory whose topic id was lost belongs to the current topic of its name.

@@ -17,7 +17,7 @@ use chronik_metadata::{
     BarrierDone, CommandBatch, Delta, LivenessListener, MetadataImage, MetadataListener, MetadataLog,
     ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState,
 };
-use chronik_types::{DiskId, MonotonicMs, NodeId, Term};
+use chronik_types::{DiskId, MonotonicMs, NodeId, Term, TopicId};
 use parking_lot::{Condvar, Mutex};
 
 use crate::metrics::RaftMetrics;
@@ -30,6 +30,9 @@ pub const TICK_MS: u64 = 50;
 
 /// The maximum number of queued proposals. Further ones fail with [`ProposeError::Busy`].
 const PROPOSALS_WAITING_MAX: usize = 4096;
+
+/// The maximum number of topic deletions that are kept for the first listener. Further ones are dropped.
+const MISSED_DELETIONS_MAX: usize = 1 << 20;
 
 /// The maximum number of queued barriers. Further ones fail with [`ProposeError::Busy`].
 const BARRIERS_WAITING_MAX: usize = 4096;
@@ -88,6 +91,8 @@ struct Shared {
     quorum: ArcSwap<QuorumState>,
     /// Locked while an image is published, so that a new listener misses no change.
     listener: Mutex<Option<MetadataListener>>,
+    /// See [`RaftHandle::take_missed_deletions`].
+    missed_deletions: Mutex<Vec<TopicId>>,
     liveness_listener: Mutex<Option<LivenessListener>>,
     metrics: Mutex<RaftMetrics>,
     cluster_id: Mutex<Option<Arc<str>>>,
@@ -122,6 +127,10 @@ impl Observer for Publisher {
         self.0.image.store(Arc::clone(image));
         if let Some(listener) = listener.as_ref() {
             listener(image, delta);
+        } else {
+            let mut missed = self.0.missed_deletions.lock();
+            missed.extend(delta.topics_deleted.iter().map(|topic| topic.id));
+            missed.truncate(MISSED_DELETIONS_MAX);
         }
     }
 }
@@ -160,6 +169,7 @@ impl RaftDriver {
             image: ArcSwap::from_pointee(MetadataImage::default()),
             quorum: ArcSwap::from_pointee(QuorumState::default()),
             listener: Mutex::new(None),
+            missed_deletions: Mutex::default(),
             liveness_listener: Mutex::new(None),
             metrics: Mutex::new(RaftMetrics::default()),
             cluster_id: Mutex::new(None),
@@ -402,6 +412,11 @@ impl RaftHandle {
     /// any node, but only the leader notifies its liveness listener.
     pub fn peer_gone(&self, peer: NodeId) {
         self.put(Event::PeerGone { peer });
+    }
+
+    /// Takes the topics whose deletion this process applied before it had a listener, including replayed deletions.
+    pub fn take_missed_deletions(&self) -> Vec<TopicId> {
+        std::mem::take(&mut *self.shared.missed_deletions.lock())
     }
 
     /// Sets the listener that receives broker liveness changes while this node is the leader.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use chronik_disk::{Disk, DiskLock};
 use chronik_metadata::{LivenessListener, MetadataLog};
 use chronik_raft::{RaftConfig, RaftDriver, RaftError, RaftHandle, RaftTimeouts, Transport};
-use chronik_types::{LogIndex, MonotonicMs, NodeId, Term};
+use chronik_types::{LogIndex, MonotonicMs, NodeId, Term, TopicId};
 use thiserror::Error;
 
 /// The metadata log's directory in the data directory. It cannot collide with a partition directory, whose name ends in
@@ -23,6 +23,9 @@ pub trait Quorum: MetadataLog {
 
     /// Transfers the Raft leadership to another node.
     fn transfer_leadership(&self, to: NodeId);
+
+    /// Takes the topics whose deletion was applied before the broker subscribed.
+    fn take_missed_deletions(&self) -> Vec<TopicId>;
 }
 
 impl Quorum for RaftHandle {
@@ -32,6 +35,10 @@ impl Quorum for RaftHandle {
 
     fn transfer_leadership(&self, to: NodeId) {
         Self::transfer_leadership(self, to);
+    }
+
+    fn take_missed_deletions(&self) -> Vec<TopicId> {
+        Self::take_missed_deletions(self)
     }
 }
 

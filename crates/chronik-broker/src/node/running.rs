@@ -100,6 +100,7 @@ impl Node {
                 seed,
             },
         );
+        broker.partitions.record_missed_deletions(raft.take_missed_deletions());
         let fencing = Arc::downgrade(&broker);
         raft.set_liveness_listener(Box::new(move |term, changes| {
             if let Some(broker) = fencing.upgrade() {

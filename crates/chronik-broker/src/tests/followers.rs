@@ -692,6 +692,21 @@ fn kip_516_a_directory_with_another_topic_id_becomes_stray_and_one_of_an_unknown
     assert_eq!(strays(), 2, "{:?}", names());
 }
 
+#[test]
+fn a_log_is_deleted_if_the_deletion_of_its_topic_was_applied_before_the_broker_started() {
+    let fixture = Fixture::new();
+    for topic in ["gone", "unknown"] {
+        fixture.create_topic(topic, 1, &[]);
+        fixture.append(topic, 0, &[1_000_000], BatchOptions::default());
+    }
+    let id = fixture.image().topic("gone").unwrap().id;
+    let stopped = fixture.crash(Crash::Process).in_new_cluster();
+    stopped.metadata.missed_deletions.lock().push(id);
+    let logs = stopped.start().broker.partitions.logs.logs();
+    let names: Vec<_> = logs.iter().map(|log| log.topic_partition().to_string()).collect();
+    assert_eq!(names, ["unknown-0"]);
+}
+
 /// A log that has lost its topic id belongs to no topic. Deleting a later topic with the same name, whose partition was
 /// never opened, must not delete it.
 #[test]

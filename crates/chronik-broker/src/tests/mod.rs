@@ -78,7 +78,7 @@ use chronik_protocol::frame::{FRAME_LENGTH_BYTES, decode_response, encode_reques
 use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, Message};
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_types::{ErrorCode, LogIndex, MonotonicMs, NodeId, Now, Offset, Term, TimestampMs};
+use chronik_types::{ErrorCode, LogIndex, MonotonicMs, NodeId, Now, Offset, Term, TimestampMs, TopicId};
 use parking_lot::Mutex;
 
 use crate::assembly::Recovery;
@@ -142,6 +142,8 @@ struct HeldMetadata {
     applying: Arc<Mutex<Weak<Broker>>>,
     /// The incarnation that sends heartbeats.
     incarnation: Mutex<Option<u128>>,
+    /// The deletions that the next process applies before its broker subscribes.
+    missed_deletions: Mutex<Vec<TopicId>>,
 }
 
 impl HeldMetadata {
@@ -158,6 +160,7 @@ impl HeldMetadata {
             liveness_listener: Mutex::default(),
             applying: Arc::default(),
             incarnation: Mutex::default(),
+            missed_deletions: Mutex::default(),
         }
     }
 
@@ -289,6 +292,10 @@ impl Quorum for HeldMetadata {
 
     fn transfer_leadership(&self, to: NodeId) {
         self.quorum_changes.lock().push(QuorumChange::TransferLeadership(to));
+    }
+
+    fn take_missed_deletions(&self) -> Vec<TopicId> {
+        std::mem::take(&mut *self.missed_deletions.lock())
     }
 }
 

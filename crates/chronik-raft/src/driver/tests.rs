@@ -157,6 +157,19 @@ fn a_listener_sees_each_change_once_before_its_proposal_completes() {
 }
 
 #[test]
+fn a_replayed_deletion_is_kept_for_the_first_listener() {
+    let disk = disk();
+    let mut driver = open(&disk, config()).unwrap();
+    driver.handle().subscribe(Box::new(|_, _| ()));
+    create_topic(&mut driver, 0).unwrap();
+    submit(&driver.handle(), CommandBatch::new(vec![DeleteTopic::new(TopicId(1)).into()]));
+    driver.poll(MonotonicMs(0)).unwrap();
+    assert!(driver.handle().take_missed_deletions().is_empty());
+    drop(driver);
+    assert_eq!(open(&disk, config()).unwrap().handle().take_missed_deletions(), [TopicId(1)]);
+}
+
+#[test]
 fn acknowledged_proposals_survive_a_crash_at_every_disk_operation() {
     let mut stop_after = 0;
     let mut lost_nothing_count = 0;

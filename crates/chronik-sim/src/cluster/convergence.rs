@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chronik_controller::balance::{BalanceInput, NodeReports};
 use chronik_log::Log;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
-use chronik_types::TopicPartition;
+use chronik_types::{TopicId, TopicPartition};
 
 use super::broken_disk;
 use super::checkers::{PartitionKey, Rule, stored};
@@ -294,8 +294,11 @@ impl World {
                 if state.moving.is_some() {
                     return Some(format!("{name} is still being reassigned: {state:?}"));
                 }
-                let has_log =
-                    |node: &&Node| node.process.as_ref().is_some_and(|it| it.logs.get(&name).is_some());
+                // Nothing proves that a log which has lost its topic id belonged to a deleted topic (ADR 61).
+                let is_identified = |log: Arc<Log>| !log.is_unclaimed() || log.topic_id() != TopicId::ZERO;
+                let has_log = |node: &&Node| {
+                    node.process.as_ref().is_some_and(|it| it.logs.get(&name).is_some_and(is_identified))
+                };
                 let others = self.nodes.iter().filter(|node| !state.replicas.contains(&node.id));
                 if let Some(node) = others.clone().find(has_log) {
                     return Some(format!(
