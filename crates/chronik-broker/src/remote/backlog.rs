@@ -5,6 +5,10 @@ use chronik_types::{Now, Offset};
 
 use crate::config::{RemoteSettings, TimeAndSize};
 
+/// If a segment was written this far in the future, the clock has been set back. Its age is then unknown, so no copy lag
+/// postpones its upload.
+const CLOCK_STEP_MS: i64 = 10_000;
+
 /// The local records from the end of the uploaded ones.
 pub(super) struct Backlog {
     pub(super) from: Offset,
@@ -132,7 +136,10 @@ impl Backlog {
         let is_due = |segment: &&SegmentSummary| {
             later_bytes -= segment.size_bytes;
             lag.bytes.is_some_and(|bytes| bytes <= later_bytes)
-                || lag.ms.is_some_and(|ms| segment.eviction_ms.saturating_add_unsigned(ms) <= now.wall.get())
+                || lag.ms.is_some_and(|ms| {
+                    segment.eviction_ms.saturating_add_unsigned(ms) <= now.wall.get()
+                        || CLOCK_STEP_MS < segment.eviction_ms.saturating_sub(now.wall.get())
+                })
         };
         self.segments.iter().take_while(is_due).last().map(|segment| segment.end_offset)
     }

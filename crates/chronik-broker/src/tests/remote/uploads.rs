@@ -85,6 +85,19 @@ fn copy_lag_postpones_the_upload() {
 }
 
 #[test]
+fn copy_lag_does_not_wait_for_a_clock_that_was_set_back() {
+    let setup = Setup::new(&[("remote.storage.enable", "true"), ("remote.copy.lag.ms", "1000")]);
+    let mut ahead = setup.fixture.clock.now();
+    ahead.wall = TimestampMs(ahead.wall.get() + 3_600_000);
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(ahead.wall, None, Some(b"value"), &[]).unwrap();
+    let (partition, batch) = (setup.fixture.partition(TOPIC, 0), builder.finish().unwrap());
+    partition.append(ahead, batch, AppendOrigin::Client, Box::new(|_, it| assert!(it.is_ok())));
+    setup.pass(5_000);
+    assert_eq!(setup.head().end_offset(), 1);
+}
+
+#[test]
 fn manifest_with_pages_serves_every_record() {
     let setup = Setup::new(&[&TIERED[..], &[("segment.ms", "1")]].concat());
     for timestamp in 1..=300 {
