@@ -97,21 +97,29 @@ impl Checkers {
             .iter()
             .filter(|((of, _), it)| of == group && !self.is_deleted(it.key.topic));
         let wrong = expected.find_map(|((_, partition), Restorable { key, commits, log })| {
-let found = offsets.get(partition).copied();
-let is_clamped = |offset| commits.iter().flatten().any(|commit| {
-if *commit < offset { self.may_start_at(*key, offset) } else { offset == *log.end() }
-});
-// Deletions since the restore may have moved the start past the restored end.
-let is_inside = |offset| *log.start() <= offset && (offset <= *log.end() || self.may_start_at(*key, offset));
-let problem = match found {
-// Only the offsets of the `t` topics are positions in their logs.
-Some(offset) if partition.0.starts_with('t') && !is_inside(offset) => "outside the log",
-_ if commits.contains(&found) || found.is_some_and(is_clamped) => return None,
-Some(_) => "at an offset that it has not committed",
-None => "without its offset",
-};
-Some(format!("group {group} is restored {problem}: {found:?} in {partition:?} with {log:?}, after {commits:?}"))
-});
+            let found = offsets.get(partition).copied();
+            // Deletions since the restore may have moved the start past the restored end.
+            let is_clamped = |offset| {
+                commits.iter().flatten().any(|commit| {
+                    if *commit.min(log.end()) < offset {
+                        self.may_start_at(*key, offset)
+                    } else {
+                        offset == *log.end()
+                    }
+                })
+            };
+            let is_inside =
+                |offset| *log.start() <= offset && (offset <= *log.end() || self.may_start_at(*key, offset));
+            let problem = match found {
+                // Only the offsets of the `t` topics are positions in their logs.
+                Some(offset) if partition.0.starts_with('t') && !is_inside(offset) => "outside the log",
+                _ if commits.contains(&found) || found.is_some_and(is_clamped) => return None,
+                Some(_) => "at an offset that it has not committed",
+                None => "without its offset",
+            };
+            let details = format!("{found:?} in {partition:?} with {log:?}, after {commits:?}");
+            Some(format!("group {group} is restored {problem}: {details}"))
+        });
         if let Some(text) = wrong {
             self.report(Rule::RestoredOffsets, text);
         }
