@@ -38,9 +38,10 @@ const REMOVAL_MS_MAX: u64 = 40_000;
 const SHARE_BACKLOG_MS_MAX: u64 = 30_000;
 /// How often the share group must advance meanwhile.
 const SHARE_PROGRESS_MS: u64 = 2_000;
-/// The extra time for a share group that reads through a cache of one block. Each reader that has left pins its block
-/// for five seconds (ADR 61).
-const PINNED_CACHE_MS_MAX: u64 = 15_000;
+/// The same two limits if it reads through a cache of one block. Each reader that has left pins its block for five
+/// seconds (ADR 61).
+const PINNED_BACKLOG_MS_MAX: u64 = 120_000;
+const PINNED_PROGRESS_MS: u64 = 15_000;
 
 impl World {
     /// Runs the whole history.
@@ -68,9 +69,6 @@ impl World {
             return;
         }
         let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
-        if self.has_single_block_cache() && self.share_backlog().is_some() {
-            self.run_while(PINNED_CACHE_MS_MAX, except_blocked);
-        }
         if !self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked) {
             return;
         }
@@ -156,11 +154,14 @@ impl World {
     /// Gives the share group time for its backlog, because the logs keep growing until it is done. If it is stuck, later
     /// checks report that or its cause. Returns whether the history should continue.
     fn run_while_share_group_advances(&mut self) -> bool {
-        let end_ms = self.now_ms + SHARE_BACKLOG_MS_MAX;
+        let (within_ms, progress_ms) = if self.has_single_block_cache() {
+            (PINNED_BACKLOG_MS_MAX, PINNED_PROGRESS_MS)
+        } else {
+            (SHARE_BACKLOG_MS_MAX, SHARE_PROGRESS_MS)
+        };
+        let end_ms = self.now_ms + within_ms;
         while let Some(before) = self.share_backlog().filter(|_| self.now_ms < end_ms) {
-            if self.run_while(SHARE_PROGRESS_MS, Self::share_backlog) == Some(before)
-                || !self.checkers.is_ok()
-            {
+            if self.run_while(progress_ms, Self::share_backlog) == Some(before) || !self.checkers.is_ok() {
                 break;
             }
         }
