@@ -48,7 +48,7 @@ fn replicas(checkers: &mut Checkers, nodes: &[Node], name: &TopicPartition) -> R
         let log = node.process.as_ref().and_then(|process| process.logs.get(name));
         let Some(log) = log else { return Ok(Replica { log, batches: Vec::new() }) };
         let key = PartitionKey { topic: log.topic_id(), partition: name.partition.get() };
-        let (_, batches) = checkers.with_evicted(key, &log, stored(&node.disk, &log, true)?);
+        let (_, batches) = checkers.with_evicted(nodes, key, &log, stored(&node.disk, &log, true)?);
         Ok(Replica { log: Some(log), batches })
     };
     state.isr.iter().map(|id| replica(&nodes[position(*id)])).collect()

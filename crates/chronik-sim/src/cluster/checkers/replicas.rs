@@ -70,7 +70,7 @@ impl Checkers {
                 self.report(Rule::Transactions, format!("{name} on node {id}: {text}"));
             }
             let (begin, stored) = match log {
-                Some(log) => self.with_evicted(key, &log, stored),
+                Some(log) => self.with_evicted(nodes, key, &log, stored),
                 None => (0, stored),
             };
             // The share coordinators prune their topic.

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use chronik_log::Log;
-use chronik_metadata::MetadataImage;
+use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_protocol::records::{BatchHeader, BatchIter};
+use chronik_types::Offset;
 
 use crate::cluster::checkers::replicas::Stored;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
 use crate::cluster::clients::is_abort_marker;
+use crate::cluster::node::Node;
 use crate::cluster::remote::UNDELETED_TOPIC;
 use crate::cluster::remote::contents::{Record, records_of};
 
@@ -66,6 +68,7 @@ impl Checkers {
     /// batches in both tiers.
     pub(in crate::cluster::checkers) fn with_evicted(
         &mut self,
+        nodes: &[Node],
         key: PartitionKey,
         log: &Log,
         mut stored: Vec<Stored>,
@@ -101,6 +104,8 @@ impl Checkers {
         });
         let end = uploads.contents.objects(start).last().map_or(0, |last| last.span.end_offset);
         let open = log.first_unstable_offset().filter(|first| first.get() < end);
+        // A leader that has lost a marker and skipped its transaction cannot end it for its followers (ADR 61).
+        let open = open.filter(|first| !(self.is_lossy() && follows_leader_without(nodes, log, *first)));
         let open =
             open.map(|first| format!("is uploaded up to {end}, but has an open transaction at {first}"));
         if let Some(text) = differs.or(open) {
@@ -113,6 +118,17 @@ impl Checkers {
         }
         (start, stored)
     }
+}
+
+/// Whether a log is a follower's, and its leader's local log starts after an offset.
+fn follows_leader_without(nodes: &[Node], log: &Log, offset: Offset) -> bool {
+    let name = log.topic_partition();
+    let leaders_log = nodes.iter().find_map(|node| {
+        let process = node.process.as_ref()?;
+        let leader = process.handle.image().topic(&name.topic)?.partition(name.partition)?.leader;
+        process.logs.get(name).filter(|_| leader == Some(node.id))
+    });
+    leaders_log.is_some_and(|it| !std::ptr::eq(it.as_ref(), log) && offset < it.log_start_offset())
 }
 
 /// The records of a log, whose markers decide which of them are aborted.
