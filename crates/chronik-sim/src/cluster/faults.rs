@@ -83,8 +83,9 @@ impl World {
                 self.update_recoveries();
                 let lost_count = self.nodes.iter().filter(|node| node.has_lost).count();
                 let lost_max = usize::try_from(self.plan.min_insync - 1).unwrap_or(0);
-                // Synced records survive any power loss, unless another fault destroys synced data.
+                // Synced records survive any power loss, unless another fault destroys synced data or a machine.
                 let is_safe = self.plan.is_flushed
+                    && self.nodes.iter().all(|node| node.membership != Membership::Dead)
                     && !self.plan.faults.iter().any(|fault| fault.destroys_synced_data());
                 if !self.nodes[node].has_lost && lost_max <= lost_count && !is_safe {
                     return false;
