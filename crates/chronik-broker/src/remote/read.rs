@@ -139,10 +139,7 @@ impl Remote {
                 if let Some(waker) = waker {
                     waker.failed.lock().insert(partition.key());
                 }
-                if error.is_unusable() {
-                    self.suspect_loss(partition.key(), offset.get());
-                }
-                return Err(failed(&error));
+                return Err(failed(&self.read_failure(partition.key(), offset.get(), error)));
             }
             Poll::Ready(Ok(found)) => found.ok_or_else(|| failed(&"the manifest ends before its head"))?,
         };

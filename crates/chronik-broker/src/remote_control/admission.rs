@@ -7,7 +7,7 @@ use chronik_remote::owner::{self, Owner};
 use chronik_remote::restore::is_pending;
 use chronik_remote::takeover::Activity;
 
-use super::{RemoteControl, own_claim};
+use super::RemoteControl;
 
 /// How long a cluster node keeps running before it reports a refusal. The other nodes need a majority to reach theirs.
 const REFUSAL_DELAY_MS: u64 = 1_000;
@@ -105,7 +105,7 @@ impl RemoteControl {
             Ok(Some(owner)) => {
                 // The owner may be this cluster, whose identity was committed a moment ago.
                 let image = self.barrier().await.unwrap_or_else(|| self.image());
-                if owner.identity == own_claim(&image).identity {
+                if owner.identity == Owner::of(&image).identity {
                     Admission::Admitted
                 } else {
                     Admission::Refused(owned_by_another(store, &owner))

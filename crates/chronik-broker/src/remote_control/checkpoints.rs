@@ -5,10 +5,11 @@ use chronik_metadata::{
 };
 use chronik_remote::checkpoint::{self, Checkpoint, CheckpointId, CheckpointInfo};
 use chronik_remote::flush::is_complete;
+use chronik_remote::owner::Owner;
 use chronik_remote::{BucketErrorKind, PutMode, Store};
 use chronik_types::Term;
 
-use super::{COMMANDS_MAX, RemoteControl, own_claim};
+use super::{COMMANDS_MAX, RemoteControl};
 use crate::remote::Failure;
 
 impl RemoteControl {
@@ -32,7 +33,7 @@ impl RemoteControl {
         term: Term,
         store: &Store,
     ) -> Result<(CheckpointId, CheckpointInfo), Failure> {
-        let own = own_claim(&self.image());
+        let own = Owner::of(&self.image());
         if let Some(doubt) = self.examine(store).await?.filter(|doubt| !doubt.allows_writes()) {
             return Err(doubt.into());
         }

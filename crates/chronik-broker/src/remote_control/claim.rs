@@ -12,15 +12,16 @@
 //! A request of `chronik remote reclaim` precedes all of these.
 
 use chronik_metadata::{MetadataImage, RestoreSource, SetRemoteState};
+use chronik_remote::Store;
 use chronik_remote::evidence::Doubt;
+use chronik_remote::owner::{self, Owner};
 use chronik_remote::takeover::Activity;
-use chronik_remote::{Store, owner};
 use chronik_types::Term;
 use futures_util::future::join3;
 
 use super::admission::{Admission, owned_by_another};
 use super::reclaim::reclaim_request;
-use super::{RemoteControl, own_claim, replace_claim};
+use super::{RemoteControl, replace_claim};
 use crate::remote::Failure;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,7 +123,7 @@ impl RemoteControl {
 
     /// Claims a bucket that has no other owner. An earlier claim ends, and its heads are removed.
     pub(super) async fn claim(&self, term: Term, store: &Store) -> Result<(), Failure> {
-        let own = own_claim(&self.image());
+        let own = Owner::of(&self.image());
         if owner::newest(store).await?.is_some_and(|owner| owner.identity == own.identity) {
             // This cluster may be a copy of the owner.
             self.wait_for_silence(store, None).await?;

@@ -24,7 +24,6 @@ use chronik_metadata::{
     Command, CommandBatch, MetadataImage, ProposeError, REMOTE_FORMAT, RemoteState, SetRemoteState,
 };
 use chronik_remote::evidence::Examiner;
-use chronik_remote::owner::Owner;
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use futures_channel::oneshot;
 use futures_util::future::{join4, select};
@@ -207,9 +206,4 @@ fn replace_claim(image: &MetadataImage, state: RemoteState) -> Vec<Command> {
         .chain([SetRemoteState { expected_generation: 0, state: Some(state) }])
         .map(Into::into)
         .collect()
-}
-
-/// The owner object that an image expects in the bucket. Its generation is 0 if the cluster has no claim.
-fn own_claim(image: &MetadataImage) -> Owner {
-    Owner::of(image)
 }

@@ -12,6 +12,7 @@ use chronik_metadata::{
     CONSISTENT_RESTORE_FORMAT, Command, DeleteTopic, MetadataImage, RemoteState, RestoreSource,
     SetRemoteState, SetSecured,
 };
+use chronik_remote::owner::Owner;
 use chronik_remote::restore::{
     Place, Request, Source, SourceError, check_agreement, check_cluster_id, format_time, has_user_topics,
     next_batch, settings_batches,
@@ -22,7 +23,7 @@ use chronik_types::{NodeId, Term, TopicId};
 use futures_util::future::join3;
 
 use super::admission::Admission;
-use super::{RemoteControl, own_claim, replace_claim};
+use super::{RemoteControl, replace_claim};
 use crate::remote::Failure;
 
 /// How long the controller waits for the listed nodes. Replicas are added on those that come later.
@@ -134,7 +135,7 @@ impl RemoteControl {
     ) -> Result<(), Failure> {
         self.wait_for_nodes(store).await;
         check_agreement(&self.image())?;
-        let identity = own_claim(&self.image()).identity;
+        let identity = Owner::of(&self.image()).identity;
         let taken =
             async { self.wait_for_silence(store, Some(silent)).await?.take_over(store, &identity, 0).await };
         let generation = match taken.await {

@@ -9,13 +9,14 @@ use chronik_remote::Store;
 use chronik_remote::checkpoint::{self, Checkpoint};
 use chronik_remote::evidence::Doubt;
 use chronik_remote::keys::topic_prefix;
+use chronik_remote::owner::Owner;
 use chronik_remote::rollback::{adopt_heads, is_ahead, is_from_copy, pause_leaders};
 use chronik_remote::takeover::{Activity, TakeoverError};
 use chronik_types::{Term, TopicId};
 
 use super::admission::owned_by_another;
 use super::reclaim::reclaim_request;
-use super::{COMMANDS_MAX, RemoteControl, own_claim};
+use super::{COMMANDS_MAX, RemoteControl};
 use crate::remote::Failure;
 
 /// How long a node that forces a recovery keeps clients waiting for the newer heads.
@@ -144,7 +145,7 @@ impl RemoteControl {
 
     /// Adopts the bucket's newer heads, and clears the flag in a new generation.
     pub(super) async fn recover(&self, term: Term, store: &Store) -> Result<(), Failure> {
-        let (own, mut activity) = (own_claim(&self.image()), Activity::read(store).await?);
+        let (own, mut activity) = (Owner::of(&self.image()), Activity::read(store).await?);
         if activity.owner.identity != own.identity {
             return Err(owned_by_another(store, &activity.owner).into());
         }

@@ -1,9 +1,10 @@
 //! Waits until a bucket's owner has evidently stopped, before this cluster takes the bucket over.
 
 use chronik_remote::Store;
+use chronik_remote::owner::Owner;
 use chronik_remote::takeover::{Activity, TakeoverError};
 
-use super::{RemoteControl, own_claim};
+use super::RemoteControl;
 
 /// How often the bucket is checked.
 const CHECK_MS: u64 = 1_000;
@@ -23,7 +24,7 @@ impl RemoteControl {
         let mut deadline = None;
         loop {
             let id = current.owner.cluster_id().to_owned();
-            if current.is_taken_by(&own_claim(&self.image()).identity)
+            if current.is_taken_by(&Owner::of(&self.image()).identity)
                 || has_lasted && !current.has_changed_since(&known)
             {
                 return Ok(current);

@@ -367,7 +367,7 @@ impl Record for BeginLeaderEpoch {
 pub(crate) struct Links {
     by_name: RedBlackTreeMapSync<String, Arc<LinkImage>>,
     mirrors: RedBlackTreeMapSync<String, Arc<MirrorImage>>,
-    /// The ids of all mirrors so far. Logs and objects of a deleted topic may still have its id.
+    /// The ids of all mirrors so far. Only earlier releases read them, to avoid reusing one.
     used_topic_ids: RedBlackTreeSetSync<TopicId>,
     producer_id_floor: i64,
     changed_at: LogIndex,
@@ -443,11 +443,6 @@ impl MetadataImage {
             image.sections.links.by_name.insert_mut(link.name.clone(), Arc::new(link));
         }
         image
-    }
-
-    /// Whether a mirror has ever had this topic id.
-    pub fn was_mirror_id(&self, topic_id: TopicId) -> bool {
-        self.sections.links.used_topic_ids.contains(&topic_id)
     }
 
     /// Producer ids below this one must no longer be issued, because mirrored records may have them.

@@ -105,6 +105,12 @@ impl Setup {
     }
 
     fn in_format(format: u32, configs: &[(&str, &str)]) -> Self {
+        let setup = Self::without_topic(format, |_| ());
+        setup.fixture.create_topic(TOPIC, 1, configs);
+        setup
+    }
+
+    fn without_topic(format: u32, change: impl FnOnce(&mut BrokerConfig)) -> Self {
         let bucket = Arc::<TestBucket>::default();
         let remote = RemoteConfig {
             store: Some(Store::new(Arc::clone(&bucket) as Arc<dyn Bucket>)),
@@ -114,13 +120,11 @@ impl Setup {
             object_bytes: 8_000,
             ..RemoteConfig::default()
         };
-        let setup = Self {
-            fixture: Fixture::with_config(BrokerConfig { remote, ..BrokerConfig::default() }),
-            bucket,
-        };
+        let mut config = BrokerConfig { remote, ..BrokerConfig::default() };
+        change(&mut config);
+        let setup = Self { fixture: Fixture::with_config(config), bucket };
         apply(&setup.fixture, vec![SetFormatVersion::new(format).into()]);
         setup.pass(1_000);
-        setup.fixture.create_topic(TOPIC, 1, configs);
         setup
     }
 

@@ -17,8 +17,8 @@ use chronik_security::{Operation, Principal, Resource};
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TopicId};
 use futures_util::FutureExt as _;
 
-use super::{EVICTION_MS, Setup, TIERED, TOPIC, TestBucket, UPLOAD_INTERVAL_MS};
-use crate::config::{Authorization, BrokerConfig, DELETION_PROTECTION, RemoteConfig, SecurityConfig};
+use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS};
+use crate::config::{Authorization, DELETION_PROTECTION};
 use crate::tests::authorization::{allow, connect_as};
 use crate::tests::groups::{commit_request, committed_or_error, find_coordinator};
 use crate::tests::leadership::apply;
@@ -28,24 +28,14 @@ const RETENTION_MS: u64 = 100_000;
 
 /// A node with ACLs and two partitions of [`TOPIC`], to which a super user is connected.
 fn setup_in(format: u32, configs: &[(&str, &str)]) -> Setup {
-    let bucket = Arc::<TestBucket>::default();
-    let remote = RemoteConfig {
-        store: Some(Store::new(Arc::clone(&bucket) as Arc<dyn Bucket>)),
-        task_interval_ms: 2_000,
-        upload_interval_ms: UPLOAD_INTERVAL_MS,
-        retention_check_interval_ms: 2_000,
-        checkpoint_retention_ms: RETENTION_MS,
-        ..RemoteConfig::default()
-    };
-    let (authorization, super_users) = (Authorization::Enforced, vec![Principal::user("admin")]);
-    let security = SecurityConfig { authorization, super_users, ..SecurityConfig::default() };
-    let mut config =
-        BrokerConfig { remote, security, offsets_topic_num_partitions: 1, ..BrokerConfig::default() };
-    config.shares.state_topic_num_partitions = 2;
-    let mut setup = Setup { fixture: Fixture::with_config(config), bucket };
+    let mut setup = Setup::without_topic(format, |config| {
+        config.remote.checkpoint_retention_ms = RETENTION_MS;
+        config.security.authorization = Authorization::Enforced;
+        config.security.super_users = vec![Principal::user("admin")];
+        config.offsets_topic_num_partitions = 1;
+        config.shares.state_topic_num_partitions = 2;
+    });
     connect_as(&mut setup.fixture, "admin");
-    apply(&setup.fixture, vec![SetFormatVersion::new(format).into()]);
-    setup.pass(1_000);
     setup.fixture.create_topic(TOPIC, 2, configs);
     setup
 }
