@@ -69,8 +69,7 @@ impl Partition {
     /// Decides whether a new leader must adopt records before it leads. The image includes every commit that earlier
     /// leaders can make, because it includes the election.
     pub(super) fn begin_adoption_if_behind(&self, image: &MetadataImage, epoch: LeaderEpoch) -> bool {
-        let is_undecided = image.remote_state().is_some_and(|state| state.is_undecided);
-        let is_behind = is_undecided
+        let is_behind = image.is_adoption_undecided()
             || image.remote_head(self.key()).is_some_and(|head| {
                 !self.has_uploaded_records(head)
                     || self.unfinished_transactions(head).iter().any(|open| {

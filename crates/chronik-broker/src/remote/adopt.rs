@@ -34,11 +34,8 @@ impl Remote {
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
     ) -> Result<(), Failure> {
-        while self.cluster.metadata.image().remote_state().is_some_and(|state| state.is_undecided) {
-            self.sleep_ms(self.tick_ms()).await;
-        }
         let (image, head) = (self.cluster.metadata.image(), self.head(partition.key()));
-        if partition.adopts_in() != Some(epoch) {
+        if partition.adopts_in() != Some(epoch) || image.is_adoption_undecided() {
             return Ok(());
         }
         let settings = self.settings(&image, &partition.topic);

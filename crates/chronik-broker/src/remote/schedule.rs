@@ -79,8 +79,8 @@ pub(super) struct Schedule {
     deadlines: BTreeSet<(MonotonicMs, PartitionKey)>,
     /// The partitions to visit in the next round, even if they are not open.
     changed: BTreeSet<PartitionKey>,
-    /// The current and the writable generation when all partitions were last visited.
-    visited_all_in: Option<(u64, Option<u64>)>,
+    /// The current and the writable generation, and whether adoptions waited, when all partitions were last visited.
+    visited_all_in: Option<(u64, Option<u64>, bool)>,
     next_tick: MonotonicMs,
 }
 
@@ -175,8 +175,12 @@ impl Remote {
             schedule.deadlines.pop_first();
             keys.insert(key);
         }
-        let generations = Some((image.remote_generation(), self.writable_generation(&image)));
-        if std::mem::replace(&mut schedule.visited_all_in, generations) != generations {
+        let claim = Some((
+            image.remote_generation(),
+            self.writable_generation(&image),
+            image.is_adoption_undecided(),
+        ));
+        if std::mem::replace(&mut schedule.visited_all_in, claim) != claim {
             keys.extend(self.led_partitions(&image));
         }
         drop(schedule);
@@ -301,7 +305,7 @@ impl Visit<'_> {
         if let Some(epoch) = adopts_in {
             self.revisit_after(RETRY_MS.1);
             self.check_audit(epoch, &head, &self.remote.settings(self.image, &self.partition.topic));
-            if self.may_start(Work::Adoption) {
+            if !self.image.is_adoption_undecided() && self.may_start(Work::Adoption) {
                 self.start(Work::Adoption, |remote, partition| remote.adopt(partition, epoch));
             }
         } else if self.may_start(Work::Producers)

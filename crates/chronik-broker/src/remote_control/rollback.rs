@@ -136,7 +136,7 @@ impl RemoteControl {
             Err(_) => return Ok(None),
         };
         // The leaders continue even if this cluster may not write to the bucket.
-        if self.image().remote_state().is_some_and(|state| state.is_undecided) {
+        if self.image().is_adoption_undecided() {
             self.adopt_newer_heads(term, store).await?;
             self.change_state(term, |state| state.is_undecided = false).await?;
         }

@@ -184,6 +184,11 @@ impl MetadataImage {
         self.remote_state().map_or(0, |state| state.generation)
     }
 
+    /// See [`RemoteState::is_undecided`].
+    pub fn is_adoption_undecided(&self) -> bool {
+        self.remote_state().is_some_and(|state| state.is_undecided)
+    }
+
     /// The bucket that a node last reported.
     pub fn remote_location_of(&self, node: NodeId) -> Option<&str> {
         self.sections.remote.locations.get(&node).map(|location| &**location)

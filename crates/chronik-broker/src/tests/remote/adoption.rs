@@ -2,10 +2,11 @@
 
 use chronik_coordinator::Producer;
 use chronik_log::{AppendError, AppendOrigin, TransactionNumber};
+use chronik_metadata::{RemoteState, SetRemoteState};
 use chronik_protocol::records::{BatchBuilder, BatchOptions, ControlType, EndTxnMarker};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
-use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS, code};
+use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS, apply, code};
 use crate::clock::Clock as _;
 use crate::partition::{Partition, marker_batch};
 
@@ -130,4 +131,22 @@ fn replica_without_the_batches_of_a_producer_recognizes_its_retry() {
     lose_from(&setup, 0);
     setup.pass(2_000);
     assert_eq!((setup.fixture.append(TOPIC, 0, &[timestamp], options), setup.local_offsets()), (1, 2..2));
+}
+
+#[test]
+fn new_leader_waits_exactly_while_the_controller_is_undecided() {
+    let setup = Setup::new(&[]);
+    setup.upload(1);
+    let set_undecided = |is_undecided| {
+        let old = RemoteState::clone(setup.fixture.image().remote_state().unwrap());
+        let state = Some(RemoteState { is_undecided, ..old });
+        apply(&setup.fixture, vec![SetRemoteState { expected_generation: 1, state }.into()]);
+    };
+    set_undecided(true);
+    lose_from(&setup, 0);
+    setup.pass(3_000);
+    assert_eq!(setup.local_offsets(), 0..0);
+    set_undecided(false);
+    setup.pass(1_000);
+    assert_eq!(setup.consume(0), [0, 1]);
 }
