@@ -40,8 +40,9 @@ impl Api for DeleteGroups {
         Some(RequiredAcl { operation: Operation::Delete, resource: Resource::Group });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DeleteGroupsRequestV3) {
-        // Keyed by the shard's pointer. Each group that another broker coordinates has a placeholder shard of its own.
-        let mut by_shard: BTreeMap<usize, ShardRequest> = BTreeMap::new();
+        // In the order of the request. Each group that another broker coordinates has a placeholder shard of its own.
+        let mut requests: Vec<ShardRequest> = Vec::new();
+        let mut positions = BTreeMap::new();
         let permissions = broker.access_control.permissions(&context);
         let (allowed, denied): (Vec<String>, Vec<String>) = request
             .groups_names
@@ -50,12 +51,12 @@ impl Api for DeleteGroups {
         let denied = rejected(denied, ErrorCode::GroupAuthorizationFailed);
         for group_id in allowed {
             let shard = broker.groups.shard_of(context.now, &group_id);
-            let shard_request = by_shard
-                .entry(Arc::as_ptr(&shard).addr())
-                .or_insert_with(|| ShardRequest { shard, group_ids: Vec::new() });
-            shard_request.group_ids.push(group_id);
+            let position = *positions.entry(Arc::as_ptr(&shard).addr()).or_insert(requests.len());
+            match requests.get_mut(position) {
+                Some(known) => known.group_ids.push(group_id),
+                None => requests.push(ShardRequest { shard, group_ids: vec![group_id] }),
+            }
         }
-        let requests: Vec<ShardRequest> = by_shard.into_values().collect();
         if requests.is_empty() {
             context.reply(&DeleteGroupsResponseV3 { results: denied, ..Default::default() });
             return;

@@ -328,6 +328,16 @@ fn groups_and_offsets_are_deleted() {
 }
 
 #[test]
+fn groups_of_different_shards_are_deleted_in_the_order_of_the_request() {
+    let fixture = coordinating();
+    for names in [["g", "h"], ["h", "g"]] {
+        let request = DeleteGroupsRequest { groups_names: names.map(str::to_owned).into() };
+        let deleted: DeleteGroupsResponse = fixture.call(2, &request);
+        assert_eq!(deleted.results.iter().map(|it| it.group_id.as_str()).collect::<Vec<_>>(), names);
+    }
+}
+
+#[test]
 fn deleting_a_topic_deletes_its_offsets() {
     let fixture = coordinating();
     assert_eq!(commit(&fixture, "g", None, 9), ErrorCode::None);
