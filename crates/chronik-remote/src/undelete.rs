@@ -120,6 +120,9 @@ pub fn missing(deleted: &DeletedTopic) -> Vec<String> {
     if let count @ 1.. = of_partitions.count() {
         lines.push(format!("{count} more partitions are incomplete"));
     }
+    if deleted.former_location.is_some() {
+        lines.push("its records are in a bucket that the cluster no longer uses".to_owned());
+    }
     if deleted.lacks_groups {
         let cause = "a coordinator was unavailable at the deletion, or had too many";
         lines.push(format!("some groups may lack their offsets, because {cause}"));

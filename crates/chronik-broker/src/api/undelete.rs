@@ -23,6 +23,10 @@ const BACKUP_ENABLE: &str = "remote.backup.enable";
 
 fn check_support(image: &MetadataImage) -> Result<(), ApiError> {
     let cause = if image.remote_state().is_none() {
+        if image.deleted_topics().next().is_some() {
+            let message = "The cluster has left the bucket with its deleted topics. Set remote.storage.url back on all nodes.";
+            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+        }
         "The cluster has no remote storage, so deletions are final. Set remote.storage.url on all nodes"
             .to_owned()
     } else if image.format_version() < DELETION_FORMAT {
@@ -157,6 +161,12 @@ pub(super) fn plan(
         let message = "Undeleting a topic requires DELETE on it. Another name also requires READ and DESCRIBE_CONFIGS on \
                        the old name, and WRITE on the new one.";
         return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, message));
+    }
+    if let Some(location) = &deleted.former_location {
+        let message = format!(
+            "Its records are in {location}, which the cluster has left. Set remote.storage.url back on all nodes."
+        );
+        return Err(ApiError::new(ErrorCode::PolicyViolation, message));
     }
     let wanted = NewTopic {
         name: name.clone(),

@@ -102,6 +102,9 @@ pub struct DeletedTopic {
     /// The number of groups whose coordinators have rejected their offsets.
     #[prost(uint32, tag = "14")]
     pub rejected_group_count: u32,
+    /// The location of its objects, while the cluster uses another one or none. It cannot be undeleted meanwhile.
+    #[prost(string, optional, tag = "15")]
+    pub former_location: Option<String>,
 }
 
 impl DeletedTopic {
@@ -123,7 +126,7 @@ impl DeletedTopic {
 }
 
 /// Gives the records of a deleted topic to one that this batch has created, with as many partitions. It is rejected if
-/// the deleted topic has expired or is undeleted already.
+/// the deleted topic has expired, is undeleted already, or is in another bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct UndeleteTopic {
     /// The deleted topic.
@@ -137,7 +140,10 @@ pub struct UndeleteTopic {
 impl Record for UndeleteTopic {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         let (deleted_id, topic_id) = (self.deleted_id.get(), self.topic_id.get());
-        let deleted = draft.next.deleted_topic(deleted_id).filter(|it| it.undeleted_as.is_none());
+        let deleted = draft
+            .next
+            .deleted_topic(deleted_id)
+            .filter(|it| it.undeleted_as.is_none() && it.former_location.is_none());
         let deleted =
             DeletedTopic::clone(deleted.ok_or(CommandError::UnknownTopicId { topic_id: deleted_id })?);
         let mut epochs = Vec::new();
@@ -251,9 +257,14 @@ impl DeletedTopics {
         }
     }
 
-    /// Expires all, because the cluster has left the bucket with their objects.
-    pub(super) fn forget_objects(&mut self) {
-        self.by_id.clone().keys().for_each(|id| self.expire(*id));
+    /// Replaces one value of [`DeletedTopic::former_location`], when the cluster leaves a bucket or returns to it.
+    pub(super) fn replace_former_location(&mut self, old: Option<&str>, new: Option<&str>) {
+        for deleted in self.by_id.clone().values().filter(|it| it.former_location.as_deref() == old) {
+            self.put(DeletedTopic {
+                former_location: new.map(str::to_owned),
+                ..DeletedTopic::clone(deleted)
+            });
+        }
     }
 }
 

@@ -171,6 +171,7 @@ impl Record for FinishDeletion {
             index: image.applied_index.get(),
             undeleted_as: None,
             rejected_group_count: 0,
+            former_location: None,
         };
         if image.remote_state().is_some() {
             draft.next.sections.deleted_topics.put(deleted);

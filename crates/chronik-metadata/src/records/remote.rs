@@ -106,8 +106,11 @@ impl Record for SetRemoteState {
 
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         if draft.next.remote_generation() == self.expected_generation {
-            if self.state.is_none() {
-                draft.next.sections.deleted_topics.forget_objects();
+            if let Some(new) = &self.state {
+                draft.next.sections.deleted_topics.replace_former_location(Some(&new.location), None);
+            } else {
+                let location = draft.next.remote_state().map(|old| old.location.clone());
+                draft.next.sections.deleted_topics.replace_former_location(None, location.as_deref());
                 draft.touched.heads.extend(draft.next.remote_heads().map(|(key, _)| key));
                 draft.next.sections.remote.heads = RedBlackTreeMapSync::new_sync();
             }

@@ -48,6 +48,7 @@ const TIERED: [(&str, &str); 3] =
 #[derive(Default)]
 struct TestBucket {
     inner: MemoryBucket,
+    location: Option<&'static str>,
     is_down: AtomicBool,
     /// While this is set, each write of a partition's object completes only when a test takes it from here.
     held_puts: parking_lot::Mutex<Option<Vec<BucketDone<()>>>>,
@@ -65,7 +66,7 @@ impl TestBucket {
 
 impl Bucket for TestBucket {
     fn location(&self) -> &str {
-        self.inner.location()
+        self.location.unwrap_or(self.inner.location())
     }
 
     fn put(&self, key: &str, bytes: Bytes, mode: PutMode, done: BucketDone<()>) {

@@ -17,7 +17,7 @@ use chronik_security::{Operation, Principal, Resource};
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TopicId};
 use futures_util::FutureExt as _;
 
-use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS};
+use super::{EVICTION_MS, Setup, TIERED, TOPIC, TestBucket, UPLOAD_INTERVAL_MS};
 use crate::config::{Authorization, DELETION_PROTECTION};
 use crate::tests::authorization::{allow, connect_as};
 use crate::tests::groups::{commit_request, committed_or_error, find_coordinator};
@@ -394,4 +394,24 @@ fn creation_waits_for_a_deletion_that_has_outlasted_its_request() {
     setup.await_reply(&creation);
     assert_eq!(take_response::<m::CreateTopicsResponse>(&creation, 7).topics[0].error_code, 0);
     assert_ne!(setup.fixture.image().topic(TOPIC).unwrap().id, old);
+}
+
+#[test]
+fn deleted_topic_returns_after_a_start_without_the_url_or_with_an_empty_bucket() {
+    let empty = TestBucket { location: Some("memory://mistyped"), ..TestBucket::default() };
+    for mut store in [None, Some(Store::new(Arc::new(empty)))] {
+        let mut setup = setup(&TIERED);
+        setup.append(3);
+        append_and_commit(&setup, 5, 3);
+        let id = delete(&setup);
+        for expected in [ErrorCode::PolicyViolation, ErrorCode::None] {
+            setup = setup.restart_with(|config| std::mem::swap(&mut config.remote.store, &mut store));
+            connect_as(&mut setup.fixture, "admin");
+            setup.pass(25_000);
+            assert_eq!(undelete_as(&setup, id, TOPIC), expected);
+        }
+        assert_eq!(missing(&setup), "");
+        setup.pass(3 * RETENTION_MS);
+        assert_eq!((setup.consume(0), committed_or_error(&setup.fixture, "g")), (vec![0, 1, 2], Ok(3)));
+    }
 }
