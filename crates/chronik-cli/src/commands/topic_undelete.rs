@@ -253,8 +253,10 @@ fn unfinished_work(
     let first = OffsetSpec::Time(TimestampMs(0));
     let readable = offsets_at(client, &layout, available.into_keys(), first, deadline)?;
     let count = summary.partition_count.saturating_sub(readable.len());
+    let known_count = summary.missing.len();
     let is_checked = add_losses(client, &layout, summary, deadline)?;
-    if 0 < count {
+    // A partition with a loss waits for the operator.
+    if summary.missing.len() - known_count < count {
         return Ok(Some(format!("the records of {} are not available yet", counted(count, "partition"))));
     }
     Ok((!is_checked).then(|| "the leaders have not checked all objects in the bucket yet".to_owned()))

@@ -25,11 +25,13 @@ const PARTITIONS_MAX: usize = 500;
 /// A batch is complete at this size.
 const BATCH_BYTES: usize = 256 << 10;
 /// The configs that name the lost cluster's nodes, or that concern only its operation.
-const SKIPPED_CONFIGS: [&str; 7] = [
+const SKIPPED_CONFIGS: [&str; 8] = [
     NODES_LEAVING_CONFIG,
     "cluster.nodes.joining",
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
+    // The operator has accepted an earlier loss, and must be told of a new one.
+    "remote.lost.objects.skip",
     flush::RECLAIM_CONFIG,
     flush::REQUEST_CONFIG,
     flush::RESULT_CONFIG,

@@ -348,17 +348,33 @@ fn records_return_although_backups_were_turned_off_after_the_deletion() {
 }
 
 #[test]
-fn leader_of_an_undeleted_tiered_topic_reports_a_lost_object() {
-    let setup = setup(&TIERED);
-    setup.upload(3);
-    let id = delete(&setup);
-    let key = setup.keys(".data").remove(1);
-    setup.bucket.inner.objects().remove(&key);
+fn leader_of_an_undeleted_topic_reports_a_lost_object_although_the_topic_skipped_them() {
+    for configs in [&TIERED[..], &[]] {
+        let setup = setup(&[configs, &[("remote.lost.objects.skip", "true")]].concat());
+        setup.upload(3);
+        let id = delete(&setup);
+        let key = setup.keys(".data").remove(1);
+        setup.bucket.inner.objects().remove(&key);
+        undelete(&setup, id);
+        setup.pass(5_000);
+        let summary = list(&setup.fixture).unwrap().remove(0);
+        assert_eq!((summary.checked_count, summary.losses.len()), (2, 1));
+        assert!(summary.losses[0].contains(&key), "{summary:?}");
+    }
+}
+
+#[test]
+fn upload_that_outlasts_the_deletion_is_reported_as_missing() {
+    let setup = setup(&[]);
+    setup.upload(1);
+    setup.append(3);
+    *setup.bucket.held_puts.lock() = Some(Vec::new());
+    let id = delete_within(&setup, 6_000);
+    let held = setup.bucket.held_puts.lock().take();
+    held.into_iter().flatten().for_each(|done| done(Ok(())));
     undelete(&setup, id);
-    setup.pass(5_000);
-    let summary = list(&setup.fixture).unwrap().remove(0);
-    assert_eq!((summary.checked_count, summary.losses.len()), (2, 1));
-    assert!(summary.losses[0].contains(&key), "{summary:?}");
+    assert!(missing(&setup).starts_with("partition 0 lacks the offsets 2 to 4"), "{}", missing(&setup));
+    assert_eq!(setup.consume(0), [0, 1]);
 }
 
 #[test]
