@@ -162,6 +162,13 @@ pub(super) fn plan(
                        the old name, and WRITE on the new one.";
         return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, message));
     }
+    // As for a commit, because the groups get offsets in a topic that they have never read.
+    let may_commit = |group: &String| permissions.authorize(Operation::Read, Resource::group(group));
+    if deleted.name != *name && !deleted.groups.keys().all(may_commit) {
+        let message =
+            "Undeleting a topic under another name requires READ on each group that has offsets in it.";
+        return Err(ApiError::new(ErrorCode::GroupAuthorizationFailed, message));
+    }
     if let Some(location) = &deleted.former_location {
         let message = format!(
             "Its records are in {location}, which the cluster has left. Set remote.storage.url back on all nodes."

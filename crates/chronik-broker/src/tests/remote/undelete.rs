@@ -294,6 +294,19 @@ fn another_name_requires_each_permission_of_a_copy() {
 }
 
 #[test]
+fn only_another_name_requires_read_on_the_groups() {
+    let mut setup = setup(&[]);
+    append_and_commit(&setup, 5, 3);
+    connect_as(&mut setup.fixture, "user");
+    allow(&setup.fixture, "user", Operation::All, Resource::topic("*"));
+    undelete(&setup, delete(&setup));
+    let id = delete(&setup);
+    assert_eq!(undelete_as(&setup, id, "mine"), ErrorCode::GroupAuthorizationFailed);
+    allow(&setup.fixture, "user", Operation::Read, Resource::group("g"));
+    assert_eq!(undelete_as(&setup, id, "mine"), ErrorCode::None);
+}
+
+#[test]
 fn deletion_is_final_in_an_earlier_format_without_a_backup_or_without_a_bucket() {
     let old = setup_in(DELETION_FORMAT - 1, &[]);
     old.append(1);
