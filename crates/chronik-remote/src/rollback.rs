@@ -109,10 +109,22 @@ pub async fn is_from_copy(
     Ok(has_stayed(image, own) && latest.registrations().all(|node| !has_stayed(latest, node.id)))
 }
 
-/// Lists the topics that have a prefix in the bucket, but are not in the image.
+/// Lists the topics that have a prefix in the bucket, but that the image has neither as existing nor as deleted.
 pub async fn unknown_topics(store: &Store, image: &MetadataImage) -> Result<BTreeSet<TopicId>, RemoteError> {
     let mut ids = list_topics(store).await?;
     let known = image.stored_topic_ids();
     ids.retain(|id| !known.contains(id));
-    Ok(ids)
+    let mut deleted: BTreeSet<_> = image.deleted_topics().flat_map(|it| it.stored_topic_ids()).collect();
+    deleted.retain(|id| ids.contains(id) && image.remote_state().is_none_or(|state| !state.keeps(*id)));
+    if !deleted.is_empty()
+        && let Some(latest) = checkpoint::read_newest(store, &checkpoint::list(store).await?).await?.0
+    {
+        // Another history may have undeleted one.
+        for (key, head) in latest.image.remote_heads() {
+            if image.deleted_topic(key.topic_id).is_none() {
+                deleted.remove(&head.storage_key(key).topic_id);
+            }
+        }
+    }
+    Ok(&ids - &deleted)
 }

@@ -136,6 +136,7 @@ impl RemoteControl {
         let state = self.new_claim(store, generation).await?;
         self.propose_in(term, replace_claim(&self.image(), state)).await?;
         tracing::info!("This cluster owns {location} in generation {generation}");
+        self.log_kept_topics(None);
         Ok(())
     }
 

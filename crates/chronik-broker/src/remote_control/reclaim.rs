@@ -39,6 +39,7 @@ impl RemoteControl {
                 "This cluster has reclaimed its bucket in generation {}",
                 self.image().remote_generation()
             );
+            self.log_kept_topics(None);
         }
         Ok(())
     }

@@ -157,16 +157,22 @@ impl RemoteControl {
         }
         let generation = activity.take_over(store, &own.identity, own.generation).await?;
         let latest = self.adopt_newer_heads(term, store).await?;
-        let state = self.new_claim(store, generation).await?;
-        let id = |bytes: &Vec<u8>| Some(TopicId(u128::from_be_bytes(bytes[..].try_into().ok()?)));
-        let (kept, state): (Vec<_>, _) = (state.kept_topics.iter().filter_map(id).collect(), Some(state));
+        let state = Some(self.new_claim(store, generation).await?);
         self.propose_in(term, vec![SetRemoteState { expected_generation: own.generation, state }.into()])
             .await?;
         tracing::info!(
             "The metadata agrees with the bucket again, and uploads resume in generation {generation}"
         );
-        for id in kept.into_iter().take(TOPICS_LOGGED_MAX) {
-            let topic = latest.as_ref().and_then(|latest| latest.image.topic_by_id(id));
+        self.log_kept_topics(latest.as_ref());
+        Ok(())
+    }
+
+    /// Logs the prefixes that the cleanup leaves to the operator, with the names that a checkpoint has for them.
+    pub(super) fn log_kept_topics(&self, latest: Option<&Checkpoint>) {
+        let Some(state) = self.image().remote_state().cloned() else { return };
+        let id = |bytes: &Vec<u8>| Some(TopicId(u128::from_be_bytes(bytes[..].try_into().ok()?)));
+        for id in state.kept_topics.iter().filter_map(id).take(TOPICS_LOGGED_MAX) {
+            let topic = latest.and_then(|latest| latest.image.topic_by_id(id));
             tracing::warn!(
                 "The bucket has records of {}, which this cluster does not have. They stay until you delete the prefix {}",
                 topic.map_or_else(
@@ -176,7 +182,6 @@ impl RemoteControl {
                 topic_prefix(id)
             );
         }
-        Ok(())
     }
 
     /// Returns the checkpoint that the heads came from.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_metadata::{ConfigResource, RaiseLeaderEpoch, SetConfig};
+use chronik_metadata::{
+    BeginDeletion, ConfigResource, FinishDeletion, RaiseLeaderEpoch, SetConfig, UndeleteTopic,
+};
 use chronik_remote::rollback::{adopt_heads, is_ahead, unknown_topics};
 use chronik_types::TopicId;
 
@@ -55,4 +57,20 @@ fn newer_heads_and_start_offsets_are_adopted_once_in_a_new_leader_epoch() {
     assert_eq!((survivor.head(keys[1]).start_offset, survivor.head(keys[2])), (RECORDS, own));
     assert!(adopt_heads(&lost.image(), &survivor.image()).is_empty());
     assert_eq!(run(unknown_topics(&survivor.store(), &survivor.image())), Ok(BTreeSet::from([TopicId(2)])));
+}
+
+#[test]
+fn prefix_of_a_deleted_topic_is_unknown_only_if_another_history_has_undeleted_it() {
+    let ((survivor, mut lost), topic_id) = (copies(), TopicId(1).into());
+    lost.checkpoint(1);
+    for cluster in [&survivor, &lost] {
+        let finish = FinishDeletion { topic_id, ..FinishDeletion::default() };
+        cluster.apply(vec![BeginDeletion { topic_id }.into(), finish.into()]);
+    }
+    let unknown = || run(unknown_topics(&survivor.store(), &survivor.image())).unwrap();
+    assert_eq!(unknown(), BTreeSet::new());
+    lost.create_topic("orders", 2, 3);
+    lost.apply(vec![UndeleteTopic { deleted_id: topic_id, topic_id: TopicId(2).into() }.into()]);
+    lost.checkpoint(1);
+    assert_eq!(unknown(), BTreeSet::from([TopicId(1)]));
 }

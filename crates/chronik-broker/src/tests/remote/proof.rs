@@ -16,7 +16,7 @@ fn hold(setup: &Setup) -> Option<&'static str> {
 }
 
 /// Returns the causes of a refusal.
-fn reclaim(setup: &Setup) -> Vec<String> {
+pub(super) fn reclaim(setup: &Setup) -> Vec<String> {
     let all = ConfigResource::BrokerDefault;
     apply(&setup.fixture, vec![SetConfig::new(&all, RECLAIM_CONFIG, Some("7".to_owned())).into()]);
     setup.pass(60_000);

@@ -17,6 +17,7 @@ use chronik_security::{Operation, Principal, Resource};
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TopicId};
 use futures_util::FutureExt as _;
 
+use super::proof::reclaim;
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, TestBucket, UPLOAD_INTERVAL_MS};
 use crate::config::{Authorization, DELETION_PROTECTION};
 use crate::tests::authorization::{allow, connect_as};
@@ -443,4 +444,14 @@ fn deleted_topic_returns_after_a_start_without_the_url_or_with_an_empty_bucket()
         setup.pass(3 * RETENTION_MS);
         assert_eq!((setup.consume(0), committed_or_error(&setup.fixture, "g")), (vec![0, 1, 2], Ok(3)));
     }
+}
+
+#[test]
+fn objects_of_a_deleted_topic_expire_after_a_reclaim() {
+    let setup = setup(&[]);
+    setup.append(3);
+    let id = delete(&setup);
+    assert_eq!((reclaim(&setup), object_count(&setup, id)), (Vec::new(), 2));
+    setup.pass(2 * RETENTION_MS);
+    assert_eq!(object_count(&setup, id), 0);
 }
