@@ -6,6 +6,7 @@ use chronik_controller::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use chronik_metadata::{
     Command, FinishDeletion, MetadataImage, PartitionImage, PartitionKey, SaveForUndelete,
 };
+use chronik_remote::restore::retention::checkpoint_retention_ms;
 use chronik_types::{MonotonicMs, Now, TopicId};
 
 use super::save::sealed_log;
@@ -46,7 +47,7 @@ impl Deletions {
                 .pending_deletion(*id)
                 .filter(|saved| deadline <= now.monotonic || !self.expects_more(image, saved))
         });
-        let retention_ms = self.cluster.config.remote.checkpoint_retention_ms;
+        let retention_ms = checkpoint_retention_ms(image, self.cluster.config.remote.checkpoint_retention_ms);
         let commands = due.take(TOPICS_PER_ROUND_MAX).map(|saved| FinishDeletion {
             topic_id: saved.topic_id,
             deleted_at_ms: now.wall.get(),

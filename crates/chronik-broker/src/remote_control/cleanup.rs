@@ -2,6 +2,7 @@
 
 use chronik_remote::Store;
 use chronik_remote::cleanup::Cleanup;
+use chronik_remote::restore::retention::checkpoint_retention_ms;
 
 use super::RemoteControl;
 use crate::remote::Failure;
@@ -9,11 +10,13 @@ use crate::remote::Failure;
 impl RemoteControl {
     /// Runs a pass after each new checkpoint.
     pub(super) async fn clean_up(&self, store: &Store) {
-        let mut cleanup = Cleanup::new(store.clone(), self.cluster.config.remote.checkpoint_retention_ms);
+        let own_ms = self.cluster.config.remote.checkpoint_retention_ms;
+        let mut cleanup = Cleanup::new(store.clone(), own_ms);
         let mut last = self.image().remote_state().map(|state| state.checkpointed_index);
         loop {
             self.wait_until(|image| image.remote_state().map(|state| state.checkpointed_index) != last).await;
             last = self.image().remote_state().map(|state| state.checkpointed_index);
+            cleanup.set_retention_ms(checkpoint_retention_ms(&self.image(), own_ms));
             if let Err(cause) = self.run_pass(store, &mut cleanup).await {
                 self.remote.report_failure("delete unused objects", cause);
             }

@@ -1,10 +1,11 @@
 //! Records each broker's static retention settings for the checkpoints, and carries them over in a restore.
 
 use chronik_metadata::{
-    CONSISTENT_RESTORE_FORMAT, ConfigMap, ConfigResource, MetadataImage, ReportRetentionSettings, Roles,
-    SetConfig,
+    CONSISTENT_RESTORE_FORMAT, ConfigMap, ConfigResource, MetadataImage, ReportRetentionSettings, SetConfig,
 };
-use chronik_remote::restore::retention::{self, MIN_COMPACTION_LAG, OFFSETS_RETENTION, SETTINGS};
+use chronik_remote::restore::retention::{
+    self, CHECKPOINT_RETENTION, MIN_COMPACTION_LAG, OFFSETS_RETENTION, SETTINGS,
+};
 use chronik_types::Term;
 
 use super::RemoteControl;
@@ -12,8 +13,6 @@ use crate::remote::Failure;
 
 /// How often a node warns that the cluster still has the unlimited retention that its restore has assumed.
 const REMINDER_MS: u64 = 3_600_000;
-/// This setting is recorded too, but has no dynamic config that could carry it over.
-const CHECKPOINT_RETENTION: &str = "remote.checkpoint.retention.ms";
 
 impl RemoteControl {
     fn static_retention_settings(&self) -> ConfigMap {
@@ -22,35 +21,17 @@ impl RemoteControl {
             cleaner.and_then(|it| it.value.as_ref()).is_some_and(|it| it.eq_ignore_ascii_case("false"));
         let value = |name: &str, default: &str| match name {
             OFFSETS_RETENTION => (config.groups.offsets_retention_ms / 60_000).to_string(),
+            CHECKPOINT_RETENTION => config.remote.checkpoint_retention_ms.to_string(),
             MIN_COMPACTION_LAG if is_cleaner_off => i64::MAX.to_string(),
             _ => config.topic_values.get(name).unwrap_or(default).to_owned(),
         };
-        let checkpoints =
-            (CHECKPOINT_RETENTION.to_owned(), config.remote.checkpoint_retention_ms.to_string());
-        SETTINGS
-            .into_iter()
-            .map(|(name, default)| (name.to_owned(), value(name, default)))
-            .chain([checkpoints])
-            .collect()
+        SETTINGS.into_iter().map(|(name, default)| (name.to_owned(), value(name, default))).collect()
     }
 
-    fn warn_of_shorter_checkpoint_retention(&self, old: &MetadataImage) {
-        let own_ms = self.cluster.config.remote.checkpoint_retention_ms;
-        let recorded = old.brokers().filter_map(|broker| {
-            old.retention_settings_of(broker.id)?.get(CHECKPOINT_RETENTION)?.parse::<u64>().ok()
-        });
-        if let Some(old_ms) = recorded.max().filter(|old_ms| own_ms < *old_ms) {
-            tracing::warn!(
-                "The old cluster had {CHECKPOINT_RETENTION}={old_ms}, but this one deletes its checkpoints in {own_ms} ms. \
-                 To keep them, restart all nodes with the old value before then"
-            );
-        }
-    }
-
-    /// Keeps this broker's report up to date. The settings of a dedicated controller apply to no log.
+    /// Keeps this node's report up to date. Of a dedicated controller's, only the checkpoints' retention counts.
     pub(super) async fn report_retention_settings(&self) {
         let (node, values) = (self.cluster.node_id(), self.static_retention_settings());
-        while self.cluster.roles() != Roles::Controller {
+        loop {
             self.wait_until(|image| {
                 CONSISTENT_RESTORE_FORMAT <= image.format_version()
                     && image.retention_settings_of(node) != Some(&values)
@@ -66,7 +47,6 @@ impl RemoteControl {
 
     /// Sets the cluster-wide configs without which this cluster would keep less than the `old` one.
     pub(super) async fn carry_over_retention(&self, term: Term, old: &MetadataImage) -> Result<(), Failure> {
-        self.warn_of_shorter_checkpoint_retention(old);
         let (image, own, unknown) = (self.image(), self.static_retention_settings(), ConfigMap::new());
         let mut nodes = self.cluster.nodes(&image);
         nodes.extend(image.brokers().map(|broker| broker.id));

@@ -76,6 +76,11 @@ impl Cleanup {
         }
     }
 
+    /// Changes the retention for the following passes.
+    pub fn set_retention_ms(&mut self, retention_ms: u64) {
+        self.retention_ms = retention_ms;
+    }
+
     /// Runs one pass for the cluster of `image`. `barrier` gives an image with everything that was committed before it
     /// is first polled, or `None` if it fails.
     pub async fn pass(

@@ -7,7 +7,9 @@ use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
 
 use super::is_internal_topic;
 
-/// The only one of these settings that is not the default of a topic config.
+/// The retention of checkpoints and deleted topics, which the controller applies.
+pub const CHECKPOINT_RETENTION: &str = "remote.checkpoint.retention.ms";
+/// The retention of committed offsets. The settings below are defaults of topic configs.
 pub const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 /// The setting whose maximum stops compaction.
 pub const MIN_COMPACTION_LAG: &str = "log.cleaner.min.compaction.lag.ms";
@@ -18,7 +20,7 @@ const INT_MAX: &str = "2147483647";
 const LONG_MAX: &str = "9223372036854775807";
 
 /// The broker settings that decide how long data is kept, with their defaults.
-pub const SETTINGS: [(&str, &str); 8] = [
+pub const SETTINGS: [(&str, &str); 9] = [
     ("log.cleaner.delete.retention.ms", "86400000"),
     (MAX_COMPACTION_LAG, LONG_MAX),
     (MIN_COMPACTION_LAG, "0"),
@@ -27,6 +29,7 @@ pub const SETTINGS: [(&str, &str); 8] = [
     ("log.retention.bytes", "-1"),
     ("log.retention.ms", "604800000"),
     (OFFSETS_RETENTION, "10080"),
+    (CHECKPOINT_RETENTION, "86400000"),
 ];
 
 /// The values that are assumed for a cluster that has not recorded its own.
@@ -47,6 +50,15 @@ pub fn is_recorded(old: &MetadataImage) -> bool {
 /// Whether a cluster still has the unlimited retention that its restore has assumed.
 pub fn is_assumed(image: &MetadataImage) -> bool {
     cluster_wide(image, OFFSETS_RETENTION) == Some(INT_MAX)
+}
+
+/// The retention that a controller with the setting `own_ms` applies. One node cannot shorten that of the others.
+pub fn checkpoint_retention_ms(image: &MetadataImage, own_ms: u64) -> u64 {
+    let reported = image.registrations().filter_map(|node| {
+        image.retention_settings_of(node.id)?.get(CHECKPOINT_RETENTION)?.parse::<u64>().ok()
+    });
+    let carried = cluster_wide(image, CHECKPOINT_RETENTION).and_then(|value| value.parse().ok());
+    carried.unwrap_or_else(|| reported.fold(own_ms, u64::max))
 }
 
 /// The effective settings of a checkpoint's brokers, as far as they are known.
@@ -80,7 +92,9 @@ pub fn to_carry_over(old: &MetadataImage, new_brokers: &[&ConfigMap]) -> ConfigM
 
 fn effective(old: &MetadataImage, assumed: &[(&str, &str)]) -> ConfigMap {
     let combine = |name: &str| {
-        let values = old.brokers().filter_map(|broker| {
+        let nodes =
+            old.registrations().filter(|node| name == CHECKPOINT_RETENTION || old.broker(node.id).is_some());
+        let values = nodes.filter_map(|broker| {
             let dynamic = old.config(&ConfigResource::Broker(broker.id), name).or(cluster_wide(old, name));
             let given = old.retention_settings_of(broker.id).and_then(|values| values.get(name));
             dynamic.or(given.map(String::as_str)).or(value_in(assumed, name))

@@ -7,12 +7,12 @@ use chronik_metadata::{
     SetConfig, SetFormatVersion,
 };
 use chronik_remote::restore::Request;
-use chronik_remote::restore::retention::{OFFSETS_RETENTION, SETTINGS};
+use chronik_remote::restore::retention::{CHECKPOINT_RETENTION, OFFSETS_RETENTION, SETTINGS};
 use chronik_types::{NodeId, TopicId};
 
 use super::{Setup, TOPIC, UPLOAD_INTERVAL_MS, apply};
 use crate::clock::Clock as _;
-use crate::config::{BrokerValues, GroupConfig, TOPIC_CONFIGS};
+use crate::config::{BrokerValues, GroupConfig, RemoteConfig, TOPIC_CONFIGS};
 use crate::node::Startup;
 use crate::tests::{Fixture, NODE, StoppedNode, TestDisk};
 
@@ -39,12 +39,13 @@ fn old_node(records_settings: bool) -> Setup {
     setup
 }
 
-/// Replaces the node a month later with an empty one that has default settings. Its restore waits for the format.
+/// Replaces the node a month later with an empty one that keeps less. Its restore waits for the format.
 fn replace(mut setup: Setup, time_ms: Option<i64>) -> Setup {
     let id = setup.fixture.image().cluster_id().map(str::to_owned);
     let mut new = StoppedNode { disk: TestDisk::default(), ..setup.fixture.shut_down().in_new_cluster() };
     *new.clock.0.lock() += MONTH_MS;
     (new.config.topic_values, new.config.groups) = (BrokerValues::new(), GroupConfig::default());
+    new.config.remote.checkpoint_retention_ms = 10_000;
     new.config.cluster_id.clone_from(&id);
     (new.config.remote.restore, new.config.remote.restore_time_ms) = (id, time_ms);
     setup.fixture = new.start_unregistered(None);
@@ -59,9 +60,11 @@ fn replace(mut setup: Setup, time_ms: Option<i64>) -> Setup {
 #[test]
 fn defaults_of_the_retention_settings_are_those_of_the_broker() {
     let minutes = (GroupConfig::default().offsets_retention_ms / 60_000).to_string();
+    let checkpoint_ms = RemoteConfig::default().checkpoint_retention_ms.to_string();
     for (name, default) in SETTINGS {
+        let other = if name == CHECKPOINT_RETENTION { &checkpoint_ms } else { &minutes };
         let def = TOPIC_CONFIGS.iter().find(|def| def.broker_synonym == Some(name));
-        assert_eq!(def.map_or(&*minutes, |def| def.default), default, "{name}");
+        assert_eq!(def.map_or(other.as_str(), |def| def.default), default, "{name}");
     }
 }
 
@@ -83,6 +86,21 @@ fn old_records_and_offsets_are_kept_until_the_operator_removes_the_carried_confi
         setup.pass(700_000);
         assert_eq!((setup.local_offsets(), offsets_retention_ms() < MONTH_MS), (3..3, true));
     }
+}
+
+#[test]
+fn old_checkpoints_are_kept_until_the_operator_removes_the_carried_config() {
+    let setup = replace(old_node(true), None);
+    let has_old = || setup.keys("").iter().any(|key| key.starts_with("checkpoints/1/"));
+    raise_format(&setup);
+    setup.pass(60_000);
+    assert!(has_old());
+    apply(
+        &setup.fixture,
+        vec![SetConfig::new(&ConfigResource::BrokerDefault, CHECKPOINT_RETENTION, None).into()],
+    );
+    setup.pass(10_000);
+    assert!(!has_old());
 }
 
 #[test]

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use chronik_metadata::{ConfigResource, DELETION_FORMAT, SetConfig, SetFormatVersion};
+use chronik_metadata::{
+    ConfigResource, DELETION_FORMAT, ReportRetentionSettings, SetConfig, SetFormatVersion,
+};
 use chronik_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -454,4 +456,15 @@ fn objects_of_a_deleted_topic_expire_after_a_reclaim() {
     assert_eq!((reclaim(&setup), object_count(&setup, id)), (Vec::new(), 2));
     setup.pass(2 * RETENTION_MS);
     assert_eq!(object_count(&setup, id), 0);
+}
+
+#[test]
+fn longest_retention_of_all_nodes_applies() {
+    let setup = setup(&[]);
+    let values = [("remote.checkpoint.retention.ms".to_owned(), "777000".to_owned())].into();
+    setup.fixture.add_broker(2, true);
+    apply(&setup.fixture, vec![ReportRetentionSettings { node_id: 2, values }.into()]);
+    delete(&setup);
+    let summary = list(&setup.fixture).unwrap().remove(0);
+    assert_eq!(summary.expires_at_ms - summary.deleted_at_ms, 777_000);
 }
