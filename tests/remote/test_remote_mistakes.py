@@ -192,6 +192,37 @@ def test_only_a_backup_adopts_the_uploads_of_a_stopped_cluster(
         on(last, changed).verify(4)
 
 
+@pytest.mark.parametrize("is_original_last", [True, False])
+def test_copies_at_the_same_addresses_are_told_from_the_original(
+    new_site: NewSite, directory: Directory, is_original_last: bool
+) -> None:
+    site = new_site(3, directory, LOCAL_HTTP | RETAINED).start()
+    topic = backed_up_batches(site, 1)
+    site.stop()
+    paths = [node.data_dir for node in site.cluster.nodes]
+    for path in paths:
+        if is_original_last:
+            shutil.copytree(path.rename(f"{path}.aside"), path)
+        else:
+            shutil.copytree(path, f"{path}.aside")
+    changed = RemoteTopic(site.start(), topic.name)
+    changed.delete_records(changed.write_batch())
+    site.flush()
+    site.stop()
+    for path in paths:
+        shutil.rmtree(path)
+        Path(f"{path}.aside").rename(path)
+    site.start()
+    if is_original_last:
+        await_error(site, "two copies of this cluster")
+        succeed(site, "remote", "reclaim", "--yes")
+        on(restored_after_a_flush(new_site, site, directory), topic).verify()
+    else:
+        changed.await_offset(EARLIEST, 4)
+        succeed(site, "status", "--wait", "60s")
+        changed.verify(4)
+
+
 def test_unmounted_directory_stops_the_eviction_on_all_nodes_until_it_returns(
     new_site: NewSite, directory: Directory, tmp_path: Path
 ) -> None:

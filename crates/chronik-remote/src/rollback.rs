@@ -109,6 +109,15 @@ pub async fn is_from_copy(
     Ok(has_stayed(image, own) && latest.registrations().all(|node| !has_stayed(latest, node.id)))
 }
 
+/// Whether most nodes of `image` had other data directories in the `latest` checkpoint. Fewer may have got new disks.
+pub fn is_from_other_directories(latest: &MetadataImage, image: &MetadataImage) -> bool {
+    let moved = image.registrations().filter(|node| {
+        let [old, new] = [image, latest].map(|it| it.bucket_report(node.id).directory_fingerprint);
+        old != 0 && new != 0 && old != new
+    });
+    image.registrations().count() < 2 * moved.count()
+}
+
 /// Lists the topics that have a prefix in the bucket, but that the image has neither as existing nor as deleted.
 pub async fn unknown_topics(store: &Store, image: &MetadataImage) -> Result<BTreeSet<TopicId>, RemoteError> {
     let mut ids = list_topics(store).await?;

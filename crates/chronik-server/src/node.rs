@@ -140,6 +140,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let mut broker_config = config.broker(kafka_port);
     broker_config.disk_id = raft.disk_id();
     broker_config.remote.store = store;
+    broker_config.remote.directory_fingerprint = remote_storage::directory_fingerprint(&config);
     config.apply_dynamic_configs(&broker_config.topic_values.with_image(&raft.image(), config.node_id));
 
     let recovered = env.recover_logs(&config, &broker_config, &disk, &raft)?;

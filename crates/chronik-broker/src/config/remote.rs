@@ -30,6 +30,8 @@ pub struct RemoteConfig {
     pub cache_bytes: u64,
     /// The size from which an object is complete. Uploads use at most four times this memory.
     pub object_bytes: u64,
+    /// Distinguishes the data directory from copies of its files. It is 0 if unknown.
+    pub directory_fingerprint: u64,
 }
 
 impl RemoteConfig {
@@ -73,6 +75,7 @@ impl Default for RemoteConfig {
             retention_check_interval_ms: 300_000,
             cache_bytes: 128 << 20,
             object_bytes: 32 << 20,
+            directory_fingerprint: 0,
         }
     }
 }

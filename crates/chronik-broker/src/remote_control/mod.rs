@@ -62,6 +62,8 @@ pub(crate) struct RemoteControl {
     examiner: futures_util::lock::Mutex<Examiner>,
     /// The term for whose checkpoints this node has committed a token.
     writer_term: Mutex<Option<Term>>,
+    /// Whether the metadata has had another data directory for this node since it started.
+    has_new_directory: AtomicBool,
 }
 
 impl RemoteControl {
@@ -75,6 +77,7 @@ impl RemoteControl {
             admission: Mutex::default(),
             examiner: futures_util::lock::Mutex::default(),
             writer_term: Mutex::default(),
+            has_new_directory: AtomicBool::new(false),
         })
     }
 

@@ -10,7 +10,9 @@ use chronik_remote::checkpoint::{self, Checkpoint};
 use chronik_remote::evidence::Doubt;
 use chronik_remote::keys::topic_prefix;
 use chronik_remote::owner::Owner;
-use chronik_remote::rollback::{adopt_heads, is_ahead, is_from_copy, pause_leaders};
+use chronik_remote::rollback::{
+    adopt_heads, is_ahead, is_from_copy, is_from_other_directories, pause_leaders,
+};
 use chronik_remote::takeover::{Activity, TakeoverError};
 use chronik_types::{Term, TopicId};
 
@@ -121,7 +123,9 @@ impl RemoteControl {
         if image.format_version() < REMOTE_TRUST_FORMAT {
             self.adopt_newer_heads(term, store).await?;
         } else if let Some(latest) = latest_checkpoint(store, image.remote_generation()).await? {
-            if is_from_copy(store, &latest.image, &image, self.cluster.node_id()).await? {
+            if self.has_same_directory() && is_from_other_directories(&latest.image, &image)
+                || is_from_copy(store, &latest.image, &image, self.cluster.node_id()).await?
+            {
                 return Ok(None);
             }
             let commands = pause_leaders(&latest.image, &image);

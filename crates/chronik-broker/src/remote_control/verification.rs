@@ -1,5 +1,7 @@
 //! Each node examines its bucket in every interval, and reports to the cluster which one it sees.
 
+use std::sync::atomic::Ordering;
+
 use chronik_metadata::{
     Command, MetadataImage, PartitionKey, REMOTE_FORMAT, REMOTE_TRUST_FORMAT, ReportBucket, SetRemoteLocation,
 };
@@ -16,11 +18,19 @@ impl RemoteControl {
         loop {
             self.wait_until(|image| self.next_report(image).is_some()).await;
             let Some(command) = self.next_report(&self.image()) else { continue };
+            self.has_new_directory.fetch_or(!self.has_same_directory(), Ordering::AcqRel);
             if let Err(error) = self.remote.propose(vec![command]).await {
                 tracing::debug!("Cannot report this node's bucket; will retry: {error}");
                 self.pause().await;
             }
         }
+    }
+
+    /// Whether this node has started in the data directory that it reported last, as opposed to a copy.
+    pub(super) fn has_same_directory(&self) -> bool {
+        let reported = self.image().bucket_report(self.cluster.node_id()).directory_fingerprint;
+        reported == self.cluster.config.remote.directory_fingerprint
+            && !self.has_new_directory.load(Ordering::Acquire)
     }
 
     fn next_report(&self, image: &MetadataImage) -> Option<Command> {
@@ -39,6 +49,9 @@ impl RemoteControl {
         let mut report = ReportBucket { backs_up: defaults.is_backed_up, ..former };
         if evidence.generation == image.remote_generation() {
             report.is_other_bucket = evidence.doubt.as_ref().is_some_and(Doubt::is_other_bucket);
+            if is_claimed && evidence.doubt.is_none() {
+                report.directory_fingerprint = self.cluster.config.remote.directory_fingerprint;
+            }
         }
         (REMOTE_TRUST_FORMAT <= image.format_version() && report != former).then(|| report.into())
     }

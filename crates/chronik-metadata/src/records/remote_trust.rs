@@ -69,6 +69,9 @@ pub struct ReportBucket {
     /// The node's `log.remote.backup.enable`.
     #[prost(bool, tag = "3")]
     pub backs_up: bool,
+    /// The fingerprint of its data directory when it last trusted the bucket, or 0. A copy of the files has another one.
+    #[prost(fixed64, tag = "4")]
+    pub directory_fingerprint: u64,
 }
 
 impl Record for ReportBucket {

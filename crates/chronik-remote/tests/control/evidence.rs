@@ -169,7 +169,7 @@ fn proof_needs_fresh_evidence_a_checkpoint_and_the_agreement_of_all_running_node
     assert_eq!(Hold::find(&cluster.image(), &Evidence::default(), MonotonicMs(0), 1), Some(Hold::Unverified));
     for (command, expected) in [
         (
-            ReportBucket { node_id: 1, is_other_bucket: true, backs_up: true }.into(),
+            ReportBucket { node_id: 1, is_other_bucket: true, ..ReportBucket::default() }.into(),
             Some(Hold::OtherBucket(node)),
         ),
         (location("b"), Some(Hold::OtherUrl(node))),

@@ -150,7 +150,7 @@ fn leader_without_the_url_waits_for_it_instead_of_giving_the_records_up() {
 #[test]
 fn backup_ends_only_if_all_nodes_turn_it_off() {
     let setup = Setup::new(&[]);
-    let report = |backs_up| ReportBucket { node_id: 2, is_other_bucket: false, backs_up }.into();
+    let report = |backs_up| ReportBucket { node_id: 2, backs_up, ..ReportBucket::default() }.into();
     let off =
         SetConfig::new(&ConfigResource::Broker(NODE), "log.remote.backup.enable", Some("false".to_owned()));
     setup.fixture.add_broker(2, true);

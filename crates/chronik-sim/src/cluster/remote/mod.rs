@@ -158,6 +158,7 @@ impl RemotePlan {
             retention_check_interval_ms: self.retention_check_ms,
             cache_bytes: self.cache_bytes,
             object_bytes: self.object_bytes,
+            directory_fingerprint: 0,
         };
         let skips = self.skips_tiered_records.to_string();
         config.topic_values.insert("follower.fetch.last.tiered.offset.enable".to_owned(), skips);
