@@ -340,3 +340,33 @@ fn outcomes_of(
     };
     pending.into_iter().map(outcome).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use chronik_coordinator::Producer;
+    use chronik_types::{ProducerEpoch, ProducerId};
+
+    use super::*;
+    use crate::tests::leadership::three_brokers;
+
+    #[test]
+    fn request_is_ordered_by_producer_id_and_not_by_address() {
+        let fixture = three_brokers();
+        let now = fixture.broker.cluster.clock.now();
+        let mut pending = [3, 1, 5, 2, 4].map(|id| {
+            let markers = Markers {
+                number: 0,
+                transactional_id: "t".into(),
+                producer: Producer { id: ProducerId(id), epoch: ProducerEpoch(0) },
+                commits: true,
+                transaction_version: 2,
+                partitions: PartitionSet::default(),
+            };
+            let shard = fixture.broker.transactions.shard_of(now, "t");
+            let end = Arc::new(EndingTransaction { shard, markers, since: now, has_warned: false.into() });
+            PendingMarker { end, topic: "shared".into(), partition: 0, leader_epoch: LeaderEpoch(0) }
+        });
+        let ids: Vec<_> = request_of(&mut pending).markers.iter().map(|it| it.producer_id).collect();
+        assert_eq!(ids, [1, 2, 3, 4, 5]);
+    }
+}

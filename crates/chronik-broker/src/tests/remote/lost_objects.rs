@@ -1,6 +1,7 @@
 //! Objects that disappear from the bucket, or change in it.
 
 use bytes::Bytes;
+use chronik_metadata::{EpochStart, RemoteHead};
 use chronik_protocol::records::BatchOptions;
 use chronik_remote::audit::Audit;
 use chronik_types::ErrorCode;
@@ -188,4 +189,19 @@ fn empty_leader_rebuilds_a_lost_manifest() {
     lose_from(&setup, 0);
     setup.pass(15_000);
     assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
+}
+
+#[test]
+fn salvage_ignores_objects_of_another_leader_epoch() {
+    let setup = uploaded(&[]);
+    lose(&setup, ".manifest", 4);
+    let (store, key) =
+        (setup.fixture.broker.remote.store().unwrap(), setup.fixture.partition(TOPIC, 0).key());
+    // By this head, a deposed leader has written the last two objects, and the manifest that lists the first of them.
+    let mut head = RemoteHead::clone(&setup.head());
+    head.contents.as_mut().unwrap().epochs.push(EpochStart { epoch: 9, start_offset: 6 });
+    let mut audit = Audit::run(store, key, &head).now_or_never().unwrap().unwrap();
+    let manifest = audit.lost[0].clone();
+    let salvaged = audit.salvage(store, (key, &head), manifest, false, 0).now_or_never().unwrap().unwrap();
+    assert_eq!((audit.found.len(), salvaged.len(), audit.lost[0].offsets.clone()), (3, 0, 6..10));
 }

@@ -2,11 +2,13 @@
 
 use chronik_disk::Crash;
 use chronik_log::AppendOrigin;
+use chronik_metadata::{ConfigResource, RaiseLeaderEpoch, SetConfig};
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ProducerEpoch, ProducerId, TimestampMs};
 
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS};
 use crate::clock::Clock as _;
+use crate::tests::leadership::{self, apply, create_shared, produce, replica_fetch};
 
 #[test]
 fn few_records_wait_for_the_upload_interval() {
@@ -180,4 +182,27 @@ fn backup_of_a_compacted_log_is_replaced_when_it_has_doubled() {
     setup.pass(5_000);
     assert!(size_bytes() < before / 10, "{} of {before}", size_bytes());
     assert_eq!(setup.head().end_offset(), 40);
+}
+
+#[test]
+fn compacted_log_is_uploaded_only_once_the_high_watermark_has_reached_the_leaders_epoch() {
+    let setup = Setup::new(&[]);
+    let (fixture, followers) = (&setup.fixture, [2, 3]);
+    for node in followers {
+        fixture.add_broker(node, false);
+    }
+    apply(fixture, create_shared(leadership::TOPIC));
+    let _pending = [produce(fixture, 9), produce(fixture, 9)];
+    let key = fixture.partition("shared", 0).key();
+    let compact =
+        SetConfig::new(&ConfigResource::Topic("shared".into()), "cleanup.policy", Some("compact".into()));
+    apply(fixture, vec![compact.into(), RaiseLeaderEpoch { partition: key.into(), leader_epoch: 0 }.into()]);
+    for (replicated, uploaded) in [(1, 0), (2, 2)] {
+        for node in followers {
+            replica_fetch(fixture, node, replicated, 0);
+        }
+        setup.pass(3_000);
+        assert_eq!(fixture.partition("shared", 0).high_watermark().get(), replicated);
+        assert_eq!(fixture.image().remote_head(key).map_or(0, |head| head.end_offset()), uploaded);
+    }
 }
