@@ -40,6 +40,7 @@
 //! several fields share is defined in a `struct NAME VERSIONS` block at the end of its message instead. Version ranges
 //! are written `3`, `0-7` or `4+`.
 
+mod error_codes;
 mod json;
 mod rust;
 mod schema;

@@ -3,6 +3,7 @@
 //! To keep compile times low, the generated code is a flat sequence of calls into `chronik_protocol::wire`, with one
 //! line per field if possible.
 
+use crate::error_codes;
 use crate::schema::{Field, FieldType, Message, MessageKind, Primitive, Struct, Versions};
 use crate::text::{line, lower_first, mentions, snake_case, write_to};
 use crate::types::{
@@ -144,6 +145,14 @@ fn message_impl(out: &mut String, message: &Message) {
     let fields = message.structs.first().map_or(&[][..], |root| &root.fields);
     if fields.iter().any(|field| field.name == "ThrottleTimeMs") {
         line(out, 2, "fn set_throttle_time_ms(&mut self, ms: i32) { self.throttle_time_ms = ms; }");
+    }
+    let root = message.structs.first().filter(|_| matches!(message.kind, MessageKind::Response(_)));
+    if let Some(body) =
+        root.map(|root| error_codes::visit(message, root, "self")).filter(|body| !body.is_empty())
+    {
+        let v = if mentions(&body, "v") { "v" } else { "_" };
+        line(out, 2, INLINE_IN_RELEASE);
+        line(out, 2, &format!("fn visit_error_codes(&self, {v}: i16, f: &mut dyn FnMut(i16)) {{ {body} }}"));
     }
     line(out, 1, "}");
 }

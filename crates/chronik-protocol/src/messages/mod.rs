@@ -40,6 +40,9 @@ pub trait Message: Clone + Debug + Default + PartialEq + Send + Sync + 'static {
         let _: i32 = ms;
     }
 
+    /// Calls `visit` with each error code that a response has in this version, at any depth, including those of 0.
+    fn visit_error_codes(&self, _version: i16, _visit: &mut dyn FnMut(i16)) {}
+
     /// Decodes a message. Trailing bytes stay in the reader.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         if Self::has_version(version) {
