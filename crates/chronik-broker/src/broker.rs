@@ -33,7 +33,7 @@ use crate::replication::ReplicaFetchers;
 use crate::reply::RecordMemory;
 use crate::share_state::ShareStates;
 use crate::shares::Shares;
-use crate::stats::{PartitionChangeCounters, PartitionChanges};
+use crate::stats::{PartitionChangeCounters, PartitionChanges, RequestCounters, RequestCounts};
 use crate::transactions::Transactions;
 use crate::transactions::admission::{Admissions, Coordinators};
 use crate::transactions::hanging::{ActiveProducers, HangingTransactions};
@@ -104,6 +104,7 @@ pub struct Broker {
     pub(crate) marker_receiver: Arc<MarkerReceiver>,
     pub(crate) quorum_lease: QuorumLease,
     changes: PartitionChangeCounters,
+    pub(crate) requests: RequestCounters,
     metadata_queue: Arc<MetadataQueue>,
 }
 
@@ -163,6 +164,7 @@ impl Broker {
             producer_ids,
             quorum_lease: QuorumLease::default(),
             changes: PartitionChangeCounters::default(),
+            requests: RequestCounters::new(),
             metadata_queue,
             groups,
             partitions,
@@ -253,7 +255,7 @@ impl Broker {
         let is_replayed = self.controller.is_replayed(image);
         self.partitions.deleted_topics.record(image, delta, now, is_replayed);
         self.controller.log_changes(image, delta, is_replayed);
-        self.changes.record(delta);
+        self.changes.record(delta, self.cluster.node_id(), is_replayed);
         self.quotas.follow_image(image);
         self.links.wake_if_in_use(image);
         self.cluster.lost_brokers.record(image, delta, self.cluster.clock.now().monotonic);
@@ -313,6 +315,11 @@ impl Broker {
         moving
             .filter_map(|partition| Some(((partition.topic_id, partition.index), partition.bytes_to_copy()?)))
             .collect()
+    }
+
+    /// Returns the counts of error codes and fetches since this process started.
+    pub fn request_counts(&self) -> RequestCounts {
+        self.requests.read()
     }
 
     /// Returns the counts of leader and ISR changes since this process started.

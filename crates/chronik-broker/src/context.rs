@@ -8,10 +8,11 @@ use chronik_protocol::frame::{self, RequestHeader};
 use chronik_protocol::messages::Message;
 use chronik_protocol::produce::ProduceRequest;
 use chronik_protocol::wire::{DecodeError, Reader};
-use chronik_types::{Limit, LimitReached, Now};
+use chronik_types::{ErrorCode, Limit, LimitReached, Now};
 
 use crate::connection::Connection;
 use crate::reply::{Reply, Responder, Response};
+use crate::stats::ThreadRequestCounters;
 
 /// Processing a Produce request takes about this multiple of its decoded lists of topics and partitions.
 const PRODUCE_COST_FACTOR: usize = 8;
@@ -46,10 +47,12 @@ pub(crate) struct RequestContext {
     pub(crate) quota: Quota,
     /// `max.request.memory.bytes`.
     memory_limit: Arc<Limit>,
+    pub(crate) counters: Arc<ThreadRequestCounters>,
     responder: Responder,
 }
 
 impl RequestContext {
+    #[expect(clippy::too_many_arguments, reason = "one for each field")]
     pub(crate) fn new(
         now: Now,
         connection: Arc<Connection>,
@@ -57,9 +60,10 @@ impl RequestContext {
         frame_bytes: usize,
         quota: Quota,
         memory_limit: Arc<Limit>,
+        counters: Arc<ThreadRequestCounters>,
         responder: Responder,
     ) -> Self {
-        Self { now, connection, header, frame_bytes, quota, memory_limit, responder }
+        Self { now, connection, header, frame_bytes, quota, memory_limit, counters, responder }
     }
 
     /// The version of the request.
@@ -155,7 +159,17 @@ impl RequestContext {
         i32::try_from(muted_until.since_ms(self.now.monotonic)).unwrap_or(i32::MAX)
     }
 
+    /// Counts the error codes of a response that the handler encodes itself.
+    pub(crate) fn count_errors(&self, errors: impl Iterator<Item = ErrorCode>) {
+        self.counters.count_errors(self.api_key().key(), |count| errors.map(ErrorCode::code).for_each(count));
+    }
+
+    fn count_errors_in<M: Message>(&self, response: &M) {
+        self.counters.count_errors(M::API_KEY, |count| response.visit_error_codes(self.version(), count));
+    }
+
     fn reply_as_is<M: Message>(self, response: &M) {
+        self.count_errors_in(response);
         match frame::encode_response_frame(&self.header, response, self.version()) {
             Ok(bytes) => self.send(Response::from(bytes)),
             Err(error) => {
@@ -172,6 +186,7 @@ impl RequestContext {
 
     /// Sends a response and then closes the connection. `reason` is logged.
     pub(crate) fn reply_and_close<M: Message>(self, response: &M, reason: String) {
+        self.count_errors_in(response);
         match frame::encode_response_frame(&self.header, response, self.version()) {
             Ok(bytes) => (self.responder)(Reply::Last(Response::from(bytes), reason)),
             Err(error) => self.close(&error),

@@ -75,5 +75,5 @@ pub use reply::{Reply, Responder, Response, ResponsePart};
 pub use share_state::ShareStates;
 pub use shares::{ShareStats, Shares};
 pub use source_client::{SourceCallback, SourceChannel, SourceClient, SourceConnector};
-pub use stats::{PartitionChanges, TopicTraffic, Traffic};
+pub use stats::{PartitionChanges, RequestCounts, TopicTraffic, Traffic};
 pub use transactions::Transactions;

@@ -144,6 +144,8 @@ struct AppendJob {
     /// `None` once the log has taken it.
     batch: Option<ValidatedBatch>,
     size_bytes: u64,
+    /// The size before any recompression.
+    received_bytes: u64,
     confirmation: Confirmation,
     /// The only leader epoch in which the batch may be written. `None` allows any.
     only_in: Option<LeaderEpoch>,
@@ -314,13 +316,24 @@ impl Partition {
         if self.is_mirror() {
             return done(now, Err(AppendError::Mirror));
         }
+        let received_bytes = pending.batch.len() as u64;
         match self.log.validate(now, pending) {
             Ok(batch) => {
                 let (size_bytes, batch) = (batch.size_bytes() as u64, Some(batch));
-                self.appends.lock().push(AppendJob { batch, size_bytes, confirmation, only_in, done });
+                self.appends.lock().push(AppendJob {
+                    batch,
+                    size_bytes,
+                    received_bytes,
+                    confirmation,
+                    only_in,
+                    done,
+                });
                 self.drain(now);
             }
-            Err(error) => done(now, Err(error)),
+            Err(error) => {
+                self.traffic.rejected(error.error_code(), received_bytes);
+                done(now, Err(error));
+            }
         }
     }
 
@@ -471,10 +484,15 @@ impl Partition {
         waiting: Queued,
     ) {
         debug_assert_eq!(results.len(), waiting.len(), "the log returns one result per batch");
-        let failed_count = results.iter().filter(|result| result.is_err()).count();
-        let (records, bytes) =
-            written.as_ref().map_or((0, 0), |written| (written.record_count, written.bytes));
-        self.traffic.produced(results.len(), failed_count, records, bytes);
+        for (result, job) in results.iter().zip(&waiting) {
+            match result {
+                Ok(appended) => {
+                    let record_count = appended.last_offset.get() - appended.first_offset.get() + 1;
+                    self.traffic.produced(record_count, job.received_bytes);
+                }
+                Err(error) => self.traffic.rejected(error.error_code(), job.received_bytes),
+            }
+        }
         self.log_disk_state(&results);
         if let Some(written) = &written {
             // Followers fetch uncommitted records too.
@@ -644,7 +662,6 @@ struct Written {
     first: Offset,
     /// The log end offset afterwards.
     end: Offset,
-    record_count: i64,
     bytes: u64,
     /// The offset up to which `flush.messages` requires a sync.
     sync_up_to: Option<Offset>,
@@ -661,11 +678,9 @@ impl Written {
                 continue;
             }
             let end = appended.last_offset.next();
-            let record_count = end.get() - appended.first_offset.get();
             match &mut written {
                 Some(written) => {
                     written.end = written.end.max(end);
-                    written.record_count += record_count;
                     written.bytes += bytes;
                     written.sync_up_to = written.sync_up_to.max(appended.sync_up_to);
                 }
@@ -673,7 +688,6 @@ impl Written {
                     written = Some(Self {
                         first: appended.first_offset,
                         end,
-                        record_count,
                         bytes,
                         sync_up_to: appended.sync_up_to,
                     });

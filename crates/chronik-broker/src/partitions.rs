@@ -4,6 +4,7 @@
 //! cost only their entries in the image.
 
 mod metadata_queue;
+mod traffic;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,6 @@ use crate::partition::{
     Check, IsrBatcher, LeaderContext, Partition, PartitionServices, RoleChangeError, Worklists, position_in,
     remote_bounds,
 };
-use crate::stats::{TopicTraffic, Traffic};
 
 pub use metadata_queue::MetadataQueue;
 
@@ -60,7 +60,7 @@ pub struct Partitions {
     /// Role changes do not take it. It is reentrant.
     changing: ReentrantMutex<()>,
     /// The traffic of closed partitions, so that the broker's totals never decrease.
-    closed_traffic: Mutex<Traffic>,
+    closed_traffic: Mutex<traffic::ClosedTraffic>,
 }
 
 impl Partitions {
@@ -95,17 +95,6 @@ impl Partitions {
             changing: ReentrantMutex::new(()),
             closed_traffic: Mutex::default(),
         }
-    }
-
-    /// Returns the traffic per topic and in total. Only topics with an open partition are listed.
-    pub fn traffic(&self) -> TopicTraffic {
-        let mut sums = TopicTraffic { total: *self.closed_traffic.lock(), ..TopicTraffic::default() };
-        for partition in self.open.load().values() {
-            let traffic = partition.traffic.read();
-            sums.total += traffic;
-            *sums.topics.entry(Arc::clone(&partition.topic)).or_default() += traffic;
-        }
-        sums
     }
 
     pub(crate) fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
@@ -325,8 +314,9 @@ impl Partitions {
     /// Closes a partition, and keeps its traffic in the broker's totals.
     fn close(&self, key: (TopicId, PartitionIndex)) {
         if let Some(partition) = self.get(key.0, key.1) {
+            let mut closed = self.closed_traffic.lock();
             self.open.rcu(|open| open.remove(&key));
-            *self.closed_traffic.lock() += partition.traffic.read();
+            closed.add(&self.cluster.metadata.image(), key.0, partition.traffic.read());
         }
     }
 

@@ -105,11 +105,15 @@ fn add_features(image: &MetadataImage, version: i16, response: &mut ApiVersionsR
 }
 
 /// Responds to a request with an unsupported version.
-pub(super) fn reject_version(correlation_id: i32, responder: Responder) {
+pub(super) fn reject_version(broker: &Broker, correlation_id: i32, responder: Responder) {
     let mut response =
         ApiVersionsResponseV5 { error_code: ErrorCode::UnsupportedVersion.code(), ..Default::default() };
     response.api_keys =
         API_SPECS.iter().filter(|spec| spec.api_key == ApiKey::ApiVersions).copied().map(entry).collect();
+    broker
+        .requests
+        .of_this_thread()
+        .count_errors(ApiKey::ApiVersions.key(), |count| count(response.error_code));
     match frame::encode_response(correlation_id, &response, 0) {
         Ok(bytes) => responder(Reply::Response(Response::from(bytes))),
         Err(error) => responder(Reply::Close(error.to_string())),

@@ -246,7 +246,7 @@ fn dispatch(
         Ok(header) => header,
         Err(FrameError::UnknownVersion { api_key: ApiKey::ApiVersions, correlation_id, .. }) => {
             broker.quotas.charge_rejection(now.monotonic, connection);
-            api_versions::reject_version(correlation_id, responder);
+            api_versions::reject_version(broker, correlation_id, responder);
             return;
         }
         Err(error) => {
@@ -270,7 +270,7 @@ fn dispatch(
     let Some(entry) = entry(api_key).filter(|entry| entry.spec.has(version)) else {
         if api_key == ApiKey::ApiVersions {
             broker.quotas.charge_rejection(now.monotonic, connection);
-            api_versions::reject_version(header.correlation_id, responder);
+            api_versions::reject_version(broker, header.correlation_id, responder);
         } else {
             responder(Reply::Close(format!("{api_key} version {version} is not supported by this broker")));
         }
@@ -284,8 +284,16 @@ fn dispatch(
     frame.advance(header_bytes);
     let memory_limit = broker.quotas.request_memory_of(connection, header.client_id.as_deref());
     let connection = Arc::clone(connection);
-    let context =
-        RequestContext::new(now, connection, header, frame_bytes, entry.spec.quota, memory_limit, responder);
+    let context = RequestContext::new(
+        now,
+        connection,
+        header,
+        frame_bytes,
+        entry.spec.quota,
+        memory_limit,
+        broker.requests.of_this_thread(),
+        responder,
+    );
     broker.quotas.charge_request(&context, frame.len());
     (entry.run)(broker, context, frame);
 }

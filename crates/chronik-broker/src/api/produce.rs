@@ -183,6 +183,7 @@ fn validate(
                         .push(ProducePartitionResponse::error(wanted.index, ErrorCode::RequestTimedOut));
                 }
                 Err(ApiError { code, message }) => {
+                    broker.partitions.count_rejected_batch(image, &topic.topic, wanted.index, code);
                     let now = context.now.monotonic;
                     if code.is_retriable() {
                         broker.partitions.first_batches.rejected(now, &topic.topic, wanted.index, sequence);
@@ -636,6 +637,10 @@ fn hint_leaders(
 
 /// Sends the response, or none with `acks=0`.
 fn respond(broker: &Broker, context: RequestContext, mut topics: Vec<ProduceTopicResponse>, acks: i16) {
+    let errors = topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
+    if acks != 0 || errors.clone().any(|error| !error.is_none()) {
+        context.count_errors(errors);
+    }
     if acks == 0 {
         // The client reads no response. Closing the connection signals a failure and makes it refresh its metadata.
         let failed = topics

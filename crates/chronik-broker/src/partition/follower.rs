@@ -208,6 +208,7 @@ impl Partition {
                         self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;
                     }
                     *sync_up_to = appended?.sync_up_to;
+                    self.traffic.replicated(len_bytes);
                     self.replicas.lock().wrote(self.log.log_end_offset(), len_bytes, None);
                 }
                 self.follow_leader_offsets(response.high_watermark, response.log_start_offset)?;

@@ -181,7 +181,7 @@ impl Partition {
         };
         self.without_appends(now, append, |(written, result)| {
             if let Some((first, end, sync_up_to)) = written {
-                self.traffic.produced(1, 0, end.get() - first.get(), size_bytes);
+                self.traffic.produced(end.get() - first.get(), size_bytes);
                 self.notify(now, Change::Appended(size_bytes));
                 self.schedule(Check::Remote);
                 self.commit_mirrored(now, epoch, first, sync_up_to);

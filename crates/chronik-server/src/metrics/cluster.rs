@@ -10,6 +10,7 @@ use chronik_types::NodeId;
 use super::NodeSources;
 use super::exposition::Exposition;
 use super::process::seconds;
+use super::replicas::IsrState;
 
 /// Totals over all partitions.
 #[derive(Default)]
@@ -65,17 +66,17 @@ impl Placement {
                 }
                 let Some(leader) = partition.leader else {
                     found.leaderless_count += 1;
+                    found.not_preferred_count += 1;
                     continue;
                 };
                 found.by_node.entry(leader).or_default().leaders += 1;
                 found.not_preferred_count += usize::from(partition.replicas.first() != Some(&leader));
                 if leader == own {
-                    let in_sync = partition.isr.len();
-                    let min_isr = min_isr.min(partition.settled_count());
-                    found.led.under_replicated += usize::from(in_sync < partition.settled_count());
+                    let isr = IsrState::of(partition, min_isr);
+                    found.led.under_replicated += usize::from(isr.is_under_replicated);
                     found.led.moving += usize::from(partition.moving.is_some());
-                    found.led.under_min_isr += usize::from(in_sync < min_isr);
-                    found.led.at_min_isr += usize::from(in_sync == min_isr);
+                    found.led.under_min_isr += usize::from(isr.is_under_min);
+                    found.led.at_min_isr += usize::from(isr.is_at_min);
                 }
             }
         }
@@ -145,6 +146,7 @@ fn collect_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &Metadat
             let own = node.broker.cluster.node_id();
             let state = match () {
                 () if quorum.is_leader => "leader",
+                () if quorum.leader.is_none() => "unattached",
                 () if quorum.voters.contains(&own) => "follower",
                 () => "observer",
             };
@@ -240,7 +242,7 @@ fn collect_controller(
         ("offlinepartitionscount", "Partitions without a leader.", placement.leaderless_count),
         (
             "preferredreplicaimbalancecount",
-            "Partitions whose leader is not the preferred replica.",
+            "Partitions that their preferred replica does not lead.",
             placement.not_preferred_count,
         ),
     ];
@@ -260,12 +262,12 @@ fn collect_controller(
     )?;
     into.counter(
         "kafka_server_replicamanager_isrshrinks",
-        "ISR shrinks in the cluster.",
+        "ISR shrinks of partitions led by this node.",
         changes.isr_shrinks,
     )?;
     into.counter(
         "kafka_server_replicamanager_isrexpands",
-        "ISR expansions in the cluster.",
+        "ISR expansions of partitions led by this node.",
         changes.isr_expands,
     )
 }

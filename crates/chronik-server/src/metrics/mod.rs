@@ -22,6 +22,7 @@ mod partitions;
 mod process;
 mod rebalances;
 mod remote;
+mod replicas;
 mod rows;
 mod security;
 mod share_groups;
@@ -197,7 +198,8 @@ impl Collector for NodeCollector {
             idle.collect(&mut into, telemetry.clock.monotonic())?;
         }
         rebalances::collect(&mut into, telemetry.node())?;
-        sockets::collect(&mut into, &telemetry.requests, telemetry.sockets.get())?;
+        let counts = telemetry.node().map(|node| node.broker.request_counts()).unwrap_or_default();
+        sockets::collect(&mut into, &telemetry.requests, telemetry.sockets.get(), &counts)?;
         security::collect(
             &mut into,
             telemetry.sockets.get(),
@@ -211,6 +213,7 @@ impl Collector for NodeCollector {
         security::collect_authentications(&mut into, node)?;
         traffic::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
         partitions::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
+        replicas::collect(&mut into, node, &telemetry.limits)?;
         remote::collect(&mut into, node, telemetry.clock.now(), &telemetry.limits, &mut omitted)?;
         groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
         share_groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;

@@ -17,15 +17,13 @@ struct Row {
     state: Arc<PartitionImage>,
     log: Option<Arc<Log>>,
     leads: bool,
-    /// The number of in-sync replicas that `acks=all` requires.
-    min_in_sync: usize,
     replica_lag: Option<u64>,
 }
 
 /// Name, help and value of a family; partitions without that value are left out.
 type Family = (&'static str, &'static str, fn(&Row) -> Option<i64>);
 
-const FAMILIES: [Family; 12] = [
+const FAMILIES: [Family; 9] = [
     ("kafka_topic_partition_current_offset", "The high watermark of a partition.", |row| {
         row.leads.then(|| row.log.as_ref().map_or(0, |log| log.high_watermark().get()))
     }),
@@ -42,24 +40,9 @@ const FAMILIES: [Family; 12] = [
     ("kafka_topic_partition_in_sync_replica", "Replicas of a partition that are in sync.", |row| {
         count(row.state.isr.len())
     }),
-    ("kafka_topic_partition_under_replicated_partition", "1 if the partition is under-replicated.", |row| {
-        Some(i64::from(row.state.isr.len() < row.state.settled_count()))
+    ("kafka_topic_partition_under_replicated_partition", "1 if any replica is out of sync.", |row| {
+        Some(i64::from(row.state.isr.len() < row.state.replicas.len()))
     }),
-    (
-        "kafka_cluster_partition_replicascount",
-        "The same as kafka_topic_partition_replicas, under Kafka's name.",
-        |row| count(row.state.replicas.len()),
-    ),
-    (
-        "kafka_cluster_partition_underminisr",
-        "1 if the partition has fewer in-sync replicas than min.insync.replicas and rejects acks=all.",
-        |row| Some(i64::from(row.state.isr.len() < row.min_in_sync)),
-    ),
-    (
-        "kafka_cluster_partition_atminisr",
-        "1 if the partition has exactly min.insync.replicas in-sync replicas.",
-        |row| Some(i64::from(row.state.isr.len() == row.min_in_sync)),
-    ),
     ("chronik_topic_partition_replica_lag", "The lag of a partition's slowest replica, in records.", |row| {
         row.leads.then(|| i64::try_from(row.replica_lag.unwrap_or(0)).unwrap_or(i64::MAX))
     }),
@@ -99,7 +82,6 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
     let mut rows = Vec::new();
     let mut total_count = 0;
     for topic in image.topics() {
-        let min_in_sync = node.broker.cluster.min_insync_replicas_of(&image, topic);
         for (index, state) in topic.partitions() {
             let leads = state.leader == Some(own);
             if !leads && (state.leader.is_some() || !is_controller) {
@@ -116,7 +98,6 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
                 partition: index.to_string(),
                 state: Arc::clone(state),
                 leads,
-                min_in_sync: min_in_sync.min(state.settled_count()),
                 replica_lag: node.broker.partitions.replica_lag_max(topic, index),
             });
         }

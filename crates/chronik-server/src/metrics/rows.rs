@@ -9,9 +9,9 @@ use super::exposition::Exposition;
 /// `chronik_metrics_omitted` counts them.
 #[derive(Clone, Debug)]
 pub struct SeriesLimits {
-    /// Topics with series of their own: 8 series each.
+    /// Topics with series of their own: 9 series each.
     pub topics_max: usize,
-    /// The maximum number of partitions with their own series. Each has 8, for about 4 MB of text in total.
+    /// The maximum number of partitions with their own series. Each has 16, for about 7 MB of text in total.
     pub partitions_max: usize,
     /// Groups with series of their own.
     pub groups_max: usize,

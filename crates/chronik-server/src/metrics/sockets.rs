@@ -4,8 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use chronik_broker::API_SPECS;
+use chronik_broker::{API_SPECS, RequestCounts};
 use chronik_net::{ApiStats, Gauges, LATENCY_BOUNDS_US, RequestStats};
+use chronik_protocol::api::ApiKey;
+use chronik_types::ErrorCode;
 
 use super::exposition::Exposition;
 
@@ -24,6 +26,7 @@ pub(super) fn collect(
     into: &mut Exposition<'_>,
     stats: &RequestStats,
     sockets: Option<&Gauges>,
+    counts: &RequestCounts,
 ) -> fmt::Result {
     let (accepted, refused) = stats.connections();
     into.counter("chronik_connections_accepted", "Client connections accepted.", accepted)?;
@@ -68,7 +71,20 @@ pub(super) fn collect(
         )?;
     }
     collect_libraries(into, stats)?;
-    collect_requests(into, stats)
+    collect_errors(into, counts)?;
+    collect_requests(into, stats, counts)
+}
+
+fn collect_errors(into: &mut Exposition<'_>, counts: &RequestCounts) -> fmt::Result {
+    let help = "Error codes in responses, one for each partition or other item. NONE means success.";
+    into.counters("kafka_network_requestmetrics_errors", help, |sample| {
+        for ((key, code), count) in &counts.errors {
+            if let Some((api, error)) = ApiKey::from_key(*key).zip(ErrorCode::from_code(*code)) {
+                sample(&[("request", api.name()), ("error", error.name())], *count)?;
+            }
+        }
+        Ok(())
+    })
 }
 
 fn collect_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
@@ -88,15 +104,20 @@ fn collect_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Re
     })
 }
 
-fn collect_requests(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Result {
+fn collect_requests(into: &mut Exposition<'_>, stats: &RequestStats, counts: &RequestCounts) -> fmt::Result {
     let api_keys = API_SPECS.iter().map(|spec| (spec.api_key.name(), Some(spec.api_key as i16)));
     let apis: Vec<(&str, ApiStats)> = api_keys
         .chain([(UNKNOWN, None)])
         .map(|(name, key)| (name, stats.of(key)))
         .filter(|(_, stats)| stats.requests > 0)
         .collect();
-    let counters: [Family; 4] = [
-        ("kafka_network_requestmetrics_requests", "Completed requests.", |stats| stats.requests),
+    let help = "Requests. A Fetch also counts as FetchConsumer or FetchFollower.";
+    into.counters("kafka_network_requestmetrics_requests", help, |sample| {
+        apis.iter().try_for_each(|(api, stats)| sample(&[("request", api)], stats.requests))?;
+        sample(&[("request", "FetchConsumer")], counts.consumer_fetches)?;
+        sample(&[("request", "FetchFollower")], counts.follower_fetches)
+    })?;
+    let counters: [Family; 3] = [
         ("chronik_requests_closed", "Requests that caused their connection to be closed.", |stats| {
             stats.closed
         }),

@@ -11,18 +11,31 @@ use super::rows::{Omitted, SeriesLimits};
 /// Name, help and value of each family.
 type Family = (&'static str, &'static str, fn(&Traffic) -> u64);
 
-const FAMILIES: [Family; 7] = [
-    ("messagesin", "Records appended.", |traffic| traffic.messages_in),
-    ("bytesin", "Bytes of record batches appended.", |traffic| traffic.bytes_in),
+const FAMILIES: [Family; 8] = [
+    ("messagesin", "Records accepted as the leader.", |traffic| traffic.messages_in),
+    ("bytesin", "Bytes of record batches accepted as the leader.", |traffic| traffic.bytes_in),
     ("bytesout", "Bytes of record batches sent to consumers.", |traffic| traffic.bytes_out),
+    ("bytesrejected", "Bytes of batches that exceeded max.message.bytes.", |traffic| traffic.bytes_rejected),
     ("totalproducerequests", "Append attempts, one for each partition of a produce request.", |traffic| {
         traffic.produce_requests
     }),
-    ("failedproducerequests", "Batches that could not be appended.", |traffic| {
+    ("failedproducerequests", "Append attempts that failed unexpectedly.", |traffic| {
         traffic.failed_produce_requests
     }),
-    ("totalfetchrequests", "Reads, one for each partition of a fetch.", |traffic| traffic.fetch_requests),
-    ("failedfetchrequests", "Reads that failed.", |traffic| traffic.failed_fetch_requests),
+    ("totalfetchrequests", "Partition reads for consumers and followers.", |traffic| traffic.fetch_requests),
+    ("failedfetchrequests", "Partition reads that failed unexpectedly.", |traffic| {
+        traffic.failed_fetch_requests
+    }),
+];
+
+/// The families that Kafka does not report by topic.
+const TOTALS: [Family; 2] = [
+    ("replicationbytesin", "Bytes of record batches received from leaders.", |traffic| {
+        traffic.replication_bytes_in
+    }),
+    ("replicationbytesout", "Bytes of record batches sent to followers.", |traffic| {
+        traffic.replication_bytes_out
+    }),
 ];
 
 pub(super) fn collect(
@@ -33,6 +46,9 @@ pub(super) fn collect(
 ) -> fmt::Result {
     let traffic = node.broker.partitions.traffic();
     omitted.add("topic", traffic.topics.len().saturating_sub(limits.topics_max));
+    for (name, help, value) in TOTALS {
+        into.counter(&format!("kafka_server_brokertopicmetrics_{name}"), help, value(&traffic.total))?;
+    }
     for (name, help, value) in FAMILIES {
         into.counters(&format!("kafka_server_brokertopicmetrics_{name}"), help, |sample| {
             sample(&[], value(&traffic.total))?;

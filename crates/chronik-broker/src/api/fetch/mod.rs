@@ -146,6 +146,7 @@ impl Api for Fetch {
         let max_bytes = request.max_bytes.min(broker.cluster.config.fetch_max_bytes);
         let max_bytes = max_bytes.min(broker.quotas.amount_max(&context));
         let replica = replica_of(&request);
+        context.counters.count_fetch(replica.is_some());
         let rack = Rack::of(broker, &context.connection, &request);
         let limits = FetchLimits {
             max_wait_ms: request.max_wait_ms,

@@ -87,7 +87,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
     let mut hints = LeaderHints::default();
     for (target, outcome) in plan.targets.iter().zip(reading.outcomes) {
         if let Ok(partition) = &target.partition {
-            partition.traffic.fetched(outcome.error.is_none(), outcome.len_bytes);
+            partition.traffic.fetched(plan.limits.replica.is_some(), outcome.error, outcome.len_bytes);
             if let Some(node) = outcome.preferred_replica {
                 partition.record_redirect(context.now.monotonic, node);
             }
@@ -180,6 +180,8 @@ fn to_partition_response(index: i32, outcome: Outcome) -> FetchPartitionResponse
 
 fn send(context: RequestContext, mut response: FetchResponse<RecordData>) {
     response.throttle_time_ms = context.throttle_ms();
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    context.count_errors(partitions.map(|partition| partition.error_code).chain([response.error_code]));
     match response.into_segments(context.header.correlation_id, context.version()) {
         Ok(segments) => {
             let parts = segments

@@ -285,7 +285,7 @@ fn acquire(
             result => {
                 let fetched = result.as_ref().ok();
                 let len_bytes = fetched.iter().flat_map(|it| &it.records).map(ResponsePart::len_bytes).sum();
-                leader.partition().traffic.fetched(fetched.is_some(), len_bytes);
+                leader.partition().traffic.share_fetched(len_bytes);
                 budget.used_bytes += len_bytes;
                 budget.demand.is_first = budget.used_bytes == 0;
                 if fetched.iter().flat_map(|it| &it.acquired).any(|it| it.is_isolated(&settings.partition)) {

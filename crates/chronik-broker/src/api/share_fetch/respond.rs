@@ -26,6 +26,8 @@ pub(super) fn send(
     acknowledged: Acknowledged,
     results: Results,
 ) {
+    let errors = results.values().map(|result| result.as_ref().err().copied().unwrap_or(ErrorCode::None));
+    context.count_errors(errors.chain([ErrorCode::None]));
     match encode(broker, &context, settings, acknowledged, results) {
         Ok(response) => context.send(response),
         Err(error) => context.close(&error),
