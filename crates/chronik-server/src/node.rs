@@ -34,6 +34,7 @@ use crate::link_client::LinkConnector;
 use crate::memory::MemoryLimits;
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
+use crate::os::directories::Directories;
 use crate::os::open_files::FileShares;
 use crate::os::{allocator, idle_cores, system};
 use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerNetwork, RaftChannels, ReplicaGuard};
@@ -206,14 +207,15 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         network.serve(Arc::clone(&service));
         broker.cluster.set_controller_channel(Arc::clone(network) as Arc<dyn ControllerChannel>);
     }
-    let ready = Box::pin(become_ready(
+    let ready = become_ready(
         Arc::clone(&node),
         clock,
         network.clone(),
         config.expected_cluster_id(),
         config.missing_security_error(),
         is_secured,
-    ));
+    );
+    let ready = Box::pin(record_directories(ready, config.directories(), Arc::clone(&node)));
     let removed = Box::pin(removed(network.clone()));
     let leaving = Box::pin(leave(Arc::clone(&node), clock, network, config.controlled_shutdown_timeout_ms));
 
@@ -281,6 +283,9 @@ impl Environment {
             return Err(text.into());
         }
         check_directory(config, directory, &raft)?;
+        if let Some(cluster) = raft.cluster_id() {
+            config.directories().record(&cluster)?;
+        }
         if directory.has_log {
             remote_storage::check_directory(config, store, &raft.image())?;
         }
@@ -658,6 +663,19 @@ async fn become_ready(
             Err(if is_removed { NotReady::Removed(text) } else { NotReady::Failed(text.into()) })
         }
     }
+}
+
+/// Records the directory ids before the node serves. A new node knows its cluster only once it is `ready`.
+async fn record_directories(
+    ready: impl Future<Output = Result<(), NotReady>>,
+    directories: Directories,
+    node: Arc<Node>,
+) -> Result<(), NotReady> {
+    ready.await?;
+    if let Some(cluster) = node.image().cluster_identity() {
+        directories.record(cluster)?;
+    }
+    Ok(())
 }
 
 /// Waits until this node has been removed from its cluster, and returns the message for the operator.

@@ -152,7 +152,22 @@ pub fn run(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
     open: impl FnOnce(Context) -> Result<Node, Box<dyn Error>>,
 ) -> ExitCode {
-    let config = match config::load(arguments, environment, system::read_file) {
+    let arguments: Vec<_> = arguments.into_iter().collect();
+    let environment: Vec<_> = environment.into_iter().collect();
+    let load = || config::load(arguments.clone(), environment.clone(), system::read_file);
+    let mut command = load();
+    if let Ok(Command::Run(config)) = &command {
+        match check_directories(config) {
+            // The settings depend on files beside the metadata log, which were out of reach.
+            Ok(true) => command = load(),
+            Ok(false) => {}
+            Err(error) => {
+                print_error(error.as_ref());
+                return ExitCode::from(EXIT_FAILURE);
+            }
+        }
+    }
+    let config = match command {
         Ok(Command::Run(config)) => *config,
         Ok(Command::Print(text)) => {
             return match io::stdout().lock().write_all(text.as_bytes()) {
@@ -179,6 +194,13 @@ pub fn run(
     };
     logging::flush();
     code
+}
+
+/// Refuses directories that are not this node's, and returns whether the metadata log had to be linked again. This comes
+/// first: if Kafka runs on the directory, a port conflict would hide the real cause.
+fn check_directories(config: &Config) -> Result<bool, Box<dyn Error>> {
+    foreign_data::check(&config.data_dir)?;
+    Ok(config.directories().pair()?)
 }
 
 /// Runs `chronik-server health`, and prints the response body.
@@ -244,8 +266,6 @@ fn start_and_wait(
 ) -> Result<ExitCode, Box<dyn Error>> {
     // Dropped last, which cancels the shutdown watchdog.
     let (_running, finished) = std::sync::mpsc::channel::<()>();
-    // This check comes first: if Kafka runs on this directory, a port conflict would hide the real cause.
-    foreign_data::check(&config.data_dir)?;
     system::grow_descriptor_table();
     let memory_limits = MemoryLimits::detect();
     let memory_source = fit_to_memory(&mut config, &memory_limits);

@@ -12,12 +12,12 @@ use chronik_raft::inspect::summarize_log;
 use chronik_types::NodeId;
 
 use super::options::Config;
+use crate::os::directories::Directories;
+use crate::os::metadata_dir;
 
 /// The file that marks a directory as created by a release that follows Kafka's cluster settings. Older builds ignore
 /// it.
 const CREATED_BY: &str = "created-by";
-/// The prefix of the metadata log's files.
-const WAL_PREFIX: &str = "wal-";
 /// The files that only a node of a cluster has.
 const CLUSTER_FILES: [&str; 2] = ["disk-id", "members"];
 
@@ -37,7 +37,7 @@ impl Directory {
     pub fn inspect(data_dir: &Path) -> Self {
         let files = RealDisk.read_dir(&data_dir.join(METADATA_DIR)).unwrap_or_default();
         let has = |name: &str| files.iter().any(|file| file.name == name);
-        let has_log = files.iter().any(|file| file.name.starts_with(WAL_PREFIX));
+        let has_log = metadata_dir::has_log(&data_dir.join(METADATA_DIR));
         Self {
             has_log,
             is_single_node: has_log && !CLUSTER_FILES.into_iter().any(has),
@@ -70,6 +70,13 @@ impl Directory {
         let _lock = disk.lock(&dir.join(METADATA_LOCK)).ok()?;
         let Err(StoreError::OtherNode { found, .. }) = summarize_log(disk, &dir, node) else { return None };
         found
+    }
+}
+
+impl Config {
+    /// The data directory, and the place of the metadata log.
+    pub(crate) fn directories(&self) -> Directories {
+        Directories::new(self.node_id, &self.data_dir, self.metadata_log_dir.as_deref())
     }
 }
 

@@ -3,17 +3,34 @@
 //! The data directory's `raft` becomes a link to a directory there, so that everything else finds the log as usual.
 
 use std::error::Error;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use chronik_broker::node::METADATA_DIR;
+use chronik_disk::{Disk as _, RealDisk};
 
 use super::{foreign_data, system};
+
+/// The prefix of the metadata log's files.
+const WAL_PREFIX: &str = "wal-";
+
+/// Whether `dir` holds a metadata log.
+pub(crate) fn has_log(dir: &Path) -> bool {
+    RealDisk.read_dir(dir).is_ok_and(|files| files.iter().any(|file| file.name.starts_with(WAL_PREFIX)))
+}
+
+/// Whether `metadata_dir` is the data directory or a part of it, and so has no effect.
+pub(super) fn is_inside(metadata_dir: &Path, data_dir: &Path) -> bool {
+    resolved(metadata_dir).starts_with(resolved(data_dir))
+}
+
+fn resolved(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
 
 /// Links the metadata log of a new node to `metadata_dir`. An existing log stays where it is.
 pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn Error>> {
     let metadata_dir = std::path::absolute(metadata_dir)?;
-    let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    if resolved(&metadata_dir).starts_with(resolved(data_dir)) {
+    if is_inside(&metadata_dir, data_dir) {
         return Ok(());
     }
     let (link, target) = (data_dir.join(METADATA_DIR), metadata_dir.join(METADATA_DIR));
@@ -28,15 +45,6 @@ pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn E
             );
         }
         return Ok(());
-    }
-    // An empty log would start a new cluster, which knows none of the partitions in the data directory.
-    if let Ok(missing) = link.read_link() {
-        return Err(format!(
-            "the metadata log {} is missing; mount or restore it, or remove the link {} to start with an empty one",
-            missing.display(),
-            link.display()
-        )
-        .into());
     }
     let in_metadata_dir = |error: system::DataDirError| {
         error
@@ -83,16 +91,5 @@ mod tests {
         dir("kafka/__cluster_metadata-0");
         let error = link(&dir("other"), &dir("kafka")).unwrap_err().to_string();
         assert!(error.contains("Apache Kafka") && error.contains("metadata.log.dir"), "{error}");
-    }
-
-    #[test]
-    fn missing_metadata_log_is_not_replaced_by_an_empty_one() {
-        let root = tempfile::tempdir().unwrap();
-        let (data, unmounted) = (root.path(), tempfile::tempdir().unwrap());
-        let metadata = unmounted.path().to_owned();
-        link(data, &metadata).unwrap();
-        unmounted.close().unwrap();
-        let error = link(data, &metadata).unwrap_err().to_string();
-        assert!(error.contains("is missing") && !metadata.exists(), "{error}");
     }
 }

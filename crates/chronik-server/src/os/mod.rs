@@ -1,6 +1,7 @@
 //! The interface to the operating system: the data directory, resource limits, signals, the allocator and CPU load.
 
 pub(crate) mod allocator;
+pub(crate) mod directories;
 pub(crate) mod foreign_data;
 pub(crate) mod idle_cores;
 #[cfg(target_os = "macos")]
