@@ -169,11 +169,10 @@ pub fn run(
     }
     let config = match command {
         Ok(Command::Run(config)) => *config,
-        Ok(Command::Print(text)) => {
-            return match io::stdout().lock().write_all(text.as_bytes()) {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(_) => ExitCode::from(EXIT_FAILURE),
-            };
+        Ok(Command::Print(text)) => return print(&text),
+        Ok(Command::PrintAndWarn { text, warning }) => {
+            write_to(io::stderr(), format!("chronik-server: {warning}\n").as_bytes());
+            return print(&text);
         }
         Ok(Command::Health(url)) => return check_health(&url),
         Ok(Command::Quorum(config)) => return describe_quorum(&config),
@@ -194,6 +193,13 @@ pub fn run(
     };
     logging::flush();
     code
+}
+
+fn print(text: &str) -> ExitCode {
+    match io::stdout().lock().write_all(text.as_bytes()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) => ExitCode::from(EXIT_FAILURE),
+    }
 }
 
 /// Refuses directories that are not this node's, and returns whether the metadata log had to be linked again. This comes

@@ -22,6 +22,7 @@ mod load;
 mod memory;
 mod node_security;
 mod options;
+mod packaged;
 mod peers;
 mod properties;
 mod quorum;
@@ -88,6 +89,13 @@ pub enum Command {
     Run(Box<Config>),
     /// Print text and exit.
     Print(String),
+    /// Print text, warn about it and exit.
+    PrintAndWarn {
+        /// The text for standard output.
+        text: String,
+        /// The line for standard error.
+        warning: String,
+    },
     /// Check a node's health and exit.
     Health(Url),
     /// Show the node's metadata state and exit.
@@ -117,7 +125,9 @@ pub fn load(
             return Ok(Command::Print(format!("{}\n", path.display())));
         }
         docs::Arguments::Quorum(flags) => (flags, docs::QUORUM),
-        docs::Arguments::ClientProperties(flags) => (flags, docs::CLIENT_PROPERTIES),
+        docs::Arguments::ClientProperties(flags) => {
+            return packaged::client_properties(&flags, &environment, &mut read);
+        }
         docs::Arguments::Flags(flags) => (flags, ""),
     };
     let values = read_values(&flags, &environment, &mut read, Scope::All)?;

@@ -472,7 +472,10 @@ fn load_with_members(variables: &[(&str, &str)], members: &str) -> Result<Config
     };
     match load([OsString::from("chronik-server")], environment, read)? {
         Command::Run(config) => Ok(*config),
-        other @ (Command::Print(_) | Command::Health(_) | Command::Quorum(_)) => panic!("{other:?}"),
+        other @ (Command::Print(_)
+        | Command::PrintAndWarn { .. }
+        | Command::Health(_)
+        | Command::Quorum(_)) => panic!("{other:?}"),
     }
 }
 
@@ -948,7 +951,7 @@ fn incomplete_security_settings_are_rejected_without_showing_secrets() {
 #[test]
 fn client_properties_contain_protocol_credentials_and_truststore() {
     let print = |variables: &[(&str, &str)]| match run_with(&["client-properties"], variables, None) {
-        Ok(Command::Print(text)) => text,
+        Ok(Command::Print(text) | Command::PrintAndWarn { text, .. }) => text,
         other => panic!("{other:?}"),
     };
     assert_eq!(print(&[]), "security.protocol=PLAINTEXT\n");

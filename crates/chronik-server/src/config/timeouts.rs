@@ -109,7 +109,10 @@ mod tests {
         };
         match load(arguments.split_whitespace().map(OsString::from), [], read)? {
             Command::Run(config) => Ok(*config),
-            other @ (Command::Print(_) | Command::Health(_) | Command::Quorum(_)) => panic!("{other:?}"),
+            other @ (Command::Print(_)
+            | Command::PrintAndWarn { .. }
+            | Command::Health(_)
+            | Command::Quorum(_)) => panic!("{other:?}"),
         }
     }
 

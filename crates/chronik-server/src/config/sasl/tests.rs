@@ -26,7 +26,10 @@ fn read(properties: &str, jaas: impl AsRef<[u8]>) -> Result<Config, String> {
     });
     match loaded.map_err(|error| error.to_string())? {
         Command::Run(config) => Ok(*config),
-        other @ (Command::Print(_) | Command::Health(_) | Command::Quorum(_)) => panic!("{other:?}"),
+        other @ (Command::Print(_)
+        | Command::PrintAndWarn { .. }
+        | Command::Health(_)
+        | Command::Quorum(_)) => panic!("{other:?}"),
     }
 }
 

@@ -55,12 +55,12 @@ impl Environment {
     }
 
     /// The trimmed value of a variable, unless it is empty.
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    pub(in crate::config) fn get(&self, name: &str) -> Option<&str> {
         self.raw(name).map(str::trim).filter(|value| !value.is_empty())
     }
 
     /// Whether the process runs in Chronik's container image.
-    pub(super) fn is_in_image(&self) -> bool {
+    pub(in crate::config) fn is_in_image(&self) -> bool {
         self.get(IMAGE_VARIABLE) == Some("1")
     }
 
