@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use chronik_disk::DiskState;
 use chronik_metadata::MetadataLog as _;
 use chronik_types::MonotonicMs;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::node_sources::NodeSources;
@@ -49,6 +50,8 @@ pub struct Health {
     wake_metadata: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// Instructions for the operator, if the node was removed from its cluster.
     removal: OnceLock<String>,
+    /// What the start is waiting for.
+    wait_reason: Mutex<Option<String>>,
     replica_counts: ReplicaCountsCache,
 }
 
@@ -73,6 +76,11 @@ impl Health {
             3 => Phase::Serving,
             _ => Phase::Stopping,
         }
+    }
+
+    /// Sets what the start is waiting for, which readiness reports until the node serves.
+    pub fn set_wait_reason(&self, reason: Option<String>) {
+        *self.wait_reason.lock() = reason;
     }
 
     /// Sets the number of partitions to recover.
@@ -129,8 +137,11 @@ impl Health {
     pub fn readiness(&self, node: Option<&NodeSources>) -> Readiness {
         let (recovered, to_recover) = self.recovery();
         let recovery = json!({ "partitions_recovered": recovered, "partitions": to_recover });
+        let wait_reason = self.wait_reason.lock().clone();
         let rejection = match (self.phase(), node) {
-            (Phase::OpeningMetadata, _) => Some(("starting", "the metadata log is being read".to_owned())),
+            (Phase::OpeningMetadata, _) => {
+                Some(("starting", wait_reason.unwrap_or_else(|| "the metadata log is being read".to_owned())))
+            }
             (Phase::RecoveringLogs, _) => {
                 Some(("recovering", format!("{recovered} of {to_recover} partitions have been recovered")))
             }
@@ -141,10 +152,14 @@ impl Health {
             (Phase::Registering | Phase::Serving, None) => {
                 Some(("starting", "the broker is starting".to_owned()))
             }
-            (Phase::Registering, Some(node)) => Some(unready_reason(node).unwrap_or((
-                "registering",
-                "the broker is registered and is waiting for the cluster to be initialized".to_owned(),
-            ))),
+            (Phase::Registering, Some(node)) => {
+                let (reason, mut message) = unready_reason(node).unwrap_or((
+                    "registering",
+                    "the broker is registered and is waiting for the cluster to be initialized".to_owned(),
+                ));
+                message.extend(wait_reason.map(|text| format!(". {text}")));
+                Some((reason, message))
+            }
             (Phase::Serving, Some(node)) => unready_reason(node),
         };
         let mut body = json!({ "recovery": recovery });

@@ -58,6 +58,10 @@ const BOOTSTRAP_MS_MAX: u64 = 1_000;
 /// regardless of the fetch size.
 const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
 
+/// Why a node that starts on a full disk waits.
+const NEEDS_DISK_SPACE: &str =
+    "This node cannot join its cluster until it has disk space to recover its logs: free or add disk space";
+
 /// A proposal waits for at least this many election timeouts, so that it outlasts a change of the controller.
 const ELECTIONS_PER_PROPOSAL: u64 = 4;
 
@@ -214,6 +218,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         config.expected_cluster_id(),
         config.missing_security_error(),
         is_secured,
+        Arc::clone(&env.telemetry.health),
     );
     let ready = Box::pin(record_directories(ready, config.directories(), Arc::clone(&node)));
     let removed = Box::pin(removed(network.clone()));
@@ -642,8 +647,9 @@ async fn become_ready(
     cluster_id: ExpectedClusterId,
     missing_security_error: Option<String>,
     is_secured: impl Fn() -> bool,
+    health: Arc<Health>,
 ) -> Result<(), NotReady> {
-    let entering = enter_service(&node, clock, network.as_deref(), &cluster_id);
+    let entering = enter_service(&node, clock, network.as_deref(), &cluster_id, &health);
     let disagreement = async {
         match &network {
             Some(network) => network.disagreement().await,
@@ -691,6 +697,7 @@ async fn enter_service(
     clock: Clock,
     network: Option<&PeerNetwork>,
     cluster_id: &ExpectedClusterId,
+    health: &Health,
 ) -> Result<(), Box<dyn Error>> {
     let started = clock.monotonic();
     let is_new = node.broker.cluster.is_in_cluster() && node.image().cluster_id().is_none();
@@ -715,12 +722,10 @@ async fn enter_service(
             )
             .into());
         }
+        health.set_wait_reason(wait_reason(node, network));
         if !has_logged_full && node.broker.controller.waits_for_disk_space() {
             has_logged_full = true;
-            tracing::warn!(
-                "This node cannot join its cluster until it has disk space to recover its logs: free or add \
-                 disk space"
-            );
+            tracing::warn!("{NEEDS_DISK_SPACE}");
         }
         if !has_logged && !node.is_restoring() && WAITING_LOGGED_MS <= clock.monotonic().since_ms(started) {
             has_logged = true;
@@ -741,6 +746,15 @@ async fn enter_service(
         hide_former_addresses(node, network).await;
     }
     Ok(())
+}
+
+/// What a starting node is waiting for, if that is known.
+fn wait_reason(node: &Node, network: Option<&PeerNetwork>) -> Option<String> {
+    if node.broker.controller.waits_for_disk_space() {
+        return Some(NEEDS_DISK_SPACE.to_owned());
+    }
+    let restoring = || "The cluster is being restored from remote storage".to_owned();
+    network.and_then(PeerNetwork::wait_reason).or_else(|| node.is_restoring().then(restoring))
 }
 
 /// Waits until no client would be sent to an address from before the whole cluster moved. The cluster that this one was

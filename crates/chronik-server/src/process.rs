@@ -321,7 +321,7 @@ fn start_and_wait(
         http.map(|http| serve_http(http, &config, &sockets, &telemetry, &on_panic)).transpose()?.unzip();
 
     if let Some(cluster) = &mut cluster {
-        let finding = peers::find_cluster(&mut config, &cluster.sockets, &security.raft);
+        let finding = peers::find_cluster(&mut config, &cluster.sockets, &security.raft, &telemetry.health);
         match runtime.block_on(unless_stopped(finding, &mut stops)) {
             Ok(found) => cluster.found_cluster_id = found?,
             Err(Stop::Signal(_)) => return Ok(ExitCode::SUCCESS),

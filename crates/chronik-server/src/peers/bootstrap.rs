@@ -24,6 +24,7 @@ use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, read_hello};
 use super::outgoing::NotConnected;
 use super::probe::{PROBE_MS_MAX, classify, request};
 use crate::config::{Config, Directory, Peer};
+use crate::health::Health;
 use crate::os::open_files::HANDSHAKES_MAX;
 use crate::os::system;
 
@@ -43,6 +44,7 @@ pub(crate) async fn find_cluster(
     config: &mut Config,
     sockets: &[TcpListener],
     proof: &NodeAuthentication,
+    health: &Health,
 ) -> Result<Option<String>, Box<dyn Error>> {
     let Some(own) = config.own_address.clone() else { return Ok(None) };
     let servers = config.kraft.as_ref().map(|kraft| kraft.servers.clone()).unwrap_or_default();
@@ -50,9 +52,10 @@ pub(crate) async fn find_cluster(
     let introduction = discovery::introduction(config, token);
     let has_found_cluster = Addresses::has_found_cluster(&config.data_dir);
     let mut found = None;
+    health.set_wait_reason(Some("the node is looking for an existing cluster".to_owned()));
     if !servers.is_empty() {
         if !has_found_cluster {
-            match discovery::discover(&servers, (&own, &introduction), sockets, proof).await {
+            match discovery::discover(&servers, (&own, &introduction), sockets, proof, health).await {
                 Discovered::Cluster(cluster_id) => found = Some(cluster_id),
                 Discovered::Voters(voters) => config.set_first_voters(voters),
                 Discovered::Nothing | Discovered::Wait(_) => {}
@@ -66,8 +69,9 @@ pub(crate) async fn find_cluster(
         config.contacts().is_empty() && !has_found_cluster && !Directory::inspect(&config.data_dir).has_log;
     // A node that starts alone does not wait for members to dial it. If one does later, the conflict stops it.
     if may_bootstrap && !config.starts_alone() {
-        found = survey(config, &introduction, sockets, proof).await;
+        found = survey(config, &introduction, sockets, proof, health).await;
     }
+    health.set_wait_reason(None);
     if let Some(cluster_id) = &found {
         config.expected_cluster_id().check(cluster_id)?;
         let cluster_id = abbreviated_identity(cluster_id);
@@ -82,6 +86,7 @@ async fn survey(
     introduction: &Introduction,
     sockets: &[TcpListener],
     proof: &NodeAuthentication,
+    health: &Health,
 ) -> Option<String> {
     let (own, list) = config.own_address.as_ref().zip(config.cluster_peers.as_ref())?;
     let survey = Arc::new(Mutex::new(Survey::new(own.id, list.as_slice())));
@@ -100,12 +105,12 @@ async fn survey(
     }
     tokio::select! {
         biased;
-        found = decide(&survey) => found,
+        found = decide(&survey, health) => found,
         never = listen(sockets, Some(&survey), proof, introduction) => match never {},
     }
 }
 
-async fn decide(survey: &Mutex<Survey>) -> Option<String> {
+async fn decide(survey: &Mutex<Survey>, health: &Health) -> Option<String> {
     let started = Instant::now();
     let mut has_logged = false;
     loop {
@@ -115,11 +120,13 @@ async fn decide(survey: &Mutex<Survey>) -> Option<String> {
             Bootstrap::Join(cluster_id) => return Some(cluster_id),
             Bootstrap::WaitForStandalone(Peer { id, host, kafka_port, .. }) if !has_logged => {
                 has_logged = true;
-                tracing::warn!(
+                let text = format!(
                     "Not bootstrapping a cluster: node {id} runs as a single node at {host}:{kafka_port}. Restart it with \
                      CHRONIK_CLUSTER_ENABLED, this peer list and its CHRONIK_DATA_DIR, and this node joins it. To start without \
                      it, stop it and restart this node"
                 );
+                tracing::warn!("{text}");
+                health.set_wait_reason(Some(text));
             }
             Bootstrap::Wait | Bootstrap::WaitForStandalone(_) => {}
         }

@@ -71,6 +71,7 @@ async fn await_metadata(shared: &Shared) {
         );
         if shared.is_new(shared.own_id, &text) {
             tracing::warn!("{text}");
+            shared.obstacles.lock().insert(shared.own_id, text);
         }
     }
 }

@@ -16,6 +16,7 @@ use super::handshake::{CallerInfo, HandshakeError, Hello, Stream};
 use super::outgoing::NotConnected;
 use super::probe::exchange;
 use crate::config::{Config, Contact, Peer};
+use crate::health::Health;
 
 /// How long a node waits before it logs why, in milliseconds. Nodes that start together are done sooner.
 const WAITING_LOGGED_MS: u64 = 3_000;
@@ -34,6 +35,7 @@ pub(super) async fn discover(
     (own, introduction): (&Peer, &Introduction),
     sockets: &[TcpListener],
     proof: &NodeAuthentication,
+    health: &Health,
 ) -> Discovered {
     let addresses = servers.iter().map(|server| (server.host.clone(), server.raft_port));
     let discovery = Arc::new(Mutex::new(Discovery::new(introduction.clone(), addresses)));
@@ -59,7 +61,7 @@ pub(super) async fn discover(
     }
     tokio::select! {
         biased;
-        decision = decide(&discovery) => decision,
+        decision = decide(&discovery, health) => decision,
         never = listen(sockets, None, proof, introduction) => match never {},
     }
 }
@@ -78,7 +80,7 @@ async fn ask(proof: &NodeAuthentication, hello: &Hello, server: &Contact) -> Ser
     }
 }
 
-async fn decide(discovery: &Mutex<Discovery>) -> Discovered {
+async fn decide(discovery: &Mutex<Discovery>, health: &Health) -> Discovered {
     let started = Instant::now();
     let mut logged = None;
     loop {
@@ -86,10 +88,12 @@ async fn decide(discovery: &Mutex<Discovery>) -> Discovered {
         let decision = discovery.lock().decide(elapsed_ms);
         let Discovered::Wait(reason) = decision else { return decision };
         if WAITING_LOGGED_MS <= elapsed_ms && logged.as_ref() != Some(&reason) {
-            tracing::warn!(
+            let text = format!(
                 "No cluster runs at controller.quorum.bootstrap.servers, and this node cannot bootstrap one yet: {reason}. \
                  Start all of the servers, or name the first voters in initial.controllers"
             );
+            tracing::warn!("{text}");
+            health.set_wait_reason(Some(text));
             logged = Some(reason);
         }
         sleep(Duration::from_millis(DECIDE_MS)).await;

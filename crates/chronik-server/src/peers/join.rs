@@ -70,6 +70,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 Ok(response) => {
                     let cluster_id = abbreviated_identity(&response.cluster_id);
                     tracing::info!("This node was admitted to cluster {cluster_id}");
+                    shared.obstacles.lock().remove(&shared.own_id);
                     shared.on_admitted(response);
                     break;
                 }
@@ -80,7 +81,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 Err(reason) => {
                     let text = reason.rejection.text;
                     if logged.as_ref() != Some(&text) {
-                        tracing::info!("This node is waiting to be admitted to a cluster: {text}");
+                        let line = format!("This node is waiting to be admitted to a cluster: {text}");
+                        tracing::info!("{line}");
+                        shared.obstacles.lock().insert(shared.own_id, line);
                         logged = Some(text);
                     }
                 }

@@ -202,6 +202,8 @@ struct Shared {
     /// The rejections logged so far, so that each is logged once.
     rejections: Mutex<BTreeSet<(NodeId, String)>>,
     disagreement: watch::Sender<Option<Disagreement>>,
+    /// The last logged reason why each peer refuses this node, and under its own id why it cannot join or vote.
+    obstacles: Mutex<BTreeMap<NodeId, String>>,
     /// The local addresses of outgoing connections that are in the handshake. An incoming connection from one of them
     /// is from this node itself.
     handshaking: Mutex<BTreeSet<SocketAddr>>,
@@ -258,6 +260,7 @@ impl PeerNetwork {
             agreed: Mutex::default(),
             rejections: Mutex::default(),
             disagreement,
+            obstacles: Mutex::default(),
             handshaking: Mutex::default(),
             service: OnceLock::new(),
             clock,
@@ -340,6 +343,16 @@ impl PeerNetwork {
             .map(|channel| channel.peer().to_string())
             .collect()
     }
+
+    /// What keeps this node out of its cluster, as far as its connections show.
+    pub fn wait_reason(&self) -> Option<String> {
+        let mut reasons: Vec<String> = self.shared.obstacles.lock().values().cloned().collect();
+        let missing = self.missing();
+        if !missing.is_empty() {
+            reasons.push(format!("Not connected yet: {}", missing.join(", ")));
+        }
+        (!reasons.is_empty()).then(|| reasons.join(". "))
+    }
 }
 
 /// The maximum number of tracked outgoing handshakes. One per peer and purpose is usual.
@@ -374,6 +387,7 @@ impl Shared {
     /// Records that a peer has accepted this node.
     fn agreed(&self, peer: NodeId) {
         self.agreed.lock().insert(peer);
+        self.obstacles.lock().remove(&peer);
     }
 
     /// Handles a peer's rejection of this node.
@@ -429,11 +443,14 @@ impl Shared {
     /// Logs a rejection, given or received, the first time.
     fn log_rejection_once(&self, peer: NodeId, rejection: &Rejection) {
         if self.is_new(peer, &rejection.text) {
-            tracing::warn!(
+            let text = format!(
                 "The handshake between nodes {} and {peer} was refused: {}",
-                self.own_id,
-                rejection.text
+                self.own_id, rejection.text
             );
+            tracing::warn!("{text}");
+            if self.channels.get(peer).is_some_and(|channel| !channel.is_connected()) {
+                self.obstacles.lock().insert(peer, text);
+            }
         }
     }
 
