@@ -15,6 +15,15 @@ mod timeouts;
 mod transport;
 mod wire;
 
+/// The metadata state machine: the image, and the commands that change it.
+pub mod metadata {
+    pub use chronik_metadata::*;
+}
+
+pub use chronik_metadata::{
+    Applied, BarrierDone, InMemoryMetadata, LivenessChange, LivenessListener, MetadataListener, MetadataLog,
+    ProposalDone, ProposeError, QuorumState, ReplicaState,
+};
 pub use driver::{RaftDriver, RaftHandle, TICK_MS};
 pub use membership::MembershipError;
 pub use metrics::{LATENCY_BUCKETS_MS, LatencyHistogram, RaftMetrics};
