@@ -31,7 +31,7 @@ use std::process::ExitCode;
 use chronik_client::Bootstrap;
 
 pub use invocation::Invocation;
-pub use version::{set_commit, version};
+pub use version::{commit, set_commit, version};
 
 use arguments::{Arguments, Color, Command};
 use error::{CliError, Exit};

@@ -58,7 +58,9 @@ pub fn removal_blockers(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Ve
             return vec!["this is a single node, not a cluster".to_owned()];
         }
         return vec![
-            "this cluster's version does not support node removal: upgrade all nodes first".to_owned(),
+            "this cluster's data format does not support node removal: upgrade all nodes and run \
+             'chronik upgrade finalize'"
+                .to_owned(),
         ];
     }
     let mut reasons = Vec::new();

@@ -42,7 +42,7 @@ pub fn plan_join<'a>(
     }
     if image.members().len() == 0 {
         return retry_later(
-            "some nodes of its cluster run a version that cannot admit nodes: upgrade them first",
+            "its cluster's data format cannot admit nodes: upgrade all nodes and run 'chronik upgrade finalize'",
         );
     }
     if image.is_removed(node.disk_id) {

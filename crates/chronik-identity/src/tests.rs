@@ -368,7 +368,7 @@ fn join_waits_for_a_cluster_id_and_for_member_records() {
     let node = TestNode { quorum: controller().quorum, ..TestNode::new(1, "c", &[], &[]) };
     assert!(plan(&node, 4, None).unwrap_err().text.contains("not bootstrapped"));
     node.apply(SetClusterId::new("c".to_owned()));
-    assert!(plan(&node, 4, None).unwrap_err().text.contains("upgrade them first"));
+    assert!(plan(&node, 4, None).unwrap_err().text.contains("chronik upgrade finalize"));
 }
 
 #[test]

@@ -204,7 +204,7 @@ fn validate_list(local: &LocalNode<'_>, caller: &Caller<'_>) -> Result<(), Rejec
             );
         }
         let text = format!(
-            "node {} cannot join yet: the cluster of node {own_id} is not bootstrapped, or has nodes of an older version",
+            "node {} cannot join yet: the cluster of node {own_id} is not bootstrapped, or needs 'chronik upgrade finalize'",
             caller.id
         );
         return reject(RejectionKind::NotYet, text);

@@ -79,7 +79,7 @@ pub enum LinkError {
     Starting,
     #[error("the broker is stopping")]
     Stopping,
-    #[error("not all nodes support links yet; finish the upgrade")]
+    #[error("links require data format 8; upgrade all nodes and run 'chronik upgrade finalize'")]
     Upgrading,
     #[error("the client has disconnected")]
     Abandoned,

@@ -166,10 +166,10 @@ pub enum ProposeError {
         /// The zero-based position of the unknown command.
         unknown_command: Option<usize>,
     },
-    /// A command needs a format that not all registered nodes support yet. Nothing was written.
+    /// A command needs a format that the cluster does not use yet. Nothing was written.
     #[error(
         "{command} requires metadata format {needed}, but the cluster uses {in_force}: upgrade all \
-         registered nodes first"
+         nodes and run 'chronik upgrade finalize'"
     )]
     FormatNotInForce {
         /// The command's name.

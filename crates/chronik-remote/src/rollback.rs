@@ -104,7 +104,7 @@ pub async fn is_from_copy(
             .image
             .registration(node)
             .zip(later.registration(node))
-            .is_some_and(|(old, new)| old.endpoints == new.endpoints)
+            .is_some_and(|(old, new)| old.addresses().eq(new.addresses()))
     };
     Ok(has_stayed(image, own) && latest.registrations().all(|node| !has_stayed(latest, node.id)))
 }

@@ -20,7 +20,7 @@ use chronik_broker::{
 use chronik_disk::Disk;
 use chronik_identity::Process;
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
-use chronik_metadata::{FORMAT_VERSION_MAX, MetadataImage, MetadataLog as _, Roles, reported_cluster_id};
+use chronik_metadata::{MetadataImage, MetadataLog as _, Roles, reported_cluster_id};
 use chronik_net::{Clock, LiveLimits, Service};
 use chronik_raft::{NoPeers, RaftConfig, RaftHandle, RaftTimeouts, Transport};
 use chronik_remote::Store;
@@ -773,10 +773,10 @@ async fn hide_former_addresses(node: &Node, network: &PeerNetwork) {
     }
 }
 
-/// Whether a new cluster accepts users, ACLs, membership changes and consumer groups. Its first topic appears a few log
-/// entries earlier. This stays false during a rolling upgrade, so the wait for it needs a deadline.
+/// Whether a new cluster accepts membership changes. Its first topic appears a few log entries earlier. This stays
+/// false before format 3, so the wait for it needs a deadline.
 fn is_bootstrapped(image: &MetadataImage) -> bool {
-    image.format_version() == FORMAT_VERSION_MAX && image.members().len() != 0
+    image.members().len() != 0
 }
 
 /// Hands over this node's leaderships. Does nothing on a single node.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use chronik_controller::ApiError;
-use chronik_metadata::MetadataImage;
+use chronik_metadata::{FINALIZE_ADVICE, MetadataImage};
 use chronik_security::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
 use chronik_types::ErrorCode;
 
@@ -64,7 +64,7 @@ pub(super) fn check_format(image: &MetadataImage) -> Result<(), ApiError> {
     if SECURITY_FORMAT <= image.format_version() {
         return Ok(());
     }
-    let message = "The cluster's metadata format does not support this yet. Upgrade all nodes and try again.";
+    let message = format!("The cluster's metadata format does not support this yet. {FINALIZE_ADVICE}.");
     Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_controller::ApiError;
-use chronik_metadata::{Command, MetadataImage, RemoveScramCredential, SetScramCredential};
+use chronik_metadata::{Command, FINALIZE_ADVICE, MetadataImage, RemoveScramCredential, SetScramCredential};
 use chronik_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -123,7 +123,7 @@ fn command(
     if image.format_version() < USERS_FORMAT {
         return Err(ApiError::new(
             ErrorCode::UnsupportedVersion,
-            "SCRAM credentials require metadata format 4. Upgrade all nodes and try again.",
+            format!("SCRAM credentials require metadata format 4. {FINALIZE_ADVICE}."),
         ));
     }
     if user.is_empty() {

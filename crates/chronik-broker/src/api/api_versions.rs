@@ -20,6 +20,7 @@ use crate::context::RequestContext;
 use crate::reply::{Reply, Responder, Response};
 
 use super::fixed_features::FIXED_FEATURES;
+use super::upgrade::format_feature;
 use super::{API_SPECS, ApiSpec};
 
 /// The first version whose clients can parse a supported range that starts at 0 (KAFKA-17492).
@@ -89,7 +90,9 @@ fn add_features(image: &MetadataImage, version: i16, response: &mut ApiVersionsR
         FIXED_FEATURES.iter().map(|feature| (feature.name, feature.level, feature.level, feature.level));
     let link_level = 1 + i16::from(LINK_OPTIONS_FORMAT <= image.format_version());
     let links = (LINK_FORMAT <= image.format_version()).then_some(("chronik.link.version", 1, 2, link_level));
-    for (name, min_version, max_version, level) in adjustable.chain(fixed).chain(links) {
+    for (name, min_version, max_version, level) in
+        adjustable.chain(fixed).chain(links).chain([format_feature(image)])
+    {
         if 0 < min_version || LEVEL_ZERO_FROM <= version {
             let name = name.to_owned();
             response.supported_features.push(SupportedFeatureKey { name, min_version, max_version });

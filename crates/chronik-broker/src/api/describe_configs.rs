@@ -64,6 +64,11 @@ impl Api for DescribeConfigs {
         {
             return super::undelete::list(broker, context, resource.resource_name.clone());
         }
+        if let [resource] = &request.resources[..]
+            && resource.resource_type == super::upgrade::BUILDS_RESOURCE_TYPE
+        {
+            return super::upgrade::describe_builds(broker, context);
+        }
         let detail =
             Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
         let config_cost = 1 + usize::from(detail.synonyms) + usize::from(detail.documentation);

@@ -23,6 +23,6 @@ pub(super) const FIXED_FEATURES: [FixedFeature; 2] = [
     FixedFeature {
         name: "metadata.version",
         level: 30,
-        reason: "Chronik upgrades its metadata format by itself after all nodes have been upgraded.",
+        reason: "To raise Chronik's data format, run 'chronik upgrade finalize'.",
     },
 ];

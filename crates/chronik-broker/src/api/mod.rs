@@ -86,6 +86,7 @@ mod txn_offset_commit;
 mod undelete;
 mod unregister_broker;
 mod update_features;
+mod upgrade;
 mod write_txn_markers;
 
 use std::sync::Arc;

@@ -5,7 +5,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use chronik_controller::{ApiError, NewTopic, Placer, PlannedTopic, is_internal_topic};
-use chronik_metadata::{ConfigResource, DELETION_FORMAT, DeletedTopic, MetadataImage, UndeleteTopic};
+use chronik_metadata::{
+    ConfigResource, DELETION_FORMAT, DeletedTopic, FINALIZE_ADVICE, MetadataImage, UndeleteTopic,
+};
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
@@ -30,9 +32,7 @@ fn check_support(image: &MetadataImage) -> Result<(), ApiError> {
         "The cluster has no remote storage, so deletions are final. Set remote.storage.url on all nodes"
             .to_owned()
     } else if image.format_version() < DELETION_FORMAT {
-        format!(
-            "Deletions are final until the cluster uses data format {DELETION_FORMAT}. Finish the upgrade"
-        )
+        format!("Deletions are final until the cluster uses data format {DELETION_FORMAT}. {FINALIZE_ADVICE}")
     } else {
         return Ok(());
     };

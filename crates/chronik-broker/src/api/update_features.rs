@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use chronik_controller::ApiError;
-use chronik_metadata::{Command, MetadataImage, ProposeError, SUPPORTED_FEATURES, SetFeatureLevel};
+use chronik_metadata::{
+    Command, FINALIZE_ADVICE, MetadataImage, ProposeError, SUPPORTED_FEATURES, SetFeatureLevel,
+};
 use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
 use chronik_protocol::messages::update_features_response::UpdatableFeatureResult;
 use chronik_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -16,6 +18,7 @@ use crate::context::RequestContext;
 
 use super::fixed_features::FIXED_FEATURES;
 use super::outcomes::Outcomes;
+use super::upgrade;
 
 /// The upgrade type that can only raise a level. The other types can also lower it.
 const UPGRADE: i8 = 1;
@@ -70,13 +73,14 @@ impl Api for UpdateFeatures {
         };
         let outcomes = Outcomes::new(broker, context, 1, Box::new(respond));
         let pending = outcomes.clone();
-        let cluster = Arc::clone(&broker.cluster);
+        let (cluster, planner) = (Arc::clone(&broker.cluster), Arc::clone(broker));
         broker.cluster.with_fresh_image(move |image| match image {
             Ok(image) => {
-                let plan = move |image: &MetadataImage, _is_last| match plan(image, version, &request) {
-                    Ok(commands) => Planned { commands, outcome: Ok(()) },
-                    Err(rejection) => Planned { commands: Vec::new(), outcome: Err(rejection) },
-                };
+                let plan =
+                    move |image: &MetadataImage, _is_last| match plan(&planner, image, version, &request) {
+                        Ok(commands) => Planned { commands, outcome: Ok(()) },
+                        Err(rejection) => Planned { commands: Vec::new(), outcome: Err(rejection) },
+                    };
                 let done = move |outcome: Result<Result<(), ApiError>, ProposeError>| {
                     pending.set(0, outcome.unwrap_or_else(|error| Err(ApiError::from(&error))));
                 };
@@ -89,29 +93,31 @@ impl Api for UpdateFeatures {
 }
 
 fn plan(
+    broker: &Broker,
     image: &MetadataImage,
     version: i16,
     request: &UpdateFeaturesRequest,
 ) -> Result<Vec<Command>, ApiError> {
     let mut commands = Vec::new();
     for update in &request.feature_updates {
-        let command = plan_one(image, version, update).map_err(|reason| {
+        let command = plan_one(broker, image, version, update).map_err(|reason| {
             let message = format!(
                 "The update failed for all features since the following feature had an error: {reason}"
             );
             ApiError::new(ErrorCode::InvalidUpdateVersion, message)
         })?;
-        commands.extend(command.map(Command::from));
+        commands.extend(command);
     }
     Ok(if request.validate_only { Vec::new() } else { commands })
 }
 
 /// Returns the command for one update, or `None` if the update changes nothing that is stored.
 fn plan_one(
+    broker: &Broker,
     image: &MetadataImage,
     version: i16,
     update: &FeatureUpdateKey,
-) -> Result<Option<SetFeatureLevel>, String> {
+) -> Result<Option<Command>, String> {
     let (name, level) = (&update.feature, update.max_version_level);
     let invalid = |reason: &str| format!("Invalid update version {level} for feature {name}. {reason}");
     let may_lower = if version == 0 { update.allow_downgrade } else { update.upgrade_type != UPGRADE };
@@ -120,6 +126,9 @@ fn plan_one(
     }
     if level < 0 {
         return Err(invalid("A feature version cannot be less than 0."));
+    }
+    if name == upgrade::FORMAT_FEATURE {
+        return upgrade::plan(broker, image, level.unsigned_abs().into()).map_err(|cause| invalid(&cause));
     }
     let feature = SUPPORTED_FEATURES.iter().find(|feature| feature.name == *name);
     let Some(feature) = feature else {
@@ -133,7 +142,7 @@ fn plan_one(
         };
     };
     if image.format_version() < feature.format_version {
-        return Err(invalid("Not all brokers of the cluster support this feature yet."));
+        return Err(invalid(&format!("The cluster's data format lacks this feature. {FINALIZE_ADVICE}.")));
     }
     if !(feature.min_level..=feature.max_level).contains(&level) {
         let range = format!("Brokers support versions {} to {}.", feature.min_level, feature.max_level);
@@ -144,5 +153,5 @@ fn plan_one(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
         ));
     }
-    Ok(Some(SetFeatureLevel::new(name.clone(), level)))
+    Ok(Some(SetFeatureLevel::new(name.clone(), level).into()))
 }

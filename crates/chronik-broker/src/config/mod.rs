@@ -20,7 +20,7 @@ pub use security::{Authorization, ListenerAuthentication, SecurityConfig};
 pub use shares::{Overridable, ShareConfig};
 
 use chronik_log::ScrubberOptions;
-use chronik_metadata::Roles;
+use chronik_metadata::{Build, FORMAT_VERSION_MAX, Roles};
 use chronik_types::{DiskId, NodeId};
 
 /// This broker's advertised address for one listener.
@@ -91,6 +91,10 @@ pub struct BrokerConfig {
     pub external_endpoints: Vec<ExternalEndpoint>,
     /// This node's rack.
     pub rack: Option<String>,
+    /// This node's build.
+    pub build: Build,
+    /// The metadata format of a cluster that this node bootstraps.
+    pub initial_format: u32,
     /// The default partition count of new topics.
     pub num_partitions: i32,
     /// The default replication factor of new topics.
@@ -186,6 +190,8 @@ impl Default for BrokerConfig {
             replication_address: None,
             external_endpoints: Vec::new(),
             rack: None,
+            build: Build::default(),
+            initial_format: FORMAT_VERSION_MAX,
             num_partitions: 3,
             default_replication_factor: 3,
             auto_create_topics_enable: true,

@@ -81,6 +81,7 @@ impl Controller {
         let balanced = self.balance(now);
         let members = self.maintain_membership(now);
         let quorum = self.maintain_quorum(now);
+        let finalized = self.finalize_automatically(now);
         [
             security,
             registration,
@@ -92,6 +93,7 @@ impl Controller {
             balanced,
             members,
             quorum,
+            finalized,
         ]
         .into_iter()
         .flatten()

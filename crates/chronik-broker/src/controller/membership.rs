@@ -10,14 +10,13 @@
 use std::sync::Arc;
 
 use chronik_controller::next_removal;
-use chronik_metadata::{AdmitNode, Command, CommandBatch, Delta, MemberImage, MetadataImage, ProposeError};
+use chronik_metadata::{
+    AdmitNode, Command, CommandBatch, Delta, MEMBERS_FORMAT, MemberImage, MetadataImage, ProposeError,
+};
 use chronik_types::{DiskId, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
 use super::Controller;
-
-/// The first metadata format that stores members.
-const MEMBERS_FORMAT: u32 = 3;
 
 /// The retry interval for proposals, in milliseconds.
 const RETRY_MS: u64 = 1_000;

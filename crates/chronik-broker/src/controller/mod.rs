@@ -11,6 +11,7 @@ mod controlled_shutdown;
 mod coordinator_return;
 mod disk_failover;
 mod fencing;
+mod finalization;
 mod initialization;
 mod leader_election;
 mod log_lines;

@@ -104,6 +104,7 @@ impl Controller {
         if let Some(own) = config.cluster_nodes.iter().find(|node| node.id == config.node_id) {
             config.roles().mark(&mut endpoints, &own.host, own.raft_port);
         }
+        config.build.mark(&mut endpoints);
         let mut registration =
             RegisterBroker::new(self.cluster.node_id(), self.cluster.incarnation, endpoints);
         registration.rack.clone_from(&self.cluster.config.rack);
@@ -120,10 +121,12 @@ impl Controller {
                 && self.partitions.logs.failed().is_empty();
         }
         let mut commands = Vec::new();
-        if self.cluster.metadata.image().cluster_id().is_none() {
+        let is_new_cluster = self.cluster.metadata.image().cluster_id().is_none();
+        if is_new_cluster {
             commands.push(SetClusterId::new(self.new_cluster_identity()).into());
             commands.extend(self.initial_user_commands());
         }
+        commands.extend(self.format_at_registration(is_new_cluster));
         commands.push(registration.into());
         let restore = config.remote.restore_request().filter(|it| it.is_open(&self.cluster.metadata.image()));
         commands.extend(restore.map(|it| it.publish(config.node_id, self.cluster.incarnation)));

@@ -18,19 +18,20 @@ impl Groups {
                  group.protocol=classic."
             }
             GroupType::Consumer if lacks(&GROUP_VERSION) => {
-                "The consumer group protocol needs the feature group.version 1. Upgrade all nodes and the feature, or \
-                 use group.protocol=classic."
+                "The consumer group protocol needs the feature group.version 1. Run 'chronik upgrade finalize', \
+                 raise the feature if it was lowered, or use group.protocol=classic."
             }
             GroupType::Share if lacks(&SHARE_VERSION) => {
-                "Share groups need the feature share.version 1 or higher. Upgrade all nodes and the feature."
+                "Share groups need the feature share.version 1 or higher. Run 'chronik upgrade finalize', or raise \
+                 the feature if it was lowered."
             }
             GroupType::Streams if !cluster.config.streams_protocol_enabled => {
                 "The streams group protocol is disabled. Add it to group.coordinator.rebalance.protocols, or use \
                  group.protocol=classic."
             }
             GroupType::Streams if lacks(&STREAMS_VERSION) => {
-                "The streams group protocol needs the feature streams.version 1. Upgrade all nodes and the feature, or \
-                 use group.protocol=classic."
+                "The streams group protocol needs the feature streams.version 1. Run 'chronik upgrade finalize', \
+                 raise the feature if it was lowered, or use group.protocol=classic."
             }
             GroupType::Consumer | GroupType::Share | GroupType::Streams => return Ok(()),
         };

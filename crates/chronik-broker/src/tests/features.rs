@@ -150,7 +150,7 @@ fn fixed_features_are_finalized_and_cannot_be_changed() {
     let fixed = [("eligible.leader.replicas.version", 1), ("metadata.version", 30)];
     let response = features(&fixture, 4);
     let levels = response.finalized_features.iter().map(|found| (&*found.name, found.max_version_level));
-    assert_eq!(levels.collect::<Vec<_>>(), fixed);
+    assert_eq!(levels.collect::<Vec<_>>(), [fixed[0], fixed[1], ("chronik.format.version", 1)]);
     for (name, level) in fixed {
         assert_eq!(update_named(&fixture, name, 2, level, 1), ErrorCode::None);
         assert_eq!(update_named(&fixture, name, 2, level - 1, 3), ErrorCode::InvalidUpdateVersion);
@@ -164,5 +164,5 @@ fn fixed_features_are_finalized_and_cannot_be_changed() {
 fn version_3_omits_supported_ranges_that_start_at_zero() {
     let response = features(&Fixture::new(), 3);
     let lowest: Vec<i16> = response.supported_features.iter().map(|found| found.min_version).collect();
-    assert_eq!(lowest, [1, 30]);
+    assert_eq!(lowest, [1, 30, 1]);
 }

@@ -57,6 +57,7 @@ mod topic_partitions;
 mod topics;
 mod transaction_coordinator;
 mod transactions;
+mod upgrade;
 mod without_security;
 
 use std::collections::BTreeMap;
@@ -354,7 +355,8 @@ impl StoppedNode {
             }
         };
         let node = Node::start(NodeParts {
-            config,
+            // Each test raises the format as far as it needs.
+            config: BrokerConfig { initial_format: 1, ..config },
             recovered,
             raft: Arc::clone(&metadata) as Arc<dyn Quorum>,
             metadata: Arc::clone(&metadata) as Arc<dyn MetadataLog>,

@@ -67,7 +67,7 @@ fn followers_fetch_from_the_replication_address_or_else_the_client_address() {
 #[test]
 fn the_replication_address_is_not_advertised_to_clients() {
     let (fixture, _) = mixed_cluster();
-    let registered = fixture.image().broker(NODE).unwrap().endpoints.clone();
+    let registered: Vec<_> = fixture.image().broker(NODE).unwrap().addresses().cloned().collect();
     assert_eq!(registered.last(), Some(&endpoint("@replication", "inside-1", 9092)));
     let advertised = [(1, "127.0.0.1", 9092), (2, "outside-2", 1), (3, "host-3", 9092)];
     let response: DescribeClusterResponse = fixture.call(2, &DescribeClusterRequest::default());

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_metadata::{
-    ConfigMap, ConfigResource, MetadataImage, NODES_LEAVING_CONFIG, SetConfig, group_config_format,
+    ConfigMap, ConfigResource, FINALIZE_ADVICE, MetadataImage, NODES_LEAVING_CONFIG, SetConfig,
+    group_config_format,
 };
 use chronik_types::{ErrorCode, validate_topic_name};
 
@@ -334,8 +335,8 @@ impl BrokerConfigs {
             commands.iter().find(|set| format < group_config_format(&set.key))
         {
             let message = format!(
-                "The group config {key} requires metadata format {}, but the cluster uses format {format}. Upgrade \
-                 all nodes and try again.",
+                "The group config {key} requires metadata format {}, but the cluster uses format {format}. \
+                 {FINALIZE_ADVICE}.",
                 group_config_format(key)
             );
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));

@@ -1,6 +1,6 @@
 //! The topic config that forbids the deletion of its topic.
 
-use chronik_metadata::{ConfigResource, DELETION_FORMAT, MetadataImage};
+use chronik_metadata::{ConfigResource, DELETION_FORMAT, FINALIZE_ADVICE, MetadataImage};
 
 use super::TopicOverrides;
 
@@ -24,8 +24,8 @@ pub(crate) fn check_protection_support(image: &MetadataImage, next: &TopicOverri
     let format = image.format_version();
     if next.contains_key(DELETION_PROTECTION) && format < DELETION_FORMAT {
         return Err(format!(
-            "{DELETION_PROTECTION} needs data format {DELETION_FORMAT}, but the cluster uses format {format}. Finish \
-             the upgrade of all nodes first."
+            "{DELETION_PROTECTION} needs data format {DELETION_FORMAT}, but the cluster uses format {format}. \
+             {FINALIZE_ADVICE}."
         ));
     }
     Ok(())

@@ -2,7 +2,8 @@
 //! 4.4's `LogConfig`.
 
 use chronik_metadata::{
-    CONSISTENT_RESTORE_FORMAT, ConfigResource, MetadataImage, REMOTE_FORMAT, REMOTE_TRUST_FORMAT,
+    CONSISTENT_RESTORE_FORMAT, ConfigResource, FINALIZE_ADVICE, MetadataImage, REMOTE_FORMAT,
+    REMOTE_TRUST_FORMAT,
 };
 
 use super::topic::number;
@@ -153,7 +154,7 @@ fn check_format(image: &MetadataImage, name: &str, first: u32) -> Result<(), Str
     match image.format_version() {
         format if format < first => Err(format!(
             "The topic config {name} requires metadata format {first}, but the cluster uses format {format}. \
-             Upgrade all nodes and try again."
+             {FINALIZE_ADVICE}."
         )),
         _ => Ok(()),
     }

@@ -11,6 +11,9 @@ use crate::error::CommandError;
 use crate::image::MetadataImage;
 use crate::snapshot::SnapshotError;
 
+/// The first format that stores members.
+pub const MEMBERS_FORMAT: u32 = 3;
+
 /// Separates the id that a cluster reports from the random suffix of its identity. No generated id contains it.
 const SUFFIX_SEPARATOR: char = '+';
 
@@ -59,7 +62,7 @@ impl Record for SetClusterId {
     }
 }
 
-/// Raises the metadata format. It is proposed once every node supports the new format.
+/// Raises the metadata format. It is proposed for a new cluster, and when an upgrade is finalized.
 #[derive(Clone, PartialEq, Message)]
 pub struct SetFormatVersion {
     /// The new format.

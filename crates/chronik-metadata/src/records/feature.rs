@@ -1,6 +1,6 @@
 //! Feature flags that clients use, each with a finalized level (KIP-584).
 //!
-//! Unless an operator sets a level, the cluster uses the highest one that all its nodes support. For example, when
+//! Unless an operator sets a level, the cluster uses the highest one that its format supports. For example, when
 //! nodes on format 2 are upgraded and the format becomes 3, `transaction.version` becomes 2, and clients use it from
 //! their next transaction.
 

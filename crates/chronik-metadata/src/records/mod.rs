@@ -7,6 +7,7 @@
 
 mod acl;
 mod broker;
+mod build;
 mod cluster;
 mod config;
 mod copied_group;
@@ -36,7 +37,8 @@ pub use acl::{AclMessage, AddAcl, RemoveAcl};
 pub use broker::{
     BeginControlledShutdown, BrokerImage, Endpoint, FenceBroker, Incarnation, RegisterBroker, UnfenceBroker,
 };
-pub use cluster::{SetClusterId, SetFormatVersion, cluster_identity, reported_cluster_id};
+pub use build::{Build, FINALIZE_ADVICE};
+pub use cluster::{MEMBERS_FORMAT, SetClusterId, SetFormatVersion, cluster_identity, reported_cluster_id};
 pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig, group_config_format, group_weight};
 pub use copied_group::SetCopiedGroup;
 pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};

@@ -25,7 +25,7 @@ use chronik_metadata::{
     ApplyError, ApplyResult, CommandBatch, Delta, FORMAT_VERSION_MAX, MetadataImage, QuorumState,
     SnapshotError,
 };
-use chronik_types::{BrokerEpoch, DiskId, LogIndex, MonotonicMs, NodeId, Term};
+use chronik_types::{DiskId, LogIndex, MonotonicMs, NodeId, Term};
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType};
 use raft::{GetEntriesContext, RawNode, Ready, SnapshotStatus, StateRole};
 use thiserror::Error;
@@ -102,7 +102,7 @@ pub struct RaftConfig {
     pub snapshot_log_bytes_max: u64,
     /// How many entries are kept before a snapshot, so that a slightly lagging follower does not need the whole image.
     pub retained_entries_max: usize,
-    /// The newest metadata format that this node reports as supported. Tests may override the build's value.
+    /// The metadata format of a single node's new log. Tests may override the build's value.
     pub format_version_max: u32,
 }
 
@@ -522,9 +522,7 @@ impl RaftNode {
             Body::RejoinReply { incarnation, committed } => {
                 return self.on_rejoin_accepted(incarnation, committed);
             }
-            Body::KnownFormat { broker_epoch, format_version } => {
-                self.formats.record(from, BrokerEpoch(broker_epoch), format_version);
-            }
+            Body::KnownFormat { .. } => {}
         }
         Ok(())
     }

@@ -70,6 +70,12 @@ impl Config {
             ),
             replication_address: self.replication_address(),
             rack: self.rack.clone(),
+            build: chronik_metadata::Build {
+                commit: chronik_cli::commit().map(str::to_owned),
+                auto_finalizes: self.upgrade_auto_finalize,
+                ..Default::default()
+            },
+            initial_format: chronik_metadata::FORMAT_VERSION_MAX,
             num_partitions: self.num_partitions,
             default_replication_factor: self.replication_factor,
             auto_create_topics_enable: self.auto_create_topics_enable,

@@ -165,6 +165,9 @@ with_group_options! {
         /// nodes, and to more nodes if a partition has fewer replicas than intended. Turning it off does not cancel
         /// reassignments in progress.
         "cluster.balance.enabled" cluster_balance_enabled: bool = "true";
+        /// Whether an upgrade is finalized as soon as all nodes are online and upgraded, which rules out a rollback.
+        /// It takes effect only if every node sets it. Otherwise run `chronik upgrade finalize`.
+        "upgrade.auto.finalize" upgrade_auto_finalize: bool = "false";
         /// How long a node may be offline before its replicas are reassigned to other nodes, in milliseconds.
         "cluster.replace.after.ms" cluster_replace_after_ms: u64 = "900000" in 1_000..=LONG;
         /// The reassignment throttle: how much a node sends, and how much it receives, in bytes per second. A node with

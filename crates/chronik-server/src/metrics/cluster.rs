@@ -87,6 +87,16 @@ impl Placement {
 pub(super) fn collect(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Result {
     let image = node.metadata.image();
     let placement = Placement::of(node, &image);
+    into.gauge(
+        "chronik_data_format",
+        "The data format that the cluster uses.",
+        u64::from(image.format_version()),
+    )?;
+    into.gauge(
+        "chronik_data_format_max",
+        "The newest data format that this node supports.",
+        u64::from(chronik_metadata::FORMAT_VERSION_MAX),
+    )?;
     collect_brokers(into, node, &image)?;
     collect_quorum(into, node, &image)?;
     collect_controller(into, node, &image, &placement)?;

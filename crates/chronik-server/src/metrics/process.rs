@@ -11,8 +11,11 @@ use crate::logging;
 use crate::os::system;
 
 pub(super) fn collect(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::Result {
-    into.gauges("chronik_build_info", "1 for the running version.", |sample| {
-        sample(&[("version", env!("CARGO_PKG_VERSION"))], 1_u64)
+    into.gauges("chronik_build_info", "1 for the running version and commit.", |sample| {
+        sample(
+            &[("version", env!("CARGO_PKG_VERSION")), ("commit", chronik_cli::commit().unwrap_or("unknown"))],
+            1_u64,
+        )
     })?;
     let is_serving = telemetry.health.phase() == Phase::Serving;
     into.gauge("chronik_serving", "1 once clients are served.", u64::from(is_serving))?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use chronik_identity::{JoinPlan, abbreviated_identity, check_admission, plan_join};
 use chronik_metadata::{
-    AdmitNode, CommandBatch, CommandError, FORMAT_VERSION_MAX, MemberImage, MetadataLog as _, ProposeError,
+    AdmitNode, CommandBatch, CommandError, MEMBERS_FORMAT, MemberImage, MetadataLog as _, ProposeError,
 };
 use chronik_net::tls::Stream;
 use chronik_types::DiskId;
@@ -221,11 +221,11 @@ async fn admit(shared: &Arc<Shared>, hello: &Hello) -> Result<JoinResponse, Reje
 /// Makes a node that has run alone the first member of its cluster, for the first node that can join it.
 async fn become_cluster(shared: &Shared, joining: &CallerInfo) -> Result<(), Rejection> {
     let (image, quorum) = (shared.raft.image(), shared.raft.quorum());
-    if !quorum.is_leader
-        || image.broker(shared.own_id).is_none()
-        || image.format_version() < FORMAT_VERSION_MAX
-    {
+    if !quorum.is_leader || image.broker(shared.own_id).is_none() {
         return not_yet("it is still starting");
+    }
+    if image.format_version() < MEMBERS_FORMAT {
+        return not_yet("its data format cannot admit nodes: run 'chronik upgrade finalize' there");
     }
     if joining.node_address.id == shared.own_id {
         return Err(Rejection::id_in_use(&image, &shared.own_address));

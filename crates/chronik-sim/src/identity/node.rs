@@ -10,7 +10,8 @@ use chronik_identity::{
     AddressChange, Bootstrap, IdentityFile, LocalNode, Peer, Process, Survey, check_duplicate,
 };
 use chronik_metadata::{
-    AdmitNode, Command, CommandBatch, Endpoint, MemberImage, MetadataLog as _, RegisterBroker, SetClusterId,
+    AdmitNode, Command, CommandBatch, Endpoint, FORMAT_VERSION_MAX, MemberImage, MetadataLog as _,
+    RegisterBroker, SetClusterId, SetFormatVersion,
 };
 use chronik_raft::{Dropped, PeerMessage, RaftConfig, RaftDriver, RaftHandle, Transport};
 use chronik_types::{BrokerEpoch, DiskId, MonotonicMs, NodeId};
@@ -317,7 +318,8 @@ impl Running {
         }
         if image.cluster_id().is_none() {
             if quorum.is_leader {
-                propose(vec![SetClusterId::new(format!("cluster-{:x}", self.process.id)).into()]);
+                let id = SetClusterId::new(format!("cluster-{:x}", self.process.id));
+                propose(vec![id.into(), SetFormatVersion::new(FORMAT_VERSION_MAX).into()]);
             }
             return;
         }

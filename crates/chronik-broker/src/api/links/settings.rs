@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use chronik_link::LinkError;
 use chronik_link::findings::{Finding, Findings};
-use chronik_metadata::{Command, LINK_OPTIONS_FORMAT, LinkImage, LinkSettings, MetadataImage, SetLink};
+use chronik_metadata::{
+    Command, FINALIZE_ADVICE, LINK_OPTIONS_FORMAT, LinkImage, LinkSettings, MetadataImage, SetLink,
+};
 use chronik_protocol::messages::AlterLinkRequestV1;
 use futures_util::future::join;
 
@@ -75,8 +77,8 @@ fn requested_link(
     }
     if link.has_newer_options() && image.format_version() < LINK_OPTIONS_FORMAT {
         return Err(format!(
-            "OAUTHBEARER, --exclude-topics and --topic-config require data format {LINK_OPTIONS_FORMAT}; finish the \
-             upgrade of all nodes"
+            "OAUTHBEARER, --exclude-topics and --topic-config require data format {LINK_OPTIONS_FORMAT}. \
+             {FINALIZE_ADVICE}"
         ));
     }
     let texts = link

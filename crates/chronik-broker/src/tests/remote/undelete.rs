@@ -315,7 +315,7 @@ fn deletion_is_final_in_an_earlier_format_without_a_backup_or_without_a_bucket()
     old.append(1);
     old.pass(2 * UPLOAD_INTERVAL_MS);
     let id = delete(&old);
-    assert!(list(&old.fixture).unwrap_err().contains("Finish the upgrade"));
+    assert!(list(&old.fixture).unwrap_err().contains("chronik upgrade finalize"));
     assert_eq!(create(&old.fixture, "b", (DELETION_PROTECTION, "true")), ErrorCode::InvalidConfig);
     assert_eq!((old.fixture.image().deleted_topics().count(), object_count(&old, id)), (0, 2));
     old.pass(RETENTION_MS * 13 / 10);

@@ -213,31 +213,16 @@ fn a_standalone_node_raises_the_format_before_its_broker_registers() {
 }
 
 #[test]
-fn a_broker_that_registers_again_reports_its_format_again() {
-    let mut cluster = Cluster::with_config(|config| config.format_version_max = 1).elect_first();
-    cluster.register(0, 10, true);
-    cluster.node_mut(1).config.format_version_max = 2;
-    cluster.register(1, 11, true);
-    cluster.pass_ms(500);
-    cluster.register(1, 12, true);
-    cluster.node_mut(0).config.format_version_max = 2;
-    cluster.pass_ms(500);
-    assert_eq!(cluster.node(0).image.format_version(), 2);
-}
-
-/// The nodes claim a format that this build does not support, so they stop when the leader raises it.
-#[test]
-fn the_format_is_raised_when_all_registered_nodes_support_it() {
+fn the_format_rises_only_by_a_proposal_and_stops_nodes_that_lack_it() {
     let mut cluster = Cluster::with_leader();
     for at in 0..3 {
         cluster.register(at, 10 + at as u128, true);
     }
-    let newer = FORMAT_VERSION_MAX + 1;
-    cluster.node_mut(0).config.format_version_max = newer;
-    cluster.node_mut(1).config.format_version_max = newer;
     cluster.pass_ms(70_000);
-    assert!(cluster.stopped.iter().all(Option::is_none), "one node has not been upgraded");
-    cluster.node_mut(2).config.format_version_max = newer;
+    assert_eq!(cluster.node(0).image.format_version(), 1);
+    let (now, newer) = (cluster.now, FORMAT_VERSION_MAX + 1);
+    let batch = CommandBatch::new(vec![chronik_metadata::SetFormatVersion::new(newer).into()]);
+    cluster.node_mut(0).propose(now, batch, None, Box::new(drop));
     cluster.pass_ms(1_000);
     for stopped in &cluster.stopped {
         let Some(RaftError::Apply(error)) = stopped else { panic!("{stopped:?}") };
