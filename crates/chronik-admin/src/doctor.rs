@@ -21,6 +21,7 @@ use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, Offsets, offsets_at};
 use crate::remote_status::RemoteStatus;
 use crate::snapshot::Snapshot;
+use crate::upgrade::Versions;
 
 /// The interval between the two samples. It is slightly longer than a consumer's default auto-commit interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5_500);
@@ -74,6 +75,9 @@ pub struct DoctorReport {
     /// The reasons why some checks could not cover every node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<String>,
+    /// The data format and the nodes' builds, if they are known.
+    #[serde(flatten)]
+    pub versions: Option<Versions>,
 }
 
 /// The cluster's state a few seconds after the first snapshot.
@@ -165,10 +169,9 @@ pub fn doctor(
             .then(|| scope.spawn(|| check_cluster_ids(bootstrap, &snapshot.layout, Deadline::after(limit))));
         let event_fetch = scope.spawn(|| is_wanted("groups").then(|| events(client, ports).ok()).flatten());
         let mut findings = Vec::new();
-        if !http_checks.is_empty() || is_wanted("versions") {
+        if !http_checks.is_empty() {
             let (found, skip_reason) = run_http_checks(client, &now, ports);
             findings = found;
-            let skip_reason = skip_reason.filter(|_| !http_checks.is_empty());
             skipped
                 .extend(skip_reason.map(|skip_reason| format!("{}: {skip_reason}", http_checks.join(", "))));
         }
@@ -207,6 +210,7 @@ pub fn doctor(
         passed,
         findings,
         skipped,
+        versions: snapshot.versions.clone().filter(|_| is_wanted("versions")),
     })
 }
 

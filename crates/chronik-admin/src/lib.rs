@@ -31,6 +31,7 @@ mod time;
 mod topics;
 mod transactions;
 mod update;
+mod upgrade;
 
 pub use access::{
     AclBinding, CLUSTER_RESOURCE, Quota, QuotaEntity, QuotaEntityType, ScramUser, UserCredential,
@@ -85,6 +86,7 @@ pub use transactions::{
     describe_transaction, find_hanging, list_transactions, owning_transaction, terminate_transaction,
 };
 pub use update::{SnapshotUpdate, UpdateScope};
+pub use upgrade::{NodeBuild, Versions, finalize_upgrade};
 
 #[cfg(test)]
 mod tests {

@@ -12,6 +12,7 @@ use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::snapshot::{fenced, quorum};
+use crate::upgrade::{NodeBuild, Versions};
 
 /// The cluster-wide config that lists the nodes being decommissioned.
 const LEAVING: &str = "cluster.nodes.leaving";
@@ -40,6 +41,12 @@ pub struct MemberNode {
     pub leader_count: usize,
     /// The number of replicas assigned to the node, in sync or not.
     pub replica_count: usize,
+    /// The node's build, if it is known.
+    #[serde(flatten)]
+    pub build: Option<NodeBuild>,
+    /// The cluster's data format, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_format: Option<i16>,
 }
 
 /// A node's role in the metadata quorum.
@@ -81,6 +88,8 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     let mut addresses: BTreeMap<i32, Option<String>> =
         quorum.voters.keys().chain(&quorum.learners).map(|node| (*node, None)).collect();
     let fenced = fenced(client, deadline);
+    let active = layout.nodes.iter().map(|node| node.id).filter(|node| !fenced.contains_key(node));
+    let versions = Versions::fetch(client, active, deadline).ok().flatten();
     let controllers = quorum.dedicated_controllers(&layout, &fenced);
     addresses.extend(controllers.clone());
     addresses.extend(fenced.into_iter().map(|(node, address)| (node, Some(address.to_string()))));
@@ -88,6 +97,8 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     let nodes = addresses.into_iter().map(|(node, address)| MemberNode {
         node,
         address,
+        build: versions.as_ref().and_then(|it| it.builds.get(&node).cloned()),
+        data_format: versions.as_ref().map(|it| it.data_format),
         is_in_service: layout.has_node(node)
             || controllers.contains_key(&node) && quorum.voters.get(&node) == Some(&true),
         is_controller_only: controllers.contains_key(&node),

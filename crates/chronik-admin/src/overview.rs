@@ -8,6 +8,7 @@ use crate::checks::{Finding, Level, check, check_without};
 use crate::remote_status::RemoteStatus;
 use crate::snapshot::Snapshot;
 use crate::text::{abbreviated_list, counted};
+use crate::upgrade::{NodeBuild, Versions};
 
 /// A summary of cluster health.
 #[derive(Clone, Debug, Serialize)]
@@ -25,6 +26,9 @@ pub struct Overview {
     /// The state of remote storage, if the cluster uses it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote_storage: Option<RemoteStatus>,
+    /// The data format and the nodes' builds, if they are known.
+    #[serde(flatten)]
+    pub versions: Option<Versions>,
 }
 
 /// A summary of one node.
@@ -51,6 +55,9 @@ pub struct NodeSummary {
     pub disk_bytes: Option<u64>,
     /// The free space on the node's disks.
     pub disk_free_bytes: Option<u64>,
+    /// The node's build, if it is known.
+    #[serde(flatten)]
+    pub build: Option<NodeBuild>,
 }
 
 /// The health of a node.
@@ -99,6 +106,7 @@ impl Overview {
             cluster_id: snapshot.layout.cluster_id.clone(),
             nodes,
             findings,
+            versions: snapshot.versions.clone(),
             remote_storage: snapshot.remote.as_ref().map(RemoteStatus::without_partitions),
         }
     }
@@ -121,6 +129,7 @@ impl Overview {
             cluster_id: snapshot.layout.cluster_id.clone(),
             nodes: nodes(snapshot),
             findings,
+            versions: None,
             remote_storage: None,
         }
     }
@@ -171,6 +180,7 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
                 disks.and_then(|disks| disks.as_ref().ok()).filter(|_| snapshot.operations.may_describe());
             NodeSummary {
                 node: id,
+                build: snapshot.versions.as_ref().and_then(|it| it.builds.get(&id).cloned()),
                 address,
                 state: match disks {
                     Some(Ok(disks)) if disks.free_bytes == Some(0) => NodeState::Full,

@@ -16,6 +16,7 @@ use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, Offsets, local_starts, offsets_at};
 use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
 use crate::remote_status::RemoteStatus;
+use crate::upgrade::Versions;
 
 /// A voter counts as inactive if the leader has had no contact with it for this many milliseconds. Active voters
 /// exchange several messages per second.
@@ -58,6 +59,8 @@ pub struct Snapshot {
     pub operations: Operations,
     /// The state of remote storage, if the caller has added it with [`Snapshot::set_remote`].
     pub remote: Option<RemoteStatus>,
+    /// The data format and the nodes' builds. Kafka has none.
+    pub versions: Option<Versions>,
 }
 
 /// The settings of a topic that the checks need.
@@ -99,7 +102,7 @@ impl Snapshot {
         };
         // Metadata responses still list a node for a few seconds after it has shut down.
         layout.nodes.retain(|node| !fenced.contains_key(&node.id));
-        let disks = if operations.may_describe() {
+        let disks: BTreeMap<i32, Result<NodeDisks, String>> = if operations.may_describe() {
             disks(client, &layout, None, deadline)
         } else {
             let responses = probe(client, layout.nodes.iter().map(|node| node.id), deadline);
@@ -110,6 +113,12 @@ impl Snapshot {
         let quorum_deadline =
             if is_unreachable { deadline.at_most(deadline.straggler_max()) } else { deadline };
         let quorum = operations.may_describe().then(|| quorum(client, quorum_deadline)).flatten();
+        let responding = disks.iter().filter(|(_, disks)| disks.is_ok()).map(|(node, _)| *node);
+        let versions = if operations.may_describe() {
+            Versions::fetch(client, responding, deadline).ok().flatten()
+        } else {
+            None
+        };
         let groups = fetch_groups(client, deadline);
         let dedicated_controllers =
             quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
@@ -126,6 +135,7 @@ impl Snapshot {
             disks,
             groups,
             operations,
+            versions,
             ..Self::default()
         };
         snapshot.local_starts = snapshot.fetch_local_starts(client, snapshot.layout.topics.keys(), deadline);

@@ -10,7 +10,7 @@ use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, 
 
 use crate::commands::{
     acl, clients, completions, config, console, consume, doctor, events, group, leader, link, log, moves,
-    node, produce, profile, quota, remote, status, topic, transaction, user,
+    node, produce, profile, quota, remote, status, topic, transaction, upgrade, user,
 };
 use crate::kafka_flags;
 
@@ -158,6 +158,8 @@ pub(crate) enum Command {
     Log(log::Command),
     #[command(subcommand)]
     Remote(remote::Command),
+    #[command(subcommand)]
+    Upgrade(upgrade::Command),
     Console(console::Arguments),
     #[command(subcommand, alias = "profiles")]
     Profile(profile::Command),

@@ -97,8 +97,8 @@ mod administration {
         DescribeClientQuotasResponse, DescribeProducersRequest, DescribeProducersResponse,
         DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeUserScramCredentialsRequest,
         DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse,
-        ListTransactionsRequest, ListTransactionsResponse, Message, WriteTxnMarkersRequest,
-        WriteTxnMarkersResponse,
+        ListTransactionsRequest, ListTransactionsResponse, Message, UpdateFeaturesRequest,
+        UpdateFeaturesResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     };
 
     use super::Ask;
@@ -115,6 +115,7 @@ mod administration {
         DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse;
         ElectLeadersRequest => ElectLeadersResponse, change = true;
         ListTransactionsRequest => ListTransactionsResponse;
+        UpdateFeaturesRequest => UpdateFeaturesResponse, change = true;
         WriteTxnMarkersRequest => WriteTxnMarkersResponse, at most 1, change = true;
     }
 }

@@ -22,10 +22,10 @@ const free = (node) => {
 const nodeRows = (nodes, own) => nodes.map((node) => row([
   [html`<a href=${link("nodes", node.node)} title="Show the settings of node ${node.node}"><b>Node ${node.node}</b></a>${node.is_controller ? html`<span class="tag">controller</span>` : nothing}${node.node === own ? html`<span class="tag wide">this node</span>` : nothing}`],
   [node.address ?? "–", "mono wide"], [state(node)], [count(node.leader_count), "n"], [count(node.replica_count), "n wide"],
-  [size(node.log_bytes), "n"], [free(node), "n"],
+  [size(node.log_bytes), "n"], [free(node), "n"], [node.commit ? `${node.version} (${node.commit})` : node.version ?? "–", "mono wide"],
 ]));
 
-const NODE_HEADERS = [["Node"], ["Address", "wide"], ["State"], ["Leaders", "n"], ["Replicas", "n wide"], ["Log size", "n"], ["Disk free", "n"]];
+const NODE_HEADERS = [["Node"], ["Address", "wide"], ["State"], ["Leaders", "n"], ["Replicas", "n wide"], ["Log size", "n"], ["Disk free", "n"], ["Version", "wide"]];
 
 /** Returns the link and label for a finding's details. */
 function findingLink({ about, check }) {
@@ -36,8 +36,8 @@ function findingLink({ about, check }) {
 
 const finding = (found) => {
   const to = findingLink(found);
-  const isError = found.level === "error";
-  return html`<li><span class=${isError ? "bad" : "warn"} role="img" aria-label=${isError ? "Error" : "Warning"}>${isError ? "✕" : "▲"}</span>
+  const [style, label, sign] = { error: ["bad", "Error", "✕"], warning: ["warn", "Warning", "▲"], note: ["muted", "Note", "i"] }[found.level];
+  return html`<li><span class=${style} role="img" aria-label=${label}>${sign}</span>
     <p>${found.sentence}${found.advice ? html`<br><small><code>${found.advice}</code></small>` : nothing}</p>${to ? html`<a href=${to[0]}>${to[1]}</a>` : nothing}</li>`;
 };
 
@@ -50,7 +50,8 @@ const overview = {
     const controller = health.nodes.find((node) => node.is_controller);
     return html`<h1>${health.verdict.replace(/\.$/, "")}</h1>
       <p class="sub">${counted(data.topic_count, "topic")}, ${counted(data.partition_count, "partition")}, ${counted(data.group_count, "group")}.
-        ${controller ? `Node ${controller.node} is the controller.` : "There is no controller."}</p>
+        ${controller ? `Node ${controller.node} is the controller.` : "There is no controller."}
+        ${health.data_format ? `The data format is ${health.data_format}.` : nothing}</p>
       ${health.findings.length ? html`<ul class="todo panel" aria-label="Findings">${health.findings.map(finding)}</ul>` : nothing}${missing(data.missing)}
       ${plots(lines, app.draw, [
         { title: "Records in", unit: "per second, by topic", lines: lines.records_in, show: rate },

@@ -111,6 +111,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         loss::check,
         groups::check,
         streams::check,
+        versions::check_finalized,
     ];
     let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(snapshot)).collect();
     findings.sort_by_key(|finding| finding.level);
@@ -133,6 +134,7 @@ pub(crate) fn run_protocol_checks(
     findings.extend(reach::check(bootstrap, deadline));
     findings.extend(advertised::check(client, &snapshot.layout, deadline));
     findings.extend(versions::check(client, &snapshot.layout, deadline));
+    findings.extend(snapshot.versions.as_ref().and_then(versions::check_builds));
     findings.extend(balance::check(snapshot));
     findings.extend(retention::check_disk_space(snapshot));
     findings
@@ -169,7 +171,7 @@ pub(crate) fn run_http_checks(
     let scrapes =
         responses.iter().filter_map(|(node, response)| Some((*node, response.as_ref().ok()?.body.as_str())));
     let scrapes: Vec<(i32, &str)> = scrapes.collect();
-    for check in [data::check, exposed::check, versions::check_builds] {
+    for check in [data::check, exposed::check] {
         findings.extend(check(&scrapes));
     }
     (findings, responses.into_values().find_map(Result::err))

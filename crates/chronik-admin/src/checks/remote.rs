@@ -98,8 +98,8 @@ fn check_claim(summary: &RemoteSummary) -> Option<Finding> {
     let age_ms_max = bucket.checkpoint_interval_ms.saturating_mul(CHECKPOINT_INTERVALS_MAX);
     let (sentence, advice) = match bucket.state {
         BucketState::Upgrading => (
-            "nothing is uploaded until all nodes support remote storage".to_owned(),
-            "finish the rolling upgrade",
+            "nothing is uploaded until the data format supports remote storage".to_owned(),
+            "upgrade all nodes and run 'chronik upgrade finalize'",
         ),
         BucketState::Unclaimed if have_same_url => {
             ("the cluster has not claimed the bucket: nothing is uploaded".to_owned(), CHECK_ACCESS)

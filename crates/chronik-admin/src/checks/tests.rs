@@ -369,28 +369,43 @@ fn deployments_of_a_consumer_group_are_not_frequent_rebalances() {
 }
 
 #[test]
+fn builds_that_differ_only_in_their_commit_are_reported() {
+    let check = |commits: [&str; 3]| {
+        let builds = commits.map(|commit| crate::NodeBuild {
+            version: "1.0".to_owned(),
+            commit: Some(commit.to_owned()),
+            data_format_max: Some(9),
+            auto_finalizes: false,
+        });
+        let builds = (1..).zip(builds).collect();
+        versions::check_builds(&crate::Versions {
+            data_format: 9,
+            data_format_max: 9,
+            builds,
+            reporter: None,
+        })
+    };
+    assert_eq!(check(["a"; 3]), None);
+    let wanted = "the nodes run different releases: 1.0 (a) on nodes 1, 3; 1.0 (b) on node 2";
+    assert_eq!(check(["a", "b", "a"]).unwrap().sentence, wanted);
+}
+
+#[test]
 fn problems_in_node_metrics_are_reported() {
-    let scrape = |version, file_system, address, login| {
+    let scrape = |file_system, address, login| {
         format!(
-            "chronik_build_info{{version=\"{version}\"}} 1\nchronik_data_dir_info{{file_system=\"{file_system}\"}} 1\n\
+            "chronik_data_dir_info{{file_system=\"{file_system}\"}} 1\n\
              chronik_listener_requires_login{{address=\"{address}\"}} {login}\n"
         )
     };
-    let texts = [
-        scrape("1.0", "xfs", "[::1]:1", 0),
-        scrape("1.0", "ext4", "[::]:2", 1),
-        scrape("1.1", "overlay", "0.0.0.0:3", 0),
-    ];
+    let texts = [scrape("xfs", "[::1]:1", 0), scrape("ext4", "[::]:2", 1), scrape("overlay", "0.0.0.0:3", 0)];
     let scrapes: Vec<(i32, &str)> = (1..).zip(texts.iter().map(String::as_str)).collect();
-    let run = |scrapes| {
-        messages([data::check, exposed::check, versions::check_builds].map(|check| check(scrapes)).concat())
-    };
+    let run = |scrapes| messages([data::check, exposed::check].map(|check| check(scrapes)).concat());
     assert_eq!(run(&scrapes[..2]), [""; 0]);
     let wanted = [
         "the data directory of node 3 is in the container's writable layer and is lost when the container is \
          removed (overlay)",
         "port 3 of node 3 requires no authentication: without ACLs, any client that reaches it can delete topics",
-        "the nodes run different releases: 1.0 on 1, 2; 1.1 on 3",
     ];
     assert_eq!(run(&scrapes), wanted);
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use chronik_client::{Client, Deadline};
 
 use super::Finding;
-use super::scrape::labelled;
 use crate::layout::Layout;
+use crate::snapshot::Snapshot;
 use crate::text::abbreviated_list;
+use crate::upgrade::Versions;
 
 const CHECK: &str = "versions";
 
@@ -42,17 +43,32 @@ pub(super) fn check(client: &Client, layout: &Layout, deadline: Deadline) -> Vec
 }
 
 /// Reports nodes that run different Chronik releases, even if they support the same API versions.
-pub(super) fn check_builds(scrapes: &[(i32, &str)]) -> Vec<Finding> {
-    let mut builds: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (node, text) in scrapes {
-        for (version, _) in labelled(text, "chronik_build_info") {
-            builds.entry(version).or_default().push(*node);
-        }
-    }
-    if builds.len() < 2 {
+pub(super) fn check_builds(versions: &Versions) -> Option<Finding> {
+    let builds = versions.distinct_builds();
+    (1 < builds.len())
+        .then(|| Finding::warning(CHECK, format!("the nodes run different releases: {}", builds.join("; "))))
+}
+
+/// Notes an upgrade that is not finalized.
+pub(super) fn check_finalized(snapshot: &Snapshot) -> Vec<Finding> {
+    let Some(versions) = snapshot.versions.as_ref().filter(|it| !it.is_finalized()) else {
         return Vec::new();
+    };
+    let sentence = format!(
+        "the upgrade is not finalized: the cluster can be rolled back, and lacks the features of data format {}",
+        versions.data_format_max
+    );
+    let advice = "once all nodes are upgraded, run 'chronik upgrade finalize'";
+    let mut findings = vec![Finding::note(CHECK, sentence).advise(advice)];
+    let upgraded = versions.builds.iter().filter(|(_, build)| build.data_format_max.is_some());
+    let manual: Vec<String> =
+        upgraded.filter(|(_, build)| !build.auto_finalizes).map(|(node, _)| format!("node {node}")).collect();
+    if !manual.is_empty() && versions.builds.values().any(|build| build.auto_finalizes) {
+        let sentence = format!(
+            "upgrade.auto.finalize has no effect, because it is not set on {}",
+            abbreviated_list(&manual)
+        );
+        findings.push(Finding::warning(CHECK, sentence));
     }
-    let builds: Vec<String> =
-        builds.iter().map(|(build, nodes)| format!("{build} on {}", abbreviated_list(nodes))).collect();
-    vec![Finding::warning(CHECK, format!("the nodes run different releases: {}", builds.join("; ")))]
+    findings
 }

@@ -171,8 +171,8 @@ pub fn alter_link(
             if matches!(*source, FrameError::Encode { .. })
                 && (request.excluded_topics_regex.is_some() || !request.topic_configs.is_empty()) =>
         {
-            let reason =
-                "--exclude-topics and --topic-config require data format 9; finish the upgrade of all nodes";
+            let reason = "--exclude-topics and --topic-config require data format 9; upgrade all nodes and run \
+                 'chronik upgrade finalize'";
             return Err(AdminError::Rejected { operation, reason: reason.to_owned() });
         }
         response => response?,

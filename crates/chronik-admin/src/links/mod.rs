@@ -150,7 +150,7 @@ fn send<Q: Ask>(
         let ClientError::Unsupported { address, .. } = &error else { return error.into() };
         AdminError::Invalid(format!(
             "{operation}: the cluster at {address} does not support links. If it is Kafka, name it in --source, and \
-             name Chronik in -b. If it is Chronik, finish upgrading all its nodes to a release with links"
+             name Chronik in -b. If it is Chronik, upgrade all its nodes and run 'chronik upgrade finalize'"
         ))
     })
 }

@@ -39,6 +39,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         if !report.passed.is_empty() {
             session.output.line(&format!("ok: {}", report.passed.join(", ")))?;
         }
+        if let Some(versions) = &report.versions {
+            session.output.line(&versions.to_string())?;
+        }
         let checks: BTreeSet<String> = report.findings.iter().map(|it| format!("#{}", it.check)).collect();
         if !checks.is_empty() {
             session

@@ -57,6 +57,7 @@ pub(crate) mod topic_trim;
 mod topic_undelete;
 pub(crate) mod transaction;
 mod transaction_producers;
+pub(crate) mod upgrade;
 pub(crate) mod user;
 
 use crate::arguments::{ClusterCommand, Command, SecurityCommand};
@@ -101,6 +102,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Produce(arguments) => produce::run(session, &arguments),
         Command::Profile(command) => profile::run(session, command),
         Command::Remote(command) => remote::run(session, command),
+        Command::Upgrade(upgrade::Command::Finalize(arguments)) => upgrade::run(session, &arguments),
         Command::Version => {
             if session.is_json() {
                 session.output.json(&serde_json::json!({ "version": crate::version() }))?;

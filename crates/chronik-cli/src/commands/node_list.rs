@@ -30,7 +30,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 
 /// Builds the table of nodes.
 pub(super) fn table(nodes: &[MemberNode]) -> Table {
-    let mut table = Table::new(&["NODE", "ADDRESS", "STATE", "QUORUM ROLE", ">LEADERS", ">REPLICAS"]);
+    let mut table = Table::new(&[
+        "NODE",
+        "ADDRESS",
+        "STATE",
+        "QUORUM ROLE",
+        ">LEADERS",
+        ">REPLICAS",
+        "VERSION",
+        ">DATA FORMAT",
+    ]);
     for node in nodes {
         let state = match (node.is_in_service, node.is_leaving) {
             (true, false) => "active",
@@ -45,6 +54,8 @@ pub(super) fn table(nodes: &[MemberNode]) -> Table {
             node.role.label().to_owned(),
             node.leader_count.to_string(),
             node.replica_count.to_string(),
+            dash(node.build.as_ref()),
+            dash(node.data_format),
         ]);
     }
     table

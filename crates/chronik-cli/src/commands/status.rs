@@ -122,6 +122,9 @@ fn print(session: &mut Session, overview: &Overview, is_stop_check: bool) -> Res
             ]);
         }
         output.table(&table)?;
+        if let Some(versions) = &overview.versions {
+            output.line(&versions.to_string())?;
+        }
     }
     for line in overview.remote_storage.iter().flat_map(remote_lines) {
         output.line(&line)?;

@@ -87,7 +87,7 @@ fn node_that_cannot_write_is_reported_once_with_its_cause() {
     };
     assert_eq!(
         run(BucketState::Upgrading, &[1, 2, 3], &[]),
-        ["nothing is uploaded until all nodes support remote storage"]
+        ["nothing is uploaded until the data format supports remote storage"]
     );
     assert_eq!(
         run(BucketState::Unclaimed, &[2, 3], &[]),
