@@ -185,7 +185,6 @@ fn translated_kafka_settings_work_in_every_source() {
     // An unsupported Kafka setting must not be ignored silently.
     let only_kafka = "is a Kafka setting that Chronik does not support";
     assert_rejected(&[], &[("CHRONIK_NUM_IO_THREADS", "8")], None, &["CHRONIK_NUM_IO_THREADS", only_kafka]);
-    assert_rejected(&["--config=x"], &[], Some("num.io.threads = 8"), &["num.io.threads in x", only_kafka]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! | Source, lowest precedence first | Unknown names |
 //! |---|---|
 //! | a Kafka `server.properties` | cause a warning |
-//! | a TOML file | are rejected |
+//! | a TOML file | are rejected, unless they are Kafka's |
 //! | the variables of Kafka's images | cause a warning |
 //! | `CHRONIK_*` variables | are rejected |
 //! | `--override` | cause a warning |
@@ -103,6 +103,7 @@ pub(super) fn read_values(
     let mut own = Vec::new();
     if let Some((path, named_by)) = toml_file.or_else(|| by_variable(CONFIG_VARIABLE)) {
         own = load::read_file(&path, &encoding::toml_text(&path, &open(&path, named_by)?)?)?;
+        kafka.extend(own.extract_if(.., |setting| verdicts::is_kafka_only(&setting.written.name)));
     }
     let overrides = flags.overrides.iter().map(|(name, text)| Setting::new(name, Origin::Override, text));
     let overrides: Vec<Setting> = overrides.collect();

@@ -49,6 +49,18 @@ fn text<'a>(config: &'a Config, name: &str) -> Option<&'a str> {
 }
 
 #[test]
+fn toml_file_gives_kafka_settings_their_verdicts_and_rejects_typos() {
+    let harmless =
+        "num.io.threads = 8\ninter.broker.protocol.version = '3.9'\nzookeeper.session.timeout.ms = 1";
+    let loaded = config("--config c.toml", "", &[("c.toml", harmless)]);
+    assert_eq!(loaded.values.warnings().iter().filter(|it| it.contains("c.toml has no effect")).count(), 3);
+    assert_eq!(loaded.num_partitions, config("", "", &[]).num_partitions);
+    for line in ["num.partition = 1", "create.topic.policy.class.name = 'a.B'"] {
+        assert_refused("--config c.toml", "", &[("c.toml", line)], &["c.toml"]);
+    }
+}
+
+#[test]
 fn each_source_overrides_the_ones_before_it() {
     let files = [("s.properties", "num.partitions=11"), ("c.toml", "num.partitions = 12")];
     let (mut arguments, mut variables) = (String::new(), "KAFKA_NODE_ID=1".to_owned());
