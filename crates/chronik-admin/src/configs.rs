@@ -25,6 +25,18 @@ pub enum Resource {
 }
 
 impl Resource {
+    pub(crate) fn alteration(&self, changes: &[(String, Option<String>)]) -> AlterConfigsResource {
+        const SET: i8 = 0;
+        const DELETE: i8 = 1;
+        let (resource_type, resource_name) = self.to_wire();
+        let configs = changes.iter().map(|(name, value)| AlterableConfig {
+            name: name.clone(),
+            config_operation: if value.is_some() { SET } else { DELETE },
+            value: value.clone(),
+        });
+        AlterConfigsResource { resource_type, resource_name, configs: configs.collect() }
+    }
+
     /// Returns the resource type and name used in Kafka requests.
     fn to_wire(&self) -> (i8, String) {
         match self {
@@ -182,18 +194,8 @@ pub fn alter_configs(
     validate_only: bool,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
-    const SET: i8 = 0;
-    const DELETE: i8 = 1;
-    let (resource_type, resource_name) = resource.to_wire();
-    let configs = changes.iter().map(|(name, value)| AlterableConfig {
-        name: name.clone(),
-        config_operation: if value.is_some() { SET } else { DELETE },
-        value: value.clone(),
-    });
-    let request = IncrementalAlterConfigsRequest {
-        resources: vec![AlterConfigsResource { resource_type, resource_name, configs: configs.collect() }],
-        validate_only,
-    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource.alteration(changes)], validate_only };
     let response = match resource {
         Resource::Node(id) => client.node(*id, &request, deadline)?,
         Resource::Topic(_) | Resource::AllNodes | Resource::Group(_) => client.any(&request, deadline)?,

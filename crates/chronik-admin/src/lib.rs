@@ -5,6 +5,7 @@
 //! pass in the time. Scripts depend on the JSON fields, so fields may be added but never renamed or removed.
 
 mod access;
+mod apply;
 mod changes;
 mod checks;
 mod clients;
@@ -36,8 +37,13 @@ mod upgrade;
 pub use access::{
     AclBinding, CLUSTER_RESOURCE, Quota, QuotaEntity, QuotaEntityType, ScramUser, UserCredential,
     alter_quotas, check_new_acl, check_quota_entity, create_acls, delete_acls, delete_credential,
-    format_quota, list_acls, list_quotas, list_users, parse_acl_host, parse_acl_operation, parse_mechanism,
-    parse_principal, parse_quota, parse_resource_type, quota_key, same_acl_host, set_password,
+    format_quota, is_same_name, list_acls, list_quotas, list_users, parse_acl_host, parse_acl_operation,
+    parse_mechanism, parse_principal, parse_quota, parse_resource_type, quota_key, same_acl_host,
+    set_password,
+};
+pub use apply::{
+    ApplyError, ApplyPlan, Declared, DeclaredTopic, DeclaredUser, DeclaredValues, LineError, Located,
+    PlannedChange,
 };
 pub use changes::elections::{ElectionType, elect_leaders};
 pub use changes::group_offsets::{CommittedOffset, committed_offsets, copy_offsets, delete_offsets};

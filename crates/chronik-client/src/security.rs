@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_security::{JaasEntry, Mechanism, Secret};
+use chronik_security::{JaasEntry, Mechanism, ScramMechanism, Secret};
 use thiserror::Error;
 
 use crate::console_handshake::Visitor;
@@ -117,6 +117,20 @@ impl Security {
     #[must_use]
     pub fn with_http_token(self, token: Option<&str>) -> Self {
         Self { http_token: token.map(Secret::from), ..self }
+    }
+
+    /// Removes the SASL credentials, and keeps the TLS settings.
+    #[must_use]
+    pub fn without_sasl(self) -> Self {
+        Self { sasl: None, ..self }
+    }
+
+    /// Replaces the SASL credentials with those of a SCRAM user.
+    #[must_use]
+    pub fn with_scram(self, mechanism: ScramMechanism, user: &str, password: Secret) -> Self {
+        let (mechanism, user) = (Mechanism::Scram(mechanism), user.to_owned());
+        let sasl = SaslCredentials { mechanism, user, password, tokens: None, extensions: String::new() };
+        Self { sasl: Some(sasl), ..self }
     }
 
     /// Returns the bearer token.

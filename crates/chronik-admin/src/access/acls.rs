@@ -25,6 +25,21 @@ const ACLS_PER_REQUEST_MAX: usize = 500;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AclBinding(pub Acl);
 
+impl AclBinding {
+    pub(crate) fn creation(&self) -> AclCreation {
+        let Acl { pattern, entry } = &self.0;
+        AclCreation {
+            resource_type: pattern.resource_type.code(),
+            resource_name: pattern.name.to_string(),
+            resource_pattern_type: pattern.pattern_type.code(),
+            principal: entry.principal.to_string(),
+            host: entry.host.to_string(),
+            operation: entry.operation.code(),
+            permission_type: entry.permission.code(),
+        }
+    }
+}
+
 impl Serialize for AclBinding {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Acl { pattern, entry } = &self.0;
@@ -97,15 +112,7 @@ pub fn create_acls(client: &Client, acls: &[AclBinding], deadline: Deadline) -> 
     // DENY ACLs go first, so that a failure in between grants no more than was requested.
     for permission in [Permission::Deny, Permission::Allow] {
         for batch in with_permission(acls, permission).chunks(ACLS_PER_REQUEST_MAX) {
-            let creations = batch.iter().map(|AclBinding(Acl { pattern, entry })| AclCreation {
-                resource_type: pattern.resource_type.code(),
-                resource_name: pattern.name.to_string(),
-                resource_pattern_type: pattern.pattern_type.code(),
-                principal: entry.principal.to_string(),
-                host: entry.host.to_string(),
-                operation: entry.operation.code(),
-                permission_type: entry.permission.code(),
-            });
+            let creations = batch.iter().map(|acl| acl.creation());
             let request = CreateAclsRequest { creations: creations.collect() };
             let response = send_to_controller(client, &request, Deadline::after(deadline.limit()))?;
             for (acl, result) in batch.iter().zip(&response.results) {

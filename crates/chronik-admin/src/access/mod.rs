@@ -14,6 +14,7 @@ pub use acl_input::{
 pub use acls::{AclBinding, CLUSTER_RESOURCE, create_acls, delete_acls, list_acls};
 pub use quota_input::{check_quota_entity, format_quota, parse_quota, quota_key};
 pub use quotas::{Quota, QuotaEntity, QuotaEntityType, alter_quotas, list_quotas};
+pub(crate) use users::upsertion;
 pub use users::{ScramUser, UserCredential, delete_credential, list_users, parse_mechanism, set_password};
 
 use crate::error::{AdminError, reason, to_error};
@@ -38,7 +39,7 @@ pub(crate) fn check_cluster_response(
 }
 
 /// Compares names, ignoring case, `_` and `-`, so that `DescribeConfigs` equals `DESCRIBE_CONFIGS`.
-fn is_same_name(left: &str, right: &str) -> bool {
+pub fn is_same_name(left: &str, right: &str) -> bool {
     let letters = |name: &str| name.trim().replace(['_', '-'], "").to_ascii_lowercase();
     letters(left) == letters(right)
 }

@@ -48,6 +48,21 @@ impl QuotaEntityType {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity(pub BTreeMap<QuotaEntityType, Option<String>>);
 
+impl QuotaEntity {
+    pub(crate) fn alteration(&self, changes: &BTreeMap<String, Option<f64>>) -> EntryData {
+        let parts = self.0.iter().map(|(kind, name)| EntityData {
+            entity_type: kind.name().to_owned(),
+            entity_name: name.clone(),
+        });
+        let ops = changes.iter().map(|(key, value)| OpData {
+            key: key.clone(),
+            value: value.unwrap_or_default(),
+            remove: value.is_none(),
+        });
+        EntryData { entity: parts.collect(), ops: ops.collect() }
+    }
+}
+
 impl fmt::Display for QuotaEntity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = self.0.iter().map(|(kind, name)| match name {
@@ -94,16 +109,7 @@ pub fn alter_quotas(
     validate_only: bool,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
-    let parts = entity
-        .0
-        .iter()
-        .map(|(kind, name)| EntityData { entity_type: kind.name().to_owned(), entity_name: name.clone() });
-    let ops = changes.iter().map(|(key, value)| OpData {
-        key: key.clone(),
-        value: value.unwrap_or_default(),
-        remove: value.is_none(),
-    });
-    let entries = vec![EntryData { entity: parts.collect(), ops: ops.collect() }];
+    let entries = vec![entity.alteration(changes)];
     let response =
         send_to_controller(client, &AlterClientQuotasRequest { entries, validate_only }, deadline)?;
     response.entries.iter().try_for_each(|entry| {

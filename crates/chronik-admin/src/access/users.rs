@@ -76,20 +76,29 @@ pub fn set_password(
     password: &Secret,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
+    let operation = format!("cannot set the {} password of user {user}", credential.mechanism.name());
+    let upsertion = upsertion(user, credential, password)?;
+    let request = AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions: vec![upsertion] };
+    alter(client, &request, &operation, deadline)
+}
+
+/// Hashes a password with a new salt.
+pub(crate) fn upsertion(
+    user: &str,
+    credential: UserCredential,
+    password: &Secret,
+) -> Result<ScramCredentialUpsertion, AdminError> {
     let UserCredential { mechanism, iterations } = credential;
-    let operation = format!("cannot set the {} password of user {user}", mechanism.name());
     let mut salt = vec![0; SALT_BYTES];
     getrandom::fill(&mut salt)
-        .map_err(|error| AdminError::Invalid(format!("{operation}: cannot generate a salt: {error}")))?;
-    let upsertion = ScramCredentialUpsertion {
+        .map_err(|error| AdminError::Invalid(format!("cannot generate a salt for user {user}: {error}")))?;
+    Ok(ScramCredentialUpsertion {
         name: user.to_owned(),
         mechanism: mechanism.code(),
         iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
         salted_password: mechanism.salt_password(password.expose(), &salt, iterations).into(),
         salt: salt.into(),
-    };
-    let request = AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions: vec![upsertion] };
-    alter(client, &request, &operation, deadline)
+    })
 }
 
 /// Deletes one credential. A user ceases to exist with its last credential.
