@@ -9,8 +9,8 @@ use clap::error::ErrorKind;
 use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
-    acl, clients, completions, config, console, consume, doctor, events, group, leader, link, log, moves,
-    node, produce, profile, quota, remote, status, topic, transaction, upgrade, user,
+    acl, apply, clients, completions, config, console, consume, doctor, events, group, leader, link, log,
+    moves, node, produce, profile, quota, remote, status, topic, transaction, upgrade, user,
 };
 use crate::kafka_flags;
 
@@ -143,6 +143,7 @@ pub(crate) enum Command {
     User(user::Command),
     #[command(subcommand, visible_alias = "quotas")]
     Quota(quota::Command),
+    Apply(apply::Arguments),
     #[command(subcommand, visible_alias = "txn", alias = "transactions")]
     Transaction(transaction::Command),
     #[command(subcommand, alias = "leaders")]

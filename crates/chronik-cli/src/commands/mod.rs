@@ -2,6 +2,7 @@
 
 pub(crate) mod acl;
 mod acl_options;
+pub(crate) mod apply;
 pub(crate) mod clients;
 pub(crate) mod completions;
 pub(crate) mod config;
@@ -84,6 +85,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Leader(leader::Command::Elect(arguments)) | Command::Elect(arguments) => {
             leader::run(session, &arguments)
         }
+        Command::Apply(arguments) => apply::run(session, &arguments),
         Command::Clients(arguments) => clients::run(session, &arguments),
         Command::Completions(arguments) => completions::run(session, &arguments),
         Command::CommandsDocs => {

@@ -88,7 +88,7 @@ fn prompt(user: &str) -> Result<String, CliError> {
     }
 }
 
-fn decode(input: impl Read) -> io::Result<String> {
+pub(super) fn decode(input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     input.take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > INPUT_BYTES_MAX {
@@ -100,7 +100,7 @@ fn decode(input: impl Read) -> io::Result<String> {
 }
 
 /// Removes the byte order mark and the line endings that editors and shells add.
-fn single_line(text: &str) -> Result<&str, &'static str> {
+pub(super) fn single_line(text: &str) -> Result<&str, &'static str> {
     let line = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     if line.is_empty() {
         Err("the password is empty; provide it on standard input, or use --password-file or --password-env")

@@ -1,0 +1,177 @@
+//! `apply`: creates and updates the topics, users, ACLs and quotas that a YAML file declares.
+
+mod file;
+#[cfg(test)]
+mod tests;
+mod yaml;
+
+use std::io::{self, IsTerminal as _, Read};
+use std::path::{Path, PathBuf};
+
+use chronik_admin::{AdminError, ApplyError, ApplyPlan, LineError, PlannedChange, counted};
+use chronik_security::Secret;
+use clap::Args;
+use serde::Serialize;
+
+use super::immediate::Immediate;
+use super::password;
+use crate::error::{CliError, Exit};
+use crate::output::{Table, note};
+use crate::session::Session;
+use crate::text_file::decode_unicode;
+use file::PasswordLocation;
+
+/// The maximum size of the file.
+const FILE_BYTES_MAX: usize = 32 << 20;
+/// The maximum number of errors that are printed.
+const SHOWN_ERRORS_MAX: usize = 20;
+
+/// Create and update topics, users, ACLs and quotas from a YAML file.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The file has up to four lists: topics (name, partitions, replicas, config), users (name, and \
+    passwordFile or passwordEnv), acls (principal, operations, and topic, group, transactionalId or cluster) and quotas \
+    (user, clientId or ip, and limits such as produce). See docs/apply.md. An invalid file changes nothing. Resources \
+    that the file omits are kept, and no topic is ever deleted.\n\nExamples:\n  \
+    echo 'topics: [{name: invoices, partitions: 6, config: {retention.ms: 7d}}]' | chronik apply -f - --dry-run"
+)]
+pub(crate) struct Arguments {
+    /// Read this file, or standard input for '-'.
+    #[arg(short, long, alias = "filename", value_name = "FILE")]
+    file: PathBuf,
+    #[command(flatten)]
+    immediate: Immediate,
+}
+
+#[derive(Serialize)]
+struct ApplyOutput<'a> {
+    changes: &'a [&'a PlannedChange],
+    /// Whether there are changes, and all of them are applied.
+    is_applied: bool,
+}
+
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    const UNCHANGED: &str = "nothing was changed";
+    let path = arguments.file.as_path();
+    let (name, text) = if path == Path::new("-") {
+        if io::stdin().is_terminal() {
+            note("reading YAML from the terminal; end it with Ctrl-D");
+        }
+        ("standard input".to_owned(), read_text(io::stdin()))
+    } else {
+        (path.display().to_string(), open(path).and_then(read_text))
+    };
+    let text = text.map_err(|source| CliError::File { path: name.clone(), source })?;
+    let directory = path.parent().unwrap_or(path);
+    let declared = file::parse(&text, &|location| read_password(directory, location))
+        .map_err(|errors| CliError::Usage(report(&name, errors, UNCHANGED)))?;
+
+    let cluster = session.cluster_name()?;
+    let (client, timeout) = (session.connect()?, session.timeout());
+    let mut plan = ApplyPlan::new(&client, &declared, timeout)
+        .map_err(|error| failure(session, &name, error, UNCHANGED))?;
+    for text in plan.notes() {
+        note(text);
+    }
+    if plan.changes().next().is_some() {
+        note(&format!("changes for {cluster}, selected by {}", session.target.source()));
+    }
+    // The output follows the changes, so that a closed pipe neither interrupts them nor hides a failure.
+    let result = if arguments.immediate.dry_run { Ok(()) } else { plan.apply(&client, timeout) };
+    let changes: Vec<&PlannedChange> = plan.changes().collect();
+    let printed = print(session, &changes, result.is_err());
+    result.map_err(|error| {
+        let applied = changes.iter().filter(|change| change.is_applied).count();
+        let outcome = format!(
+            "the cluster confirmed only {applied} of {}; run the command again",
+            counted(changes.len(), "change")
+        );
+        failure(session, &name, error, &outcome)
+    })?;
+    printed?;
+    Ok(Exit::Success)
+}
+
+#[expect(clippy::disallowed_methods, reason = "the user names these files")]
+fn open(path: &Path) -> io::Result<std::fs::File> {
+    std::fs::File::open(path)
+}
+
+fn read_text(input: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    input.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it exceeds {FILE_BYTES_MAX} bytes; split it")));
+    }
+    let text =
+        decode_unicode(&bytes).map_err(|error| io::Error::other(format!("{error}; save it as UTF-8")))?;
+    // Concatenated files have a byte order mark each.
+    Ok(text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n"))
+}
+
+fn read_password(directory: &Path, location: PasswordLocation<'_>) -> Result<Secret, String> {
+    let text = match location {
+        PasswordLocation::File(path) => open(&directory.join(path))
+            .map_err(|error| {
+                format!("cannot open passwordFile: {error}; a relative path starts at this file's directory")
+            })
+            .and_then(|file| {
+                password::decode(file).map_err(|error| format!("cannot read passwordFile: {error}"))
+            })?,
+        PasswordLocation::Variable(name) => std::env::var(name)
+            .map_err(|_| "passwordEnv does not name an exported UTF-8 variable; give the name without '$'")?,
+    };
+    let line = password::single_line(&text).map_err(|_| "the password must be one line, and not empty")?;
+    if line.trim() != line {
+        note("a password begins or ends with white space, which is part of it");
+    }
+    Ok(line.into())
+}
+
+/// Prints errors in the order of their lines, and returns the summary.
+fn report(name: &str, mut errors: Vec<LineError>, outcome: &str) -> String {
+    errors.sort();
+    errors.dedup();
+    for LineError { line, message } in errors.iter().take(SHOWN_ERRORS_MAX) {
+        note(&format!("{name}, line {line}: {message}"));
+    }
+    format!("cannot apply {name} because of {}; {outcome}", counted(errors.len(), "error"))
+}
+
+fn failure(session: &mut Session, name: &str, error: ApplyError, outcome: &str) -> CliError {
+    match error {
+        ApplyError::Rejected(errors) => {
+            CliError::Rejected(AdminError::Invalid(report(name, errors, outcome)))
+        }
+        ApplyError::Failed(error) => {
+            note(&format!("cannot apply {name}; {outcome}"));
+            session.failure(error)
+        }
+    }
+}
+
+/// Prints the changes. After a failure, the table has only the applied ones.
+fn print(session: &mut Session, changes: &[&PlannedChange], has_failed: bool) -> io::Result<()> {
+    let is_applied = !changes.is_empty() && changes.iter().all(|change| change.is_applied);
+    if session.is_json() {
+        session.output.json(&ApplyOutput { changes, is_applied })?;
+    } else if changes.is_empty() {
+        session.output.line("No changes.")?;
+    } else {
+        let mut table = Table::new(&["ACTION", "KIND", "NAME", "DETAIL"]);
+        for change in changes.iter().filter(|change| change.is_applied || !has_failed) {
+            table.row([
+                change.action.to_owned(),
+                change.kind.to_owned(),
+                change.name.clone(),
+                change.detail.clone(),
+            ]);
+        }
+        // A narrow terminal must not hide part of a plan.
+        session.output.raw(table.render(None).as_bytes())?;
+        if !has_failed {
+            session.output.line(if is_applied { "Done." } else { "Nothing was changed." })?;
+        }
+    }
+    session.output.flush()
+}
