@@ -13,6 +13,7 @@ use crate::disks::{NodeDisks, disks};
 use crate::error::{AdminError, to_error};
 use crate::groups::{GroupList, fetch_groups};
 use crate::layout::Layout;
+use crate::links::mirror_links;
 use crate::offsets::{OffsetSpec, Offsets, local_starts, offsets_at};
 use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
 use crate::remote_status::RemoteStatus;
@@ -46,6 +47,8 @@ pub struct Snapshot {
     pub disks: BTreeMap<i32, Result<NodeDisks, String>>,
     /// The topic settings that the checks need.
     pub settings: BTreeMap<Arc<str>, TopicSettings>,
+    /// The link of each read-only mirror, by topic.
+    pub mirrors: BTreeMap<String, String>,
     /// The groups.
     pub groups: GroupList,
     /// The start offset of each partition.
@@ -122,7 +125,9 @@ impl Snapshot {
         let groups = fetch_groups(client, deadline);
         let dedicated_controllers =
             quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
+        let responding = disks.iter().filter(|(_, disks)| disks.is_ok()).map(|(node, _)| *node);
         let mut snapshot = Self {
+            mirrors: mirror_links(client, responding, deadline),
             fenced,
             dedicated_controllers,
             settings: topic_settings(client, &readable, deadline),

@@ -11,6 +11,7 @@ use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::disks::{disks, replica_bytes};
 use crate::error::AdminError;
 use crate::layout::{Layout, Partition, Topic};
+use crate::links::mirror_links;
 use crate::offsets::{OffsetSpec, in_partition_order, local_starts, offsets_at};
 use crate::probe::cluster_operations;
 use crate::remote_status::{RemoteReport, RemoteStatus};
@@ -39,6 +40,9 @@ pub struct TopicSummary {
     pub size_bytes: Option<u64>,
     /// The groups that consume the topic.
     pub groups: Vec<String>,
+    /// The link, if the topic is a read-only mirror.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror_of_link: Option<String>,
 }
 
 /// Summarizes all topics, sorted by name.
@@ -62,6 +66,7 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
         TopicSummary {
             topic: Arc::clone(name),
             is_internal: topic.is_internal,
+            mirror_of_link: snapshot.mirrors.get(&**name).cloned(),
             partition_count: topic.partitions.len(),
             replica_count: topic.replica_count(),
             behind_count: topic.partitions.iter().filter(|partition| partition.is_under_replicated()).count(),
@@ -86,6 +91,9 @@ pub struct TopicDetail {
     pub configs: Vec<Config>,
     /// The partitions.
     pub partitions: Vec<PartitionDetail>,
+    /// The link, if the topic is a read-only mirror.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror_of_link: Option<String>,
 }
 
 /// A partition of a topic.
@@ -142,6 +150,7 @@ pub fn describe_topics(
     let disks = disks(client, &layout, Some(names), deadline);
     let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
     let ends = offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?;
+    let mirrors = mirror_links(client, layout.nodes.iter().map(|node| node.id), deadline);
     let detail = |(name, configs): (&String, Result<Vec<Config>, String>)| {
         let topic = layout.topics.get(name.as_str()).cloned().unwrap_or_default();
         let replica_count = topic.replica_count();
@@ -164,6 +173,7 @@ pub fn describe_topics(
             replica_count,
             configs: configs.unwrap_or_default(),
             partitions: partitions.collect(),
+            mirror_of_link: mirrors.get(name).cloned(),
         }
     };
     Ok(names.iter().zip(configs).map(detail).collect())

@@ -148,6 +148,7 @@ fn topic(view: &ClusterView, name: &str) -> Option<Value> {
         "partitions": partitions.collect::<Vec<_>>(),
         "groups": readers(view, name, snapshot.groups.consumers_of(name)),
     });
+    insert_present(&mut data, "mirror_of_link", snapshot.mirrors.get(&**name).map(|link| json!(link)));
     insert_present(&mut data, "is_tiered", snapshot.is_tiered(name).then_some(Value::Bool(true)));
     Some(data)
 }

@@ -170,7 +170,7 @@ function toolbar(app, topic, data, query) {
       if (state.isFollowing) follow(app, topic, query);
       app.draw();
     }}>${state.isFollowing ? "■ Stop" : "▶ Follow"}</button>` : nothing}
-    ${button(app, "Write…", {
+    ${data.mirror_of_link ? nothing : button(app, "Write…", {
       title: `Write a record to ${topic}`, path: `topics/${encodeURIComponent(topic)}/records`, verb: "Write",
       fields: [{ name: "key", label: "Key", hint: "none" }, { name: "value", label: "Value", type: "textarea", value: "" },
         { name: "isTombstone", label: "Tombstone (a null value, which deletes the key from a compacted topic)", type: "checkbox" }],
@@ -201,6 +201,7 @@ export function messages(app, topic, data, query) {
   });
   const empty = query.get("filter")
     ? "No matching records found so far."
+    : data.mirror_of_link ? "No records found."
     : html`No records found. To write one, run <code>echo hello | chronik produce ${shellQuote(topic)}</code>.`;
   const saving = new URLSearchParams([...Object.entries(queryParameters(query)).filter(([, value]) => value), ["limit", "500"], ["save", "1"]]);
   const line = ["chronik consume", shellQuote(topic), ...(query.get("partition") ? ["-p", query.get("partition")] : []),

@@ -67,12 +67,14 @@ const readers = (groups) => groups.length
   ? groups.map(({ group, lag }) => html`<span><a href=${link("groups", group)}>${group}</a> <span class=${lag > 1000 ? "warn" : "muted"}>${count(lag)}</span></span> `)
   : html`<span class="muted">no group</span>`;
 
+const mirrorTag = ({ mirror_of_link: name }) => (name ? html` <span class="tag">read-only mirror of link ${name}</span>` : nothing);
+
 const topics = {
   title: () => "Topics",
   dataPath: (_, query) => `topics?${query}`,
   draw(data, app, _, query) {
     const rows = data.topics.map((topic) => row([
-      [html`<a href=${link("topics", topic.topic)}>${topic.topic}</a>${topic.is_record_count_bound ? html`<span class="tag">compacted</span>` : nothing}${topic.offline_count ? failed("") : topic.behind_count ? warned("") : nothing}`, "wrap"],
+      [html`<a href=${link("topics", topic.topic)}>${topic.topic}</a>${mirrorTag(topic)}${topic.is_record_count_bound ? html`<span class="tag">compacted</span>` : nothing}${topic.offline_count ? failed("") : topic.behind_count ? warned("") : nothing}`, "wrap"],
       [(topic.is_record_count_bound ? "≤ " : "") + count(topic.record_count), "n"], [size(topic.size_bytes), "n"], [rate(topic.rate), "n wide"],
       [topic.partition_count, "n wide"], [topic.replica_count, "n wide"], [html`${readers(topic.groups)}${topic.group_count > topic.groups.length ? html`<a href=${link("topics", topic.topic, "groups")}>all ${count(topic.group_count)}</a>` : nothing}`, "readers"],
     ]));
@@ -101,7 +103,7 @@ const topic = {
     const tier = uploadedTier(data);
     const uploaded = tier && uploadedBytes(data) !== null ? ` ${size(uploadedBytes(data))} ${tier},` : "";
     return html`<h1>${name}</h1><p class="sub">${data.is_compacted ? "≤ " : ""}${counted(records, "record")}, ${data.partitions.some(({ size_bytes: bytes }) => bytes !== null) ? `${size(sum(({ size_bytes: bytes }) => bytes))}${tier ? " local" : ""},` : ""}${uploaded}
-      ${counted(data.partitions.length, "partition")}, ${rate(data.rate)} per second</p>
+      ${counted(data.partitions.length, "partition")}, ${rate(data.rate)} per second${mirrorTag(data)}</p>
       <div class="tabs" role="navigation" aria-label="Topic sections">${Object.entries(TABS).map(([key, text]) => html`<a href=${link("topics", name, key)} aria-current=${key === tab ? "page" : nothing}>${text}</a>`)}</div>
       ${(TOPIC_TABS[tab] ?? TOPIC_TABS.messages)(data, app, name, query)}`;
   },
@@ -123,7 +125,7 @@ const TOPIC_TABS = {
       [count(partition.start), "n wide"], ...(data.is_tiered ? [[count(partition.local_start), "n wide"]] : []), [count(partition.end), "n"],
       [size(partition.size_bytes), "n"], ...(tier ? [[size(partition.remote_bytes), "n"]] : []),
     ])), "", "Partitions")}
-    <p class="actions">${button(app, "Add partitions…", {
+    <p class="actions">${data.mirror_of_link ? nothing : button(app, "Add partitions…", {
       title: `Partitions of ${name}`, path: `${path(name)}/partitions`, verb: "Add", text: "Adding partitions changes which partition a key maps to.",
       fields: [{ name: "count", label: "New partition count", type: "number", value: data.partitions.length + 1, isRequired: true }],
     })} ${button(app, "Replicas…", {

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod change;
+mod mirrors;
 
 use chronik_client::{Ask, Client, ClientError, Deadline};
 use chronik_protocol::messages::DescribeLinksRequest;
@@ -11,6 +12,7 @@ use serde::Serialize;
 
 pub use catch_up::CatchUp;
 pub use change::{LinkChange, LinkOptions, LinkOutcome, Promotion, alter_link};
+pub(crate) use mirrors::mirror_links;
 
 use crate::error::{AdminError, reason, to_error};
 

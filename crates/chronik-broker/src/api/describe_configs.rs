@@ -69,6 +69,11 @@ impl Api for DescribeConfigs {
         {
             return super::upgrade::describe_builds(broker, context);
         }
+        if let [resource] = &request.resources[..]
+            && resource.resource_type == super::mirror_list::RESOURCE_TYPE
+        {
+            return super::mirror_list::list(broker, context);
+        }
         let detail =
             Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
         let config_cost = 1 + usize::from(detail.synonyms) + usize::from(detail.documentation);

@@ -61,6 +61,7 @@ mod list_partition_reassignments;
 mod list_transactions;
 mod lost_brokers;
 mod metadata;
+mod mirror_list;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;

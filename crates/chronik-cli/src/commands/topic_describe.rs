@@ -49,6 +49,9 @@ fn show(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> 
             session.output.line("")?;
         }
         session.output.line(&summary(topic))?;
+        if let Some(link) = &topic.mirror_of_link {
+            session.output.line(&format!("It is a read-only mirror of link {link}. To write to it, run 'chronik link promote {link} {}'.", topic.topic))?;
+        }
         session.output.table(&if topic.is_tiered() { tiered_table(topic) } else { table(topic) })?;
     }
     Ok(Exit::Success)

@@ -89,10 +89,13 @@ fn print(session: &mut Session, topics: &[TopicSummary], missing: &[String]) -> 
 
 /// Builds the table of topics.
 pub(crate) fn table(topics: &[TopicSummary]) -> Table {
-    let headers = ["TOPIC", ">PARTITIONS", ">REPLICAS", ">IN SYNC", ">RECORDS", ">SIZE", "GROUPS"];
+    let mut headers = vec!["TOPIC", ">PARTITIONS", ">REPLICAS", ">IN SYNC", ">RECORDS", ">SIZE", "GROUPS"];
+    let has_mirrors = topics.iter().any(|topic| topic.mirror_of_link.is_some());
+    headers.extend(has_mirrors.then_some("NOTE"));
     let mut table = Table::new(&headers);
     for topic in topics {
-        table.row([
+        let note = topic.mirror_of_link.as_ref().map(|link| format!("read-only mirror of link {link}"));
+        let cells = [
             topic.topic.to_string(),
             topic.partition_count.to_string(),
             topic.replica_count.to_string(),
@@ -100,7 +103,8 @@ pub(crate) fn table(topics: &[TopicSummary]) -> Table {
             records(topic),
             dash(topic.size_bytes.map(bytes)),
             if topic.groups.is_empty() { "-".to_owned() } else { topic.groups.join(", ") },
-        ]);
+        ];
+        table.row(cells.into_iter().chain(has_mirrors.then(|| dash(note))));
     }
     table
 }
