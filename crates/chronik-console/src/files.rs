@@ -34,6 +34,7 @@ files! {
     "parts.js": "text/javascript",
     "plot.js": "text/javascript",
     "remote.js": "text/javascript",
+    "text.js": "text/javascript",
     "vendor/lit-html.js": "text/javascript",
 }
 
@@ -67,6 +68,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn all_templates_pass_through_the_escaping_of_control_characters() {
+        let imports_library =
+            |file: &&File| String::from_utf8_lossy(file.content).contains("vendor/lit-html.js");
+        let importing: Vec<_> = FILES.iter().filter(imports_library).map(|file| file.name).collect();
+        assert_eq!(importing, ["text.js"]);
+    }
+
+    #[test]
     #[expect(clippy::disallowed_methods, reason = "the test lists the source tree")]
     fn every_web_file_is_served_within_the_size_budget() {
         let web = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("web");
@@ -83,7 +92,7 @@ mod tests {
         }
         assert_eq!(count, FILES.len());
         let size: usize = FILES.iter().map(|file| file.content.len()).sum();
-        assert!(size < 120_000, "the web files total {size} bytes");
+        assert!(size < 130_000, "the web files total {size} bytes");
         assert_eq!(handle("/../Cargo.toml").status, 404);
     }
 }

@@ -1,6 +1,6 @@
 // The application shell: routing, keyboard shortcuts, the theme, and the event stream that updates the current page.
 
-import { html, nothing, render } from "./vendor/lit-html.js";
+import { escaped, html, nothing, render } from "./text.js";
 import { toggleZone, time, zone } from "./format.js";
 import { findPage } from "./pages.js";
 import { reloadRecords, resetRecords } from "./browse.js";
@@ -170,7 +170,7 @@ function route(isNew = true) {
     if (want?.split("?")[0] !== subscribedPath?.split("?")[0]) [data, error] = [null, null];
     subscribe(want);
   }
-  document.title = `${session?.needs_login ? "Log in" : page ? page.title(rest) : "Page not found"} · Chronik`;
+  document.title = `${session?.needs_login ? "Log in" : page ? escaped(page.title(rest)) : "Page not found"} · Chronik`;
   draw();
 }
 

@@ -1,6 +1,6 @@
 // The record browser: paging, the detail view of a record, and following new records.
 
-import { html, nothing } from "./vendor/lit-html.js";
+import { html, nothing } from "./text.js";
 import { command, link, shellQuote } from "./parts.js";
 import { button } from "./forms.js";
 import { FORMATS, decode, isBinary, preview, schemaOf, toHex, toText } from "./bytes.js";

@@ -1,6 +1,6 @@
 // Decodes record keys and values for display: as text, hex, numbers or UUIDs, or in the Schema Registry wire format.
 
-import { html, nothing } from "./vendor/lit-html.js";
+import { html, nothing } from "./text.js";
 import { hexOf, size } from "./format.js";
 
 export const FORMATS = { "": "auto", text: "text", hex: "hex", integer: "integer", float: "float", uuid: "UUID", schema: "schema id" };

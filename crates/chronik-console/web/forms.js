@@ -1,6 +1,6 @@
 // Forms for write operations. A button opens a dialog, and the result is then shown on the page.
 
-import { html, nothing } from "./vendor/lit-html.js";
+import { escaped, html, nothing } from "./text.js";
 import { enteredTimeToUtc, zone } from "./format.js";
 
 /** The open form, and the result of the last submission. */
@@ -37,6 +37,8 @@ async function send(app) {
     if (isTime) values[name] = enteredTimeToUtc(values[name] ?? "");
     if (type === "number" && typeof values[name] === "string") values[name] = values[name] === "" ? null : Number(values[name]);
   }
+  // A name with control characters is typed as it is shown.
+  if (form.confirmName && values.name === escaped(form.confirmName)) values.name = form.confirmName;
   [form.isSending, form.error] = [true, null];
   app.draw();
   try {
@@ -82,7 +84,7 @@ export const dialog = (app) => html`<dialog id="form" aria-labelledby="form-titl
 }}><h1 id="form-title">${open.title}</h1>${open.text ? html`<p class="sub">${open.text}</p>` : nothing}
     ${open.fields.map((field) => (fieldsOf(open).includes(field) ? control(app, open, field) : nothing))}
     ${open.error ? html`<p class="bad" role="alert">${open.error}</p>` : nothing}
-    <p class="actions"><button type="submit" class=${open.confirmName || open.isFinal ? "final" : "main"} ?disabled=${open.isSending || (open.confirmName && open.values.name !== open.confirmName)}>${open.isSending ? "…" : open.verb}</button>
+    <p class="actions"><button type="submit" class=${open.confirmName || open.isFinal ? "final" : "main"} ?disabled=${open.isSending || (open.confirmName && ![open.confirmName, escaped(open.confirmName)].includes(open.values.name))}>${open.isSending ? "…" : open.verb}</button>
       <button type="button" @click=${() => document.querySelector("#form").close()}>Cancel</button></p></form>` : html`<h1 id="form-title">No form is open</h1>`}</dialog>`;
 
 /** A form for a permanent deletion, which the user confirms by typing the name. */

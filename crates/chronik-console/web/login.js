@@ -1,6 +1,6 @@
 // The login form for secured clusters. The URL is unchanged, so a link still opens its page after the login.
 
-import { html, nothing } from "./vendor/lit-html.js";
+import { html, nothing } from "./text.js";
 
 let error = null, isSending = false;
 

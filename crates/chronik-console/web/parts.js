@@ -1,6 +1,6 @@
 // Components that several pages share. All content goes through lit templates, so names and values are never parsed as HTML.
 
-import { html, nothing } from "./vendor/lit-html.js";
+import { CONTROLS, html, nothing } from "./text.js";
 import { count } from "./format.js";
 
 export { html, nothing };
@@ -43,8 +43,10 @@ export const bar = (value, max) =>
 /** Shows the equivalent CLI command. */
 export const command = (text) => html`<p class="command">On the command line: <code>${text}</code></p>`;
 
+const shellEscape = (char) => `'$'\\u${char.codePointAt(0).toString(16).padStart(4, "0")}''`;
+
 /** Quotes a word for the shell. */
-export const shellQuote = (text) => (/^[\w./:=@%+,-]+$/.test(text) && !text.startsWith("-") ? text : `'${text.replaceAll("'", "'\\''")}'`);
+export const shellQuote = (text) => (/^[\w./:=@%+,-]+$/.test(text) && !text.startsWith("-") ? text : `'${text.replaceAll("'", "'\\''").replace(CONTROLS, shellEscape)}'`);
 
 /** A search field that filters a list. Its value is stored in the URL. */
 export const searchField = (query, label, change) =>

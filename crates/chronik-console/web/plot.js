@@ -1,6 +1,6 @@
 // Line plots with the latest values in the legend and a crosshair that all plots share.
 
-import { html, svg, nothing } from "./vendor/lit-html.js";
+import { html, svg, nothing } from "./text.js";
 import { clock } from "./format.js";
 
 const HEIGHT = 118, TOP = 10, FOOT = 16, LEFT = 46;
