@@ -76,8 +76,8 @@ pub use overview::{NodeState, NodeSummary, Overview};
 pub use probe::{Operations, cluster_operations};
 pub use reassignments::{Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments};
 pub use records::{
-    BATCH_BYTES_MAX, NewRecord, Producer, Range, Reader, Record, RecordHeader, RecordMetadata, hex,
-    is_binary, last_records, schema_id,
+    BATCH_BYTES_MAX, HeldBack, Isolation, NewRecord, Producer, Range, Reader, Record, RecordHeader,
+    RecordMetadata, hex, is_binary, last_records, schema_id,
 };
 pub use remote_status::{
     BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteHold, RemoteReport,

@@ -28,6 +28,8 @@ pub enum OffsetSpec {
     StableEnd,
     /// The first record with this timestamp or a later one.
     Time(TimestampMs),
+    /// Like `Time`, but also among the records beyond the last stable offset.
+    UncommittedTime(TimestampMs),
     /// The record with the largest timestamp.
     Newest,
 }
@@ -41,6 +43,7 @@ impl OffsetSpec {
             Self::End => (0, -1),
             Self::StableEnd => (1, -1),
             Self::Time(time) => (1, time.0),
+            Self::UncommittedTime(time) => (0, time.0),
             Self::Newest => (0, -3),
         }
     }

@@ -30,6 +30,8 @@ pub(crate) struct RecordDefaults {
     pub(crate) group: Option<String>,
     /// `auto.offset.reset`, in lower case.
     pub(crate) offset_reset: Option<String>,
+    /// `isolation.level`.
+    pub(crate) isolation: Option<String>,
 }
 
 impl ClientConfig {
@@ -68,6 +70,7 @@ impl ClientConfig {
             defaults: RecordDefaults {
                 compression: get("compression.type").or_else(|| get("compression.codec")),
                 group: get("group.id"),
+                isolation: get("isolation.level"),
                 offset_reset: get("auto.offset.reset").map(|value| value.to_ascii_lowercase()),
             },
             notices: unused_security_settings(&properties).iter().map(|it| format!("{name}: {it}")).collect(),

@@ -29,12 +29,11 @@ const POSITIONAL: [(&str, &[&str]); 16] = [
 ];
 
 /// What to use instead of an unsupported flag.
-const TIPS: [(&str, &str); 13] = [
+const TIPS: [(&str, &str); 12] = [
     ("--zookeeper", "connect to a broker with --bootstrap-server"),
     ("--bootstrap-controller", "connect to a broker with --bootstrap-server"),
     ("--include", "name each topic; patterns are not supported"),
     ("--whitelist", "name each topic; patterns are not supported"),
-    ("--isolation-level", "records are always read as with read_committed"),
     ("--formatter", "use -f, --key-format, --value-format or --format json"),
     ("--request-required-acks", "records are always written with acks=all"),
     ("--sync", "the command always waits until its records are acknowledged"),

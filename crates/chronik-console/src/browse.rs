@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use chronik_admin::{AdminError, Layout, Range, Reader, Record};
+use chronik_admin::{AdminError, Isolation, Layout, Range, Reader, Record};
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 
@@ -55,6 +55,7 @@ pub(crate) struct Browser<'a> {
     limit: usize,
     /// Whether to keep the full records, for a download.
     keeps_full_records: bool,
+    isolation: Isolation,
 }
 
 impl<'a> Browser<'a> {
@@ -65,8 +66,9 @@ impl<'a> Browser<'a> {
         filter: &'a Filter,
         limit: usize,
         keeps_full_records: bool,
+        isolation: Isolation,
     ) -> Self {
-        Self { client, layout, topic, filter, limit, keeps_full_records }
+        Self { client, layout, topic, filter, limit, keeps_full_records, isolation }
     }
 
     fn display_record(&self, record: Record) -> DisplayRecord {
@@ -78,7 +80,7 @@ impl<'a> Browser<'a> {
     fn reader(&self, ranges: impl IntoIterator<Item = (i32, Range)>) -> Reader {
         let named =
             ranges.into_iter().map(|(partition, range)| (TopicPartition::new(self.topic, partition), range));
-        Reader::new(self.client.clone(), self.layout.clone(), named)
+        Reader::new(self.client.clone(), self.layout.clone(), named).with_isolation(self.isolation)
     }
 
     /// Returns the first matching records in the ranges.

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::{AdminError, Layout, OffsetSpec, Range, Reader, Record, offsets_at, parse_timestamp};
+use chronik_admin::{
+    AdminError, HeldBack, Isolation, Layout, OffsetSpec, Range, Reader, Record, offsets_at, parse_timestamp,
+};
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde_json::json;
 
-use crate::browse::{Browser, Order};
+use crate::browse::{Browser, Order, ScanResult};
 use crate::collector::Collector;
 use crate::cursor::{self, Cursor};
 use crate::display::{DETAIL_BYTES_MAX, DisplayRecord};
@@ -35,9 +37,13 @@ pub(crate) fn handle(
     rest: &[&str],
     query: &Query,
 ) -> ConsoleResponse {
+    let isolation = match query.get("isolation").map(str::parse::<Isolation>).transpose() {
+        Ok(isolation) => isolation.unwrap_or_default(),
+        Err(reason) => return bad_request(format!("Cannot read {topic}: {reason}.")),
+    };
     let result = match rest {
-        [] => page(collector, topic, query),
-        [partition, offset, part @ ..] => single_record(collector, topic, partition, offset, part),
+        [] => page(collector, topic, query, isolation),
+        [partition, offset, part @ ..] => single_record(collector, topic, partition, offset, part, isolation),
         _ => return ConsoleResponse::error(404, "Page not found."),
     };
     result.unwrap_or_else(|rejection| rejection)
@@ -65,7 +71,12 @@ fn failed(error: &AdminError) -> ConsoleResponse {
 
 /// Returns a page of records. `from` is `newest`, `start`, an offset, a time or `group:NAME`. `cursor` continues from a
 /// previous page, and `after` requests the records written since one.
-fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<ConsoleResponse, ConsoleResponse> {
+fn page(
+    collector: &Arc<Collector>,
+    topic: &str,
+    query: &Query,
+    isolation: Isolation,
+) -> Result<ConsoleResponse, ConsoleResponse> {
     let filter = Filter::parse(query.get("filter").unwrap_or_default()).map_err(bad_request)?;
     let partition: Option<i32> = query.number("partition").map_err(bad_request)?;
     let limit = query.number::<usize>("limit").map_err(bad_request)?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
@@ -85,7 +96,8 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Consol
         Ok(found.into_iter().map(|(id, found)| (id.partition.0, found.offset)).collect())
     };
     let starts = find(OffsetSpec::Start)?;
-    let ends = find(OffsetSpec::StableEnd)?;
+    let mut ends = find(OffsetSpec::End)?;
+    ends.retain(|partition, _| starts.contains_key(partition));
 
     let after = query.get("after").map(cursor::read).transpose().map_err(bad_request)?;
     // A page that follows the topic shows the newest of the new records.
@@ -106,17 +118,33 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Consol
         };
         Some((*partition, range))
     });
-    let ranges: BTreeMap<i32, Range> = ranges.collect();
+    let wanted: Vec<_> =
+        ranges.map(|(partition, range)| (TopicPartition::new(topic, partition), range)).collect();
+    let wait = if is_download { HeldBack::WAIT } else { Duration::ZERO };
+    let held = HeldBack::find(&client, &layout, &wanted, isolation, wait, OFFSETS_TIMEOUT)
+        .map_err(|error| failed(&error))?;
+    let mut ranges = BTreeMap::new();
+    for (id, range) in wanted {
+        let readable = held.readable(&id, range);
+        if readable != range {
+            // A page that follows the topic continues here, and gets the records once they are released.
+            ends.insert(id.partition.0, readable.until);
+        }
+        ranges.insert(id.partition.0, readable);
+    }
     let before: i64 = ranges.values().map(|range| range.until.saturating_sub(range.from).max(0)).sum();
     let missing: Vec<i32> =
         ids.iter().map(|id| id.partition.0).filter(|partition| !ends.contains_key(partition)).collect();
-    let browser = Browser::new(client.clone(), layout, topic, &filter, limit, is_download);
+    let browser = Browser::new(client.clone(), layout, topic, &filter, limit, is_download, isolation);
     let found = match order {
         Order::Backward => browser.newest(ranges),
         Order::Forward => browser.oldest(&ranges),
     };
     let found = found.map_err(|error| failed(&error))?;
     if is_download {
+        if let Some(reason) = omission(&found, order, limit, &missing, &held) {
+            return Err(ConsoleResponse::error(409, &format!("The download would be incomplete: {reason}.")));
+        }
         return Ok(download(topic, found.records, order));
     }
     Ok(ConsoleResponse::json(&json!({
@@ -128,7 +156,27 @@ fn page(collector: &Arc<Collector>, topic: &str, query: &Query) -> Result<Consol
         "looked_through": found.scanned_count,
         "offsets_before": before,
         "missing_partitions": missing,
+        "held_back": (!held.is_empty()).then(|| held.to_string()),
     })))
+}
+
+/// Returns why a scan lacks records that were requested. A file, unlike a page, could not show that.
+fn omission(
+    found: &ScanResult,
+    order: Order,
+    limit: usize,
+    missing: &[i32],
+    held: &HeldBack,
+) -> Option<String> {
+    let is_short = found.records.len() < limit;
+    if let Some(partition) = missing.first() {
+        Some(format!("the leader of partition {partition} is not responding"))
+    } else if !held.is_empty() && (is_short || order == Order::Backward) {
+        Some(format!("{held}. Try again when it has ended, or include uncommitted records"))
+    } else {
+        (is_short && !found.is_end)
+            .then(|| "the scan reached its size or time limit. Use 'chronik consume'".to_owned())
+    }
 }
 
 /// Builds a JSON Lines download, oldest record first, which `chronik produce --format json` can write back unchanged.
@@ -182,7 +230,12 @@ fn begin(
     let time = time.ok_or_else(|| {
         bad_request(format!("Invalid start position '{from}'. Use start, an offset, or a time such as 21:30, 2026-12-21T21:30 or 2h."))
     })?;
-    let found = find(OffsetSpec::Time(time))?;
+    let found = find(OffsetSpec::UncommittedTime(time))?;
+    if let Some(partition) = ends.keys().find(|partition| !found.contains_key(*partition)) {
+        return Err(unavailable(&format!(
+            "The search for that time in partition {partition} timed out; try again."
+        )));
+    }
     // The leader returns -1 if no record has that timestamp or a later one.
     let or_end = |(partition, end): (&i32, &i64)| {
         (*partition, found.get(partition).copied().filter(|offset| *offset >= 0).unwrap_or(*end))
@@ -196,15 +249,17 @@ fn single_record(
     partition: &str,
     offset: &str,
     part: &[&str],
+    isolation: Isolation,
 ) -> Result<ConsoleResponse, ConsoleResponse> {
     let invalid_position = || bad_request(format!("Invalid partition and offset: {partition}/{offset}."));
     let position = partition.parse::<i32>().ok().zip(offset.parse::<i64>().ok());
     let (partition, offset) = position.ok_or_else(invalid_position)?;
     let client = collector.client().map_err(|reason| unavailable(&reason))?;
-    let record = read_one(&client, topic, partition, offset).map_err(|error| failed(&error))?;
+    let record = read_one(&client, topic, partition, offset, isolation).map_err(|error| failed(&error))?;
     let not_found = || {
         let reason = format!(
-            "No record at offset {offset} of {topic}-{partition}: it was deleted or has not been written yet."
+            "No record at offset {offset} of {topic}-{partition}: it was deleted, is behind an open transaction, or \
+             has not been written yet."
         );
         ConsoleResponse::error(404, &reason)
     };
@@ -221,11 +276,17 @@ fn single_record(
     Ok(file)
 }
 
-fn read_one(client: &Client, topic: &str, partition: i32, offset: i64) -> Result<Option<Record>, AdminError> {
+fn read_one(
+    client: &Client,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    isolation: Isolation,
+) -> Result<Option<Record>, AdminError> {
     let layout = Layout::fetch(client, [topic], Deadline::after(OFFSETS_TIMEOUT))?;
     let id = TopicPartition::new(topic, partition);
     let deadline = Deadline::after(OFFSETS_TIMEOUT);
-    let ends = offsets_at(client, &layout, [id.clone()], OffsetSpec::StableEnd, deadline)?;
+    let ends = offsets_at(client, &layout, [id.clone()], isolation.end(), deadline)?;
     let starts = offsets_at(client, &layout, [id.clone()], OffsetSpec::Start, deadline)?;
     let offset_of = |found: &chronik_admin::Offsets| found.get(&id).map(|found| found.offset);
     let (Some(start), Some(end)) = (offset_of(&starts), offset_of(&ends)) else {
@@ -235,7 +296,7 @@ fn read_one(client: &Client, topic: &str, partition: i32, offset: i64) -> Result
         return Ok(None);
     }
     let range = Range { from: offset, until: offset.saturating_add(1) };
-    Reader::new(client.clone(), layout, [(id, range)]).next(RECORD_TIMEOUT)
+    Reader::new(client.clone(), layout, [(id, range)]).with_isolation(isolation).next(RECORD_TIMEOUT)
 }
 
 /// A timestamp before all others, for partitions without records.

@@ -25,7 +25,30 @@ async function fetchRecords(app, topic, parameters) {
   return current === state ? response : null;
 }
 
-const queryParameters = (query) => ({ partition: query.get("partition"), from: query.get("from"), filter: query.get("filter") });
+const queryParameters = (query) => ({ partition: query.get("partition"), from: query.get("from"), filter: query.get("filter"), isolation: query.get("isolation") });
+const UNCOMMITTED = "read_uncommitted";
+/** The query for a single record. A listed record can always be read at this level. */
+const LISTED = `?isolation=${UNCOMMITTED}`;
+
+const recordLink = (topic, { partition, offset }, query) =>
+  `${link("topics", topic, "messages")}?partition=${partition}&from=${offset}${query.get("isolation") === UNCOMMITTED ? `&isolation=${UNCOMMITTED}` : ""}`;
+
+/** Saves a link's file, or shows why the node refuses it. A browser would report only that the download failed. */
+const download = (app, topic) => async (event) => {
+  event.preventDefault();
+  const current = state;
+  try {
+    const response = await fetch(event.target.href);
+    if (!response.ok) throw new Error((await response.json()).error);
+    const href = URL.createObjectURL(await response.blob());
+    Object.assign(document.createElement("a"), { href, download: `${topic}.jsonl` }).click();
+    URL.revokeObjectURL(href);
+    current.downloadError = null;
+  } catch (error) {
+    current.downloadError = error.message;
+  }
+  app.draw();
+};
 
 async function load(app, topic, query, cursor) {
   const current = state;
@@ -37,7 +60,10 @@ async function load(app, topic, query, cursor) {
     current.records.push(...response.records);
     current.scanned += response.looked_through;
     current.left = response.offsets_before - response.looked_through;
-    Object.assign(current, { cursor: response.cursor, isEnd: response.is_end, missing: response.missing_partitions, error: null });
+    Object.assign(current, { cursor: response.cursor, isEnd: response.is_end, error: null });
+    // What an earlier page has omitted stays omitted.
+    current.missing = [...new Set([...current.missing ?? [], ...response.missing_partitions])];
+    if (!cursor || kindOf(query.get("from")) !== "newest") current.heldBack = response.held_back;
     current.end ??= response.end;
     // If the URL links to a specific record, expand it.
     const [first] = current.records;
@@ -57,7 +83,7 @@ async function follow(app, topic, query) {
       try {
         const response = await fetchRecords(app, topic, { ...queryParameters(query), from: "newest", after: current.end, limit: RECORDS_PER_POLL });
         if (!response) return;
-        current.end = response.end;
+        Object.assign(current, { end: response.end, heldBack: response.held_back, missing: response.missing_partitions });
         current.skipped += Math.max(0, response.offsets_before - (response.is_end ? response.looked_through : response.records.length));
         current.records = [...response.records, ...current.records].slice(0, ROWS_MAX);
         current.error = null;
@@ -78,7 +104,7 @@ async function open(app, topic, record) {
   if (![record.key, record.value].some((part) => part?.is_cut)) return;
   const current = state;
   try {
-    const full = await app.request(`topics/${encodeURIComponent(topic)}/records/${record.partition}/${record.offset}`);
+    const full = await app.request(`topics/${encodeURIComponent(topic)}/records/${record.partition}/${record.offset}${LISTED}`);
     if (current.opened.has(key)) current.opened.set(key, { record: full });
   } catch (error) {
     if (current.opened.has(key)) current.opened.set(key, { record, error: error.message });
@@ -117,7 +143,7 @@ function detail(app, topic, { record, error }, formats, query) {
   };
   const headers = record.headers ?? [];
   return html`<div class="detail"><div><pre class="scroll" tabindex="0" aria-label="Value">${shown()}</pre>
-      ${value?.is_cut ? html`<p class="muted">The value is truncated. Its full size is ${size(value.size_bytes)}: <a href="${base}/value" download>download it</a>.</p>` : nothing}
+      ${value?.is_cut ? html`<p class="muted">The value is truncated. Its full size is ${size(value.size_bytes)}: <a href="${base}/value${LISTED}" download>download it</a>.</p>` : nothing}
       ${error ? html`<p class="bad">${error}</p>` : nothing}</div>
     <dl><dt>Key</dt><dd class="mono">${preview(record.key, query.get("key_as"))}</dd>
       ${record.key && isBinary(record.key) ? html`<dd class="mono">${preview(record.key, "hex")} <span class="kind">hex</span></dd>` : nothing}
@@ -125,8 +151,8 @@ function detail(app, topic, { record, error }, formats, query) {
       <dt>Headers</dt>${headers.length ? headers.map(([name, part]) => html`<dd class="mono">${preview(name)}: ${preview(part)}</dd>`) : html`<dd>none</dd>`}
       <dt>Size</dt><dd>${size(record.size_bytes)}</dd>
       <dt>Show as</dt><dd class="choices">${value ? choices.map((name) => html`<a href=${location.hash} aria-current=${name === format ? "true" : nothing} @click=${choose(name)}>${name}</a>`) : nothing}
-        <a href="${base}/value" download>download</a></dd>
-      <dt>Link</dt><dd><a href="${link("topics", topic, "messages")}?partition=${record.partition}&from=${record.offset}">browse from this record</a></dd></dl></div>`;
+        <a href="${base}/value${LISTED}" download>download</a></dd>
+      <dt>Link</dt><dd><a href=${recordLink(topic, record, query)}>browse from this record</a></dd></dl></div>`;
 }
 
 const STARTS = [
@@ -195,19 +221,25 @@ export function messages(app, topic, data, query) {
     return html`<tr class="row" @click=${toggle(record)}>
         <td class="mono"><button class="plain" aria-expanded=${isOpen ? "true" : "false"} aria-label="${time(record.time)}, record ${record.offset} of partition ${record.partition}">${time(record.time)}</button></td>
         <td class="n mono wide">${record.partition}</td>
-        <td class="n mono"><a href="${link("topics", topic, "messages")}?partition=${record.partition}&from=${record.offset}">${record.offset}</a></td>
+        <td class="n mono"><a href=${recordLink(topic, record, query)}>${record.offset}</a></td>
         <td class="mono">${preview(record.key, query.get("key_as"))}</td><td class="mono">${preview(record.value, query.get("value_as"))}</td></tr>
       ${isOpen ? html`<tr class="open"><td colspan=${innerWidth > 760 ? 5 : 4}>${detail(app, topic, opened.get(recordId(record)), formats, query)}</td></tr>` : nothing}`;
   });
   const empty = query.get("filter")
     ? "No matching records found so far."
-    : data.mirror_of_link ? "No records found."
+    : data.mirror_of_link || state.heldBack ? "No records found."
     : html`No records found. To write one, run <code>echo hello | chronik produce ${shellQuote(topic)}</code>.`;
   const saving = new URLSearchParams([...Object.entries(queryParameters(query)).filter(([, value]) => value), ["limit", "500"], ["save", "1"]]);
+  const isUncommitted = query.get("isolation") === UNCOMMITTED;
   const line = ["chronik consume", shellQuote(topic), ...(query.get("partition") ? ["-p", query.get("partition")] : []),
-    ...(query.get("from") && kindOf(query.get("from")) !== "group" ? ["--from", shellQuote(query.get("from"))] : []), ...(state.isFollowing ? ["-F"] : [])];
+    ...(query.get("from") && kindOf(query.get("from")) !== "group" ? ["--from", shellQuote(query.get("from"))] : []), ...(state.isFollowing ? ["-F"] : []),
+    ...(isUncommitted ? ["--isolation-level", UNCOMMITTED] : [])];
   return html`${toolbar(app, topic, data, query)}
     ${error ? html`<p class="panel notice" role="alert">${error}</p>` : nothing}
+    ${state.heldBack ? html`<p class="panel notice">Records are missing: ${state.heldBack}.
+      <button @click=${() => app.setParameter("isolation", UNCOMMITTED)}>Include uncommitted records</button></p>` : nothing}
+    ${isUncommitted ? html`<p class="panel notice">Records of open and aborted transactions are included (${UNCOMMITTED}).
+      <button @click=${() => app.setParameter("isolation", "")}>Show only committed records</button></p>` : nothing}
     ${state.missing?.length ? html`<p class="panel notice">Skipped partition ${state.missing.join(", ")}: no leader is responding.</p>` : nothing}
     ${records.length ? html`<div class="panel scroll" tabindex="0" role="region" aria-label="Records"><table class="records">
         <thead><tr><th scope="col" class="time">Time, ${zone()}</th><th scope="col" class="part n wide">Partition</th><th scope="col" class="off n">Offset</th><th scope="col" class="key">Key</th><th scope="col">Value</th></tr></thead>
@@ -218,7 +250,8 @@ export function messages(app, topic, data, query) {
         ? html`Scanned ${count(state.scanned)}, ${count(Math.max(0, state.left))} remaining.
           <button ?disabled=${isLoading} @click=${() => load(app, topic, query, state.cursor)}>${isLoading ? "Loading…" : "Load more"}</button>`
         : isEnd && records.length ? "No more records." : nothing}
-      ${records.length ? html`<a href="api/v1/topics/${encodeURIComponent(topic)}/records?${saving}" download title="JSON Lines, as accepted by chronik produce --format json">Download up to 500</a>` : nothing}</p>
+      ${records.length ? html`<a href="api/v1/topics/${encodeURIComponent(topic)}/records?${saving}" download @click=${download(app, topic)} title="JSON Lines, as accepted by chronik produce --format json">Download up to 500</a>` : nothing}</p>
+    ${state.downloadError ? html`<p class="panel notice" role="alert">${state.downloadError}</p>` : nothing}
     ${command(line.join(" "))}`;
 }
 

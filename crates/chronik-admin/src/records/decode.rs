@@ -1,4 +1,4 @@
-//! Decodes fetched batches as a `read_committed` consumer would, skipping markers and aborted transactions.
+//! Decodes fetched batches as a consumer would, skipping markers and the aborted transactions that the broker lists.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -3,6 +3,7 @@
 mod base64;
 mod decode;
 mod display;
+mod isolation;
 mod json;
 mod producer;
 mod reader;
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use chronik_types::TimestampMs;
 
 pub use display::{hex, is_binary, schema_id};
+pub use isolation::{HeldBack, Isolation};
 pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};
 pub use reader::{Range, Reader};
 pub use tail::last_records;

@@ -10,11 +10,12 @@ use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_types::{ErrorCode, TimestampMs, TopicPartition};
 
-use super::Record;
 use super::decode::records;
+use super::{Isolation, Record};
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, offsets_at};
+use crate::text::{abbreviated_list, counted};
 
 /// The fetch size shared by all partitions, so that memory use does not grow with the partition count.
 const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -25,8 +26,8 @@ const PARTITION_BYTES_MIN: usize = 16 * 1024;
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// The fetch wait time.
 const WAIT: Duration = Duration::from_millis(100);
-/// The isolation level that hides open and aborted transactions.
-const READ_COMMITTED: i8 = 1;
+/// The number of consecutive empty responses after which the rest of a local range counts as a gap.
+const EMPTY_RESPONSES_MAX: u32 = 3;
 
 /// A range of offsets in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +43,9 @@ pub struct Range {
 pub struct Reader {
     client: Client,
     layout: Layout,
+    isolation: Isolation,
+    /// The number of offsets that were deleted before they could be read.
+    deleted: BTreeMap<TopicPartition, u64>,
     /// Unfinished partitions without buffered records.
     waiting: BTreeMap<TopicPartition, Cursor>,
     /// Partitions with buffered records, ordered by the timestamp of their next record.
@@ -55,8 +59,8 @@ struct Cursor {
     records: VecDeque<Record>,
     /// The largest timestamp so far. Using it as the sort key keeps a partition's records in offset order.
     time: TimestampMs,
-    /// The last stable offset in the leader's latest response.
-    leader_end: i64,
+    /// The consecutive responses without records, although the leader has the whole range.
+    empty_count: u32,
 }
 
 impl Reader {
@@ -66,12 +70,38 @@ impl Reader {
         layout: Layout,
         ranges: impl IntoIterator<Item = (TopicPartition, Range)>,
     ) -> Self {
-        let mut reader = Self { client, layout, waiting: BTreeMap::new(), ready: BTreeMap::new() };
+        let mut reader = Self {
+            client,
+            layout,
+            isolation: Isolation::default(),
+            deleted: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            ready: BTreeMap::new(),
+        };
         for (id, Range { from, until }) in ranges {
             let (records, time) = (VecDeque::new(), TimestampMs::NONE);
-            reader.put(id, Cursor { next: from, until, records, time, leader_end: i64::MIN });
+            reader.put(id, Cursor { next: from, until, records, time, empty_count: 0 });
         }
         reader
+    }
+
+    /// Sets the isolation level, which is `read_committed` by default.
+    #[must_use]
+    pub fn with_isolation(self, isolation: Isolation) -> Self {
+        Self { isolation, ..self }
+    }
+
+    /// Describes the records that were deleted before they could be read, if there were any since the last call.
+    pub fn take_deletion_notice(&mut self) -> Option<String> {
+        let deleted = std::mem::take(&mut self.deleted);
+        let ids: Vec<&TopicPartition> = deleted.keys().collect();
+        (!ids.is_empty()).then(|| {
+            let records = counted(deleted.values().copied().fold(0, u64::saturating_add), "record");
+            format!(
+                "retention or a trim deleted up to {records} of {} during the read",
+                abbreviated_list(&ids)
+            )
+        })
     }
 
     /// Returns the next record in timestamp order across all partitions, or `None` at the end. Fails after `limit`
@@ -99,8 +129,7 @@ impl Reader {
                 deadline = Deadline::after(limit);
                 continue;
             }
-            // If the leader has the whole range but returns nothing, the remaining offsets hold no records.
-            self.waiting.retain(|_, cursor| cursor.leader_end < cursor.until);
+            self.finish_gaps(deadline);
             if deadline.remaining().is_none()
                 && let Some(id) = self.waiting.keys().next()
             {
@@ -111,6 +140,20 @@ impl Reader {
             }
         }
         Ok(())
+    }
+
+    /// Finishes the partitions whose remaining offsets hold no records, as after compaction. An empty response proves
+    /// nothing for records in remote storage, which the leader may still be downloading.
+    fn finish_gaps(&mut self, deadline: Deadline) {
+        let is_empty = |cursor: &Cursor| EMPTY_RESPONSES_MAX <= cursor.empty_count;
+        let ids = self.waiting.iter().filter(|(_, cursor)| is_empty(cursor)).map(|(id, _)| id.clone());
+        let starts = offsets_at(&self.client, &self.layout, ids, OffsetSpec::LocalStart, deadline);
+        self.waiting.retain(|id, cursor| match &starts {
+            Ok(starts) => starts.get(id).is_none_or(|start| cursor.next < start.offset),
+            // Brokers before Kafka 3.5 reject the query.
+            Err(AdminError::Rejected { .. }) => !is_empty(cursor),
+            Err(_) => true,
+        });
     }
 
     /// Returns the next buffered record without fetching.
@@ -146,11 +189,8 @@ impl Reader {
             return Ok(false);
         }
         let requests = self.requests(wait);
-        let mut retriable_error = None;
+        let mut retriable_error = self.without_leader();
         let mut has_advanced = false;
-        if requests.is_empty() {
-            retriable_error = Some(self.without_leader());
-        }
         for response in self.client.each(requests, deadline).into_values() {
             match response {
                 Ok(response) => has_advanced |= self.take(response, &mut retriable_error, deadline)?,
@@ -163,7 +203,7 @@ impl Reader {
         if !deadline.pause(RETRY_BACKOFF) {
             return Err(retriable_error);
         }
-        let topics: BTreeSet<String> = self.waiting.keys().map(|id| id.topic.to_string()).collect();
+        let topics: BTreeSet<String> = self.positions().keys().map(|id| id.topic.to_string()).collect();
         self.layout = Layout::fetch(&self.client, topics, deadline)?;
         Ok(has_advanced)
     }
@@ -187,7 +227,7 @@ impl Reader {
                 max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
                 min_bytes: 1,
                 max_bytes: i32::try_from(FETCH_BYTES_MAX).unwrap_or(i32::MAX),
-                isolation_level: READ_COMMITTED,
+                isolation_level: i8::from(self.isolation == Isolation::ReadCommitted),
                 session_epoch: -1,
                 ..FetchRequest::default()
             });
@@ -240,6 +280,10 @@ impl Reader {
                 }
             }
         }
+        if has_advanced || response.throttle_time_ms > 0 {
+            // The size limit of the response, or a quota, may be why partitions are empty.
+            self.waiting.values_mut().for_each(|cursor| cursor.empty_count = 0);
+        }
         Ok(has_advanced)
     }
 
@@ -253,7 +297,12 @@ impl Reader {
         let has_advanced = cursor.next < next;
         cursor.next = next;
         cursor.records = records;
-        cursor.leader_end = data.last_stable_offset;
+        let end = match self.isolation {
+            Isolation::ReadCommitted => data.last_stable_offset,
+            Isolation::ReadUncommitted => data.high_watermark,
+        };
+        let is_empty = !has_advanced && cursor.until <= end;
+        cursor.empty_count = if is_empty { cursor.empty_count.saturating_add(1) } else { 0 };
         self.put(id.clone(), cursor);
         Ok(has_advanced)
     }
@@ -269,16 +318,22 @@ impl Reader {
                     reason: "the offset no longer exists; the topic may have been recreated".to_owned(),
                 });
             }
+            *self.deleted.entry(id.clone()).or_default() += start.min(cursor.until).abs_diff(cursor.next);
             cursor.next = start;
+            if cursor.until <= start {
+                self.waiting.remove(id);
+            }
         }
         Ok(())
     }
 
-    fn without_leader(&self) -> AdminError {
-        let first = self.waiting.keys().next().map(ToString::to_string).unwrap_or_default();
-        AdminError::Unavailable {
+    /// Returns an error if a partition that needs records has no leader.
+    fn without_leader(&self) -> Option<AdminError> {
+        let first =
+            self.waiting.keys().find(|id| self.layout.partition(id).is_none_or(|it| it.leader.is_none()))?;
+        Some(AdminError::Unavailable {
             operation: format!("cannot read {first}"),
             reason: "the partition has no leader; run 'chronik status' for details".to_owned(),
-        }
+        })
     }
 }

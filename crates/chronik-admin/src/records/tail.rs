@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_client::Client;
 use chronik_types::{TimestampMs, TopicPartition};
 
-use super::{Range, Reader, Record};
+use super::{Isolation, Range, Reader, Record};
 use crate::error::AdminError;
 use crate::layout::Layout;
 
@@ -22,6 +22,7 @@ pub fn last_records(
     client: &Client,
     layout: &Layout,
     ranges: &[(TopicPartition, Range)],
+    isolation: Isolation,
     count: usize,
     limit: Duration,
 ) -> Result<Vec<Record>, AdminError> {
@@ -33,7 +34,7 @@ pub fn last_records(
         while tails.values().any(|tail| tail.needs_more(count)) {
             let incomplete = tails.iter_mut().filter(|(_, tail)| tail.needs_more(count));
             let parts: Vec<_> = incomplete.map(|(id, tail)| (id.clone(), tail.step_back(count))).collect();
-            let mut reader = Reader::new(client.clone(), layout.clone(), parts);
+            let mut reader = Reader::new(client.clone(), layout.clone(), parts).with_isolation(isolation);
             while let Some(record) = reader.next(limit)? {
                 let id = TopicPartition::new(Arc::clone(&record.topic), record.partition);
                 if let Some(tail) = tails.get_mut(&id) {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_admin::{
-    Layout, OffsetSpec, Range, Reader, Record, counted, last_records, missing_offset_error, offsets_at,
+    HeldBack, Isolation, Layout, OffsetSpec, Range, Reader, Record, counted, last_records,
+    missing_offset_error, offsets_at,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
@@ -13,6 +14,7 @@ use clap_complete::engine::ArgValueCompleter;
 
 use super::console_properties::record_pattern;
 use super::consume_group;
+use super::consume_outcome::{check_held_back, check_idle, incomplete};
 use super::position::{Position, Selection, commits};
 use crate::clock::now;
 use crate::completion::{groups, topics};
@@ -33,8 +35,8 @@ const FOLLOW_WAIT_SHARED: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = "If the output is piped, only the values are printed. On a terminal, binary data is shown as hex. \
-     Without -n and --from, --grep scans the whole topic. Records of open and aborted transactions are never \
-     printed.\n\nWith --group, the command shares the partitions with the group's other members, starts at the \
+     Without -n and --from, --grep scans the whole topic. An open transaction holds back all later records \
+     of its partition; the command then fails, as it does whenever its output is incomplete.\n\nWith --group, the command shares the partitions with the group's other members, starts at the \
      committed offsets and commits what it has read. Partitions without a committed offset begin at --from, at \
      auto.offset.reset of --command-config, or at the start. It leaves the group at the end of its partitions, or \
      with --follow on Ctrl-C.\n\n-N is N offsets before the end of each partition, and +N is N after its start.\n\nTimes are relative (2h, 30m, 7d) or absolute (21:30, 2026-12-21, 2026-12-21T21:30+01:00, @1797888600000). The \
@@ -79,6 +81,12 @@ pub(crate) struct Arguments {
     #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["next", "until", "partitions"],
           add = ArgValueCompleter::new(groups))]
     group: Option<String>,
+    #[arg(
+        long,
+        value_name = "LEVEL",
+        help = "With read_uncommitted, also print open and aborted transactions [default: read_committed]"
+    )]
+    isolation_level: Option<Isolation>,
     /// Print only records whose key, value or headers contain this text.
     #[arg(long, value_name = "TEXT")]
     grep: Option<String>,
@@ -93,8 +101,21 @@ pub(crate) struct Arguments {
     payloads: PayloadFormats,
 }
 
+impl Arguments {
+    pub(super) fn isolation(&self) -> Isolation {
+        self.isolation_level.unwrap_or_default()
+    }
+
+    /// How long to wait for open transactions before reading. With `--follow`, the reader waits for them.
+    pub(super) fn transaction_wait(&self) -> Duration {
+        if self.follow { Duration::ZERO } else { HeldBack::WAIT }
+    }
+}
+
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    let configured = session.target.defaults.isolation.as_deref().map(str::parse::<Isolation>);
     let arguments = &Arguments {
+        isolation_level: arguments.isolation_level.or(configured.transpose().map_err(CliError::Usage)?),
         from: arguments.from.or(arguments.from_beginning.then_some(Position::Start)),
         follow: arguments.follow || arguments.timeout_ms.is_some(),
         fields: record_pattern(&arguments.properties)?.or_else(|| arguments.fields.clone()),
@@ -117,8 +138,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     if let Some(group) = &session.target.defaults.group {
         note(&format!("group.id is not used; to join {group} and commit offsets, add --group"));
     }
+    read(session, arguments)
+}
+
+/// Reads without joining a group.
+fn read(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let client = session.connect()?;
-    let (layout, parts) = session.execute(|client, deadline| {
+    let (layout, mut parts) = session.execute(|client, deadline| {
         let selection = Selection {
             topics: &arguments.topics,
             partitions: &arguments.partitions,
@@ -128,14 +154,30 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let parts = ranges(arguments, &selection, client, &layout, deadline)?;
         Ok((layout, parts))
     })?;
+    let isolation = arguments.isolation();
+    let held =
+        HeldBack::find(&client, &layout, &parts, isolation, arguments.transaction_wait(), session.timeout());
+    let held = held.map_err(|error| session.failure(error))?;
+    for (id, range) in &mut parts {
+        *range = held.readable(id, *range);
+    }
+    let reader = |parts: Vec<(TopicPartition, Range)>| {
+        Reader::new(client.clone(), layout.clone(), parts).with_isolation(isolation)
+    };
     let mut printer = Printer::new(session, arguments, layout.topics.len());
     let is_tail = arguments.from.is_none() && arguments.next.is_none() && arguments.grep.is_none();
     if is_tail {
         let count = arguments.count.unwrap_or(TAIL_COUNT);
         // On a terminal the offsets show that there are older records. In a file, nothing would.
         let needs_notice = arguments.count.is_none() && !arguments.follow && !session.output.is_terminal();
-        let records =
-            last_records(&client, &layout, &parts, count + usize::from(needs_notice), session.timeout());
+        let records = last_records(
+            &client,
+            &layout,
+            &parts,
+            isolation,
+            count + usize::from(needs_notice),
+            session.timeout(),
+        );
         let mut records = records.map_err(|error| session.failure(error))?;
         let omitted = records.drain(..records.len().saturating_sub(count)).count();
         printer.print(session, records)?;
@@ -147,24 +189,31 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     } else {
         printer.left = match (&arguments.next, arguments.count) {
             (Some(_), None) if !arguments.follow && arguments.grep.is_none() => {
-                return print_next(session, &client, &layout, parts, &mut printer);
+                return print_next(session, reader(parts), held, &mut printer);
             }
             (_, count) => count.unwrap_or(usize::MAX),
         };
         let offsets = parts.iter().map(|(_, range)| range.until.abs_diff(range.from)).sum();
         printer.progress = Progress::new(Some(offsets), !session.output.is_terminal());
-        printer.drain(session, &mut Reader::new(client.clone(), layout.clone(), parts.clone()))?;
+        printer.drain(session, &mut reader(parts.clone()))?;
         printer.progress = Progress::new(None, false);
     }
     if arguments.follow {
+        if !held.is_empty() {
+            session.output.remark(&format!("waiting: {held}"))?;
+        }
         let ends = parts.into_iter().map(|(id, range)| (id, Range { from: range.until, until: i64::MAX }));
-        follow(session, Reader::new(client, layout, ends), &mut printer)?;
+        follow(session, reader(ends.collect()), isolation, &mut printer)?;
     }
     if arguments.grep.is_some() {
         let seen = counted(printer.seen, "record");
         session.output.remark(&format!("{} of {seen} match", printer.matched))?;
     }
-    Ok(Exit::Success)
+    session.output.flush()?;
+    if !arguments.follow && printer.left > 0 {
+        check_held_back(&held)?;
+    }
+    printer.outcome()
 }
 
 /// Resolves the arguments to an offset range for each partition.
@@ -177,9 +226,9 @@ fn ranges(
 ) -> Result<Vec<(TopicPartition, Range)>, chronik_admin::AdminError> {
     let ids = selection.ids(layout)?;
     let starts = offsets_at(client, layout, ids.clone(), OffsetSpec::Start, deadline)?;
-    let ends = offsets_at(client, layout, ids.clone(), OffsetSpec::StableEnd, deadline)?;
+    let ends = offsets_at(client, layout, ids.clone(), OffsetSpec::End, deadline)?;
     let resolve = |position: Position| {
-        let resolved = position.resolve(client, layout, &ids, deadline)?;
+        let resolved = position.resolve_with(client, layout, &ids, Isolation::ReadUncommitted, deadline)?;
         if let Some(problem) = position.past_end(&resolved, |_, _| false) {
             note(&problem);
         }
@@ -202,6 +251,11 @@ fn ranges(
                 .map_or(otherwise, |offsets| offsets.get(&id).copied().unwrap_or(otherwise))
                 .clamp(start, end)
         };
+        if let Some(Position::Offset(wanted)) = arguments.from
+            && wanted < start
+        {
+            note(&format!("{id} starts at offset {start}; the earlier records were deleted"));
+        }
         let range = Range { from: offset_or(&from, start), until: offset_or(&until, end) };
         parts.push((id, range));
     }
@@ -211,14 +265,14 @@ fn ranges(
 /// Prints the record at the group's committed offset in each partition.
 fn print_next(
     session: &mut Session,
-    client: &Client,
-    layout: &Layout,
-    parts: Vec<(TopicPartition, Range)>,
+    reader: Reader,
+    mut held: HeldBack,
     printer: &mut Printer<'_>,
 ) -> Result<Exit, CliError> {
-    let first = Reader::new(client.clone(), layout.clone(), parts).first_of_each(session.timeout());
+    let first = reader.first_of_each(session.timeout());
     let first = first.map_err(|error| session.failure(error))?;
-    if first.is_empty() {
+    held.retain(|id| !first.iter().any(|it| it.topic == id.topic && it.partition == id.partition.0));
+    if first.is_empty() && held.is_empty() {
         note("the group has no unread records");
     }
     printer.left = usize::MAX;
@@ -227,18 +281,25 @@ fn print_next(
     if needs_notice {
         session.output.remark("printed only the next record of each partition; use -n for more")?;
     }
+    session.output.flush()?;
+    check_held_back(&held)?;
     Ok(Exit::Success)
 }
 
 /// Prints new records until the count is reached, if any. Retries while nodes are unreachable.
-fn follow(session: &mut Session, mut reader: Reader, printer: &mut Printer<'_>) -> Result<(), CliError> {
+fn follow(
+    session: &mut Session,
+    mut reader: Reader,
+    isolation: Isolation,
+    printer: &mut Printer<'_>,
+) -> Result<(), CliError> {
     session.output.flush()?;
     printer.restart_idle_timer();
     let mut outage = Outage::default();
     while !printer.is_done() {
         outage.tolerate(printer.poll(session, &mut reader))?;
     }
-    Ok(())
+    if printer.left > 0 { check_idle(session, &reader, isolation) } else { Ok(()) }
 }
 
 /// Reports why the cluster is unavailable, without repeating itself.
@@ -270,6 +331,8 @@ pub(super) struct Printer<'a> {
     seen: usize,
     matched: usize,
     progress: Progress,
+    /// Whether records were deleted before they could be printed.
+    has_gap: bool,
 }
 
 impl<'a> Printer<'a> {
@@ -287,6 +350,7 @@ impl<'a> Printer<'a> {
             idle: arguments.timeout_ms.map(|ms| Deadline::after(Duration::from_millis(ms))),
             seen: 0,
             matched: 0,
+            has_gap: false,
             progress: Progress::new(None, false),
         }
     }
@@ -294,6 +358,23 @@ impl<'a> Printer<'a> {
     /// Returns whether the count is reached, or no record has arrived for `--timeout-ms`.
     pub(super) fn is_done(&self) -> bool {
         self.left == 0 || self.idle.is_some_and(|idle| idle.remaining().is_none())
+    }
+
+    /// Fails if records were deleted before they could be printed.
+    pub(super) fn outcome(&self) -> Result<Exit, CliError> {
+        if self.has_gap {
+            return Err(incomplete(
+                "records were deleted during the read; raise the topic's retention".to_owned(),
+            ));
+        }
+        Ok(Exit::Success)
+    }
+
+    fn report_deletions(&mut self, reader: &mut Reader) {
+        if let Some(notice) = reader.take_deletion_notice() {
+            note(&notice);
+            self.has_gap = true;
+        }
     }
 
     /// Restarts the wait of `--timeout-ms`.
@@ -305,6 +386,7 @@ impl<'a> Printer<'a> {
     pub(super) fn poll(&mut self, session: &mut Session, reader: &mut Reader) -> Result<(), CliError> {
         let wait = if reader.leader_count() > 1 { FOLLOW_WAIT_SHARED } else { FOLLOW_WAIT };
         let fetched = reader.fetch(wait, session.deadline());
+        self.report_deletions(reader);
         let (mut records, seen) = (Vec::new(), self.seen);
         while records.len() < self.left
             && let Some(record) = reader.pop()
@@ -335,6 +417,7 @@ impl<'a> Printer<'a> {
                 self.emit(session, &std::mem::take(&mut records))?;
             }
         }
+        self.report_deletions(reader);
         self.emit(session, &records)
     }
 

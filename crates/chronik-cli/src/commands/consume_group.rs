@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_admin::{AdminError, GroupMember, Heartbeat, Layout, OffsetSpec, Range, Reader, offsets_at};
+use chronik_admin::{AdminError, GroupMember, Heartbeat, HeldBack, Layout, Range, Reader, offsets_at};
 use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 
 use super::consume::{Arguments, Outage, Printer};
+use super::consume_outcome::{check_held_back, check_idle, incomplete};
 use super::position::Position;
 use crate::error::{CliError, Exit};
 use crate::interrupt::Interrupt;
@@ -52,7 +53,7 @@ pub(super) fn run(
     }
     result?;
     interrupt.resume()?;
-    Ok(Exit::Success)
+    printer.outcome()
 }
 
 struct Consumer<'a> {
@@ -71,8 +72,12 @@ impl Consumer<'_> {
         let mut outage = Outage::default();
         loop {
             let result = self.consume_assignment(session, printer);
-            let result = if self.arguments.follow { outage.tolerate(result)? } else { Some(result?) };
-            if result == Some(Heartbeat::Stable) || self.interrupt.is_set() || printer.is_done() {
+            let result = if self.arguments.follow && !printer.is_done() {
+                outage.tolerate(result)?
+            } else {
+                Some(result?)
+            };
+            if result == Some(Heartbeat::Stable) || self.interrupt.is_set() || printer.left == 0 {
                 return Ok(());
             }
         }
@@ -94,7 +99,10 @@ impl Consumer<'_> {
             if names.is_empty() { "no partitions".to_owned() } else { names.join(", ") }
         ));
         let opened = self.open(&assigned, session.deadline());
-        let (mut reader, ends) = opened.map_err(|error| session.failure(error))?;
+        let (mut reader, ends, mut held) = opened.map_err(|error| session.failure(error))?;
+        if self.arguments.follow && !held.is_empty() {
+            note(&format!("waiting: {held}"));
+        }
         let (mut state, mut due) = (Heartbeat::Stable, Deadline::after(HEARTBEAT_INTERVAL));
         let is_at_end =
             |reader: &Reader| reader.positions().iter().all(|(id, next)| ends.get(id) <= Some(next));
@@ -123,20 +131,34 @@ impl Consumer<'_> {
                 "the group rebalanced before the last commit, so the latest records will be delivered again",
             );
         }
+        if state == Heartbeat::Stable && printer.left > 0 && !self.interrupt.is_set() {
+            if !is_at_end(&reader) {
+                return Err(incomplete(
+                    "--timeout-ms passed before all records had arrived; raise it".to_owned(),
+                ));
+            }
+            if self.arguments.follow {
+                check_idle(session, &reader, self.arguments.isolation())?;
+            } else {
+                held.release(&reader.positions());
+                check_held_back(&held)?;
+            }
+        }
         Ok(state)
     }
 
-    /// Returns a reader at the committed offsets, and the current last stable offsets.
+    /// Returns a reader at the committed offsets, the offsets up to which it can read now, and what lies beyond.
     fn open(
         &mut self,
         assigned: &[TopicPartition],
         deadline: Deadline,
-    ) -> Result<(Reader, Offsets), AdminError> {
+    ) -> Result<(Reader, Offsets, HeldBack), AdminError> {
         self.committed = self.member.committed()?;
         let layout = Layout::fetch(&self.client, &self.arguments.topics, deadline)?;
-        let resolved = self.reset.resolve(&self.client, &layout, assigned, deadline)?;
-        let stable = offsets_at(&self.client, &layout, assigned.to_vec(), OffsetSpec::StableEnd, deadline)?;
-        let (mut ranges, mut ends) = (Vec::new(), Offsets::new());
+        let isolation = self.arguments.isolation();
+        let resolved = self.reset.resolve_with(&self.client, &layout, assigned, isolation, deadline)?;
+        let stable = offsets_at(&self.client, &layout, assigned.to_vec(), isolation.end(), deadline)?;
+        let mut wanted = Vec::new();
         for (id, found) in resolved {
             let end = stable.get(&id).map_or(found.end, |stable| stable.offset);
             let from = match self.committed.get(&id) {
@@ -151,10 +173,13 @@ impl Consumer<'_> {
                     from
                 }
             };
-            ends.insert(id.clone(), end);
-            ranges.push((id, Range { from, until: i64::MAX }));
+            wanted.push((id, Range { from, until: found.end }));
         }
-        Ok((Reader::new(self.client.clone(), layout, ranges), ends))
+        let wait = self.arguments.transaction_wait();
+        let held = HeldBack::find(&self.client, &layout, &wanted, isolation, wait, deadline.limit())?;
+        let ends = wanted.iter().map(|(id, range)| (id.clone(), held.readable(id, *range).until)).collect();
+        let ranges = wanted.into_iter().map(|(id, range)| (id, Range { until: i64::MAX, ..range }));
+        Ok((Reader::new(self.client.clone(), layout, ranges).with_isolation(isolation), ends, held))
     }
 
     /// Commits the positions that have changed. Returns false if the group rejected them because it has rebalanced.

@@ -10,6 +10,7 @@ pub(crate) mod console;
 mod console_properties;
 pub(crate) mod consume;
 mod consume_group;
+mod consume_outcome;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod group;

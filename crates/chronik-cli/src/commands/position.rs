@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use chronik_admin::{
-    AdminError, Layout, OffsetSpec, describe_group, iso_time, missing_offset_error, offsets_at,
+    AdminError, Isolation, Layout, OffsetSpec, describe_group, iso_time, missing_offset_error, offsets_at,
     parse_timestamp,
 };
 use chronik_client::{Client, Deadline};
@@ -81,6 +81,18 @@ impl Position {
         ids: &[TopicPartition],
         deadline: Deadline,
     ) -> Result<BTreeMap<TopicPartition, Resolved>, AdminError> {
+        self.resolve_with(client, layout, ids, Isolation::ReadCommitted, deadline)
+    }
+
+    /// Like [`Self::resolve`]. With `read_uncommitted`, a time is also found beyond the last stable offset.
+    pub(crate) fn resolve_with(
+        self,
+        client: &Client,
+        layout: &Layout,
+        ids: &[TopicPartition],
+        isolation: Isolation,
+        deadline: Deadline,
+    ) -> Result<BTreeMap<TopicPartition, Resolved>, AdminError> {
         let find = |spec| {
             let found = offsets_at(client, layout, ids.iter().cloned(), spec, deadline)?;
             let offset = |id| found.get(id).ok_or_else(|| missing_offset_error(client, layout, id, deadline));
@@ -94,6 +106,10 @@ impl Position {
             Self::Shift(by) => {
                 let bases = if by < 0 { &ends } else { &starts };
                 bases.iter().map(|base| base.saturating_add(by)).collect()
+            }
+            Self::Time(time) if isolation == Isolation::ReadUncommitted => {
+                let found = find(OffsetSpec::UncommittedTime(time))?.into_iter().zip(&ends);
+                found.map(|(offset, end)| if offset < 0 { *end } else { offset }).collect()
             }
             Self::Time(time) => {
                 // The lookup returns -1 if no record below the last stable offset is that new. Records above it may be.

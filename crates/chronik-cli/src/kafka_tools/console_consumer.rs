@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_admin::{
-    GroupMember, Heartbeat, Layout, OffsetSpec, Range, Reader, Record, Resource, describe_configs,
+    GroupMember, Heartbeat, Isolation, Layout, OffsetSpec, Range, Reader, Record, Resource, describe_configs,
     missing_offset_error, offsets_at,
 };
 use chronik_client::Deadline;
@@ -43,6 +43,7 @@ struct Subscription<'a> {
     /// The value of a numeric `--offset`.
     offset: Option<i64>,
     commits: bool,
+    isolation: Isolation,
 }
 
 pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
@@ -82,13 +83,9 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
 impl<'a> Subscription<'a> {
     fn new(flags: &'a Flags, properties: &'a connect::Properties) -> Result<Self, ToolError> {
         let property = |name: &str| properties.get(name).map(|value| value.trim());
-        if flags
-            .one("isolation-level")?
-            .or(property("isolation.level"))
-            .is_some_and(|it| it != "read_committed")
-        {
-            return Err(ToolError::Unsupported("an isolation level other than read_committed".to_owned()));
-        }
+        let level = flags.one("isolation-level")?.or(property("isolation.level"));
+        let isolation =
+            level.map_or(Ok(Isolation::ReadUncommitted), str::parse::<Isolation>).or_else(fail)?;
         let (topic, include) = (flags.one("topic")?, flags.one("include")?);
         if topic.is_some() == include.is_some() {
             return fail("Exactly one of the following arguments is required: [--topic], [--include]");
@@ -115,7 +112,8 @@ impl<'a> Subscription<'a> {
             pattern: include.map(pattern).transpose()?,
             partition,
             group,
-            reset: if is_earliest { OffsetSpec::Start } else { OffsetSpec::StableEnd },
+            reset: if is_earliest { OffsetSpec::Start } else { isolation.end() },
+            isolation,
             offset: offset.filter(|it| it != "earliest" && it != "latest").map(number).transpose()?,
             commits: property("enable.auto.commit") != Some("false"),
         })
@@ -164,6 +162,9 @@ impl Consumer<'_> {
             }
             if let Some(reader) = &mut reader {
                 reader.fetch(FETCH_WAIT, self.cluster.deadline())?;
+                if let Some(notice) = reader.take_deletion_notice() {
+                    note(&format!("WARN {notice}"));
+                }
             } else {
                 Deadline::after(Duration::MAX).pause(RETRY_BACKOFF);
             }
@@ -227,7 +228,7 @@ impl Consumer<'_> {
         if new.is_empty() {
             return Ok(None);
         }
-        let [starts, ends] = [OffsetSpec::Start, OffsetSpec::StableEnd]
+        let [starts, ends] = [OffsetSpec::Start, self.subscription.isolation.end()]
             .map(|spec| offsets_at(client, &layout, new.iter().cloned(), spec, deadline));
         let (starts, ends) = (starts?, ends?);
         for id in new {
@@ -242,7 +243,7 @@ impl Consumer<'_> {
         }
         let ranges =
             self.positions.iter().map(|(id, from)| (id.clone(), Range { from: *from, until: i64::MAX }));
-        Ok(Some(Reader::new(client.clone(), layout, ranges)))
+        Ok(Some(Reader::new(client.clone(), layout, ranges).with_isolation(self.subscription.isolation)))
     }
 
     /// Returns the topic's timestamp type, if the output needs it and the user may read it.
