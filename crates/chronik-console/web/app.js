@@ -13,6 +13,7 @@ const SECTIONS = { users: "acls", quotas: "acls" };
 const KEYS = { o: "", t: "topics", g: "groups", n: "nodes", l: "links", a: "acls", u: "users", q: "quotas", e: "events" };
 /** The stream counts as disconnected only if it has not reconnected within this time. */
 const DISCONNECT_MS = 4000;
+const RETRY_MS = 1000;
 
 /** The current route. `data` is null until a new route's first event arrives. */
 let current = { segments: [], rest: [], query: new URLSearchParams() };
@@ -20,7 +21,7 @@ let data = null, error = null, disconnectedAt = null, source = null, subscribedP
 /** The responses cached for the current page, by path. */
 let cache = new Map();
 /** The user's session, or null until the node has responded. */
-let session = null;
+let session = null, sessionTimer = null;
 
 function parseHash() {
   const [path, query] = location.hash.replace(/^#/, "").split("?");
@@ -58,6 +59,9 @@ async function fetchSession() {
   } catch (problem) {
     if (!data) error = problem.message;
     session ??= {};
+    // Behind a proxy, the next attempt may reach another node.
+    clearTimeout(sessionTimer);
+    if (session.may_change === undefined || session.needs_login) sessionTimer = setTimeout(fetchSession, RETRY_MS);
   }
   app.mayChange = Boolean(session.may_change);
   // Reload when the user changes, so that the previous user's data is discarded.

@@ -45,7 +45,7 @@ impl Network {
 }
 
 /// Whether an ACL's host matches a client, whose address must be canonical. Host names never match, as in Kafka.
-pub(crate) fn matches(host: &str, client: IpAddr) -> bool {
+pub fn matches(host: &str, client: IpAddr) -> bool {
     if host.contains('/') {
         return Network::parse(host).is_ok_and(|network| network.contains(client));
     }

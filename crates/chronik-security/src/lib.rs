@@ -23,7 +23,7 @@ mod tokens;
 
 pub use acl::{Acl, Entry, Operation, Pattern, PatternType, Permission, ResourceType};
 pub use acl_filter::{AclFilter, PatternFilter};
-pub use acl_host::Network;
+pub use acl_host::{Network, matches as acl_host_matches};
 pub use acls::Acls;
 pub use authorizer::{Authorizer, Requester, Resource};
 pub use credential::{ScramCredential, ScramMechanism};

@@ -142,7 +142,7 @@ impl Config {
 
     /// The console accepts the users of the listeners on which a password suffices. If there is no such listener, it is
     /// enabled only explicitly, and accepts the users of all.
-    fn console_authentication(&self, listeners: &[ListenerSettings]) -> ListenerAuthentication {
+    pub(crate) fn console_authentication(&self, listeners: &[ListenerSettings]) -> ListenerAuthentication {
         let is_explicit = !listeners.iter().any(ListenerSettings::accepts_password_alone);
         let listeners = listeners.iter().filter(|listener| is_explicit || listener.accepts_password_alone());
         let users = listeners.clone().flat_map(|listener| listener.authentication.users.values().flatten());

@@ -13,10 +13,12 @@ use serde_json::{Value, json};
 
 use super::anonymous;
 use super::console::{self, respond};
+use super::key::Key;
 use super::login::{Logins, Session};
 use super::routes::HttpResponse as Response;
 use super::site::Site;
 use super::transport::Caller;
+use super::write_keys;
 
 /// The maximum body size of a write request, which may contain a record.
 const CHANGE_BYTES_MAX: usize = 1024 * 1024;
@@ -44,16 +46,15 @@ async fn route(
         (path.strip_prefix(Console::API).unwrap_or_default(), request.method() == Method::POST);
     let json = |value: Value| Ok((respond(ConsoleResponse::json(&value)), false));
     let mut session = None;
+    let keys = Key::in_cookies(request.headers(), caller);
     if let Some(logins) = &site.logins {
         if is_post && name == "login" {
             return Ok((log_in(logins, request, caller).await?, false));
         }
-        session = logins.session(request.headers(), caller);
+        session = logins.session(&keys, caller).await?;
         if is_post && name == "logout" {
             body(request, LOGIN_BYTES_MAX).await?;
-            if let Some(session) = session {
-                logins.log_out(&session.key);
-            }
+            logins.log_out(&keys).await?;
             return json(json!({ "done": "You are logged out." }));
         }
         if session.is_none() && name == "session" {
@@ -65,9 +66,13 @@ async fn route(
             session = authenticate_program(site, logins, &request, caller).await?;
         }
     }
-    let console = Arc::clone(session.as_ref().map_or(shared, |session| &session.view));
+    let console = site
+        .logins
+        .as_ref()
+        .zip(session.as_ref())
+        .map_or_else(|| Arc::clone(shared), |(logins, session)| logins.view(session));
     let principal = session.as_ref().map(|session| &session.visitor.principal);
-    let has_key = site.key.as_ref().is_some_and(|key| key.is_in_cookies(request.headers(), caller));
+    let has_key = keys.iter().any(|key| write_keys::accepts(site, key));
     let may_change = console.is_writable() && (has_key || session.is_some());
     if is_post {
         if !console.is_writable() {
@@ -100,8 +105,8 @@ async fn route(
     let Some(want) = console::wanted(&request) else {
         return Ok((console::handle(&console, &request).await, false));
     };
-    let login = site.logins.clone().zip(session.map(|session| session.key.clone()));
-    let is_allowed = move || login.as_ref().is_none_or(|(logins, key)| logins.is_valid(key));
+    let login = site.logins.clone().zip(session);
+    let is_allowed = move || login.as_ref().is_none_or(|(logins, session)| logins.is_valid(session));
     Ok((console::watch(console, want, is_allowed), true))
 }
 
@@ -112,7 +117,7 @@ async fn authenticate_program(
     logins: &Arc<Logins>,
     request: &Request<Incoming>,
     caller: Caller,
-) -> Result<Option<Arc<Session>>, ConsoleResponse> {
+) -> Result<Option<Session>, ConsoleResponse> {
     let rejection = || ConsoleResponse::error(401, "Log in with a user and a password of this cluster.");
     let with_token = site.telemetry.as_ref().filter(|telemetry| telemetry.token().is_some());
     if caller.is_node

@@ -13,8 +13,10 @@ use hyper::{Response, StatusCode, Version};
 use tokio::sync::mpsc;
 
 use super::body::ResponseBody;
+use super::key::Key;
 use super::site::Site;
 use super::transport::Caller;
+use super::write_keys;
 
 /// The path of the event stream, as in `live?want=overview`.
 const LIVE: &str = "live";
@@ -45,8 +47,8 @@ pub(super) fn enter(
     request: &hyper::Request<Incoming>,
     caller: Caller,
 ) -> Option<Response<ResponseBody>> {
-    let key = site.key.as_ref().filter(|_| request.uri().path() == "/")?;
-    if !key.is_in_query(request.uri().query()?) {
+    let key = Key::in_query(request.uri().query()?)?;
+    if request.uri().path() != "/" || !write_keys::accepts(site, &key) {
         return None;
     }
     let mut response = Response::new(ResponseBody::Whole(None));

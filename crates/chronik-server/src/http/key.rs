@@ -2,9 +2,8 @@
 //!
 //! Both are stored in an `HttpOnly`, `SameSite=Strict` cookie, which scripts cannot read and other sites cannot send.
 
-use std::fmt::Write as _;
-
-use chronik_security::Secret;
+use chronik_admin::hex;
+use chronik_security::{Secret, keyed_hash};
 use hyper::HeaderMap;
 use hyper::header::COOKIE;
 
@@ -14,6 +13,8 @@ use super::transport::Caller;
 const KEY_BYTES: usize = 16;
 /// The prefix of the cookie name. The port is appended, because browsers share a host's cookies among all its ports.
 const COOKIE_NAME: &str = "chronik-console";
+/// The maximum number of keys that are read from a request.
+const COOKIES_MAX: usize = 32;
 
 /// A secret of 128 bits.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,11 +31,7 @@ impl Key {
     pub(super) fn generate() -> Option<Self> {
         let mut bytes = [0; KEY_BYTES];
         getrandom::fill(&mut bytes).ok()?;
-        let mut text = String::new();
-        for byte in bytes {
-            write!(text, "{byte:02x}").expect("writing to a String cannot fail");
-        }
-        Some(Self(text))
+        Some(Self(hex(&bytes)))
     }
 
     /// The query string of the console link.
@@ -42,9 +39,19 @@ impl Key {
         format!("?key={}", self.0)
     }
 
-    /// Whether a query string has this key.
-    pub(super) fn is_in_query(&self, query: &str) -> bool {
-        query.strip_prefix("key=").is_some_and(|given| self.is(given))
+    /// The key that a query string claims.
+    pub(super) fn in_query(query: &str) -> Option<Self> {
+        query.strip_prefix("key=").map(|text| Self(text.to_owned()))
+    }
+
+    /// Identifies the key without disclosing it, also through the timing of a comparison.
+    pub(super) fn digest(&self) -> String {
+        self.sign(&[])
+    }
+
+    /// An HMAC of `parts` under this key.
+    pub(super) fn sign(&self, parts: &[&[u8]]) -> String {
+        hex(&keyed_hash(self.0.as_bytes(), parts))
     }
 
     /// The key as a secret for deriving other keys.
@@ -58,18 +65,14 @@ impl Key {
         format!("{}{}; HttpOnly; SameSite=Strict{secure}", cookie_name(caller), self.0)
     }
 
-    /// Whether a request has that cookie.
-    pub(super) fn is_in_cookies(&self, headers: &HeaderMap, caller: Caller) -> bool {
-        let name = cookie_name(caller);
+    /// The keys that a request's cookies claim, under the name of any port: the nodes behind a proxy may have several.
+    pub(super) fn in_cookies(headers: &HeaderMap, caller: Caller) -> Vec<Self> {
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let mut cookies = cookies.flat_map(|cookies| cookies.split(';'));
-        cookies.any(|cookie| cookie.trim().strip_prefix(&name).is_some_and(|given| self.is(given)))
-    }
-
-    /// Compares in constant time.
-    fn is(&self, given: &str) -> bool {
-        let differences = self.0.bytes().zip(given.bytes()).map(|(own, given)| own ^ given);
-        given.len() == self.0.len() && differences.fold(0, |all, difference| all | difference) == 0
+        let keys = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| {
+            let (suffix, key) = cookie.trim().strip_prefix(COOKIE_NAME)?.split_once('=')?;
+            (suffix.ends_with("-tls") == caller.is_encrypted).then(|| Self(key.to_owned()))
+        });
+        keys.take(COOKIES_MAX).collect()
     }
 }
 
@@ -84,22 +87,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_exact_key_is_accepted() {
+    fn keys_are_read_from_the_cookies_of_any_port_with_the_same_transport() {
         let (key, other) = (Key::generate().unwrap(), Key::generate().unwrap());
-        assert_ne!(key, other);
-        assert!(key.is_in_query(key.query().trim_start_matches('?')));
-        for wrong in ["", "key=", "key", &other.query()[1..], &key.query()[1..20]] {
-            assert!(!key.is_in_query(wrong), "{wrong}");
-        }
-        let at = |port| Caller { address: [127, 0, 0, 1].into(), port, is_encrypted: false, is_node: false };
-        let with = |cookie: &str| {
-            let mut headers = HeaderMap::new();
-            headers.insert(COOKIE, cookie.parse().unwrap());
-            key.is_in_cookies(&headers, at(9644))
+        assert_ne!(key.digest(), other.digest());
+        assert_eq!(Key::in_query(&key.query()[1..]).as_ref(), Some(&key));
+        let at = |port, is_encrypted| Caller {
+            address: [127, 0, 0, 1].into(),
+            port,
+            is_encrypted,
+            is_node: false,
         };
-        let cookie = key.cookie(at(9644));
-        let cookie = cookie.split(';').next().unwrap();
-        assert!(with(cookie) && with(&format!("a=b; {cookie}")));
-        assert!(!with(&key.cookie(at(9645))) && !with(&other.cookie(at(9644))) && !with("a=b"));
+        let cookies = format!("a=b; {}; {}", key.cookie(at(9645, false)), other.cookie(at(9644, true)));
+        let mut headers = HeaderMap::new();
+        headers.insert(COOKIE, cookies.parse().unwrap());
+        assert_eq!(Key::in_cookies(&headers, at(9644, false)), [key]);
+        assert_eq!(Key::in_cookies(&headers, at(9644, true)), [other]);
     }
 }

@@ -14,8 +14,10 @@ mod key;
 mod login;
 mod remote_report;
 mod routes;
+mod shared_state;
 mod site;
 mod transport;
+mod write_keys;
 
 use std::convert::Infallible;
 use std::io;
@@ -114,6 +116,9 @@ impl HttpPort {
                 let permits = Arc::new(Semaphore::new(HTTP_CONNECTIONS_MAX));
                 if let Some((tls, telemetry)) = site.transports.tls.clone().zip(site.telemetry.as_ref()) {
                     tokio::spawn(tls.follow(*telemetry.clock()));
+                }
+                if let Some(state) = site.state.clone() {
+                    tokio::spawn(state.publish());
                 }
                 for socket in sockets {
                     tokio::spawn(accept(

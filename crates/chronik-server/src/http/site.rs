@@ -16,8 +16,10 @@ use chronik_types::TimestampMs;
 use parking_lot::Mutex;
 
 use super::key::Key;
-use super::login::{Logins, security_of};
+use super::login::{Credentials, Logins, security_of};
+use super::shared_state::SharedState;
 use super::transport::Transports;
+use super::write_keys;
 use crate::config::{Config, ConsoleAccess, ListenerSettings};
 use crate::health::Phase;
 use crate::logging;
@@ -42,6 +44,8 @@ pub struct Site {
     /// Whether the guard also covers `/metrics` and `/cluster`. An explicitly configured port may be scraped under any
     /// host name.
     pub guards_all_routes: bool,
+    /// The state that the consoles of all nodes share.
+    pub(super) state: Option<Arc<SharedState>>,
     /// The login state, if the cluster requires authentication.
     pub(super) logins: Option<Arc<Logins>>,
     /// Whether `console` uses `console.client.config`. If so, the metrics token grants access to it without a login.
@@ -96,6 +100,8 @@ impl Site {
         let local = |principal| {
             security_of(keys.as_ref(), Visitor { principal, address: Ipv4Addr::LOCALHOST.into() })
         };
+        let credentials =
+            Credentials::new(config.admin_user_password(), config.console_authentication(&listeners));
         let tls = listeners.into_iter().find_map(|listener| listener.tls);
         let accepts_anonymous =
             with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
@@ -115,8 +121,21 @@ impl Site {
         if let Some(sampled) = root.as_ref().or(anonymous.as_ref()).filter(|_| config.console.is_some()) {
             sampled.start_sampling();
         }
-        let logins =
-            root.map(|root| Arc::new(Logins::new(telemetry, root, keys.clone(), config.console.is_some())));
+        let state = SharedState::new(telemetry);
+        let logins = root.map(|root| {
+            Arc::new(Logins::new(
+                Arc::clone(&state),
+                *telemetry.clock(),
+                credentials,
+                root,
+                keys.clone(),
+                config.console.is_some(),
+            ))
+        });
+        let key = (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten();
+        if config.is_clustered() {
+            write_keys::announce(&state, config.node_id, key.as_ref());
+        }
         // Browsers and scrapers need no client certificate.
         let tls = tls.map(|tls| TlsSettings { trust_store: None, client_auth: ClientAuth::None, ..tls });
         let tls = tls
@@ -134,7 +153,8 @@ impl Site {
         Ok(Self {
             telemetry: Some(Arc::clone(telemetry)),
             console: anonymous.map(Arc::new),
-            key: (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten(),
+            key,
+            state: Some(state),
             guard: OriginGuard::new(known.cloned()).with_public_names(named),
             guards_all_routes: config.http_port.is_none(),
             logins,

@@ -11,6 +11,7 @@ use super::NodeSources;
 use super::exposition::Exposition;
 use super::process::seconds;
 use super::replicas::IsrState;
+use crate::node_sources::CONSOLE_STATE;
 
 /// Totals over all partitions.
 #[derive(Default)]
@@ -228,7 +229,7 @@ fn collect_quorum(into: &mut Exposition<'_>, node: &NodeSources, image: &Metadat
     into.gauge(
         "chronik_metadata_config_resources",
         "Resources with config overrides.",
-        image.config_resources().count(),
+        image.config_resources().filter(|(resource, _)| **resource != CONSOLE_STATE).count(),
     )
 }
 

@@ -1,47 +1,64 @@
-//! The console's login, for clusters that require authentication (ADR 24).
+//! The console's login, for clusters that require authentication (ADR 24, ADR 67).
 
+mod credentials;
 mod failures;
 mod password;
 mod sessions;
+mod views;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use chronik_client::{Security, Visitor};
 use chronik_console::{Console, ConsoleResponse};
-use chronik_metadata::MetadataLog as _;
+use chronik_metadata::MetadataImage;
+use chronik_net::Clock;
 use chronik_net::tls::NodeKeys;
-use chronik_security::{PlainLogin, Principal, ScramMechanism};
-use hyper::HeaderMap;
+use chronik_security::{Acl, PlainLogin, Principal, acl_host_matches};
+use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::key::Key;
+use super::shared_state::{Changes, SharedState};
 use super::transport::Caller;
-use crate::health::Phase;
-use crate::metrics::Telemetry;
+use crate::node_sources::NodeSources;
+pub(super) use credentials::Credentials;
 use failures::Failures;
-use sessions::{Credentials, Sessions};
+use sessions::{StoredSession, entry_name};
+use views::Views;
 
 /// The maximum number of concurrent password checks. A wrong password takes
 /// `connection.failed.authentication.delay.ms`, so the default allows 40 guesses a second.
 const CHECKS_MAX: usize = 4;
 /// The maximum length of a user name.
 const USER_BYTES_MAX: usize = 1_024;
+/// The minimum time between two proposals that store the use of a session.
+const RENEWAL_GAP_MS: u64 = 100;
 
-/// A user's session, with that user's console.
-pub(super) type Session = sessions::Session<Arc<Console>>;
+/// An authenticated user.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) key: Key,
+    pub(super) visitor: Visitor,
+    /// The proof of a program that sends its password with each request. Its session is not stored.
+    request_proof: Option<String>,
+}
 
 /// The sessions and the failed logins.
 #[derive(Debug)]
 pub(super) struct Logins {
-    telemetry: Arc<Telemetry>,
+    state: Arc<SharedState>,
+    clock: Clock,
+    credentials: Credentials,
     /// The console with the node's own privileges. It serves no requests; the users' consoles are derived from it.
     root: Console,
     keys: Option<NodeKeys>,
     allows_clear_text: bool,
     checks: Arc<Semaphore>,
     failures: Mutex<Failures>,
-    sessions: Mutex<Sessions<Arc<Console>>>,
+    views: Mutex<Views>,
+    renewed_at: Mutex<MonotonicMs>,
 }
 
 /// The client security with which a console connects for a user. A cluster without node keys has no ACLs, and its first
@@ -52,19 +69,24 @@ pub(super) fn security_of(keys: Option<&NodeKeys>, visitor: Visitor) -> Security
 
 impl Logins {
     pub(super) fn new(
-        telemetry: &Arc<Telemetry>,
+        state: Arc<SharedState>,
+        clock: Clock,
+        credentials: Credentials,
         root: Console,
         keys: Option<NodeKeys>,
         allows_clear_text: bool,
     ) -> Self {
         Self {
-            telemetry: Arc::clone(telemetry),
+            state,
+            clock,
+            credentials,
             root,
             keys,
             allows_clear_text,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             failures: Mutex::default(),
-            sessions: Mutex::new(Sessions::new()),
+            views: Mutex::default(),
+            renewed_at: Mutex::new(MonotonicMs(0)),
         }
     }
 
@@ -76,14 +98,13 @@ impl Logins {
         )
     }
 
-    /// Checks a password. With `is_new`, always starts a session. Otherwise reuses one, for programs that send the
-    /// password with every request.
+    /// Checks a password. With `is_stored`, the session is valid for later requests, on every node.
     pub(super) async fn log_in(
         self: &Arc<Self>,
         caller: Caller,
         login: PlainLogin,
-        is_new: bool,
-    ) -> Result<Arc<Session>, ConsoleResponse> {
+        is_stored: bool,
+    ) -> Result<Session, ConsoleResponse> {
         if let Some(obstacle) = self.obstacle(caller) {
             return Err(ConsoleResponse::error(403, obstacle));
         }
@@ -91,6 +112,10 @@ impl Logins {
             return Err(ConsoleResponse::error(400, "The user name is too long."));
         }
         let failed = || ConsoleResponse::error(500, "The login could not be checked; try again.");
+        let key = Key::generate().ok_or_else(failed)?;
+        self.state.catch_up().await;
+        // If the password changes during the check, the session must end.
+        let proof = self.credentials.prove(&self.state.image(), &key, &login);
         let permit = Arc::clone(&self.checks).acquire_owned().await.map_err(|_| failed())?;
         let logins = Arc::clone(self);
         // A separate task, so that a caller cannot avoid the delay or the failure count by disconnecting.
@@ -98,41 +123,34 @@ impl Logins {
             let _permit = permit;
             logins.check(caller, login).await
         });
-        let (visitor, credentials) = checking.await.map_err(|_| failed())??;
-        let view = match self.find(|session| session.visitor == visitor) {
-            Some(session) if !is_new => return Ok(session),
-            Some(session) => Arc::clone(&session.view),
-            None => {
-                let security = security_of(self.keys.as_ref(), visitor.clone());
-                Arc::new(self.root.for_user(visitor.principal.to_string(), security))
-            }
-        };
-        let (key, began_at) = (Key::generate().ok_or_else(failed)?, self.telemetry.clock().monotonic());
-        let session = Arc::new(Session { key, visitor, view, credentials, began_at });
-        self.sessions.lock().add(&session);
-        Ok(session)
+        let visitor = checking.await.map_err(|_| failed())??;
+        let proof = proof.ok_or_else(failed)?;
+        if !is_stored {
+            return Ok(Session { key, visitor, request_proof: Some(proof) });
+        }
+        let (now, user) = (self.clock.now().wall.get(), visitor.principal.name().to_owned());
+        let stored = StoredSession { began_at: now, used_at: now, address: caller.address, proof, user };
+        // Until it is committed, the session is valid only on this node.
+        self.state.change(stored.add_to(self.state.entries(), &key)).await;
+        Ok(Session { key, visitor, request_proof: None })
     }
 
-    async fn check(
-        &self,
-        caller: Caller,
-        login: PlainLogin,
-    ) -> Result<(Visitor, Credentials), ConsoleResponse> {
-        // A node that is starting may have stale credentials.
-        let node = self.telemetry.node().filter(|_| self.telemetry.health.phase() == Phase::Serving);
-        let node = node.ok_or_else(|| {
+    fn serving_node(&self) -> Result<&NodeSources, ConsoleResponse> {
+        self.state.serving_node().ok_or_else(|| {
             ConsoleResponse::error(
                 503,
                 "This node is not serving clients now; try again, or use another node.",
             )
-        })?;
-        let clock = self.telemetry.clock();
+        })
+    }
+
+    async fn check(&self, caller: Caller, login: PlainLogin) -> Result<Visitor, ConsoleResponse> {
+        let (node, clock) = (self.serving_node()?, &self.clock);
         let claimed = Visitor { principal: Principal::user(login.user.as_str()), address: caller.address };
         if let Some(wait_ms) = self.failures.lock().wait_ms(&claimed, clock.monotonic()) {
             let reason = format!("Too many failed logins. Try again in {} s.", wait_ms.div_ceil(1_000));
             return Err(ConsoleResponse::error(429, &reason));
         }
-        let credentials = self.credentials(&claimed);
         let authenticated = password::check(&node.broker, clock, &login, caller.address).await;
         let authenticated = authenticated.map_err(|password::PasswordCheckFailed| {
             ConsoleResponse::error(503, "This node is too busy to check the password; try again.")
@@ -140,45 +158,98 @@ impl Logins {
         let is_correct = authenticated.is_some_and(|principal| principal.name() == login.user);
         self.failures.lock().record(claimed.clone(), is_correct, clock.monotonic());
         if is_correct {
-            Ok((claimed, credentials))
+            Ok(claimed)
         } else {
             Err(ConsoleResponse::error(401, "The user or the password is wrong."))
         }
     }
 
-    /// The session that a request's cookie names. It is valid only from the login's address, because ACLs may name
-    /// hosts.
-    pub(super) fn session(&self, headers: &HeaderMap, caller: Caller) -> Option<Arc<Session>> {
-        self.find(|session| {
-            session.visitor.address == caller.address && session.key.is_in_cookies(headers, caller)
+    /// The newest valid session among those that a request's cookies name.
+    pub(super) async fn session(
+        &self,
+        keys: &[Key],
+        caller: Caller,
+    ) -> Result<Option<Session>, ConsoleResponse> {
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        self.serving_node()?;
+        self.state.catch_up().await;
+        let valid = keys.iter().filter_map(|key| Some((key, self.find(key, caller.address)?)));
+        Ok(valid.max_by_key(|(_, stored)| stored.began_at).map(|(key, stored)| Session {
+            key: key.clone(),
+            visitor: Visitor { principal: Principal::user(stored.user.as_str()), address: caller.address },
+            request_proof: None,
+        }))
+    }
+
+    /// The console of a session's user.
+    pub(super) fn view(&self, Session { visitor, .. }: &Session) -> Arc<Console> {
+        self.views.lock().get_or_create(visitor, self.clock.monotonic(), || {
+            self.root
+                .for_user(visitor.principal.to_string(), security_of(self.keys.as_ref(), visitor.clone()))
         })
     }
 
     /// Whether a session is still valid.
-    pub(super) fn is_valid(&self, key: &Key) -> bool {
-        self.find(|session| session.key == *key).is_some()
+    pub(super) fn is_valid(&self, Session { key, visitor, request_proof }: &Session) -> bool {
+        match request_proof {
+            Some(proof) => self.credentials.verify(&self.state.image(), key, visitor.principal.name(), proof),
+            None => self.find(key, visitor.address).is_some(),
+        }
     }
 
-    /// Ends a session.
-    pub(super) fn log_out(&self, key: &Key) {
-        self.sessions.lock().take(|session| session.key == *key);
+    /// Ends the sessions of these keys on every node.
+    pub(super) async fn log_out(&self, keys: &[Key]) -> Result<(), ConsoleResponse> {
+        let now = self.clock.now().wall.get();
+        let mut changes = Changes::new();
+        for name in keys.iter().map(entry_name) {
+            let Some(text) = self.state.get(&name) else { continue };
+            if let Some(StoredSession { user, address, .. }) = StoredSession::decode(&text, now) {
+                self.views.lock().remove(&Visitor { principal: Principal::user(user.as_str()), address });
+            }
+            changes.insert(name, None);
+        }
+        if self.state.change(changes).await {
+            return Ok(());
+        }
+        Err(ConsoleResponse::error(
+            503,
+            "You are logged out on this node. The others follow when the metadata quorum is available.",
+        ))
     }
 
-    /// Finds a session. Ends it instead if its user was deleted or the password has changed.
-    fn find(&self, matches: impl Fn(&Session) -> bool) -> Option<Arc<Session>> {
-        let session = self.sessions.lock().find(self.telemetry.clock().monotonic(), matches)?;
-        if session.credentials != self.credentials(&session.visitor) {
-            self.log_out(&session.key);
+    /// Finds a session that is valid at an address, and records its use.
+    fn find(&self, key: &Key, address: IpAddr) -> Option<StoredSession> {
+        let (name, now, image) = (entry_name(key), self.clock.now(), self.state.image());
+        let text = self.state.get(&name)?;
+        let stored = StoredSession::decode(&text, now.wall.get())?;
+        if !self.credentials.verify(&image, key, &stored.user, &stored.proof)
+            || !has_same_acls(&image, &stored, address)
+        {
             return None;
         }
-        Some(session)
+        let mut renewed_at = self.renewed_at.lock();
+        if let Some(renewed) = stored.renewed(now.wall.get())
+            && RENEWAL_GAP_MS <= now.monotonic.since_ms(*renewed_at)
+        {
+            *renewed_at = now.monotonic;
+            self.state.replace(&name, &text, renewed.encode());
+        }
+        Some(stored)
     }
+}
 
-    fn credentials(&self, visitor: &Visitor) -> Credentials {
-        let image = self.telemetry.node().map(|node| node.metadata.image());
-        ScramMechanism::ALL
-            .map(|mechanism| image.as_ref()?.scram_credential(visitor.principal.name(), mechanism).cloned())
-    }
+/// Whether the same ACLs apply to a user at an address as at that of the login. A proxy may have several addresses, but a
+/// cookie must not gain permissions on another host.
+fn has_same_acls(image: &MetadataImage, session: &StoredSession, address: IpAddr) -> bool {
+    address == session.address
+        || image.acls().iter().all(|Acl { entry, .. }| {
+            let applies =
+                entry.principal.strip_prefix("User:").is_some_and(|name| name == "*" || name == session.user);
+            !applies
+                || acl_host_matches(&entry.host, address) == acl_host_matches(&entry.host, session.address)
+        })
 }
 
 #[cfg(test)]
@@ -188,7 +259,7 @@ mod tests {
 
     use super::*;
     use crate::http::site::StandaloneEnvironment;
-    use chronik_net::Clock;
+    use crate::metrics::Telemetry;
 
     #[test]
     fn passwords_need_tls_or_loopback_unless_the_operator_allows_clear_text() {
@@ -201,8 +272,14 @@ mod tests {
                 Access::Read,
                 Arc::new(StandaloneEnvironment(Clock::start())),
             );
-            let logins =
-                Arc::new(Logins::new(&Telemetry::new(Clock::start(), 1), root, None, allows_clear_text));
+            let logins = Arc::new(Logins::new(
+                SharedState::new(&Telemetry::new(Clock::start(), 1)),
+                Clock::start(),
+                Credentials::default(),
+                root,
+                None,
+                allows_clear_text,
+            ));
             let caller =
                 Caller { address: address.parse().unwrap(), port: 9644, is_encrypted, is_node: false };
             let login = PlainLogin { user: "alice".to_owned(), password: "hers".into() };

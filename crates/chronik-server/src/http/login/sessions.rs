@@ -1,113 +1,138 @@
-//! The console sessions of this node. A session stores no password, and ends with the process.
+//! The stored form of the cluster's console sessions, and their limits. It contains neither passwords nor keys.
 
-use std::sync::Arc;
+use std::cmp::Reverse;
+use std::net::IpAddr;
 
-use chronik_client::Visitor;
-use chronik_security::ScramCredential;
-use chronik_types::MonotonicMs;
+use chronik_metadata::ConfigMap;
 
 use crate::http::key::Key;
+use crate::http::shared_state::Changes;
 
-/// The maximum number of sessions. Each may hold 4 MB of chart data, and a cluster snapshot while its page is open.
-const SESSIONS_MAX: usize = 64;
+const NAME_PREFIX: &str = "console.session.";
+/// The maximum number of sessions in the cluster.
+const SESSIONS_MAX: usize = 256;
 /// The maximum number of sessions per user, so that one user cannot evict all others.
 const SESSIONS_PER_USER_MAX: usize = 8;
 /// How long a session lasts without a request or an open page: an hour.
 const IDLE_MS_MAX: u64 = 3_600_000;
 /// The maximum age of a session: twelve hours.
 const AGE_MS_MAX: u64 = 43_200_000;
+/// How often the use of a session is stored: every five minutes.
+const RENEWAL_INTERVAL_MS: i64 = 300_000;
 
-/// A user's SCRAM credentials in the metadata, by mechanism. A user from the static configuration has none.
-pub(super) type Credentials = [Option<Arc<ScramCredential>>; 2];
-
-/// A login session and the user's view.
-#[derive(Debug)]
-pub(in crate::http) struct Session<View> {
-    pub(in crate::http) key: Key,
-    pub(in crate::http) visitor: Visitor,
-    pub(in crate::http) view: View,
-    /// The credentials as they were just before the password check.
-    pub(super) credentials: Credentials,
-    pub(super) began_at: MonotonicMs,
+/// A session. Its times are milliseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct StoredSession {
+    pub(super) began_at: i64,
+    pub(super) used_at: i64,
+    /// The address of the login.
+    pub(super) address: IpAddr,
+    /// See [`super::Credentials`].
+    pub(super) proof: String,
+    pub(super) user: String,
 }
 
-/// The sessions with the time of their last use, least recently used first.
-#[derive(Debug)]
-pub(super) struct Sessions<View>(Vec<(Arc<Session<View>>, MonotonicMs)>);
+/// The name under which the session of a key is stored.
+pub(super) fn entry_name(key: &Key) -> String {
+    format!("{NAME_PREFIX}{}", key.digest())
+}
 
-impl<View> Sessions<View> {
-    pub(super) const fn new() -> Self {
-        Self(Vec::new())
+impl StoredSession {
+    pub(super) fn encode(&self) -> String {
+        let Self { began_at, used_at, address, proof, user } = self;
+        format!("{began_at} {used_at} {address} {proof} {user}")
     }
 
-    /// Adds a session. At either limit, the least recently used one is evicted.
-    pub(super) fn add(&mut self, session: &Arc<Session<View>>) {
-        let is_own = |other: &Session<View>| other.visitor.principal == session.visitor.principal;
-        let has_most = SESSIONS_PER_USER_MAX <= self.0.iter().filter(|(other, _)| is_own(other)).count();
-        if has_most || SESSIONS_MAX <= self.0.len() {
-            self.take(|other| !has_most || is_own(other));
+    /// Returns `None` if the session has expired or is malformed.
+    pub(super) fn decode(text: &str, now: i64) -> Option<Self> {
+        let mut fields = text.splitn(5, ' ');
+        let session = Self {
+            began_at: fields.next()?.parse().ok()?,
+            used_at: fields.next()?.parse().ok()?,
+            address: fields.next()?.parse().ok()?,
+            proof: fields.next()?.to_owned(),
+            user: fields.next()?.to_owned(),
+        };
+        (now.abs_diff(session.used_at) < IDLE_MS_MAX && now.abs_diff(session.began_at) < AGE_MS_MAX)
+            .then_some(session)
+    }
+
+    /// The session with this use, if it is time to store that.
+    pub(super) fn renewed(&self, now: i64) -> Option<Self> {
+        (RENEWAL_INTERVAL_MS <= now.saturating_sub(self.used_at))
+            .then(|| Self { used_at: now, ..self.clone() })
+    }
+
+    /// The changes that add this session, and remove those that have expired or are least recently used at a limit.
+    pub(super) fn add_to(&self, entries: ConfigMap, key: &Key) -> Changes {
+        let others = entries.into_iter().filter(|(name, _)| name.starts_with(NAME_PREFIX));
+        let mut others: Vec<_> =
+            others.map(|(name, text)| (name, Self::decode(&text, self.began_at))).collect();
+        others.sort_by_key(|(_, session)| Reverse(session.as_ref().map(|session| session.used_at)));
+        let mut changes = Changes::from([(entry_name(key), Some(self.encode()))]);
+        let (mut count, mut own_count) = (1, 1);
+        for (name, session) in others {
+            match session.map(|session| session.user == self.user) {
+                Some(is_own) if count < SESSIONS_MAX && (!is_own || own_count < SESSIONS_PER_USER_MAX) => {
+                    count += 1;
+                    own_count += usize::from(is_own);
+                }
+                Some(_) | None => drop(changes.insert(name, None)),
+            }
         }
-        self.0.push((Arc::clone(session), session.began_at));
-    }
-
-    /// Finds a session that has not expired, and records its use.
-    pub(super) fn find(
-        &mut self,
-        now: MonotonicMs,
-        matches: impl Fn(&Session<View>) -> bool,
-    ) -> Option<Arc<Session<View>>> {
-        self.0.retain(|(session, used_at)| {
-            now.since_ms(*used_at) < IDLE_MS_MAX && now.since_ms(session.began_at) < AGE_MS_MAX
-        });
-        let session = self.take(matches)?;
-        self.0.push((Arc::clone(&session), now));
-        Some(session)
-    }
-
-    /// Ends a session.
-    pub(super) fn take(&mut self, matches: impl Fn(&Session<View>) -> bool) -> Option<Arc<Session<View>>> {
-        let index = self.0.iter().position(|(session, _)| matches(session))?;
-        Some(self.0.remove(index).0)
+        changes
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use chronik_security::Principal;
-
     use super::*;
 
-    fn add(sessions: &mut Sessions<usize>, name: &str, view: usize) {
-        let visitor = Visitor { principal: Principal::user(name), address: [127, 0, 0, 1].into() };
-        let key = Key::generate().unwrap();
-        sessions.add(&Arc::new(Session {
-            key,
-            visitor,
-            view,
-            credentials: [None, None],
-            began_at: MonotonicMs(0),
-        }));
+    fn session(user: &str, at: i64) -> StoredSession {
+        StoredSession {
+            began_at: at,
+            used_at: at,
+            address: [127, 0, 0, 1].into(),
+            proof: "00".to_owned(),
+            user: user.to_owned(),
+        }
+    }
+
+    fn add(entries: &mut ConfigMap, user: &str, at: i64) {
+        for (name, value) in session(user, at).add_to(entries.clone(), &Key::generate().unwrap()) {
+            entries.remove(&name);
+            entries.extend(value.map(|value| (name, value)));
+        }
     }
 
     #[test]
-    fn sessions_are_limited_per_user_and_in_total() {
-        let mut sessions = Sessions::new();
-        add(&mut sessions, "alice", 0);
-        (1..100).for_each(|number| add(&mut sessions, "bob", number));
-        let left: Vec<usize> = sessions.0.iter().map(|(session, _)| session.view).collect();
+    fn sessions_are_limited_per_user_and_in_total_and_expired_ones_are_removed() {
+        let mut entries = ConfigMap::new();
+        add(&mut entries, "alice", 0);
+        (1..100).for_each(|at| add(&mut entries, "bob", at));
+        let mut left: Vec<i64> =
+            entries.values().map(|text| StoredSession::decode(text, 0).unwrap().began_at).collect();
+        left.sort_unstable();
         assert_eq!(left, [0, 92, 93, 94, 95, 96, 97, 98, 99]);
-        (0..100).for_each(|number| add(&mut sessions, &number.to_string(), number));
-        assert_eq!(sessions.0.len(), SESSIONS_MAX);
+        (0..300).for_each(|at| add(&mut entries, &at.to_string(), at));
+        assert_eq!(entries.len(), SESSIONS_MAX);
+        add(&mut entries, "alice", 4_000_000);
+        assert_eq!(entries.len(), 1);
     }
 
     #[test]
     fn sessions_expire_when_idle_or_too_old() {
-        let mut sessions = Sessions::new();
-        (0..2).for_each(|number| add(&mut sessions, "alice", number));
-        let mut is_valid =
-            |view, at_ms| sessions.find(MonotonicMs(at_ms), |session| session.view == view).is_some();
-        assert!(is_valid(0, IDLE_MS_MAX - 1) && !is_valid(1, IDLE_MS_MAX));
-        assert!((IDLE_MS_MAX..AGE_MS_MAX).step_by(60_000).all(|at_ms| is_valid(0, at_ms)));
-        assert!(!is_valid(0, AGE_MS_MAX));
+        let (idle, age) = (IDLE_MS_MAX.cast_signed(), AGE_MS_MAX.cast_signed());
+        let mut text = session("a b", 0).encode();
+        assert_eq!(StoredSession::decode(&text, idle - 1), Some(session("a b", 0)));
+        assert_eq!(StoredSession::decode(&text, idle), None);
+        let mut renewal_count = 0;
+        for now in (0..age).step_by(60_000) {
+            if let Some(renewed) = StoredSession::decode(&text, now).unwrap().renewed(now) {
+                text = renewed.encode();
+                renewal_count += 1;
+            }
+        }
+        assert_eq!((StoredSession::decode(&text, age), renewal_count), (None, 143));
     }
 }
