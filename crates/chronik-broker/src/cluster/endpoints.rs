@@ -27,6 +27,9 @@ impl Cluster {
             return Some((endpoint.host.clone(), i32::try_from(endpoint.port).ok()?));
         }
         if is_own && self.config.advertised.is_none() {
+            if self.config.localhost_clients.contains(&connection.peer.ip().to_canonical()) {
+                return Some(("localhost".to_owned(), i32::from(connection.local.port())));
+            }
             return Some(local_endpoint(connection));
         }
         // Brokers may list the same listeners in another order.

@@ -83,6 +83,8 @@ pub struct BrokerConfig {
     pub cluster_voters_max: usize,
     /// The advertised address. If `None`, each client gets the address that it connected to.
     pub advertised: Option<(String, u16)>,
+    /// The clients that get `localhost` if `advertised` is `None`, because they use a container's published port.
+    pub localhost_clients: Vec<std::net::IpAddr>,
     /// The address to register if `advertised` is `None`. Other brokers use it, and return it to their clients.
     pub default_address: (String, u16),
     /// The address from which other nodes replicate. If `None`, they use the client address.
@@ -186,6 +188,7 @@ impl Default for BrokerConfig {
             kraft: None,
             cluster_voters_max: 5,
             advertised: None,
+            localhost_clients: Vec::new(),
             default_address: ("localhost".to_owned(), 9092),
             replication_address: None,
             external_endpoints: Vec::new(),
