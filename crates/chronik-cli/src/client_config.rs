@@ -12,6 +12,8 @@ use crate::text_file;
 #[derive(Debug)]
 pub(crate) struct ClientConfig {
     pub(crate) security: Security,
+    /// `security.protocol`.
+    pub(crate) protocol: Option<String>,
     /// `bootstrap.servers`.
     pub(crate) bootstrap: Option<String>,
     /// Whether `bootstrap.controllers` is set.
@@ -65,6 +67,7 @@ impl ClientConfig {
             |name: &str| properties.get(name).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty());
         Ok(Self {
             security,
+            protocol: get("security.protocol"),
             bootstrap: get("bootstrap.servers").or_else(|| get("metadata.broker.list")),
             has_controllers: get("bootstrap.controllers").is_some(),
             defaults: RecordDefaults {

@@ -15,6 +15,7 @@ mod interrupt;
 mod invocation;
 mod kafka_flags;
 mod kafka_tools;
+mod local_node;
 mod output;
 mod profile;
 mod profiles;
@@ -31,6 +32,7 @@ use std::process::ExitCode;
 use chronik_client::Bootstrap;
 
 pub use invocation::Invocation;
+pub use local_node::{LocalListener, LocalNode};
 pub use version::{commit, set_commit, version};
 
 use arguments::{Arguments, Color, Command};
@@ -47,11 +49,12 @@ pub const VARIABLES: [&str; 3] =
 /// free one, and passes its URL to the callback. It returns an error message if it cannot start.
 pub type ConsoleServer = fn(Bootstrap, Option<u16>, on_listening: &dyn Fn(&str)) -> Result<(), String>;
 
-/// Runs one command.
+/// Runs one command. `local_node` finds the node to use if nothing selects a cluster.
 pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
     console_server: ConsoleServer,
+    local_node: fn() -> Option<LocalNode>,
 ) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     // Skip variables that are not valid UTF-8.
@@ -79,7 +82,7 @@ pub fn run(
             return ExitCode::from(code);
         }
     };
-    match execute(arguments, &variables, console_server) {
+    match execute(arguments, &variables, console_server, local_node) {
         Ok(exit) => ExitCode::from(exit.code()),
         Err(error) => {
             let code = error.code();
@@ -95,6 +98,7 @@ fn execute(
     arguments: Arguments,
     variables: &BTreeMap<String, String>,
     console_server: ConsoleServer,
+    local_node: fn() -> Option<LocalNode>,
 ) -> Result<Exit, CliError> {
     let common = arguments.common;
     let has_color = match common.color {
@@ -108,7 +112,9 @@ fn execute(
         Target::find(Some("localhost"), None, variables)?
     } else {
         let target = Target::find(common.bootstrap.as_deref(), common.profile.as_deref(), variables)?;
-        target.with_settings(common.command_config.as_deref(), &common.command_properties, variables)?
+        target
+            .with_settings(common.command_config.as_deref(), &common.command_properties, variables)?
+            .or_local(local_node)
     };
     for notice in &target.notices {
         note(notice);

@@ -8,6 +8,7 @@ use chronik_client::{Address, Bootstrap, DEFAULT_PORT, parse_addresses};
 
 use crate::client_config::{ClientConfig, RecordDefaults};
 use crate::error::CliError;
+use crate::local_node::LocalNode;
 use crate::profiles::{Profile, Profiles};
 
 /// The variable that holds the bootstrap addresses.
@@ -27,6 +28,7 @@ pub(crate) const DEFAULT_PROFILE: &str = "default";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     Localhost,
+    Properties,
     CurrentProfile,
     Variable,
     Flag,
@@ -44,6 +46,10 @@ pub(crate) struct Target {
     /// Messages about settings that have no effect.
     pub(crate) notices: Vec<String>,
     pub(crate) profiles: Profiles,
+    /// The node in this container, if the addresses are its own.
+    pub(crate) local: Option<LocalNode>,
+    /// The `security.protocol` of the client properties.
+    protocol: Option<String>,
     source: Source,
     /// The client properties file from the profile.
     properties: Option<PathBuf>,
@@ -75,6 +81,8 @@ impl Target {
                 defaults: RecordDefaults::default(),
                 notices: Vec::new(),
                 profiles: profiles.clone(),
+                local: None,
+                protocol: None,
                 source,
                 properties: None,
             })
@@ -148,7 +156,21 @@ impl Target {
         self.bootstrap.security =
             Arc::new(config.security.with_http_token(variable(variables, TOKEN_VARIABLE)));
         self.defaults = config.defaults;
+        self.protocol = config.protocol;
         Ok(self)
+    }
+
+    /// Uses the node in this container, if there is one and nothing has selected a cluster.
+    pub(crate) fn or_local(mut self, find: fn() -> Option<LocalNode>) -> Self {
+        if self.source == Source::Localhost
+            && let Some(node) = find()
+            && let Some(listener) = node.listener(self.protocol.as_deref().unwrap_or("PLAINTEXT"))
+        {
+            self.bootstrap.addresses.clone_from(&listener.addresses);
+            "the node's settings; use -b to change it".clone_into(&mut self.bootstrap.origin);
+            self.local = Some(node);
+        }
+        self
     }
 
     /// Uses `bootstrap.servers` if it takes precedence. `is_flag` is whether it was named on the command line.
@@ -158,6 +180,7 @@ impl Target {
         if self.source == Source::Localhost || self.source == Source::CurrentProfile && is_flag {
             // The production flag stays: other addresses may still belong to the profile's cluster.
             (self.bootstrap.addresses, self.bootstrap.origin) = (addresses(text, &origin)?, origin);
+            self.source = Source::Properties;
         } else if self.source != Source::Flag
             && (is_flag || !is_profile)
             && let Ok(other) = addresses(text, &origin)

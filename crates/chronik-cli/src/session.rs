@@ -94,7 +94,10 @@ impl Session {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
-        let client = Client::connect(&self.target.bootstrap, deadline)?;
+        let client = match &self.target.local {
+            Some(node) => node.connect(&self.target.bootstrap, deadline)?,
+            None => Client::connect(&self.target.bootstrap, deadline)?,
+        };
         self.client = Some(client.clone());
         Ok(client)
     }

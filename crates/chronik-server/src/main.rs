@@ -9,6 +9,8 @@ fn main() -> ExitCode {
     chronik_cli::set_commit(chronik_build_info::commit!());
     match Invocation::from_arguments(std::env::args_os()) {
         Invocation::Node(arguments) => process::run(arguments, std::env::vars_os(), node::open),
-        Invocation::Tool(arguments) => chronik_cli::run(arguments, std::env::vars_os(), http::serve_console),
+        Invocation::Tool(arguments) => {
+            chronik_cli::run(arguments, std::env::vars_os(), http::serve_console, process::local_node)
+        }
     }
 }

@@ -209,6 +209,11 @@ fn check_directories(config: &Config) -> Result<bool, Box<dyn Error>> {
     Ok(config.directories().pair()?)
 }
 
+/// Finds the node in this process's container, for the CLI.
+pub fn local_node() -> Option<chronik_cli::LocalNode> {
+    config::local_node(std::env::vars_os(), &mut system::read_file)
+}
+
 /// Runs `chronik-server health`, and prints the response body.
 fn check_health(url: &Url) -> ExitCode {
     match HealthCheck::run(url) {
@@ -332,6 +337,7 @@ fn start_and_wait(
     limits.cold_reads_max = blocking_threads.div_ceil(COLD_READS_DIVISOR);
     let stop_ms_max = config.shutdown_timeout_ms;
     let banner = Banner::new(&config, &addresses, console_url.flatten(), data_dir);
+    let initial_topics = config.initial_topics();
     let node = open(Context {
         config,
         kafka_port,
@@ -348,6 +354,9 @@ fn start_and_wait(
     let (listener, reason) = match lifecycle.wait_until_ready(node.ready) {
         Ok(()) => {
             let listener = lifecycle.start_serving(sockets, limits, &node.service, node.listening);
+            if let Some((topics, addresses)) = initial_topics {
+                crate::threads::initial_topics::start(banner.node_id, topics, addresses);
+            }
             banner.print();
             (Some(listener), lifecycle.wait_for_stop(node.removed))
         }

@@ -64,6 +64,7 @@ impl Config {
                 .advertise
                 .as_ref()
                 .map(|advertise| (advertise.host.clone(), advertise.port.unwrap_or(kafka_port))),
+            localhost_clients: self.values.image.host_addresses.clone(),
             default_address: (
                 self.kraft.as_ref().map_or("localhost", |kraft| &kraft.main.host).to_owned(),
                 kafka_port,

@@ -58,6 +58,15 @@ impl Directory {
         text.is_ok_and(|text| text.ends_with(node_line(node).as_bytes()))
     }
 
+    /// Whether one of the first three releases, which all had the version 0.1.0, has created the directory.
+    pub(super) fn predates_release_4(data_dir: &Path, read: FileReader<'_>) -> bool {
+        let dir = data_dir.join(METADATA_DIR);
+        match read(&dir.join(CREATED_BY)) {
+            Ok(text) => text.starts_with(b"0.1.0\n"),
+            Err(_) => read(&dir.join(METADATA_LOCK)).is_ok(),
+        }
+    }
+
     /// Whether an earlier release has filled it as a single node.
     pub(super) fn is_earlier_single_node(self) -> bool {
         self.is_single_node && self.is_from_earlier_release

@@ -11,7 +11,7 @@ use super::listeners::{KafkaListeners, LISTENER_SETTINGS, ListenerDefinition};
 use super::options::{OPTIONS, OptionSpec, env_name, flag_name, option};
 use super::secured::is_jaas;
 use super::security::{is_for_listener, reject_plugin};
-use super::sources::Setting;
+use super::sources::{ImageSettings, Setting};
 use super::value::{Value, byte_count};
 
 /// The source of a value.
@@ -194,6 +194,7 @@ pub struct Values {
     ignored: BTreeMap<String, String>,
     /// The source of `zookeeper.connect`, if it is set.
     zookeeper: Option<SettingSource>,
+    pub(super) image: ImageSettings,
 }
 
 /// Kafka's multi-directory equivalent of `data.dir`.

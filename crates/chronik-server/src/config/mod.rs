@@ -19,6 +19,7 @@ mod jaas;
 mod kraft;
 mod listeners;
 mod load;
+mod local_node;
 mod memory;
 mod node_security;
 mod options;
@@ -38,6 +39,7 @@ mod timeouts;
 mod tokens;
 mod value;
 mod verdicts;
+mod zookeeper;
 
 use std::ffi::OsString;
 use std::io;
@@ -59,6 +61,7 @@ pub use external::{ExternalError, ExternalListener, ExternalListeners};
 pub use kraft::Kraft;
 pub use listeners::Listener;
 pub use load::{ConfigError, Origin, SettingSource, Values};
+pub use local_node::local_node;
 pub use node_security::{LoginSettings, node_security_remedy};
 pub use options::{Config, OPTIONS, OptionSpec, RunTimeChange, option};
 pub(crate) use peers::is_loopback;
@@ -66,6 +69,7 @@ pub use peers::{Peer, Peers, PeersError};
 pub(crate) use remote::REMOTE_URL;
 pub(crate) use sasl::CONSOLE_LISTENER;
 pub use security::ListenerSettings;
+pub(crate) use sources::InitialTopic;
 pub use streams_groups::TagKeys;
 pub(crate) use tokens::{KeySource, TokenSettings};
 pub use value::{
@@ -153,6 +157,7 @@ fn command(
     config.resolve_address(read)?;
     config.check_secured()?;
     config.check_security()?;
+    config.check_initial_topics()?;
     let config = Box::new(config);
     Ok(if word == docs::QUORUM { Command::Quorum(config) } else { Command::Run(config) })
 }
@@ -197,37 +202,6 @@ impl Config {
 }
 
 impl Config {
-    /// A configuration with `zookeeper.connect` does not name the other brokers, so it can only describe a single node.
-    fn check_zookeeper(&mut self) -> Result<(), ConfigError> {
-        let Some(zookeeper) = self.values.zookeeper().cloned() else { return Ok(()) };
-        let has_quorum = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"]
-            .iter()
-            .any(|name| self.values.is_set(name));
-        if self.is_clustered() || has_quorum {
-            self.values.warn(format!("{zookeeper} has no effect: Chronik does not use ZooKeeper"));
-            return Ok(());
-        }
-        let has_run_alone = Directory::inspect(&self.data_dir).is_earlier_single_node();
-        for (name, factor) in [
-            ("replication.factor", self.replication_factor),
-            ("offsets.topic.replication.factor", self.offsets_topic_replication_factor),
-            ("transaction.state.log.replication.factor", self.transaction_state_log_replication_factor),
-        ] {
-            if self.values.is_set(name) && factor > 1 && !has_run_alone {
-                return Err(ConfigError::Contradiction(format!(
-                    "{} is '{factor}', but {zookeeper} cannot form a cluster, because Chronik does not use \
-                     ZooKeeper; set controller.quorum.voters on every node, or use a replication factor of 1",
-                    self.values.written(name)
-                )));
-            }
-        }
-        self.values.warn(format!(
-            "{zookeeper} has no effect: Chronik does not use ZooKeeper, so this node runs alone. To form a cluster, \
-             set controller.quorum.voters"
-        ));
-        Ok(())
-    }
-
     /// Rejects a retention of zero, which would empty every topic.
     fn check_retention(&self) -> Result<(), ConfigError> {
         let units = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];

@@ -2,6 +2,7 @@
 
 mod cleaner;
 mod disk_health;
+pub(crate) mod initial_topics;
 mod metadata;
 mod passwords;
 mod sync_pool;

@@ -15,8 +15,8 @@ const PREFIX: &str = "CHRONIK_";
 const IMAGE_VARIABLE: &str = "CHRONIK_IMAGE";
 /// The start of the variables that declare config providers.
 const PROVIDER_VARIABLES: &str = "CHRONIK_CONFIG_PROVIDERS";
-/// The variables of the build, the scripts and the tests, which a developer's shell may export.
-const TOOL_VARIABLES: [&str; 11] = [
+/// The variables of the build, the Compose file, the scripts and the tests, which a developer's shell may export.
+const TOOL_VARIABLES: &[&str] = &[
     "CHRONIK_BASE",
     "CHRONIK_BINARY",
     "CHRONIK_BUILD_BASE",
@@ -24,6 +24,7 @@ const TOOL_VARIABLES: [&str; 11] = [
     "CHRONIK_COMMIT",
     "CHRONIK_COMPLETE",
     "CHRONIK_EVERY_CASE",
+    "CHRONIK_HOST",
     "CHRONIK_IMAGE_BINARY",
     "CHRONIK_OLD_BINARY",
     "CHRONIK_SIMULATION_SEEDS",

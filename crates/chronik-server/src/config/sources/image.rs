@@ -1,24 +1,30 @@
 //! The defaults inside Chronik's container image, which also has the volumes and mounted files of Kafka's images.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
 use chronik_client::FileReader;
 
-use super::{Environment, bitnami};
+use super::volumes::{OWN_DATA_DIR, choose_data_dir, holds_data};
+use super::{Environment, InitialTopic, bitnami};
 use crate::config::load::{Origin, Values};
 use crate::config::options::option;
 use crate::config::peers::is_loopback;
 
-/// The image's own volume.
-const OWN_DATA_DIR: &str = "/var/lib/chronik";
-/// The data directories of Kafka's images, each with the parents at which its volume may also be mounted.
-const KAFKA_DATA_DIRS: [(&str, &[&str]); 2] =
-    [("/bitnami/kafka/data", &["/bitnami/kafka", "/bitnami"]), ("/var/lib/kafka/data", &["/var/lib/kafka"])];
 /// The directory for mounted configuration files in apache/kafka.
 const APACHE_CONFIG_DIR: &str = "/mnt/shared/config";
-const MOUNTS: &str = "/proc/self/mountinfo";
+
+/// The conventions of the images that no setting represents.
+#[derive(Clone, Default)]
+pub(in crate::config) struct ImageSettings {
+    /// The addresses from which clients on the container's host connect, if they are given `localhost`.
+    pub(in crate::config) host_addresses: Vec<IpAddr>,
+    /// The topics to create at each start.
+    pub(in crate::config) topics: Vec<InitialTopic>,
+    /// Whether the variables are for an image whose offsets topic has one replica by default.
+    pub(in crate::config) defaults_to_one_replica: bool,
+}
 
 /// Whether a file exists, even if it cannot be read.
 pub(super) fn exists(path: &Path, read: FileReader<'_>) -> bool {
@@ -53,7 +59,7 @@ pub(super) fn apply_defaults(values: &mut Values, read: FileReader<'_>) {
 
     let written = values.written("data.dir");
     if written.origin == Origin::Default {
-        values.choose("data.dir", default_data_dir(read).to_owned());
+        choose_data_dir(values, read);
     } else if !matches!(written.origin, Origin::Environment | Origin::Flag | Origin::Override)
         && text(values, "data.dir").is_none_or(|dir| !holds_data(&dir, read))
         && holds_data(OWN_DATA_DIR, read)
@@ -65,23 +71,4 @@ pub(super) fn apply_defaults(values: &mut Values, read: FileReader<'_>) {
         ));
         values.set_effective("data.dir", OWN_DATA_DIR.to_owned());
     }
-}
-
-fn holds_data(dir: &str, read: FileReader<'_>) -> bool {
-    read(&Path::new(dir).join(METADATA_DIR).join(METADATA_LOCK)).is_ok()
-}
-
-/// The directory that holds data already, or else the one that a volume is mounted for.
-fn default_data_dir(read: FileReader<'_>) -> &'static str {
-    let mut all = std::iter::once(OWN_DATA_DIR).chain(KAFKA_DATA_DIRS.map(|(dir, _)| dir));
-    if let Some(dir) = all.find(|dir| holds_data(dir, read)) {
-        return dir;
-    }
-    let mounts = read(Path::new(MOUNTS)).unwrap_or_default();
-    let mounts = String::from_utf8_lossy(&mounts);
-    // The fifth field is the mount point.
-    let is_mounted = |path: &&str| mounts.lines().any(|line| line.split(' ').nth(4) == Some(*path));
-    let mounted =
-        KAFKA_DATA_DIRS.iter().find(|(dir, parents)| is_mounted(dir) || parents.iter().any(is_mounted));
-    mounted.map_or(OWN_DATA_DIR, |(dir, _)| dir)
 }

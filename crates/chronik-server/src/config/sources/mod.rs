@@ -13,7 +13,10 @@ mod bitnami;
 mod environment;
 mod image;
 mod kafka;
+mod published_port;
 mod variables;
+mod volumes;
+mod wurstmeister;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,6 +24,8 @@ use std::path::{Path, PathBuf};
 use chronik_client::{ConfigProviders, FileReader, is_provider_setting, is_secret_setting};
 
 pub(super) use environment::Environment;
+pub(super) use image::ImageSettings;
+pub(crate) use wurstmeister::InitialTopic;
 
 use super::load::{self, ConfigError, Origin, SettingSource, Values};
 use super::options::{OptionSpec, option};
@@ -134,6 +139,7 @@ pub(super) fn read_values(
     merge(kafka, own, &mut values).map_err(|error| error.hiding(&placeholders))?;
     if environment.is_in_image() {
         image::apply_defaults(&mut values, read);
+        published_port::find_host(&mut values, environment, read);
     } else {
         keep_earlier_data_dir(&mut values, flags, environment, read);
     }

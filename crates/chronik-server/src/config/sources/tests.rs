@@ -1,5 +1,7 @@
 //! Tests of Kafka's sources: their precedence, the images' conventions and config providers.
 
+mod containers;
+
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;

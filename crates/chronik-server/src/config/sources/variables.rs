@@ -6,7 +6,7 @@ use chronik_broker::config::is_kafka_broker_config;
 use chronik_client::{FileReader, is_provider_setting, parse_properties};
 
 use super::kafka::KafkaSettings;
-use super::{Environment, Setting, bitnami};
+use super::{Environment, Setting, bitnami, wurstmeister};
 use crate::config::encoding;
 use crate::config::load::{ConfigError, Origin, Values};
 
@@ -23,8 +23,9 @@ const DEFINING: [&str; 6] =
 const AUTHORIZER_SETTINGS: [&str; 2] = ["super.users", "allow.everyone.if.no.acl.found"];
 /// The variables that configure the JVM, the image or another product.
 const SKIPPED: [&str; 4] = ["KAFKA_VERSION", "KAFKA_HOME", "KAFKA_DEBUG", "KAFKA_ENABLE_KRAFT"];
-/// The prefixes of further such variables.
-const SKIPPED_PREFIXES: [&str; 4] = ["KAFKA_JMX_", "KAFKA_LOG4J_", "KAFKA_TOOLS_LOG4J_", "KAFKA_REST_"];
+/// The prefixes of further such variables, and of the Compose file's ports.
+const SKIPPED_PREFIXES: [&str; 5] =
+    ["KAFKA_PORT_", "KAFKA_JMX_", "KAFKA_LOG4J_", "KAFKA_TOOLS_LOG4J_", "KAFKA_REST_"];
 /// The variables that hold JVM options. As on Java's command line, the last value of a property wins.
 const JVM_OPTIONS: [&str; 5] =
     ["JAVA_TOOL_OPTIONS", "KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_OPTS", "EXTRA_ARGS"];
@@ -63,8 +64,15 @@ pub(super) fn read_into(
     values: &mut Values,
 ) -> Result<bool, ConfigError> {
     let is_bitnami = bitnami::is_in_use(environment);
+    let is_wurstmeister = wurstmeister::is_in_use(environment);
+    // Bitnami's older images also read `KAFKA_ZOOKEEPER_CONNECT`, and require the last variable.
+    values.image.defaults_to_one_replica =
+        is_bitnami || is_wurstmeister || environment.get("ALLOW_PLAINTEXT_LISTENER").is_some();
     let mut settings = Vec::new();
     for (variable, value) in environment.starting_with(PREFIX) {
+        if is_wurstmeister && wurstmeister::is_own_variable(variable) {
+            continue;
+        }
         let Some((prefix, name)) = setting_name(variable, is_bitnami) else { continue };
         let is_kafkas = is_kafka_broker_config(&name)
             || is_provider_setting(&name)
@@ -92,6 +100,9 @@ pub(super) fn read_into(
         }
     }
     derive_listeners(kafka);
+    if are_active(environment) {
+        wurstmeister::derive_listener(kafka, environment);
+    }
     Ok(!settings.is_empty())
 }
 
@@ -193,7 +204,8 @@ pub(super) fn read_indirect(
     {
         kafka.derive(JAAS_FILE, "a mounted file", &path);
     }
-    Ok(())
+    wurstmeister::reject_commands(kafka, environment)?;
+    wurstmeister::read_topics(environment, values)
 }
 
 /// The JAAS file among the JVM options, and the variable that names it.
