@@ -26,6 +26,7 @@ mod probe;
 mod reassignments;
 mod records;
 mod remote_status;
+mod share_member;
 mod snapshot;
 mod text;
 mod time;
@@ -83,6 +84,7 @@ pub use remote_status::{
     BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteHold, RemoteReport,
     RemoteStatus, RemoteSummary,
 };
+pub use share_member::{Acknowledgement, ShareMember};
 pub use snapshot::{Retention, Snapshot, TopicSettings};
 pub use text::{counted, format_span, shell_quote, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};

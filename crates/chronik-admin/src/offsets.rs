@@ -32,6 +32,8 @@ pub enum OffsetSpec {
     UncommittedTime(TimestampMs),
     /// The record with the largest timestamp.
     Newest,
+    /// Any timestamp of the protocol, including its special values, with `read_uncommitted`.
+    Raw(i64),
 }
 
 impl OffsetSpec {
@@ -45,6 +47,7 @@ impl OffsetSpec {
             Self::Time(time) => (1, time.0),
             Self::UncommittedTime(time) => (0, time.0),
             Self::Newest => (0, -3),
+            Self::Raw(timestamp) => (0, timestamp),
         }
     }
 }

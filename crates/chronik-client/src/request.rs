@@ -140,6 +140,26 @@ mod groups {
     }
 }
 
+/// The requests that only the stand-ins for Kafka's scripts send.
+mod scripts {
+    use chronik_protocol::messages::{
+        ApiVersionsRequestV5, ApiVersionsResponseV5, Message, ShareAcknowledgeRequest,
+        ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest,
+        ShareGroupHeartbeatResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    };
+
+    use super::Ask;
+
+    requests! {
+        // Version 4 also lists the features that can be disabled.
+        ApiVersionsRequestV5 => ApiVersionsResponseV5, at most 4;
+        ShareAcknowledgeRequest => ShareAcknowledgeResponse, long = true;
+        ShareFetchRequest => ShareFetchResponse, long = true;
+        ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse;
+        UnregisterBrokerRequest => UnregisterBrokerResponse, change = true;
+    }
+}
+
 /// The requests that manage links.
 mod links {
     use chronik_protocol::messages::{

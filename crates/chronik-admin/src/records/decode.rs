@@ -38,7 +38,7 @@ pub(super) fn records(
     Ok((records, position))
 }
 
-fn copy(id: &TopicPartition, record: &StoredRecord<'_>) -> Record {
+pub(crate) fn copy(id: &TopicPartition, record: &StoredRecord<'_>) -> Record {
     let headers = record.headers.iter();
     Record {
         topic: id.topic.clone(),

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_types::TimestampMs;
 
+pub(crate) use decode::copy as copy_record;
 pub use display::{hex, is_binary, schema_id};
 pub use isolation::{HeldBack, Isolation};
 pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};

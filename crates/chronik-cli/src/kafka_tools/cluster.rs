@@ -1,6 +1,6 @@
-//! `kafka-cluster`: prints the cluster id and the brokers' endpoints.
+//! `kafka-cluster`: prints the cluster id and the brokers' endpoints, and unregisters brokers.
 
-use chronik_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use chronik_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, UnregisterBrokerRequest};
 
 use super::Call;
 use super::connect::Cluster;
@@ -8,15 +8,16 @@ use super::error::{ToolError, check, fail};
 use super::flags::Flags;
 use super::print::row;
 
-const FLAGS: &str = "bootstrap-server|b= command-config|config|c= include-fenced-brokers";
+const FLAGS: &str = "bootstrap-server|b= command-config|config|c= include-fenced-brokers id|i=";
 
 pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let flags = Flags::parse(call, &[FLAGS])?;
     let is_id = match flags.words().as_slice() {
         ["cluster-id"] => true,
         ["list-endpoints"] => false,
+        ["unregister"] => return unregister(call, &flags),
         [other, ..] => return Err(ToolError::Unsupported(format!("the command {other}"))),
-        [] => return fail("expected a command: cluster-id or list-endpoints"),
+        [] => return fail("expected a command: cluster-id, list-endpoints or unregister"),
     };
     let mut response = describe(&Cluster::connect(call, &flags)?, flags.has("include-fenced-brokers"))?;
     if is_id {
@@ -31,6 +32,14 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
         row(&[&broker.broker_id, &broker.host, &broker.port, &rack, &state, &"broker"])
     }));
     call.out.table(&[10, 0, 10, 10, 10, 15], " ", &rows);
+    Ok(())
+}
+
+fn unregister(call: &mut Call, flags: &Flags) -> Result<(), ToolError> {
+    let (broker_id, cluster) = (flags.required_number::<i32>("id")?, Cluster::connect(call, flags)?);
+    let response = cluster.client.any_once(&UnregisterBrokerRequest { broker_id }, cluster.deadline())?;
+    check(response.error_code, response.error_message.as_deref())?;
+    call.out.line(&format!("Broker {broker_id} is no longer registered."));
     Ok(())
 }
 

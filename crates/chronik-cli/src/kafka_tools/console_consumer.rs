@@ -50,14 +50,7 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let flags = Flags::parse(call, &[FLAGS])?;
     let properties = connect::properties(call, &flags)?;
     let subscription = Subscription::new(&flags, &properties)?;
-    let options = RecordOptions::new(&flags, "formatter-config", "formatter-property")?;
-    let deserializers = [flags.all("key-deserializer"), flags.all("value-deserializer")].concat();
-    let named =
-        ["key.deserializer", "value.deserializer", "headers.deserializer"].map(|name| options.get(name));
-    let is_other = |class: &&str| !class.ends_with(".StringDeserializer");
-    if let Some(class) = deserializers.into_iter().chain(named.into_iter().flatten()).find(is_other) {
-        return Err(ToolError::Unsupported(format!("the deserializer {class}")));
-    }
+    let options = formatter_options(&flags)?;
     let limit = flags.number::<i64>("max-messages")?.and_then(|count| u64::try_from(count).ok());
     let idle_ms = flags.number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok());
     let cluster = Cluster::with_properties(&properties)?;
@@ -152,7 +145,7 @@ impl Consumer<'_> {
     fn consume(&mut self, call: &mut Call, limit: u64, idle_max: Option<Duration>) -> Result<(), ToolError> {
         let mut reader = None;
         self.refresh(&mut reader, self.subscription.reset)?;
-        let time_label = self.time_label();
+        let time_label = time_label(&self.cluster, self.subscription.topic, &self.options);
         let (mut idle, mut refresh) = (idle_max.map(Deadline::after), Deadline::after(REFRESH_INTERVAL));
         while self.count < limit && !self.interrupt.is_set() {
             if refresh.remaining().is_none() {
@@ -171,7 +164,7 @@ impl Consumer<'_> {
             while self.count < limit
                 && let Some(record) = reader.as_mut().and_then(Reader::pop)
             {
-                call.out.raw(&format(&self.options, time_label, &record))?;
+                call.out.raw(&format(&self.options, time_label, &record, None))?;
                 self.positions.insert(TopicPartition::new(record.topic, record.partition), record.offset + 1);
                 self.count += 1;
                 idle = idle_max.map(Deadline::after);
@@ -245,22 +238,39 @@ impl Consumer<'_> {
             self.positions.iter().map(|(id, from)| (id.clone(), Range { from: *from, until: i64::MAX }));
         Ok(Some(Reader::new(client.clone(), layout, ranges).with_isolation(self.subscription.isolation)))
     }
+}
 
-    /// Returns the topic's timestamp type, if the output needs it and the user may read it.
-    fn time_label(&self) -> &'static str {
-        let topic = self.subscription.topic.filter(|_| self.options.is_on("print.timestamp"));
-        let resources: Vec<_> = topic.map(|topic| Resource::Topic(topic.to_owned())).into_iter().collect();
-        let (names, deadline) = (["message.timestamp.type"], self.cluster.deadline());
-        let configs =
-            describe_configs(&self.cluster.client, &resources, Some(&names), deadline).unwrap_or_default();
-        let is_append_time =
-            configs.iter().flatten().flatten().any(|it| it.value.as_deref() == Some("LogAppendTime"));
-        if is_append_time { "LogAppendTime" } else { "CreateTime" }
+/// Reads the formatter's options, and rejects other deserializers than Kafka's for strings.
+pub(super) fn formatter_options(flags: &Flags) -> Result<RecordOptions, ToolError> {
+    let options = RecordOptions::new(flags, "formatter-config", "formatter-property")?;
+    let deserializers = [flags.all("key-deserializer"), flags.all("value-deserializer")].concat();
+    let named =
+        ["key.deserializer", "value.deserializer", "headers.deserializer"].map(|name| options.get(name));
+    let is_other = |class: &&str| !class.ends_with(".StringDeserializer");
+    if let Some(class) = deserializers.into_iter().chain(named.into_iter().flatten()).find(is_other) {
+        return Err(ToolError::Unsupported(format!("the deserializer {class}")));
     }
+    Ok(options)
+}
+
+/// Returns the topic's timestamp type, if the output needs it and the user may read it.
+pub(super) fn time_label(cluster: &Cluster, topic: Option<&str>, options: &RecordOptions) -> &'static str {
+    let topic = topic.filter(|_| options.is_on("print.timestamp"));
+    let resources: Vec<_> = topic.map(|topic| Resource::Topic(topic.to_owned())).into_iter().collect();
+    let (names, deadline) = (["message.timestamp.type"], cluster.deadline());
+    let configs = describe_configs(&cluster.client, &resources, Some(&names), deadline).unwrap_or_default();
+    let is_append_time =
+        configs.iter().flatten().flatten().any(|it| it.value.as_deref() == Some("LogAppendTime"));
+    if is_append_time { "LogAppendTime" } else { "CreateTime" }
 }
 
 /// Formats a record as Kafka's default formatter does.
-fn format(options: &RecordOptions, time_label: &str, record: &Record) -> Vec<u8> {
+pub(super) fn format(
+    options: &RecordOptions,
+    time_label: &str,
+    record: &Record,
+    delivery: Option<i16>,
+) -> Vec<u8> {
     let bytes = |value: &Option<Bytes>| {
         value.as_ref().map_or_else(|| options.text("null.literal", "null").into(), |it| it.to_vec())
     };
@@ -273,6 +283,10 @@ fn format(options: &RecordOptions, time_label: &str, record: &Record) -> Vec<u8>
         if options.is_on(option) {
             fields.push(format!("{label}:{number}").into());
         }
+    }
+    if options.is_on("print.delivery") {
+        let count = delivery.map_or_else(|| "NOT_PRESENT".to_owned(), |count| count.to_string());
+        fields.push(format!("Delivery:{count}").into());
     }
     if options.is_on("print.headers") {
         let headers = record.headers.iter().map(|(name, value)| [name, &b":"[..], &bytes(value)].concat());

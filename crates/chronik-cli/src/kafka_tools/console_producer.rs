@@ -22,6 +22,14 @@ const FLAGS: &str = "bootstrap-server|broker-list= topic= command-config|produce
 const TUNING_FLAGS: &str = "sync batch-size= request-required-acks= request-timeout-ms= timeout= \
                             message-send-max-retries= retry-backoff-ms= metadata-expiry-ms= max-block-ms= \
                             max-memory-bytes= max-partition-memory-bytes= socket-buffer-size=";
+/// Kafka's names for the codecs.
+pub(super) const CODECS: [(&str, Compression); 5] = [
+    ("none", Compression::None),
+    ("gzip", Compression::Gzip),
+    ("snappy", Compression::Snappy),
+    ("lz4", Compression::Lz4),
+    ("zstd", Compression::Zstd),
+];
 const LINE_BYTES_MAX: u64 = 256 << 20;
 
 pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
@@ -29,22 +37,7 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let topic = flags.required("topic")?;
     let format = LineFormat::new(&RecordOptions::new(&flags, "reader-config", "reader-property")?);
     let properties = connect::properties(call, &flags)?;
-    if let Some(name) =
-        ["partitioner.class", "transactional.id"].iter().find(|name| properties.contains_key(**name))
-    {
-        return Err(ToolError::Unsupported(format!("the property {name}")));
-    }
-    let codec = flags.one("compression-codec")?.map(|codec| if codec.is_empty() { "gzip" } else { codec });
-    let compression = match codec.or(properties.get("compression.type").map(|codec| codec.trim())) {
-        None | Some("none") => Compression::None,
-        Some("gzip") => Compression::Gzip,
-        Some("snappy") => Compression::Snappy,
-        Some("lz4") => Compression::Lz4,
-        Some("zstd") => Compression::Zstd,
-        Some(other) => {
-            return fail(format!("unknown codec '{other}'; expected none, gzip, snappy, lz4 or zstd"));
-        }
-    };
+    let compression = check_properties(&flags, &properties)?;
     let cluster = Cluster::with_properties(&properties)?;
     let mut input = BufReader::with_capacity(256 << 10, io::stdin());
     let mut producer = None;
@@ -70,8 +63,26 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     Ok(())
 }
 
+/// Rejects the producer properties that the stand-ins cannot follow, and returns the codec.
+pub(super) fn check_properties(
+    flags: &Flags,
+    properties: &connect::Properties,
+) -> Result<Compression, ToolError> {
+    if let Some(name) =
+        ["partitioner.class", "transactional.id"].iter().find(|name| properties.contains_key(**name))
+    {
+        return Err(ToolError::Unsupported(format!("the property {name}")));
+    }
+    let codec = flags.one("compression-codec")?.map(|codec| if codec.is_empty() { "gzip" } else { codec });
+    let name = codec.or(properties.get("compression.type").map(|codec| codec.trim())).unwrap_or("none");
+    match CODECS.iter().find(|(known, _)| *known == name) {
+        Some((_, codec)) => Ok(*codec),
+        None => fail(format!("unknown codec '{name}'; expected none, gzip, snappy, lz4 or zstd")),
+    }
+}
+
 /// Opens a producer once the topic exists. The broker creates it, if it is configured to.
-fn open(cluster: &Cluster, topic: &str) -> Result<Producer, ToolError> {
+pub(super) fn open(cluster: &Cluster, topic: &str) -> Result<Producer, ToolError> {
     let deadline = cluster.deadline();
     loop {
         let response = cluster.client.metadata(&topic_request(topic, true), deadline)?;

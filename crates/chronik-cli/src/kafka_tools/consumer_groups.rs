@@ -6,18 +6,21 @@ use chronik_types::TopicPartition;
 use super::connect::{self, Cluster};
 use super::error::{ToolError, fail};
 use super::flags::Flags;
-use super::print::{join, or_dash, row};
+use super::print::{header, join, or_dash, row};
 use super::{Call, group_reset};
 use crate::output::{note, partitions};
 
-const FLAGS: &str =
-    "list describe delete reset-offsets group= all-groups offsets members state=? type=? timeout= verbose";
+const FLAGS: &str = "list describe delete reset-offsets delete-offsets group= all-groups offsets members \
+                     state=? type=? timeout= verbose";
 
 pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let flags = Flags::parse(call, &[connect::FLAGS, FLAGS, group_reset::FLAGS])?;
-    let action = flags.action(&["list", "describe", "delete", "reset-offsets"])?;
+    let action = flags.action(&["list", "describe", "delete", "reset-offsets", "delete-offsets"])?;
     if action != "list" && flags.has("group") == flags.has("all-groups") {
         return fail(format!("Option [{action}] takes one of these options: [all-groups], [group]"));
+    }
+    if action == "delete-offsets" {
+        return delete_offsets(call, &flags);
     }
     if action != "reset-offsets" {
         flags.reject_with(action, &["topic", "all-topics"])?;
@@ -38,7 +41,9 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let find = |id: &str| list.groups.iter().find(|group| group.id == id);
     match action {
         "list" => print_list(call, &flags, &list.groups),
-        "delete" => delete(call, &cluster, &ids),
+        "delete" => {
+            delete(call, &cluster, "consumer", &ids);
+        }
         "reset-offsets" => {
             return group_reset::run(call, &cluster, &flags, ids.iter().map(|id| (*id, find(id))));
         }
@@ -85,21 +90,40 @@ fn print_list(call: &mut Call, flags: &Flags, groups: &[Group]) {
     call.out.table(&[25, 20, 20], " ", &rows);
 }
 
-fn delete(call: &mut Call, cluster: &Cluster, ids: &[&str]) {
+fn delete_offsets(call: &mut Call, flags: &Flags) -> Result<(), ToolError> {
+    flags.reject_with("delete-offsets", &["dry-run", "all-topics"])?;
+    if !flags.has("topic") {
+        return fail("--delete-offsets requires --topic");
+    }
+    let (group, cluster) = (flags.required("group")?, Cluster::connect(call, flags)?);
+    let ids = group_reset::partitions(&cluster, flags, std::iter::empty())?;
+    chronik_admin::delete_offsets(&cluster.client, group, &ids, cluster.deadline())?;
+    call.out.line(&format!("Request succeeded for deleting offsets from group {group}."));
+    call.out.line("");
+    let mut rows = header("TOPIC,PARTITION,STATUS");
+    rows.extend(ids.iter().map(|id| row(&[&id.topic, &id.partition.0, &"Successful"])));
+    call.out.table(&[15, 10, 15], " ", &rows);
+    Ok(())
+}
+
+/// Deletes groups of one type. Returns whether all of them were deleted.
+pub(super) fn delete(call: &mut Call, cluster: &Cluster, kind: &str, ids: &[&str]) -> bool {
     let results = ids.iter().map(|id| (id, delete_group(&cluster.client, id, cluster.deadline())));
     let (deleted, failed): (Vec<_>, Vec<_>) = results.partition(|(_, result)| result.is_ok());
     let names = join(deleted.iter().map(|(id, _)| format!("'{id}'")), ", ");
     if failed.is_empty() {
-        return call.out.line(&format!("Deletion of requested consumer groups ({names}) was successful."));
+        call.out.line(&format!("Deletion of requested {kind} groups ({names}) was successful."));
+        return true;
     }
-    print_error(call, "Deletion of some consumer groups failed:");
+    print_error(call, &format!("Deletion of some {kind} groups failed:"));
     for (id, error) in failed.into_iter().filter_map(|(id, result)| Some((id, result.err()?))) {
         call.out.line(&format!("* Group '{id}' could not be deleted due to: {error}"));
     }
     if !deleted.is_empty() {
         call.out.line("");
-        call.out.line(&format!("These consumer groups were deleted successfully: {names}"));
+        call.out.line(&format!("These {kind} groups were deleted successfully: {names}"));
     }
+    false
 }
 
 fn describe(call: &mut Call, cluster: &Cluster, flags: &Flags, group: &Group) -> Result<(), ToolError> {
@@ -112,7 +136,6 @@ fn describe(call: &mut Call, cluster: &Cluster, flags: &Flags, group: &Group) ->
         "Stable" => {}
         _ => note(&format!("Warning: Consumer group '{id}' is rebalancing.")),
     }
-    let header = |names: &str| vec![names.split(',').map(str::to_owned).collect()];
     let (mut rows, widths): (Vec<Vec<String>>, &[usize]);
     if flags.has("members") && flags.has("verbose") {
         (rows, widths) = verbose_member_rows(group);

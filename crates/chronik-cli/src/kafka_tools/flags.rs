@@ -19,8 +19,8 @@ pub(super) struct Flags(ArgMatches);
 impl Flags {
     /// Parses the arguments, or prints the help or the version.
     ///
-    /// Each specification lists flags, separated by spaces. `name` is a switch, `name=` takes a value, and `name=?` may
-    /// take one. `name|other|o` adds a long and a short alias. Every flag may be repeated.
+    /// Each specification lists flags, separated by spaces. `name` is a switch, `name=` takes a value, `name=?` may
+    /// take one, and `name=+` takes several. `name|other|o` adds a long and a short alias. Every flag may be repeated.
     pub(super) fn parse(call: &mut Call, specifications: &[&'static str]) -> Result<Self, ToolError> {
         let flags = specifications.iter().flat_map(|specification| specification.split_whitespace());
         let command = Command::new(call.name)
@@ -88,6 +88,17 @@ impl Flags {
         self.one(name)?.map(parse).transpose()
     }
 
+    /// Returns the value of a flag that must be given once, as a number.
+    pub(super) fn required_number<N: FromStr>(&self, name: &str) -> Result<N, ToolError> {
+        self.number(name)?.map_or_else(|| fail(format!("Missing required argument \"[{name}]\"")), Ok)
+    }
+
+    /// Returns the items of a flag's comma-separated values.
+    pub(super) fn list(&self, name: &str) -> Vec<&str> {
+        let items = self.all(name).into_iter().flat_map(|list| list.split(','));
+        items.map(str::trim).filter(|item| !item.is_empty()).collect()
+    }
+
     /// Returns the `KEY=VALUE` pairs of a flag.
     pub(super) fn pairs(&self, name: &str) -> Result<Vec<(String, String)>, ToolError> {
         let pair = |text: &str| match text.split_once('=') {
@@ -129,6 +140,7 @@ fn argument(specification: &'static str) -> Arg {
     match value {
         None => argument.num_args(0).value_name(None).default_missing_value(""),
         Some("?") => argument.num_args(0..=1).default_missing_value(""),
+        Some("+") => argument.num_args(1..),
         Some(_) => argument.allow_hyphen_values(true),
     }
 }

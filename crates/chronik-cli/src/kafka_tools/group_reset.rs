@@ -1,8 +1,10 @@
-//! `kafka-consumer-groups --reset-offsets`.
+//! `kafka-consumer-groups --reset-offsets`, and the choice of offsets that the other group scripts share.
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{Group, Layout, OffsetSpec, commit_offsets, missing_offset_error, offsets_at};
+use chronik_admin::{
+    Group, Layout, OffsetSpec, commit_offsets, missing_offset_error, offsets_at, parse_timestamp,
+};
 use chronik_types::TopicPartition;
 
 use super::Call;
@@ -11,10 +13,14 @@ use super::consumer_groups::print_error;
 use super::error::{ToolError, fail};
 use super::flags::Flags;
 use super::print::row;
+use crate::clock::now;
 use crate::output::note;
 
 pub(super) const FLAGS: &str =
-    "topic= all-topics execute dry-run to-earliest to-latest to-current to-offset= shift-by=";
+    "topic= all-topics execute dry-run to-earliest to-latest to-current to-offset= to-datetime= shift-by=";
+/// The flags that choose the new offsets.
+pub(super) const TARGETS: [&str; 6] =
+    ["to-earliest", "to-latest", "to-current", "to-offset", "to-datetime", "shift-by"];
 
 /// Resets each group, which need not exist yet.
 pub(super) fn run<'a>(
@@ -23,13 +29,7 @@ pub(super) fn run<'a>(
     flags: &Flags,
     groups: impl Iterator<Item = (&'a str, Option<&'a Group>)>,
 ) -> Result<(), ToolError> {
-    let target = flags.action(&["to-earliest", "to-latest", "to-current", "to-offset", "shift-by"])?;
-    flags.action(&["topic", "all-topics"])?;
-    if flags.has("execute") {
-        flags.reject_with("execute", &["dry-run"])?;
-    } else if !flags.has("dry-run") {
-        note("WARN: No action will be performed as the --execute option is missing.");
-    }
+    let target = target(flags)?;
     let mut rows = vec![row(&[&"GROUP", &"TOPIC", &"PARTITION", &"NEW-OFFSET"])];
     for (id, group) in groups {
         if let Some(Group { state, .. }) = group.filter(|group| group.is_active()) {
@@ -42,7 +42,8 @@ pub(super) fn run<'a>(
         let Some(commits) = group.map_or(Some(BTreeMap::new()), |group| group.commits.clone()) else {
             return fail(format!("cannot fetch the offsets of group {id}"));
         };
-        let offsets = new_offsets(cluster, flags, target, &commits)?;
+        let offsets =
+            new_offsets(cluster, flags, target, partitions(cluster, flags, commits.keys())?, &commits)?;
         if flags.has("execute") && !offsets.is_empty() {
             commit_offsets(&cluster.client, id, &offsets, cluster.deadline())?;
         }
@@ -53,16 +54,27 @@ pub(super) fn run<'a>(
     Ok(())
 }
 
-fn new_offsets(
+/// Checks the flags of a reset, and returns its target.
+pub(super) fn target(flags: &Flags) -> Result<&'static str, ToolError> {
+    let target = flags.action(&TARGETS)?;
+    flags.action(&["topic", "all-topics"])?;
+    if flags.has("execute") {
+        flags.reject_with("execute", &["dry-run"])?;
+    } else if !flags.has("dry-run") {
+        note("WARN: No action will be performed as the --execute option is missing.");
+    }
+    Ok(target)
+}
+
+/// Returns the partitions of `--topic`, or `all` for `--all-topics`.
+pub(super) fn partitions<'a>(
     cluster: &Cluster,
     flags: &Flags,
-    target: &str,
-    commits: &BTreeMap<TopicPartition, i64>,
-) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
-    let (client, deadline) = (&cluster.client, cluster.deadline());
-    let layout = Layout::fetch_all(client, deadline)?;
+    all: impl Iterator<Item = &'a TopicPartition>,
+) -> Result<Vec<TopicPartition>, ToolError> {
+    let layout = Layout::fetch_all(&cluster.client, cluster.deadline())?;
     let mut ids: Vec<TopicPartition> =
-        if flags.has("all-topics") { commits.keys().cloned().collect() } else { Vec::new() };
+        if flags.has("all-topics") { all.cloned().collect() } else { Vec::new() };
     for text in flags.all("topic") {
         let (topic, indexes) = text.split_once(':').map_or((text, None), |(topic, list)| (topic, Some(list)));
         if !layout.topics.contains_key(topic) {
@@ -76,8 +88,28 @@ fn new_offsets(
             Some(Err(_)) => return fail(format!("invalid --topic '{text}'; expected TOPIC or TOPIC:0,1,2")),
         }
     }
+    Ok(ids)
+}
+
+/// Returns the offset that `target` chooses in each partition.
+pub(super) fn new_offsets(
+    cluster: &Cluster,
+    flags: &Flags,
+    target: &str,
+    ids: Vec<TopicPartition>,
+    commits: &BTreeMap<TopicPartition, i64>,
+) -> Result<BTreeMap<TopicPartition, i64>, ToolError> {
+    let (client, deadline) = (&cluster.client, cluster.deadline());
+    let layout = Layout::fetch_all(client, deadline)?;
     let starts = offsets_at(client, &layout, ids.iter().cloned(), OffsetSpec::Start, deadline)?;
     let ends = offsets_at(client, &layout, ids.iter().cloned(), OffsetSpec::End, deadline)?;
+    let by_time = match flags.one("to-datetime")?.map(|text| parse_timestamp(text, now())) {
+        Some(Some(time)) => {
+            offsets_at(client, &layout, ids.iter().cloned(), OffsetSpec::Raw(time.0.max(0)), deadline)?
+        }
+        Some(None) => return fail("--to-datetime must have the form 2026-12-21T21:30:00.000"),
+        None => BTreeMap::new(),
+    };
     let (absolute, shift) = (flags.number::<i64>("to-offset")?, flags.number::<i64>("shift-by")?);
     let offset = |id: TopicPartition| {
         let Some((start, end)) = starts.get(&id).zip(ends.get(&id)).map(|(a, b)| (a.offset, b.offset)) else {
@@ -85,6 +117,11 @@ fn new_offsets(
         };
         let wanted = match (target, commits.get(&id)) {
             ("to-earliest", _) => start,
+            ("to-datetime", _) => match by_time.get(&id) {
+                Some(found) if found.offset >= 0 => found.offset,
+                Some(_) => end,
+                None => return Err(missing_offset_error(client, &layout, &id, deadline).into()),
+            },
             ("to-offset", _) => absolute.unwrap_or_default(),
             ("to-latest", _) | ("to-current", None) => end,
             (_, Some(committed)) => committed.saturating_add(shift.unwrap_or_default()),

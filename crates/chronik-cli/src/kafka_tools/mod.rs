@@ -11,18 +11,34 @@ mod connect;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
+mod delete_records;
+mod dump_log;
 mod error;
+mod features;
 mod flags;
+mod get_offsets;
 mod group_reset;
+mod group_selection;
+mod leader_election;
+mod log_dirs;
 mod metadata_quorum;
+mod partition_file;
 mod print;
+mod producer_perf;
 mod ready;
+mod reassign_partitions;
 mod record_options;
+mod redpanda;
 mod scram;
 mod server_start;
+mod share_consumer;
+mod share_groups;
 mod storage;
+mod streams_groups;
+mod streams_reset;
 mod topics;
 mod topics_describe;
+mod transactions;
 mod user_configs;
 
 use std::collections::BTreeMap;
@@ -49,6 +65,7 @@ type Run = fn(&mut Call) -> Result<(), ToolError>;
 
 /// Each script's name, its stand-in if it has one, and the command that does its job in Chronik.
 const TOOLS: &[(&str, Option<Run>, &str)] = &[
+    ("connect-mirror-maker", None, "chronik link"),
     ("cub", Some(ready::run), "chronik status"),
     ("kafka-acls", Some(acls::run), "chronik acl"),
     ("kafka-broker-api-versions", Some(api_versions::run), "chronik node list"),
@@ -57,26 +74,32 @@ const TOOLS: &[(&str, Option<Run>, &str)] = &[
     ("kafka-configs", Some(configs::run), "chronik config"),
     ("kafka-console-consumer", Some(console_consumer::run), "chronik consume"),
     ("kafka-console-producer", Some(console_producer::run), "chronik produce"),
+    ("kafka-console-share-consumer", Some(share_consumer::run), "chronik consume"),
     ("kafka-consumer-groups", Some(consumer_groups::run), "chronik group"),
     ("kafka-consumer-perf-test", None, "chronik consume"),
     ("kafka-delegation-tokens", None, "chronik user"),
-    ("kafka-delete-records", None, "chronik topic trim"),
-    ("kafka-dump-log", None, "chronik log"),
-    ("kafka-features", None, "chronik status"),
-    ("kafka-get-offsets", None, "chronik topic describe"),
+    ("kafka-delete-records", Some(delete_records::run), "chronik topic trim"),
+    ("kafka-dump-log", Some(dump_log::run), "chronik log"),
+    ("kafka-features", Some(features::run), "kafka-features upgrade --feature NAME=LEVEL"),
+    ("kafka-get-offsets", Some(get_offsets::run), "chronik topic describe"),
     ("kafka-groups", None, "chronik group list"),
-    ("kafka-leader-election", None, "chronik topic"),
-    ("kafka-log-dirs", None, "chronik node describe"),
+    ("kafka-leader-election", Some(leader_election::run), "chronik leader elect"),
+    ("kafka-log-dirs", Some(log_dirs::run), "chronik node describe"),
     ("kafka-metadata-quorum", Some(metadata_quorum::run), "chronik node"),
     ("kafka-metadata-shell", None, "chronik-server quorum"),
-    ("kafka-producer-perf-test", None, "chronik produce"),
-    ("kafka-reassign-partitions", None, "chronik move"),
+    ("kafka-producer-perf-test", Some(producer_perf::run), "chronik produce"),
+    ("kafka-reassign-partitions", Some(reassign_partitions::run), "chronik move"),
     ("kafka-run-class", None, "chronik --help"),
     ("kafka-server-start", Some(server_start::run), "chronik-server"),
     ("kafka-server-stop", None, "pkill chronik-server"),
+    ("kafka-share-groups", Some(share_groups::run), "chronik group"),
     ("kafka-storage", Some(storage::run), "chronik-server"),
+    ("kafka-streams-application-reset", Some(streams_reset::run), "chronik group reset"),
+    ("kafka-streams-groups", Some(streams_groups::run), "chronik group"),
     ("kafka-topics", Some(topics::run), "chronik topic"),
-    ("kafka-transactions", None, "chronik transaction"),
+    ("kafka-transactions", Some(transactions::run), "chronik transaction"),
+    ("redpanda", Some(redpanda::run), "chronik-server"),
+    ("rpk", Some(redpanda::run), "chronik --help"),
     ("ub", Some(ready::run), "chronik status"),
     ("zookeeper-server-start", Some(server_start::skip_zookeeper), "chronik-server"),
     ("zookeeper-shell", None, "chronik status"),
@@ -95,7 +118,10 @@ pub(crate) fn is_kafka_tool(program: &OsString) -> bool {
 
 /// Runs the script that the first argument names. Returns `None` if it names none.
 pub(crate) fn run(arguments: &[OsString], variables: &BTreeMap<String, String>) -> Option<ExitCode> {
-    let (program, arguments) = arguments.split_first()?;
+    // A pod's arguments may reach the binary without the image's entry point.
+    let is_redpanda =
+        arguments.get(1).is_some_and(|word| word == "redpanda") && !is_kafka_tool(arguments.first()?);
+    let (program, arguments) = arguments.get(usize::from(is_redpanda)..)?.split_first()?;
     let &(name, run, replacement) = find(program)?;
     let Some(run) = run else {
         note(&format!("{name}: Chronik has no stand-in for this script; use '{replacement}'"));

@@ -67,3 +67,8 @@ pub(super) fn row(cells: &[&dyn Display]) -> Vec<String> {
 pub(super) fn or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
+
+/// Starts a table with its comma-separated column names.
+pub(super) fn header(names: &str) -> Vec<Vec<String>> {
+    vec![names.split(',').map(str::to_owned).collect()]
+}

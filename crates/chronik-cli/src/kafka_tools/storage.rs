@@ -96,7 +96,7 @@ fn random_uuid() -> Result<String, ToolError> {
     }
 }
 
-fn random_bytes<const N: usize>() -> Result<[u8; N], ToolError> {
+pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N], ToolError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).or_else(|error| fail(format!("cannot generate random bytes: {error}")))?;
     Ok(bytes)

@@ -1,0 +1,237 @@
+//! `kafka-reassign-partitions`: starts, lists, verifies and cancels reassignments.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_admin::{Layout, Reassignment, Resource, alter_configs, list_reassignments, reassign};
+use chronik_types::TopicPartition;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::connect::{self, Cluster};
+use super::error::{ToolError, fail};
+use super::flags::Flags;
+use super::print::join;
+use super::{Call, log_dirs, partition_file};
+
+const FLAGS: &str =
+    "execute verify cancel list reassignment-json-file= additional throttle= preserve-throttles timeout=";
+const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const REPLICAS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+const ANY_DIR: &str = "any";
+
+#[derive(Deserialize)]
+struct Target {
+    replicas: Vec<i32>,
+    #[serde(default)]
+    log_dirs: Vec<String>,
+}
+
+type Plan = BTreeMap<TopicPartition, Target>;
+
+/// The cluster, with its assignments and the reassignments in progress.
+struct Assignments {
+    cluster: Cluster,
+    layout: Layout,
+    active: BTreeMap<TopicPartition, Reassignment>,
+}
+
+pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
+    let flags = Flags::parse(call, &[connect::FLAGS, FLAGS])?;
+    let action = flags.action(&["execute", "verify", "cancel", "list"])?;
+    let plan: Plan = if action == "list" {
+        Plan::new()
+    } else {
+        partition_file::read(flags.required("reassignment-json-file")?)?
+    };
+    let cluster = Cluster::connect(call, &flags)?;
+    // The layout is fetched last, so that it shows the result of a reassignment that is no longer listed.
+    let active =
+        list_reassignments(&cluster.client, &Layout::default(), &BTreeMap::new(), cluster.deadline())?;
+    let active =
+        active.into_iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), it)).collect();
+    let current =
+        Assignments { layout: Layout::fetch_all(&cluster.client, cluster.deadline())?, cluster, active };
+    match action {
+        "execute" => return current.execute(call, &flags, &plan),
+        "list" => current.list(call),
+        "verify" => current.verify(call, &plan),
+        _ => current.cancel(call, &plan)?,
+    }
+    let is_over = action == "cancel" || action == "verify" && current.active.is_empty();
+    if is_over && !flags.has("preserve-throttles") { current.clear_throttles(call, &plan) } else { Ok(()) }
+}
+
+const fn plural(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
+
+impl Assignments {
+    fn replicas(&self, id: &TopicPartition) -> &[i32] {
+        self.layout.partition(id).map(|partition| partition.replicas.as_slice()).unwrap_or_default()
+    }
+
+    fn list(&self, call: &mut Call) {
+        let is_idle = self.active.is_empty();
+        call.out.line(if is_idle {
+            "No partition reassignments found."
+        } else {
+            "Current partition reassignments:"
+        });
+        for (id, it) in &self.active {
+            let lists = [
+                ("replicas", self.replicas(id)),
+                ("adding", it.adding.as_slice()),
+                ("removing", it.removing.as_slice()),
+            ];
+            let lists = lists.into_iter().filter(|(_, nodes)| !nodes.is_empty());
+            let lists = lists.map(|(name, nodes)| format!("{name}: {}.", join(nodes, ",")));
+            call.out.line(&format!("{id}: {}", join(lists, " ")));
+        }
+    }
+
+    fn execute(&self, call: &mut Call, flags: &Flags, plan: &Plan) -> Result<(), ToolError> {
+        let throttle = flags.number::<i64>("throttle")?.filter(|rate| *rate >= 0);
+        if !self.active.is_empty() && !flags.has("additional") {
+            return fail("other reassignments are in progress; add --additional to start this one as well");
+        }
+        let dirs: BTreeMap<i32, String> = self
+            .layout
+            .nodes
+            .iter()
+            .filter_map(|node| {
+                Some((node.id, log_dirs::describe(&self.cluster, node.id).ok()?.pop()?.log_dir))
+            })
+            .collect();
+        let dir_of = |node: i32| dirs.get(&node).map_or(ANY_DIR, String::as_str);
+        let mut rollback = Vec::new();
+        for (id, target) in plan {
+            let replicas = self.replicas(id);
+            if replicas.is_empty() {
+                return fail(format!("Unable to find partition: {id}"));
+            }
+            if let Some(node) = target.replicas.iter().find(|node| !self.layout.has_node(**node)) {
+                return fail(format!("Unknown broker id {node}"));
+            }
+            if target
+                .replicas
+                .iter()
+                .zip(&target.log_dirs)
+                .any(|(node, dir)| dir != ANY_DIR && dir != dir_of(*node))
+            {
+                return fail(format!(
+                    "cannot move {id} to another log directory; write \"any\" in its log_dirs"
+                ));
+            }
+            let dirs: Vec<&str> = replicas.iter().map(|node| dir_of(*node)).collect();
+            rollback.push(format!(
+                r#"{{"topic":"{}","partition":{},"replicas":{},"log_dirs":{}}}"#,
+                id.topic,
+                id.partition.0,
+                json!(replicas),
+                json!(dirs)
+            ));
+        }
+        let rollback = format!(r#"{{"version":1,"partitions":[{}]}}"#, rollback.join(","));
+        for line in ["Current partition replica assignment", "", rollback.as_str(), ""] {
+            call.out.line(line);
+        }
+        call.out.line("Save this to use as the --reassignment-json-file option during rollback");
+        if let Some(rate) = throttle {
+            call.out.line(
+                "Warning: You must run --verify periodically, until the reassignment completes, to ensure the \
+                 throttle is removed.",
+            );
+            self.throttle(plan, rate)?;
+            call.out.line(&format!("The inter-broker throttle limit was set to {rate} B/s"));
+        }
+        let targets = plan.iter().map(|(id, target)| (id.clone(), Some(target.replicas.clone()))).collect();
+        reassign(&self.cluster.client, &targets, self.cluster.deadline())?;
+        call.out.line(&format!(
+            "Successfully started partition reassignment{} for {}",
+            plural(plan.len()),
+            join(plan.keys(), ",")
+        ));
+        Ok(())
+    }
+
+    /// Throttles the existing replicas as senders and the new ones as receivers, also in earlier reassignments.
+    fn throttle(&self, plan: &Plan, rate: i64) -> Result<(), ToolError> {
+        let mut targets: BTreeMap<&TopicPartition, &Vec<i32>> =
+            self.active.iter().map(|(id, it)| (id, &it.to)).collect();
+        targets.extend(plan.iter().map(|(id, target)| (id, &target.replicas)));
+        let mut topics: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
+        let mut nodes = BTreeSet::new();
+        for (id, target) in targets {
+            for node in self.replicas(id).iter().chain(target) {
+                let is_new = !self.replicas(id).contains(node)
+                    || self.active.get(id).is_some_and(|it| it.adding.contains(node));
+                topics.entry(&*id.topic).or_default()[usize::from(is_new)]
+                    .insert(format!("{}:{node}", id.partition.0));
+                nodes.insert(*node);
+            }
+        }
+        for (topic, lists) in topics {
+            self.set(&Resource::Topic(topic.to_owned()), REPLICAS, lists.map(|list| Some(join(list, ","))))?;
+        }
+        for node in nodes.into_iter().filter(|node| self.layout.has_node(*node)) {
+            self.set(&Resource::Node(node), RATES, RATES.map(|_| Some(rate.to_string())))?;
+        }
+        Ok(())
+    }
+
+    fn verify(&self, call: &mut Call, plan: &Plan) {
+        call.out.line("Status of partition reassignment:");
+        for (id, target) in plan {
+            let (actual, wanted) = (join(self.replicas(id), ","), join(&target.replicas, ","));
+            call.out.line(&if self.active.contains_key(id) {
+                format!("Reassignment of partition {id} is still in progress.")
+            } else if actual == wanted {
+                format!("Reassignment of partition {id} is completed.")
+            } else {
+                format!("There is no active reassignment of partition {id}, but replica set is {actual} rather than {wanted}.")
+            });
+        }
+        call.out.line("");
+    }
+
+    fn cancel(&self, call: &mut Call, plan: &Plan) -> Result<(), ToolError> {
+        let ids = plan.keys().filter(|id| self.active.contains_key(*id));
+        let targets: BTreeMap<TopicPartition, Option<Vec<i32>>> = ids.map(|id| (id.clone(), None)).collect();
+        if targets.is_empty() {
+            call.out.line("None of the specified partition reassignments are active.");
+        } else {
+            reassign(&self.cluster.client, &targets, self.cluster.deadline())?;
+            let (ending, ids) = (plural(targets.len()), join(targets.keys(), ","));
+            call.out.line(&format!("Successfully cancelled partition reassignment{ending} for: {ids}"));
+        }
+        call.out.raw(b"None of the specified partition moves are active.")
+    }
+
+    fn clear_throttles(&self, call: &mut Call, plan: &Plan) -> Result<(), ToolError> {
+        let nodes: Vec<i32> = self.layout.nodes.iter().map(|node| node.id).collect();
+        call.out.line(&format!(
+            "Clearing broker-level throttles on broker{} {}",
+            plural(nodes.len()),
+            join(&nodes, ",")
+        ));
+        nodes.iter().try_for_each(|node| self.set(&Resource::Node(*node), RATES, [None, None]))?;
+        let topics: BTreeSet<String> = plan.keys().map(|id| id.topic.to_string()).collect();
+        call.out.line(&format!(
+            "Clearing topic-level throttles on topic{} {}",
+            plural(topics.len()),
+            join(&topics, ",")
+        ));
+        topics.into_iter().try_for_each(|topic| self.set(&Resource::Topic(topic), REPLICAS, [None, None]))
+    }
+
+    fn set(
+        &self,
+        resource: &Resource,
+        names: [&str; 2],
+        values: [Option<String>; 2],
+    ) -> Result<(), ToolError> {
+        let changes: Vec<_> = names.into_iter().map(str::to_owned).zip(values).collect();
+        Ok(alter_configs(&self.cluster.client, resource, &changes, false, self.cluster.deadline())?)
+    }
+}
