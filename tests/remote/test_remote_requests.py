@@ -56,10 +56,10 @@ def check_restore(new_site: Callable[..., Site], site: Site, partitions: int, ro
     assert {(it["partition"], it["offset"]): it["value"].encode() for it in records} == expected
 
 
+@pytest.mark.parametrize(("partitions", "interval_s"), [(200, 4), pytest.param(1_000, 8, marks=pytest.mark.long)])
 def test_each_partition_is_uploaded_once_per_interval(
-    new_site: Callable[..., Site], prefix: S3Prefix, proxy: S3Proxy
+    new_site: Callable[..., Site], prefix: S3Prefix, proxy: S3Proxy, partitions: int, interval_s: int
 ) -> None:
-    partitions, interval_s = 200, 4
     site = new_site(1, prefix, QUIET | {"remote.upload.interval.ms": str(1000 * interval_s)}).start()
     assert site.chronik("topic", "create", TOPIC, "-p", str(partitions)).returncode == 0
     producer = Producer({"bootstrap.servers": site.bootstrap, "enable.idempotence": True})
