@@ -70,6 +70,18 @@ def test_old_records_outlive_a_restore_without_the_static_retention(new_site: Ne
     topic.await_offset(EARLIEST, BATCH_RECORDS)
 
 
+def test_old_checkpoints_outlive_a_restore_with_a_shorter_retention(new_site: NewSite, directory: Directory) -> None:
+    name = "remote.checkpoint.retention.ms"
+    site = new_site(1, directory, {name: "7654321"}).start()
+    site.flush()
+    site = new_site(1, directory, lose(site) | {name: "1000"}).start()
+    directory.await_checkpoints(8)
+    assert directory.sizes("checkpoints/1/")
+    assert "7654321" in chronik(site, "config", "get", "--format", "json")
+    chronik(site, "config", "unset", name, "--yes")
+    eventually("the old checkpoints are deleted", lambda: not directory.sizes("checkpoints/1/"))
+
+
 def test_settings_of_a_dedicated_controller_do_not_count_as_the_brokers(
     new_site: NewSite, directory: Directory
 ) -> None:

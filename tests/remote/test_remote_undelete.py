@@ -148,3 +148,17 @@ def test_new_controller_finishes_a_deletion_during_an_outage_and_undelete_report
         eventually("the topic is deleted", lambda: until_reported(lambda: listed(site)))
     assert "lacks the offsets 4 to 7" in topic_command(site, "undelete", topic.name, "--wait", "2m", code=10)
     assert list(RemoteTopic(site, topic.name).read()) == [0, 1, 2, 3]
+
+
+def test_lost_object_is_reported_without_a_wait_and_can_then_be_skipped(
+    new_site: NewSite, directory: Directory
+) -> None:
+    site, skip = new_site(1, directory, RARE_UPLOADS).start(), {"remote.lost.objects.skip": "true"}
+    topic = site.new_topic(UNTIERED | skip)
+    topic.write_batch()
+    topic.delete()
+    key = site.objects(topic)[0].key
+    (directory.path / key).unlink()
+    assert key in topic_command(site, "undelete", topic.name, "--wait", "1h", code=10)
+    topic_command(site, "alter", topic.name, "remote.lost.objects.skip=true", "--yes")
+    assert site.chronik("status", "--wait", "60s").returncode == 0
