@@ -3,16 +3,28 @@
 //! Lengths declared in compressed data are never trusted. Output buffers grow only as data is produced, and every
 //! reader stops at its caller's limit. A decompression bomb therefore causes an error instead of a large allocation.
 
+use std::cell::Cell;
 use std::io::{self, Read, Write};
 
-use super::gzip::GzipReader;
-use super::lz4::{Lz4Reader, Lz4Source};
+use super::gzip::{self, GzipReader};
+use super::lz4::{self, Lz4Reader, Lz4Source};
+use super::scratch::Scratch;
 use super::snappy::{self, SnappyReader};
-use super::zstd::ZstdReader;
+use super::zstd::{self, ZstdReader};
 use super::{BatchError, Compression};
 
 /// Data is decompressed in chunks of this size.
 pub(super) const CHUNK_BYTES: usize = 16 * 1024;
+
+thread_local! {
+    static DECOMPRESSION_COUNT: Cell<u64> = const { Cell::new(0) };
+}
+
+/// The number of streams that this thread has begun to decompress, for tests of cost.
+#[doc(hidden)]
+pub fn decompression_count() -> u64 {
+    DECOMPRESSION_COUNT.get()
+}
 
 /// The valid levels of one codec, for `compression.gzip.level` and similar settings (KIP-390).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,30 +117,18 @@ pub fn compress(
             out.extend_from_slice(input);
             Ok(())
         }
-        Compression::Gzip => gzip(chosen, input, out),
+        Compression::Gzip => gzip::compress(gzip_level(Some(chosen)), input, out),
         Compression::Snappy => snappy::compress(input, out),
-        Compression::Lz4 => lz4(input, out),
-        Compression::Zstd => zstd(chosen, input, out),
+        Compression::Lz4 => lz4::compress(input, out),
+        Compression::Zstd => zstd::compress(chosen, input, out),
     };
     written.map_err(|source| CompressError::Codec { codec, source })
-}
-
-fn gzip(level: i32, input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    let mut encoder = flate2::write::GzEncoder::new(out, gzip_level(Some(level)));
-    encoder.write_all(input)?;
-    encoder.finish().map(drop)
 }
 
 /// Converts a gzip level to flate2's type. −1 selects flate2's default.
 pub(super) fn gzip_level(level: Option<i32>) -> flate2::Compression {
     let level = level.and_then(|level| u32::try_from(level).ok());
     level.map_or_else(flate2::Compression::default, flate2::Compression::new)
-}
-
-fn lz4(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    let mut encoder = lz4_encoder(out);
-    encoder.write_all(input)?;
-    encoder.finish().map(drop).map_err(io::Error::other)
 }
 
 /// Creates an LZ4 encoder with Kafka's frame settings.
@@ -140,18 +140,14 @@ pub(super) fn lz4_encoder<W: Write>(out: W) -> lz4_flex::frame::FrameEncoder<W> 
     lz4_flex::frame::FrameEncoder::with_frame_info(frame, out)
 }
 
-fn zstd(level: i32, input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
-    let mut encoder = ::zstd::stream::write::Encoder::new(out, level)?;
-    encoder.set_pledged_src_size(Some(input.len() as u64))?;
-    encoder.write_all(input)?;
-    encoder.finish().map(drop)
-}
-
 /// Decompresses all of `input`. Returns [`BatchError::Inflated`] if the output exceeds `bytes_max`.
 pub fn decompress(codec: Compression, input: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let mut stream = Inflate::stored(codec, input, bytes_max)?;
-    let mut out = Vec::new();
-    while stream.read_chunk(&mut out, CHUNK_BYTES)? > 0 {}
+    let (mut out, mut chunk) = (Vec::new(), Scratch::new(0));
+    while stream.read_chunk(&mut chunk, CHUNK_BYTES)? > 0 {
+        out.extend_from_slice(&chunk);
+        chunk.resize(0);
+    }
     Ok(out)
 }
 
@@ -192,6 +188,7 @@ impl<'a> Inflate<'a> {
         bytes_max: usize,
         source: Lz4Source,
     ) -> Result<Self, BatchError> {
+        DECOMPRESSION_COUNT.set(DECOMPRESSION_COUNT.get().wrapping_add(1));
         let reader = match codec {
             Compression::None => Reader::Plain(input),
             Compression::Gzip => Reader::Gzip(Box::new(GzipReader::new(input)?)),
@@ -208,13 +205,13 @@ impl<'a> Inflate<'a> {
     }
 
     /// Appends up to `wanted_bytes` bytes to `out` and returns the count, which is 0 only at the end of the stream.
-    pub(super) fn read_chunk(&mut self, out: &mut Vec<u8>, wanted_bytes: usize) -> Result<usize, BatchError> {
+    pub(super) fn read_chunk(&mut self, out: &mut Scratch, wanted_bytes: usize) -> Result<usize, BatchError> {
         // Request one byte more than the limit, to distinguish a stream that ends at the limit from a longer one.
         let capacity = wanted_bytes.min(self.bytes_left.saturating_add(1));
         let before = out.len();
-        out.resize(before.saturating_add(capacity), 0);
+        out.resize(before.saturating_add(capacity));
         let read = self.read(out.get_mut(before..).unwrap_or_default());
-        out.truncate(before.saturating_add(*read.as_ref().unwrap_or(&0)));
+        out.resize(before.saturating_add(*read.as_ref().unwrap_or(&0)));
         read
     }
 

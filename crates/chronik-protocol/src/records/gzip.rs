@@ -1,11 +1,15 @@
-//! Decompresses gzip with the same rules as Java's `GZIPInputStream`, which Kafka's consumers use.
+//! Writes gzip, and decompresses it with the same rules as Java's `GZIPInputStream`, which Kafka's consumers use.
 //!
 //! Members may be concatenated. Trailing data that is not a member is ignored. So is any trailing data of up to 18
 //! bytes, which is too short to be a member.
 
-use flate2::{Crc, Decompress, FlushDecompress, Status};
+use std::cell::Cell;
+use std::io;
+
+use flate2::{Compress, Compression, Crc, Decompress, FlushCompress, FlushDecompress, Status};
 
 use super::BatchError;
+use super::scratch::Scratch;
 
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 const DEFLATE: u8 = 8;
@@ -13,40 +17,79 @@ const HAS_HEADER_CHECKSUM: u8 = 2;
 const HAS_EXTRA: u8 = 4;
 const HAS_NAME: u8 = 8;
 const HAS_COMMENT: u8 = 16;
+/// A header without flags, time or operating system.
+const HEADER: [u8; 10] = [0x1f, 0x8b, DEFLATE, 0, 0, 0, 0, 0, 0, 0xff];
+/// The encoder's output is collected in pieces of this size.
+const OUTPUT_BYTES: usize = 64 * 1024;
 /// Trailing data up to this length is ignored without being parsed.
 const IGNORED_BYTES: usize = 18;
 
 const CORRUPT: BatchError = BatchError::Decompression("the gzip stream is corrupt or truncated");
 
+thread_local! {
+    static CACHED_ENCODER: Cell<Option<(Compression, Compress)>> = const { Cell::new(None) };
+    static CACHED_DECODER: Cell<Option<Decompress>> = const { Cell::new(None) };
+}
+
+/// Appends `input` to `out` as one member.
+pub(super) fn compress(level: Compression, input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+    let cached = CACHED_ENCODER.take().filter(|(cached_level, _)| *cached_level == level);
+    let mut encoder = cached.map_or_else(|| Compress::new(level, false), |(_, encoder)| encoder);
+    out.extend(HEADER);
+    let (mut piece, mut status) = (Scratch::new(OUTPUT_BYTES), Status::Ok);
+    while status == Status::Ok {
+        let consumed = usize::try_from(encoder.total_in()).map_err(io::Error::other)?;
+        let before = encoder.total_out();
+        status =
+            encoder.compress(input.get(consumed..).unwrap_or_default(), &mut piece, FlushCompress::Finish)?;
+        let written =
+            usize::try_from(encoder.total_out().saturating_sub(before)).map_err(io::Error::other)?;
+        out.extend_from_slice(piece.get(..written).unwrap_or_default());
+    }
+    if status != Status::StreamEnd {
+        return Err(io::ErrorKind::WriteZero.into());
+    }
+    let mut checksum = Crc::new();
+    checksum.update(input);
+    out.extend([checksum.sum(), checksum.amount()].into_iter().flat_map(u32::to_le_bytes));
+    encoder.reset();
+    CACHED_ENCODER.set(Some((level, encoder)));
+    Ok(())
+}
+
 /// Decompresses concatenated gzip members.
 pub(super) struct GzipReader<'a> {
     rest: &'a [u8],
-    inflater: Decompress,
+    /// Returns to the thread's cache after the last member.
+    inflater: Option<Decompress>,
     /// The CRC of the current member's output so far.
     checksum: Crc,
-    has_ended: bool,
 }
 
 impl<'a> GzipReader<'a> {
     pub(super) fn new(input: &'a [u8]) -> Result<Self, BatchError> {
         let rest = skip_header(input).ok_or(CORRUPT)?;
-        Ok(Self { rest, inflater: Decompress::new(false), checksum: Crc::new(), has_ended: false })
+        let inflater = CACHED_DECODER.take().unwrap_or_else(|| Decompress::new(false));
+        Ok(Self { rest, inflater: Some(inflater), checksum: Crc::new() })
     }
 
     /// Reads into `target`. Returns 0 only at the end of the last member.
     pub(super) fn read(&mut self, target: &mut [u8]) -> Result<usize, BatchError> {
         // Each iteration produces output or consumes input, so the loop terminates.
-        while !self.has_ended && !target.is_empty() {
-            let (consumed, produced) = (self.inflater.total_in(), self.inflater.total_out());
-            let status = self.inflater.decompress(self.rest, target, FlushDecompress::None);
+        while let Some(inflater) = &mut self.inflater
+            && !target.is_empty()
+        {
+            let (consumed, produced) = (inflater.total_in(), inflater.total_out());
+            let status = inflater.decompress(self.rest, target, FlushDecompress::None);
             let status = status.map_err(|_| CORRUPT)?;
             let consumed =
-                usize::try_from(self.inflater.total_in().saturating_sub(consumed)).map_err(|_| CORRUPT)?;
+                usize::try_from(inflater.total_in().saturating_sub(consumed)).map_err(|_| CORRUPT)?;
             let produced =
-                usize::try_from(self.inflater.total_out().saturating_sub(produced)).map_err(|_| CORRUPT)?;
+                usize::try_from(inflater.total_out().saturating_sub(produced)).map_err(|_| CORRUPT)?;
             self.rest = self.rest.get(consumed..).ok_or(CORRUPT)?;
             self.checksum.update(target.get(..produced).ok_or(CORRUPT)?);
             if status == Status::StreamEnd {
+                inflater.reset(false);
                 self.end_member()?;
             } else if consumed == 0 && produced == 0 {
                 return Err(CORRUPT);
@@ -68,10 +111,9 @@ impl<'a> GzipReader<'a> {
         match skip_header(rest).filter(|_| IGNORED_BYTES < rest.len()) {
             Some(rest) => {
                 self.rest = rest;
-                self.inflater.reset(false);
                 self.checksum.reset();
             }
-            None => self.has_ended = true,
+            None => CACHED_DECODER.set(self.inflater.take()),
         }
         Ok(())
     }

@@ -8,6 +8,7 @@
 use chronik_types::{Offset, TimestampMs};
 
 use super::compression::Inflate;
+use super::scratch::Scratch;
 use super::varint::{Cursor, VARINT_BYTES_MAX, VARLONG_BYTES_MAX};
 use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Compression, TimestampType};
 
@@ -230,7 +231,7 @@ impl RecordSummary {
         })
     }
 
-    #[cold]
+    #[inline(never)]
     fn parse_slow(body: &[u8]) -> Result<Self, BatchError> {
         let mut cursor = Cursor::new(body);
         let _attributes = cursor.byte()?;
@@ -325,7 +326,7 @@ impl<'h> RecordValidator<'h> {
 /// A sliding window over a decompressed stream.
 struct Window<'a, 's, S> {
     stream: Inflate<'a>,
-    buffer: Vec<u8>,
+    buffer: Scratch,
     /// `start..end` is the unread part of the buffer.
     start: usize,
     end: usize,
@@ -336,7 +337,7 @@ struct Window<'a, 's, S> {
 impl<'a, 's, S: Sink> Window<'a, 's, S> {
     fn new(stream: Inflate<'a>, compressed_bytes: usize, sink: &'s mut S) -> Self {
         let window_bytes = compressed_bytes.saturating_mul(4).clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
-        Self { stream, buffer: vec![0; window_bytes], start: 0, end: 0, inflated_bytes: 0, sink }
+        Self { stream, buffer: Scratch::new(window_bytes), start: 0, end: 0, inflated_bytes: 0, sink }
     }
 
     /// Parses the next record. A record that fits in the window is parsed in one step, and a larger one field by field.

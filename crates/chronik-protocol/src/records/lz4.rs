@@ -1,4 +1,4 @@
-//! Decompresses LZ4 frames with the same rules as Kafka.
+//! Writes LZ4 frames, and decompresses them with the same rules as Kafka.
 //!
 //! Kafka's reader (`Lz4BlockInputStream`) supports a subset of the format, and a Java consumer gets stuck permanently
 //! at a batch that uses other features. Produced batches are therefore restricted to that subset:
@@ -13,20 +13,45 @@
 //! Batches that were stored before these checks existed remain readable. They may have linked blocks, incorrect
 //! checksums, or records in several frames.
 
+use std::io;
+
+use lz4_flex::block::DecompressError;
 use twox_hash::XxHash32;
 
 use super::BatchError;
+use super::scratch::Scratch;
 
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
 /// The maximum distance of a back-reference into earlier blocks.
 const WINDOW_BYTES: usize = 64 * 1024;
-/// The maximum compression ratio of an LZ4 block.
-const EXPANSION_MAX: usize = 255;
+/// The frame descriptor that Kafka writes: independent blocks of up to [`BLOCK_BYTES`], and the descriptor's checksum.
+const DESCRIPTOR: [u8; 3] = [0x60, 0x40, 0x82];
+const BLOCK_BYTES: usize = 64 * 1024;
+/// Marks the length of a block that is not compressed.
+const STORED: u32 = 0x8000_0000;
+/// A block does not state its decompressed size, and the frame's limit may be far larger: franz-go always declares
+/// 4 MiB. So a block gets this multiple of its compressed size, and that space is multiplied again until it suffices.
+const GROWTH_FACTOR: usize = 8;
 /// The minimum number of bytes after the literals of a non-final sequence: a match, and a final sequence with at least
 /// five literals.
 const AFTER_LITERALS_MIN: usize = 8;
 
 const CORRUPT: BatchError = BatchError::Decompression("the lz4 frame is corrupt or truncated");
+
+/// Appends `input` to `out` as one frame.
+pub(super) fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
+    out.extend(MAGIC.into_iter().chain(DESCRIPTOR));
+    for block in input.chunks(BLOCK_BYTES) {
+        let mut compressed = Scratch::new(lz4_flex::block::get_maximum_output_size(block.len()));
+        let written = lz4_flex::block::compress_into(block, &mut compressed).map_err(io::Error::other)?;
+        compressed.resize(written);
+        let (bytes, flag) = if written < block.len() { (&*compressed, 0) } else { (block, STORED) };
+        out.extend((u32::try_from(bytes.len()).map_err(io::Error::other)? | flag).to_le_bytes());
+        out.extend_from_slice(bytes);
+    }
+    out.extend(0_u32.to_le_bytes());
+    Ok(())
+}
 
 /// The origin of the frames, which determines how strictly they are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +69,7 @@ pub(super) struct Lz4Reader<'a> {
     /// The current frame; `None` before the first frame and after an end mark.
     frame: Option<Frame>,
     /// The back-reference window, followed by the current decompressed block.
-    output: Vec<u8>,
+    output: Scratch,
     consumed: usize,
 }
 
@@ -62,7 +87,7 @@ impl<'a> Lz4Reader<'a> {
         if input.is_empty() {
             return Err(CORRUPT);
         }
-        Ok(Self { source, rest: input, frame: None, output: Vec::new(), consumed: 0 })
+        Ok(Self { source, rest: input, frame: None, output: Scratch::new(0), consumed: 0 })
     }
 
     /// Reads into `target`. Returns 0 only at the end of the last frame.
@@ -93,7 +118,7 @@ impl<'a> Lz4Reader<'a> {
     }
 
     fn frame_header(&mut self) -> Result<Frame, BatchError> {
-        self.output.clear();
+        self.output.resize(0);
         self.consumed = 0;
         if self.take(4)? != MAGIC {
             return Err(BatchError::Decompression("the lz4 frame has a wrong magic number"));
@@ -143,8 +168,8 @@ impl<'a> Lz4Reader<'a> {
     fn next_block(&mut self, frame: Frame) -> Result<(), BatchError> {
         let &length = self.take(4)?.first_chunk().ok_or(CORRUPT)?;
         let length = u32::from_le_bytes(length);
-        let is_stored = length & 0x8000_0000 != 0;
-        let length = usize::try_from(length & 0x7fff_ffff).map_err(|_| CORRUPT)?;
+        let is_stored = length & STORED != 0;
+        let length = usize::try_from(length & !STORED).map_err(|_| CORRUPT)?;
         if length == 0 {
             if frame.content_checksum {
                 self.take(4)?;
@@ -165,24 +190,21 @@ impl<'a> Lz4Reader<'a> {
             }
         }
         let window = if frame.linked_blocks { WINDOW_BYTES } else { 0 };
-        self.output.drain(..self.output.len().saturating_sub(window));
+        // Dropping less than a window would move the whole window for each small block.
+        let dropped = self.output.len().saturating_sub(window);
+        if window <= dropped {
+            self.output.copy_within(dropped.., 0);
+            self.output.resize(window);
+        }
         self.consumed = self.output.len();
         if is_stored {
-            self.output.extend_from_slice(block);
+            self.output.resize(self.consumed.saturating_add(length));
+            self.output.get_mut(self.consumed..).ok_or(CORRUPT)?.copy_from_slice(block);
             return Ok(());
         }
-        let capacity = frame.block_bytes_max.min(length.saturating_mul(EXPANSION_MAX));
-        let (dictionary, mut target) = (self.output.clone(), std::mem::take(&mut self.output));
-        target.resize(self.consumed.saturating_add(capacity), 0);
-        let tail = target.get_mut(self.consumed..).unwrap_or_default();
-        let written = if dictionary.is_empty() {
-            lz4_flex::block::decompress_into(block, tail)
-        } else {
-            lz4_flex::block::decompress_into_with_dict(block, tail, &dictionary)
-        };
-        let written = written.map_err(|_| CORRUPT)?;
-        target.truncate(self.consumed.saturating_add(written));
-        self.output = target;
+        let written = self.decompress_block(block, frame.block_bytes_max);
+        self.output.resize(self.consumed.saturating_add(written.unwrap_or(0)));
+        let written = written?;
         if self.source == Lz4Source::Produced {
             if may_end_early(block) && ends_early(block) {
                 return Err(CORRUPT);
@@ -193,6 +215,25 @@ impl<'a> Lz4Reader<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Decompresses a block into the output after the window, and returns its size.
+    fn decompress_block(&mut self, block: &[u8], bytes_max: usize) -> Result<usize, BatchError> {
+        let mut space = block.len();
+        loop {
+            let free = self.output.capacity().saturating_sub(self.consumed);
+            space = space.saturating_mul(GROWTH_FACTOR).max(free).min(bytes_max);
+            self.output.resize(self.consumed.saturating_add(space));
+            let (window, target) = self.output.split_at_mut_checked(self.consumed).ok_or(CORRUPT)?;
+            let written = if window.is_empty() {
+                lz4_flex::block::decompress_into(block, target)
+            } else {
+                lz4_flex::block::decompress_into_with_dict(block, target, window)
+            };
+            if space == bytes_max || !matches!(written, Err(DecompressError::OutputTooSmall { .. })) {
+                return written.map_err(|_| CORRUPT);
+            }
+        }
     }
 
     fn end_frame(&mut self) {
@@ -282,6 +323,25 @@ mod tests {
                     assert_eq!(read(&twice, 2 * text.len()).unwrap(), [&text[..], &text].concat());
                 }
             }
+        }
+    }
+
+    #[test]
+    fn block_may_expand_only_to_the_declared_size() {
+        for (length, fits) in [(BLOCK_BYTES + 1, false), (BLOCK_BYTES, true)] {
+            let mut bytes = frame(FrameInfo::new().block_size(BlockSize::Max4MB), &vec![7; length]);
+            assert_eq!(read(&bytes, usize::MAX), Ok(vec![7; length]));
+            bytes[4..7].copy_from_slice(&DESCRIPTOR);
+            assert_eq!(read(&bytes, usize::MAX).is_ok(), fits);
+        }
+    }
+
+    #[test]
+    fn match_cannot_refer_to_an_earlier_batch_in_the_reused_buffer() {
+        for (distance, is_valid) in [(1, true), (0, false), (2, false)] {
+            let block = [0x10, b'x', distance, 0, 0x50, 1, 2, 3, 4, 5];
+            let bytes = [&MAGIC[..], &DESCRIPTOR, &[10, 0, 0, 0], &block, &[0; 4]].concat();
+            assert_eq!(read(&bytes, usize::MAX).is_ok(), is_valid);
         }
     }
 

@@ -15,6 +15,7 @@ mod inspect;
 mod lz4;
 mod recompress;
 mod record;
+mod scratch;
 mod snappy;
 mod validate;
 mod varint;
@@ -22,7 +23,7 @@ mod zstd;
 
 pub use batch_iter::{Batch, BatchIter};
 pub use builder::{BatchBuilder, BatchOptions, BuildError, empty_batch};
-pub use compression::{CompressError, CompressionLevels, compress, decompress};
+pub use compression::{CompressError, CompressionLevels, compress, decompress, decompression_count};
 pub use control::{ControlType, EndTxnMarker};
 pub use header::{
     BATCH_HEADER_BYTES, BatchAttributes, BatchError, BatchHeader, CRC_COVERS_FROM, Compression,

@@ -7,6 +7,7 @@
 use chronik_types::{Offset, TimestampMs};
 
 use super::compression::{CHUNK_BYTES, Inflate};
+use super::scratch::Scratch;
 use super::varint::{Cursor, VARINT_BYTES_MAX};
 use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, Compression, TimestampType};
 
@@ -76,6 +77,7 @@ fn read_header<'a>(cursor: &mut Cursor<'a>) -> Result<Header<'a>, BatchError> {
 /// decompresses only one chunk. A record is valid until the next one is read. After an error, every further call
 /// returns the same error.
 pub struct RecordIter<'a> {
+    batch: &'a [u8],
     header: BatchHeader,
     source: Source<'a>,
     records_left: u32,
@@ -87,9 +89,11 @@ enum Source<'a> {
     Inflated {
         stream: Inflate<'a>,
         /// Decompressed bytes; the first `consumed` belong to records already returned.
-        buffer: Vec<u8>,
+        buffer: Scratch,
         consumed: usize,
         bytes_max: usize,
+        /// Consumed bytes stay in the buffer up to this size. `None` once any were dropped.
+        kept_bytes_max: Option<usize>,
     },
 }
 
@@ -97,6 +101,15 @@ impl<'a> RecordIter<'a> {
     /// Creates an iterator over `batch`, which must contain the whole batch. The CRC is not checked. Decompression
     /// fails after `inflated_bytes_max` bytes of output, and at most about twice that much is buffered.
     pub fn new(batch: &'a [u8], inflated_bytes_max: usize) -> Result<Self, BatchError> {
+        Self::rewindable(batch, inflated_bytes_max, 0)
+    }
+
+    /// Like [`RecordIter::new`], but keeps up to `kept_bytes_max` of decompressed records for [`RecordIter::rewind`].
+    pub fn rewindable(
+        batch: &'a [u8],
+        inflated_bytes_max: usize,
+        kept_bytes_max: usize,
+    ) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(batch)?;
         let Some(records) = batch.get(BATCH_HEADER_BYTES..header.size_bytes) else {
             return Err(BatchError::Truncated {
@@ -113,12 +126,25 @@ impl<'a> RecordIter<'a> {
             Some(_) if records_left == 0 && records.is_empty() => Source::InPlace(records),
             Some(codec) => Source::Inflated {
                 stream: Inflate::stored(codec, records, inflated_bytes_max)?,
-                buffer: Vec::new(),
+                buffer: Scratch::new(0),
                 consumed: 0,
                 bytes_max: inflated_bytes_max,
+                kept_bytes_max: Some(kept_bytes_max),
             },
         };
-        Ok(Self { header, source, records_left, failure: None })
+        Ok(Self { batch, header, source, records_left, failure: None })
+    }
+
+    /// Returns to the first record. The batch is decompressed again only if its records were not kept.
+    pub fn rewind(&mut self) -> Result<(), BatchError> {
+        match self.source {
+            Source::Inflated { ref mut consumed, kept_bytes_max: Some(_), .. } => {
+                (*consumed, self.records_left) = (0, self.header.record_count.unsigned_abs());
+            }
+            Source::Inflated { bytes_max, .. } => *self = Self::new(self.batch, bytes_max)?,
+            Source::InPlace(_) => *self = Self::new(self.batch, 0)?,
+        }
+        Ok(())
     }
 
     /// The header of the batch.
@@ -194,12 +220,13 @@ impl Source<'_> {
     fn peek(&mut self, wanted_bytes: usize) -> Result<&[u8], BatchError> {
         match self {
             Self::InPlace(rest) => Ok(rest),
-            Self::Inflated { stream, buffer, consumed, .. } => {
+            Self::Inflated { stream, buffer, consumed, kept_bytes_max, .. } => {
                 while buffer.len().saturating_sub(*consumed) < wanted_bytes {
-                    if *consumed > 0 {
+                    if *consumed > kept_bytes_max.unwrap_or(0) {
                         // Drop the consumed bytes, so that the buffer holds little more than one record.
-                        buffer.drain(..*consumed);
-                        *consumed = 0;
+                        buffer.copy_within(*consumed.., 0);
+                        buffer.resize(buffer.len().saturating_sub(*consumed));
+                        (*consumed, *kept_bytes_max) = (0, None);
                     }
                     if stream.read_chunk(buffer, CHUNK_BYTES)? == 0 {
                         break;

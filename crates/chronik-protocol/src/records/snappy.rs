@@ -3,9 +3,11 @@
 //! The Java client writes the snappy-java stream format: a 16-byte header, then length-prefixed blocks of up to 32 KiB.
 //! Other clients write larger blocks, or a single raw block without a header, which snappy-java also reads.
 
+use std::cell::RefCell;
 use std::io::{self, Write};
 
 use super::BatchError;
+use super::scratch::Scratch;
 
 /// `0x82 "SNAPPY" 0x00`. In the header it is followed by the format version and the minimum compatible version.
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -23,26 +25,27 @@ const EXPANSION_MAX: usize = 64;
 
 const CORRUPT: BatchError = BatchError::Decompression("the snappy stream is corrupt or truncated");
 
+thread_local! {
+    static ENCODER: RefCell<snap::raw::Encoder> = RefCell::new(snap::raw::Encoder::new());
+}
+
 /// Appends `input` to `out` in the stream format of snappy-java.
 pub(super) fn compress(input: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     let mut writer = BlockWriter::new(out)?;
-    writer.write_all(input)?;
-    writer.finish().map(drop)
+    input.chunks(BLOCK_BYTES).try_for_each(|block| writer.write_block(block))
 }
 
 /// Writes the stream format of snappy-java, block by block.
 pub(super) struct BlockWriter<W> {
     out: W,
-    encoder: snap::raw::Encoder,
     /// The input that does not fill a block yet.
     block: Vec<u8>,
-    compressed: Vec<u8>,
 }
 
 impl<W: Write> BlockWriter<W> {
     pub(super) fn new(mut out: W) -> io::Result<Self> {
         out.write_all(&HEADER)?;
-        Ok(Self { out, encoder: snap::raw::Encoder::new(), block: Vec::new(), compressed: Vec::new() })
+        Ok(Self { out, block: Vec::new() })
     }
 
     pub(super) fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
@@ -72,11 +75,11 @@ impl<W: Write> BlockWriter<W> {
     }
 
     fn write_block(&mut self, block: &[u8]) -> io::Result<()> {
-        self.compressed.resize(snap::raw::max_compress_len(block.len()), 0);
-        let written = self.encoder.compress(block, &mut self.compressed)?;
+        let mut compressed = Scratch::new(snap::raw::max_compress_len(block.len()));
+        let written = ENCODER.with_borrow_mut(|encoder| encoder.compress(block, &mut compressed))?;
         let length = u32::try_from(written).map_err(io::Error::other)?.to_be_bytes();
         self.out.write_all(&length)?;
-        self.out.write_all(self.compressed.get(..written).unwrap_or_default())
+        self.out.write_all(compressed.get(..written).unwrap_or_default())
     }
 }
 
@@ -84,7 +87,7 @@ impl<W: Write> BlockWriter<W> {
 pub(super) struct SnappyReader<'a> {
     rest: &'a [u8],
     framed: bool,
-    block: Vec<u8>,
+    block: Scratch,
     /// The number of bytes of `block` that were already returned.
     consumed: usize,
     /// The remaining output allowance for later blocks.
@@ -98,7 +101,7 @@ impl<'a> SnappyReader<'a> {
         Self {
             rest: after_header.unwrap_or(input),
             framed: after_header.is_some(),
-            block: Vec::new(),
+            block: Scratch::new(0),
             consumed: 0,
             bytes_left: bytes_max,
             bytes_max,
@@ -150,13 +153,11 @@ impl<'a> SnappyReader<'a> {
         }
         self.bytes_left =
             self.bytes_left.checked_sub(length).ok_or(BatchError::Inflated { bytes_max: self.bytes_max })?;
-        self.block.clear();
-        self.block.resize(length, 0);
+        self.block.resize(length);
         self.consumed = 0;
-        let written =
-            snap::raw::Decoder::new().decompress(compressed, &mut self.block).map_err(|_| CORRUPT)?;
-        self.block.truncate(written);
-        Ok(())
+        let written = snap::raw::Decoder::new().decompress(compressed, &mut self.block).map_err(|_| CORRUPT);
+        self.block.resize(written.unwrap_or(0));
+        written.map(drop)
     }
 }
 
