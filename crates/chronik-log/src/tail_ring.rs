@@ -21,6 +21,8 @@ const BLOCK_BYTES_MAX: u64 = 8 * 1024;
 /// A new block is allocated only if it fits this many batches of the current size. This bounds the unused part of the
 /// previous block.
 const BATCHES_IN_BLOCK_MIN: usize = 4;
+/// A search tries this many of the newest batches first.
+const SCANNED_BATCHES_MAX: usize = 4;
 /// The overhead per batch: its entry in a half-full queue. For small batches this is most of the memory.
 const ENTRY_BYTES: u64 = 2 * size_of::<RingBatch>() as u64;
 
@@ -148,7 +150,11 @@ impl TailRing {
         if self.batches.front()?.base_offset > offset {
             return None;
         }
-        let first = self.batches.partition_point(|batch| batch.last_offset < offset);
+        // Most readers want the newest batches, and a binary search would miss the CPU's cache at each step.
+        let is_before = |batch: &RingBatch| batch.last_offset < offset;
+        let newer_count = self.batches.iter().rev().take(SCANNED_BATCHES_MAX).position(is_before);
+        let first = newer_count
+            .map_or_else(|| self.batches.partition_point(is_before), |count| self.batches.len() - count);
         Some(self.batches.range(first..))
     }
 
