@@ -22,11 +22,22 @@ use chronik_protocol::records::{
 };
 use chronik_types::TimestampMs;
 
-use super::key_map::KeyMap;
+use super::key_map::{KeyHash, KeyMap, PREFETCH_KEYS};
 use crate::producer_state::LastBatches;
 
 /// The maximum decompressed size of a batch. No broker accepts a larger one.
 pub(super) const INFLATED_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// The records of a batch up to this decompressed size stay in memory between their selection and their rewrite.
+const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Whether a record is retained, as far as that is known without the key map.
+#[derive(Clone, Copy)]
+enum Retention {
+    Decided(bool),
+    /// Retained unless the key has a later offset than this.
+    IfLatest(KeyHash, i64),
+}
 
 /// Why a batch could not be cleaned.
 #[derive(Debug, thiserror::Error)]
@@ -86,14 +97,8 @@ impl Filter<'_> {
         if discarded {
             return Ok(self.without_records(header));
         }
-        let mut records = RecordIter::new(batch, INFLATED_BYTES_MAX)?;
-        let mut kept = Vec::new();
-        let mut has_tombstones = false;
-        while let Some(record) = records.next_record()? {
-            let is_retained = is_control || self.is_retained(&record, is_due);
-            has_tombstones |= is_retained && record.value.is_none();
-            kept.push(is_retained);
-        }
+        let mut records = RecordIter::rewindable(batch, INFLATED_BYTES_MAX, KEPT_BYTES_MAX)?;
+        let (kept, has_tombstones) = self.select(&mut records, is_due)?;
         if !kept.contains(&true) {
             return Ok(self.without_records(header));
         }
@@ -113,7 +118,7 @@ impl Filter<'_> {
             options.delete_horizon = Some(TimestampMs(self.now_ms.saturating_add(delay_ms)));
         }
         let mut builder = BatchBuilder::with_capacity(options, batch.len());
-        let mut records = RecordIter::new(batch, INFLATED_BYTES_MAX)?;
+        records.rewind()?;
         for is_retained in kept {
             let Some(record) = records.next_record()? else { break };
             if is_retained {
@@ -123,15 +128,53 @@ impl Filter<'_> {
         Ok(Filtered::Rewritten(builder.finish_at(last_offset)?))
     }
 
-    fn is_retained(&self, record: &Record<'_>, horizon_is_due: bool) -> bool {
+    /// Returns whether each record is retained, and whether any retained one is a tombstone.
+    fn select(
+        &self,
+        records: &mut RecordIter<'_>,
+        horizon_is_due: bool,
+    ) -> Result<(Vec<bool>, bool), BatchError> {
+        let is_control = records.header().attributes.is_control();
+        let (mut kept, mut has_tombstones) = (Vec::with_capacity(PREFETCH_KEYS), false);
+        let mut group = Vec::with_capacity(PREFETCH_KEYS);
+        loop {
+            group.clear();
+            while group.len() < PREFETCH_KEYS
+                && let Some(record) = records.next_record()?
+            {
+                let retention = if is_control {
+                    Retention::Decided(true)
+                } else {
+                    self.retention(&record, horizon_is_due)
+                };
+                group.push((retention, record.value.is_none()));
+            }
+            self.map.prefetch(group.iter().filter_map(|(retention, _)| match retention {
+                Retention::Decided(_) => None,
+                Retention::IfLatest(hash, _) => Some(*hash),
+            }));
+            for &(retention, is_tombstone) in &group {
+                let is_retained = match retention {
+                    Retention::Decided(is_retained) => is_retained,
+                    Retention::IfLatest(hash, offset) => self.map.get(hash).is_none_or(|last| last <= offset),
+                };
+                has_tombstones |= is_retained && is_tombstone;
+                kept.push(is_retained);
+            }
+            if group.len() < PREFETCH_KEYS {
+                return Ok((kept, has_tombstones));
+            }
+        }
+    }
+
+    fn retention(&self, record: &Record<'_>, horizon_is_due: bool) -> Retention {
         let offset = record.offset.get();
         if self.latest_offset < offset {
-            return true;
+            return Retention::Decided(true);
         }
         // Compaction drops records without a key. New ones are rejected on append.
-        let Some(key) = record.key else { return false };
-        let is_last = self.map.get(self.map.hash(key)).is_none_or(|last| last <= offset);
-        is_last && (record.value.is_some() || !horizon_is_due)
+        let key = record.key.filter(|_| record.value.is_some() || !horizon_is_due);
+        key.map_or(Retention::Decided(false), |key| Retention::IfLatest(self.map.hash(key), offset))
     }
 
     fn without_records(&self, header: &BatchHeader) -> Filtered {

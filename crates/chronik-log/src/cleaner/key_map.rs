@@ -1,10 +1,11 @@
-//! A fixed-size hash table from each key to its latest offset (Kafka's offset map).
+//! A bounded hash table from each key to its latest offset (Kafka's offset map).
 //!
 //! As in Kafka, keys are stored as 16-byte hashes, so all entries have the same size. A hash collision would lose the
 //! older of two records. The hash is therefore keyed (128-bit SipHash-1-3), and a producer cannot construct a collision
 //! without the secret.
 //!
-//! The table never grows or exceeds its load factor. The first key that does not fit ends the range that a pass cleans.
+//! The table grows in place with the number of distinct keys, so that few keys stay in the CPU's cache. It never exceeds
+//! its memory limit or load factor. The first key that does not fit ends the range that a pass cleans.
 
 use std::hash::Hasher;
 
@@ -15,14 +16,23 @@ pub(super) type KeyHash = [u64; 2];
 
 /// The size of an entry: the hash and the offset, as in Kafka.
 pub(super) const ENTRY_BYTES: usize = 24;
-const WORDS: usize = ENTRY_BYTES / 8;
+/// The number of keys to [prefetch](KeyMap::prefetch) together.
+pub(super) const PREFETCH_KEYS: usize = 64;
+const INITIAL_SLOTS: usize = 64;
+/// The table doubles at this load while memory allows it. At 0.9, a new key probes six times as many slots.
+const GROWTH_LOAD_FACTOR: f64 = 0.75;
+/// Marks the offset of an entry that growth has yet to move.
+const UNMOVED: u64 = 1 << 63;
+
+/// The hash, and the offset plus one. Zero in place of the offset marks an empty slot.
+type Slot = (KeyHash, u64);
 
 /// The last offset of each key.
 #[derive(Debug)]
 pub(super) struct KeyMap {
-    /// Three words per slot: two for the hash, and the offset plus one. Zero in the third word marks an empty slot.
-    words: Vec<u64>,
-    slot_count: usize,
+    /// Has the capacity for `slots_max`, which uses no memory until it is written.
+    slots: Vec<Slot>,
+    slots_max: usize,
     len: usize,
     len_max: usize,
     secret: [u64; 2],
@@ -36,8 +46,10 @@ impl KeyMap {
         // At least one slot stays empty, so that every probe terminates.
         let len_max = usize::try_from(len_max).unwrap_or(usize::MAX);
         let len_max = len_max.min(portion(slots_max, load_factor).min(slots_max - 1)).max(1);
-        let slot_count = slots_for(len_max, load_factor).clamp(len_max + 1, slots_max.max(len_max + 1));
-        Self { words: vec![0; slot_count * WORDS], slot_count, len: 0, len_max, secret }
+        let slots_max = slots_for(len_max, load_factor.min(GROWTH_LOAD_FACTOR)).clamp(len_max + 1, slots_max);
+        let mut slots = Vec::with_capacity(slots_max);
+        slots.resize(slots_max.min(INITIAL_SLOTS), Slot::default());
+        Self { slots, slots_max, len: 0, len_max, secret }
     }
 
     /// The hash of a key.
@@ -50,48 +62,72 @@ impl KeyMap {
 
     /// The memory that the map uses, in bytes.
     pub(super) fn size_bytes(&self) -> usize {
-        self.words.len() * 8
+        self.slots.len() * ENTRY_BYTES
+    }
+
+    /// Loads the slots of several keys into the CPU's cache. Nothing depends on these loads, so their cache misses
+    /// overlap, unlike those of consecutive lookups.
+    pub(super) fn prefetch(&self, hashes: impl Iterator<Item = KeyHash>) {
+        let touch = |at: usize| self.slots.get(at).map_or(0, |(hash, stored)| hash[0] ^ stored);
+        let homes = hashes.map(|hash| self.home(hash));
+        std::hint::black_box(homes.fold(0, |sum, at| sum ^ touch(at) ^ touch(at + 2)));
     }
 
     /// Records the key's offset, unless a later one is known. Returns false if the key is new and the map is full.
     pub(super) fn put(&mut self, hash: KeyHash, offset: i64) -> bool {
-        let stored = u64::try_from(offset).unwrap_or(0).saturating_add(1);
-        let at = self.find(hash);
-        let is_full = self.len >= self.len_max;
-        let Some(slot) = self.words.get_mut(at..at + WORDS) else { return false };
-        match slot {
-            [_, _, known] if *known != 0 => {
-                *known = stored.max(*known);
-                true
-            }
-            [h1, h2, empty] if !is_full => {
-                (*h1, *h2, *empty) = (hash[0], hash[1], stored);
-                self.len += 1;
-                true
-            }
-            _ => false,
+        if self.slots.len() < self.slots_max && portion(self.slots.len(), GROWTH_LOAD_FACTOR) <= self.len {
+            self.grow();
         }
+        let stored = offset.max(0).saturating_add(1).unsigned_abs();
+        let at = self.find(hash);
+        match self.slots.get_mut(at) {
+            Some((_, known)) if *known != 0 => *known = stored.max(*known),
+            Some(empty) if self.len < self.len_max => {
+                *empty = (hash, stored);
+                self.len += 1;
+            }
+            Some(_) | None => return false,
+        }
+        true
     }
 
     /// The last offset of the key.
     pub(super) fn get(&self, hash: KeyHash) -> Option<i64> {
-        let stored = *self.words.get(self.find(hash) + WORDS - 1)?;
+        let (_, stored) = self.slots.get(self.find(hash))?;
         i64::try_from(stored.checked_sub(1)?).ok()
     }
 
-    /// The index in `words` of the key's slot, or of the empty slot where it belongs.
-    fn find(&self, hash: KeyHash) -> usize {
-        let slots = self.slot_count as u64;
-        let mut slot = usize::try_from(hash[0] % slots).unwrap_or(0);
-        loop {
-            let at = slot * WORDS;
-            match self.words.get(at..at + WORDS) {
-                Some([h1, h2, stored]) if *stored != 0 && [*h1, *h2] != hash => {
-                    slot = if slot + 1 == self.slot_count { 0 } else { slot + 1 };
+    /// Doubles the table without a second one. An entry may take the slot of an unmoved entry, which then moves next.
+    /// So no moved entry lies beyond a slot that becomes empty later.
+    fn grow(&mut self) {
+        let count = self.slots.len();
+        for (_, stored) in &mut self.slots {
+            *stored |= if *stored == 0 { 0 } else { UNMOVED };
+        }
+        self.slots.resize((count * 2).min(self.slots_max), Slot::default());
+        for from in (0..count).rev() {
+            while let Some(&(hash, UNMOVED..)) = self.slots.get(from) {
+                let to = self.find(hash);
+                self.slots.swap(from, to);
+                if let Some((_, stored)) = self.slots.get_mut(to) {
+                    *stored &= !UNMOVED;
                 }
-                _ => return at,
             }
         }
+    }
+
+    /// The first slot to probe. Slots are in the order of the hashes, so growth accesses memory sequentially.
+    fn home(&self, hash: KeyHash) -> usize {
+        usize::try_from((u128::from(hash[0]) * self.slots.len() as u128) >> 64).unwrap_or(0)
+    }
+
+    /// The index of the key's slot, or of the empty or unmoved slot where it belongs.
+    fn find(&self, hash: KeyHash) -> usize {
+        let mut at = self.home(hash);
+        while matches!(self.slots.get(at), Some((other, 1..UNMOVED)) if *other != hash) {
+            at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
+        }
+        at
     }
 }
 
@@ -139,6 +175,21 @@ mod tests {
             assert_eq!(keys.get(hash), last);
         }
         assert_eq!(keys.get(keys.hash(b"other")), None);
+    }
+
+    #[test]
+    fn growth_keeps_every_key_and_follows_their_number_up_to_the_limit() {
+        for slots_max in (60..3_000).step_by(67) {
+            let mut keys = KeyMap::new(slots_max * ENTRY_BYTES, 1.0, u64::MAX, [slots_max as u64, 2]);
+            let entries: Vec<_> = (1..slots_max).map(|key| keys.hash(&key.to_be_bytes())).zip(0..).collect();
+            for &(hash, offset) in &entries {
+                assert!(keys.put(hash, offset));
+                assert!(keys.slots.len() <= (3 * keys.len).max(INITIAL_SLOTS));
+            }
+            assert!(entries.iter().all(|&(hash, offset)| keys.get(hash) == Some(offset)));
+            assert!(!keys.put(keys.hash(b"other"), 0));
+            assert_eq!(keys.slots.capacity() * size_of::<Slot>(), slots_max * ENTRY_BYTES);
+        }
     }
 
     #[test]

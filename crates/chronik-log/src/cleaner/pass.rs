@@ -20,7 +20,7 @@ use chronik_types::{Now, Offset};
 use super::CleanerOptions;
 use super::choose::{CleanableRange, group};
 use super::filter::{Filter, FilterError, Filtered, INFLATED_BYTES_MAX};
-use super::key_map::KeyMap;
+use super::key_map::{KeyMap, PREFETCH_KEYS};
 use super::output::{Output, discard};
 use super::replicas::RemovalBound;
 use super::transactions::{AbortedTransactions, ExpectedMarkers, SeenTransactions, control_type};
@@ -484,15 +484,20 @@ impl Pass {
 /// fit.
 fn index_keys(map: &mut KeyMap, batch: &[u8], first_offset: i64) -> Result<Option<i64>, BatchError> {
     let mut records = RecordIter::new(batch, INFLATED_BYTES_MAX)?;
-    while let Some(record) = records.next_record()? {
-        let offset = record.offset.get();
-        if let Some(key) = record.key.filter(|_| first_offset <= offset)
-            && !map.put(map.hash(key), offset)
-        {
-            return Ok(Some(offset));
+    let mut keys = Vec::with_capacity(PREFETCH_KEYS);
+    loop {
+        let record = records.next_record()?;
+        if let Some(record) = record.filter(|record| first_offset <= record.offset.get()) {
+            keys.extend(record.key.map(|key| (map.hash(key), record.offset.get())));
+        }
+        if record.is_none() || keys.len() == PREFETCH_KEYS {
+            map.prefetch(keys.iter().map(|(hash, _)| *hash));
+            let rejected = keys.drain(..).find(|&(hash, offset)| !map.put(hash, offset));
+            if record.is_none() || rejected.is_some() {
+                return Ok(rejected.map(|(_, offset)| offset));
+            }
         }
     }
-    Ok(None)
 }
 
 fn read_failed(log: &Log, base_offset: i64, error: ScanError) -> CleanError {

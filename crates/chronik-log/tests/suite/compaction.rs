@@ -4,7 +4,7 @@ use crate::common::compaction::*;
 use crate::common::*;
 use chronik_disk::{Crash, Disk, SimDisk};
 use chronik_log::{AppendOrigin, CleanerOptions, CleanupPolicy, LogConfig, OffsetQuery};
-use chronik_protocol::records::{BatchBuilder, BatchOptions};
+use chronik_protocol::records::{BatchBuilder, BatchOptions, Compression, decompression_count};
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 fn config() -> LogConfig {
@@ -344,6 +344,30 @@ fn tombstones_are_removed_after_delete_retention_ms() {
     clean(&mut worker, now_at(11_000));
     assert_eq!(has(b"gone"), []);
     assert_eq!(has(b"with it"), [Some(b"v".to_vec())]);
+}
+
+#[test]
+fn rewritten_batch_is_decompressed_once_for_its_keys_and_once_for_its_records() {
+    for compression in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+        let node = file_backed(LogConfig { segment_bytes: 1 << 20, segment_ms: 1_000, ..config() });
+        let log = node.log();
+        // Each batch has 100 keys twice. The last batch begins a new segment.
+        for (number, timestamp) in (0..).zip([1, 1, 1, 5_000]) {
+            let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+            for key in 0..200 {
+                builder
+                    .append(TimestampMs(timestamp), Some(&[number, key / 2]), Some(&[key; 200]), &[])
+                    .unwrap();
+            }
+            log.append(now_at(0), builder.finish().unwrap(), AppendOrigin::Client, LeaderEpoch(0)).unwrap();
+        }
+        log.set_high_watermark(log.log_end_offset());
+        let before = decompression_count();
+        clean(&mut worker(&node.manager, CleanerOptions::default()), now_at(0));
+        assert_eq!(decompression_count() - before, 2 * 3, "{compression:?}");
+        let offsets = all_consumed(&log, 1 << 20).into_iter().map(|(offset, _)| offset);
+        assert!(offsets.eq((1..600).step_by(2).chain(600..800)), "{compression:?}");
+    }
 }
 
 #[test]
