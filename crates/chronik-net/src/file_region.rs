@@ -17,12 +17,18 @@ pub(crate) const CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// The smallest piece, used if many connections hold one: a TLS record.
 pub(crate) const CHUNK_BYTES_MIN: usize = 16 * 1024;
 
-/// The number of buffers that all pools keep for reuse, rounded up to a multiple of the pools.
+/// The number of largest buffers that all pools keep for reuse, rounded up to a multiple of the pools.
 const POOL_COUNT_MAX: usize = 16;
+
+/// A pool keeps enough buffers of each smaller size for one write: [`CHUNK_BYTES_MAX`], in at most this many.
+const SMALL_COUNT_MAX: usize = 32;
+
+/// Free buffers, by the base-2 logarithm of their size.
+type FreeBuffers = [Vec<Vec<u8>>; CHUNK_BYTES_MAX.ilog2() as usize + 1];
 
 #[derive(Default)]
 #[repr(align(64))]
-struct Pool(Mutex<Vec<Vec<u8>>>);
+struct Pool(Mutex<FreeBuffers>);
 
 /// One pool per core.
 static POOLS: LazyLock<Vec<Pool>> = LazyLock::new(|| {
@@ -30,7 +36,7 @@ static POOLS: LazyLock<Vec<Pool>> = LazyLock::new(|| {
     (0..core_count.min(SHARD_COUNT)).map(|_| Pool::default()).collect()
 });
 
-fn local_pool() -> &'static Mutex<Vec<Vec<u8>>> {
+fn local_pool() -> &'static Mutex<FreeBuffers> {
     &POOLS[thread_shard() % POOLS.len()].0
 }
 
@@ -40,14 +46,11 @@ fn local_pool() -> &'static Mutex<Vec<Vec<u8>>> {
 pub(crate) struct ChunkBuffer(Vec<u8>);
 
 impl ChunkBuffer {
-    /// A buffer of at least `len_bytes`, or of [`CHUNK_BYTES_MAX`].
+    /// A buffer of `len_bytes` rounded up to a power of two, or of [`CHUNK_BYTES_MAX`].
     pub(crate) fn new(len_bytes: usize) -> Self {
-        // A pooled buffer would be mostly unused.
-        if len_bytes <= CHUNK_BYTES_MAX / 2 {
-            return Self(vec![0; len_bytes]);
-        }
-        let pooled = local_pool().lock().pop();
-        Self(pooled.unwrap_or_else(|| vec![0; CHUNK_BYTES_MAX]))
+        let size = len_bytes.min(CHUNK_BYTES_MAX).next_power_of_two();
+        let pooled = local_pool().lock()[size.ilog2() as usize].pop();
+        Self(pooled.unwrap_or_else(|| vec![0; size]))
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
@@ -61,11 +64,14 @@ impl ChunkBuffer {
 
 impl Drop for ChunkBuffer {
     fn drop(&mut self) {
-        if self.0.len() == CHUNK_BYTES_MAX {
-            let mut pool = local_pool().lock();
-            if pool.len() < POOL_COUNT_MAX.div_ceil(POOLS.len()) {
-                pool.push(std::mem::take(&mut self.0));
-            }
+        let size = self.0.len();
+        let count_max = match size {
+            CHUNK_BYTES_MAX => POOL_COUNT_MAX.div_ceil(POOLS.len()),
+            _ => (CHUNK_BYTES_MAX / size).min(SMALL_COUNT_MAX),
+        };
+        let free = &mut local_pool().lock()[size.ilog2() as usize];
+        if free.len() < count_max {
+            free.push(std::mem::take(&mut self.0));
         }
     }
 }
@@ -90,4 +96,19 @@ pub(crate) fn read_cold(
         };
         tokio::task::spawn_blocking(read).await?
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffers_of_all_sizes_are_reused_without_being_zeroed() {
+        for len_bytes in [1, 100, 6_000, 50_000, 115_000, 200_000, CHUNK_BYTES_MAX] {
+            ChunkBuffer::new(len_bytes).bytes_mut().fill(7);
+            let buffer = ChunkBuffer::new(len_bytes);
+            assert!((len_bytes..2 * len_bytes).contains(&buffer.bytes().len()));
+            assert!(!buffer.bytes().contains(&0), "{len_bytes} bytes");
+        }
+    }
 }

@@ -145,7 +145,8 @@ impl Sender {
     fn chunk_bytes(&self) -> usize {
         let unused_bytes =
             self.budgets.file_chunks.capacity_bytes().saturating_sub(self.budgets.file_chunks.used_bytes());
-        clamp_chunk(unused_bytes / CHUNK_DIVISOR).max(CHUNK_BYTES_MIN)
+        // Rounded down to the size of a buffer.
+        1 << clamp_chunk(unused_bytes / CHUNK_DIVISOR).max(CHUNK_BYTES_MIN).ilog2()
     }
 
     /// Sends as much as the socket accepts. Returns the number of bytes sent, or `Pending` if none were.

@@ -138,13 +138,19 @@ enum Session {
 /// Encrypted records that wait to be written.
 #[derive(Debug, Default)]
 struct Outgoing {
+    /// `sent..end` is unsent. The buffer keeps its length, so that it is not zeroed for each write.
     bytes: Vec<u8>,
     sent: usize,
+    end: usize,
 }
 
 impl Outgoing {
     fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.end == 0
+    }
+
+    fn unsent(&self) -> &[u8] {
+        self.bytes.get(self.sent..self.end).unwrap_or_default()
     }
 
     /// Lets `write` append to the buffer. If the slice is too small, `write` returns the size that it needs and is
@@ -154,36 +160,30 @@ impl Outgoing {
             // The connection may be dropped by an exiting thread, whose thread-locals are gone.
             self.bytes = OUTGOING.try_with(Cell::take).ok().flatten().unwrap_or_default();
         }
-        let start = self.bytes.len();
-        let mut space = 0;
         loop {
-            self.bytes.resize(start + space, 0);
-            match write(self.bytes.get_mut(start..).unwrap_or_default()) {
+            match write(self.bytes.get_mut(self.end..).unwrap_or_default()) {
                 Ok(written) => {
-                    self.bytes.truncate(start + written);
+                    self.end += written;
                     return Ok(());
                 }
-                Err(Some(required)) if space < required => space = required,
-                Err(_) => {
-                    self.bytes.truncate(start);
-                    return Err(io::Error::other("the connection's TLS keys are exhausted"));
+                Err(Some(required)) if self.bytes.len() < self.end + required => {
+                    self.bytes.resize(self.end + required, 0);
                 }
+                Err(_) => return Err(io::Error::other("the connection's TLS keys are exhausted")),
             }
         }
     }
 
     fn poll_send(&mut self, socket: &mut TcpStream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while let Some(rest) = self.bytes.get(self.sent..).filter(|rest| !rest.is_empty()) {
+        while let rest @ [_, ..] = self.unsent() {
             match ready!(Pin::new(&mut *socket).poll_write(cx, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.sent += written,
             }
         }
-        self.sent = 0;
+        (self.sent, self.end) = (0, 0);
         if self.bytes.capacity() > 0 {
-            let mut bytes = std::mem::take(&mut self.bytes);
-            bytes.clear();
-            OUTGOING.set(Some(bytes));
+            OUTGOING.set(Some(std::mem::take(&mut self.bytes)));
         }
         Poll::Ready(Ok(()))
     }
@@ -574,7 +574,7 @@ impl Drop for TlsStream {
         if self.outgoing.is_empty() {
             self.send_close_notify();
             // Best effort: the alert is lost if the socket is full.
-            drop(self.socket.try_write(&self.outgoing.bytes));
+            drop(self.socket.try_write(self.outgoing.unsent()));
         }
     }
 }
