@@ -43,7 +43,7 @@ impl Partition {
     }
 
     /// Queues a sync of the topic id if `response` would make the first change to the log. Returns whether that sync is
-    /// in flight. The caller then drops the response and fetches again later, so no records wait in memory.
+    /// in flight. The caller then applies the response after the sync, or fetches it again.
     pub(crate) fn sync_topic_id_for(self: &Arc<Self>, response: &LeaderResponse) -> bool {
         // The leader repeats records, diverging epochs and errors, but sends a new log start offset only once.
         let changes_log = || {

@@ -3,6 +3,7 @@
 //! Each channel has at most one request in flight. The thread that receives the response applies it, holding only the
 //! partitions' locks, and then sends the next request.
 
+mod first_records;
 mod response;
 mod sync_wait;
 
@@ -19,6 +20,7 @@ use super::window::Window;
 use super::{Channel, ChannelKind, Key, ReplicaFetchers};
 use crate::peer::{PeerError, endpoint_of};
 use crate::timers::{Expire, TimerKey};
+use first_records::FirstRecords;
 
 /// The backoff after the first failure, in milliseconds. Each further failure doubles it.
 const BACKOFF_MS_MIN: u64 = 20;
@@ -45,6 +47,8 @@ pub(super) struct ChannelState {
     /// The partitions of a catch-up or initial sync channel that the last request or response listed. They are caught
     /// up if the next response omits them, unless they are `behind`.
     unconfirmed: BTreeSet<Key>,
+    /// The records of held partitions that wait for the sync of their topic id.
+    first_records: BTreeMap<Key, FirstRecords>,
     /// When a partition was last held for a disk sync.
     held_at: MonotonicMs,
     /// Until when the next request waits for the held partitions.
@@ -68,6 +72,7 @@ impl ChannelState {
         self.behind.remove(&key);
         self.throttled.remove(&key);
         self.not_gaining.remove(&key);
+        self.first_records.remove(&key);
         self.fetcher.follow(key, position);
     }
 
@@ -114,6 +119,7 @@ impl ChannelState {
         self.throttled.remove(key);
         self.not_gaining.remove(key);
         self.unconfirmed.remove(key);
+        self.first_records.remove(key);
         let position = self.fetcher.position(key);
         self.fetcher.stop(key);
         position
@@ -264,9 +270,11 @@ impl ReplicaFetchers {
         next_state: &mut ChannelState,
     ) -> bool {
         let is_held = from.fetcher.is_held(&key);
+        let first_records = from.first_records.remove_entry(&key);
         let Some(position) = from.stop(&key) else { return false };
         next_state.follow(key, position);
         if is_held {
+            next_state.first_records.extend(first_records);
             self.hold_while_syncing(next, next_state, key);
         }
         true

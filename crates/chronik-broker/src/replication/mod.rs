@@ -18,7 +18,7 @@ mod unreachable;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
@@ -79,6 +79,8 @@ pub struct ReplicaFetchers {
     leaders: Mutex<BTreeMap<NodeId, Arc<LeaderChannels>>>,
     fetcher_count: AtomicU8,
     windows: Windows,
+    /// The size of the records that wait for the sync of a topic id.
+    first_records_bytes: Arc<AtomicUsize>,
     unreachable: UnreachableLeaders,
     throttle: Throttle,
     headroom: Headroom,
@@ -93,6 +95,7 @@ impl ReplicaFetchers {
             repairs: Repairs::new(&partitions.logs, cluster.config.scrubber),
             fetcher_count: AtomicU8::new(cluster.config.num_replica_fetchers.clamp(1, REPLICA_FETCHERS_MAX)),
             windows: Windows::new(&cluster.config),
+            first_records_bytes: Arc::default(),
             cluster,
             partitions,
             peers,

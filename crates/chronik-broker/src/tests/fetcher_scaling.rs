@@ -376,9 +376,62 @@ fn topic_id_syncs_of_new_partitions_do_not_delay_another_topic() {
     assert_eq!((synced_count(), leader.offsets(BUSY).len(), leader.offsets(OTHER)), (0, 0, vec![2]));
     fixture.run(Task::Sync);
     leader.settle();
-    assert_eq!((synced_count(), leader.offsets(BUSY)), (300, vec![0; 300]));
-    leader.respond(MAIN, BUSY, 0..300, &record(0, 1));
-    assert_eq!(leader.offsets(BUSY), [1; 300]);
+    assert_eq!((synced_count(), leader.offsets(BUSY)), (300, vec![1; 300]));
+}
+
+/// Returns a follower that has received the first records of ten partitions, and is syncing their topic ids.
+fn syncing_topic_ids(config: BrokerConfig, configs: &[(&str, &str)]) -> (Fixture, Arc<MockLeader>) {
+    let (fixture, leader) = follower(config);
+    create(&fixture, BUSY, 10, configs);
+    leader.settle();
+    fixture.hold_syncs();
+    leader.respond(MAIN, BUSY, 0..10, &record(0, 900));
+    (fixture, leader)
+}
+
+#[test]
+fn first_records_are_fetched_again_only_beyond_their_memory_limit() {
+    for (replica_fetch_response_max_bytes, repeated_count) in [(5_000, 0), (2_000, 6)] {
+        let config = BrokerConfig { replica_fetch_response_max_bytes, ..BrokerConfig::default() };
+        let (fixture, leader) = syncing_topic_ids(config, &[]);
+        let count_repeated = |topic_id| {
+            fixture.run(Task::Sync);
+            leader.settle();
+            10 - leader.offsets(topic_id).iter().sum::<i64>()
+        };
+        assert_eq!(count_repeated(BUSY), repeated_count);
+        create(&fixture, OTHER, 10, &[]);
+        leader.settle();
+        leader.respond(MAIN, OTHER, 0..10, &record(0, 900));
+        assert_eq!(count_repeated(OTHER), repeated_count, "the memory is free again");
+    }
+}
+
+#[test]
+fn first_records_are_not_acknowledged_if_their_own_sync_fails() {
+    let (fixture, leader) = syncing_topic_ids(BrokerConfig::default(), &[("flush.messages", "1")]);
+    fixture.disk.inject(FaultRule::always(Operation::Sync, "0.log", Fault::Io));
+    fixture.run(Task::Sync);
+    fixture.advance(5_000);
+    leader.settle();
+    assert_eq!(fixture.partition("topic-20", 0).log().log_end_offset(), Offset(1));
+    assert!(!leader.offsets(BUSY).contains(&1));
+}
+
+#[test]
+fn first_records_of_a_former_leader_are_dropped() {
+    let (fixture, _leader) = syncing_topic_ids(BrokerConfig::default(), &[]);
+    apply(&fixture, vec![SetPartitionLeader::new(BUSY, PartitionIndex(0), Some(NodeId(1))).into()]);
+    fixture.run(Task::Sync);
+    assert_eq!([0, 1].map(|index| fixture.partition("topic-20", index).log().log_end_offset().get()), [0, 1]);
+}
+
+#[test]
+fn partition_that_joins_an_idle_main_channel_is_in_one_request() {
+    let (fixture, leader) = follower(BrokerConfig::default());
+    create(&fixture, BUSY, 1, &[]);
+    leader.respond(CATCH_UP, BUSY, 0..1, &PartitionData::default());
+    assert_eq!(leader.offsets(BUSY), [0]);
 }
 
 #[test]

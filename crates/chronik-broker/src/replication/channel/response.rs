@@ -9,6 +9,7 @@ use chronik_metadata::TopicImage;
 use chronik_replication::{FetchPosition, follower};
 use chronik_types::{ErrorCode, Now, PartitionIndex};
 
+use super::first_records::FirstRecords;
 use crate::partition::{Applied, LeaderResponse, Partition};
 use crate::peer::PeerError;
 use crate::replication::request::{DecodedResponse, decode, to_leader_response};
@@ -45,10 +46,11 @@ impl ReplicaFetchers {
             }
         }
         let now = self.cluster.clock.now();
-        self.send_next(now, channel);
+        // An idle main channel takes the caught-up partitions first, or both channels would fetch their next records.
         if channel.kind == ChannelKind::CatchUp {
             self.send_next(now, &channel.sibling(ChannelKind::Main));
         }
+        self.send_next(now, channel);
     }
 
     fn on_failure(&self, now: Now, channel: &Channel, reason: String) {
@@ -91,7 +93,8 @@ impl ReplicaFetchers {
         }
     }
 
-    /// Applies one partition's part of a response. Also returns the partition, if it is open.
+    /// Applies one partition's part of a response. Also returns the partition, if it is open, and any records that
+    /// must wait for the sync of its topic id.
     fn apply(
         &self,
         now: Now,
@@ -100,7 +103,7 @@ impl ReplicaFetchers {
         index: PartitionIndex,
         requested: FetchPosition,
         response: LeaderResponse,
-    ) -> (Applied, Option<Arc<Partition>>) {
+    ) -> (Applied, Option<Arc<Partition>>, Option<FirstRecords>) {
         let is_caught_up = response.is_served()
             && response.records.is_empty()
             && response.high_watermark <= requested.fetch_offset;
@@ -109,24 +112,26 @@ impl ReplicaFetchers {
         if (is_caught_up || is_early) && self.partitions.is_untouched(topic, index, requested) {
             // Do not open a partition that was never written, so that idle partitions stay cheap.
             let wait = Applied::Wait { position: requested, delay_ms: follower::backoff_ms(response.error) };
-            return (if is_early { wait } else { Applied::At(requested) }, None);
+            return (if is_early { wait } else { Applied::At(requested) }, None, None);
         }
         let partition = match self.partitions.partition_of(topic, index) {
             Ok(partition) => partition,
             Err(error) => {
                 tracing::debug!("cannot follow {}-{index}: {error}", topic.name);
-                return (Applied::Wait { position: requested, delay_ms: follower::STORAGE_BACKOFF_MS }, None);
+                return (
+                    Applied::Wait { position: requested, delay_ms: follower::STORAGE_BACKOFF_MS },
+                    None,
+                    None,
+                );
             }
         };
-        // No producer waits for the initial sync channel, and its throttled bytes should not be fetched twice.
-        let applied = if channel.kind != ChannelKind::InitialSync && partition.sync_topic_id_for(&response) {
-            Applied::Wait { position: requested, delay_ms: 0 }
-        } else {
-            let is_added =
-                topic.partition(index).is_some_and(|state| state.is_copying(self.cluster.node_id()));
-            partition.apply_from(now, channel.leader.node, is_added, response)
-        };
-        (applied, Some(partition))
+        let is_added = topic.partition(index).is_some_and(|state| state.is_copying(self.cluster.node_id()));
+        // No producer waits for the initial sync channel, so it syncs the topic id itself.
+        if channel.kind != ChannelKind::InitialSync && partition.sync_topic_id_for(&response) {
+            let first_records = self.keep_first_records(&partition, requested, is_added, response);
+            return (Applied::Wait { position: requested, delay_ms: 0 }, Some(partition), first_records);
+        }
+        (partition.apply_from(now, channel.leader.node, is_added, response), Some(partition), None)
     }
 
     /// Applies each partition's part of the response, and updates its fetch position and channel.
@@ -145,7 +150,8 @@ impl ReplicaFetchers {
             let size_bytes = response.records.len() as u64;
             let is_served = response.is_served();
             let Some(topic) = image.topic_by_id(key.0) else { continue };
-            let (applied, partition) = self.apply(now, channel, topic, key.1, requested, response);
+            let (applied, partition, first_records) =
+                self.apply(now, channel, topic, key.1, requested, response);
             let is_flushing = partition.as_deref().is_some_and(Partition::is_flushing_initial_sync);
             let end = match &applied {
                 Applied::At(position) => position.fetch_offset.get(),
@@ -216,6 +222,14 @@ impl ReplicaFetchers {
                         state.fetcher.delay(&key, now.monotonic.plus_ms(follower::BACKOFF_MS));
                     }
                 }
+            }
+            match first_records {
+                Some(first) if state.fetcher.is_held(&key) => drop(state.first_records.insert(key, first)),
+                Some(first) => {
+                    drop(state);
+                    self.apply_first_records(channel, key, &first);
+                }
+                None => {}
             }
         }
         if channel.kind != ChannelKind::Main {

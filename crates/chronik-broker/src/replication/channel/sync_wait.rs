@@ -54,6 +54,10 @@ impl ReplicaFetchers {
             let (fetchers, channel) = (Arc::downgrade(self), channel.clone());
             partition.wait_for_syncs(move || {
                 if let Some(fetchers) = fetchers.upgrade() {
+                    let first_records = channel.lock().first_records.remove(&key);
+                    if let Some(first) = first_records {
+                        fetchers.apply_first_records(&channel, key, &first);
+                    }
                     fetchers.hold_while_syncing(&channel, &mut channel.lock(), key);
                     fetchers.send_next(fetchers.cluster.clock.now(), &channel);
                 }
@@ -62,6 +66,8 @@ impl ReplicaFetchers {
         state.fetcher.set_held(&key, is_held);
         if is_held {
             state.held_at = self.cluster.clock.now().monotonic;
+        } else {
+            state.first_records.remove(&key);
         }
     }
 }
