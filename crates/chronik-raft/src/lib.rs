@@ -15,9 +15,16 @@ mod timeouts;
 mod transport;
 mod wire;
 
-/// The metadata state machine: the image, and the commands that change it.
+/// The metadata state machine: the image, and the basic commands. `chronik-metadata` has all of them.
 pub mod metadata {
-    pub use chronik_metadata::*;
+    pub use chronik_metadata::{
+        AllocateProducerIds, Application, ApplyError, AssignPartition, BatchOutcome, BeginControlledShutdown,
+        BrokerImage, COMMANDS_PER_BATCH_MAX, Command, CommandBatch, CommandError, CommandKind, CommandOutput,
+        ConfigMap, ConfigResource, CreateTopic, DeleteTopic, Delta, Endpoint, ExpectedConfig,
+        FORMAT_VERSION_MAX, FenceBroker, MetadataImage, PartitionChange, PartitionImage,
+        REQUESTS_OUTSTANDING_MAX, RegisterBroker, RequestId, SNAPSHOT_VERSION_MAX, SetClusterId, SetConfig,
+        SetFormatVersion, SetPartitionLeader, SnapshotError, TopicImage, UnfenceBroker, UpdateIsr,
+    };
 }
 
 pub use chronik_metadata::{
