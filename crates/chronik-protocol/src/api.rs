@@ -8,7 +8,7 @@ use crate::messages::API_TABLE;
 
 macro_rules! api_keys {
     (kafka { $($name:ident = $key:literal;)* } own { $($own_name:ident = $own_key:literal;)* }) => {
-        /// An API of the Kafka protocol.
+        /// An API of the Kafka protocol. Releases add variants as Kafka adds APIs, so match with a wildcard arm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         #[expect(missing_docs, reason = "the variants use Kafka's names")]

@@ -4,7 +4,7 @@ use std::fmt;
 
 macro_rules! error_codes {
     ($($variant:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
-        /// An error code of the Kafka protocol.
+        /// An error code of the Kafka protocol. Releases add variants as Kafka does, so match with a wildcard arm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {
