@@ -189,6 +189,12 @@ def test_every_dashboard_variable_has_values(prometheus: Prometheus) -> None:
         eventually(f"values of {label}", partial(prometheus.query, f'{name}{{{label}!=""}}'))
 
 
+def test_every_node_matches_the_selectors_of_strimzis_dashboards(prometheus: Prometheus) -> None:
+    labels = 'namespace!="",strimzi_io_cluster="chronik",strimzi_io_name="chronik-kafka"'
+    series = f'kafka_server_replicamanager_leadercount{{{labels},kubernetes_pod_name=~"chronik-.*"}}'
+    eventually("three brokers", partial(prometheus.query, f"count(sum by (kubernetes_pod_name) ({series})) == 3"))
+
+
 def test_group_and_client_metrics_have_plausible_values(prometheus: Prometheus) -> None:
     """Covers the lag of an empty group, the cluster-wide `instance` label, rebalances, clients and idle threads."""
     for query in (

@@ -2,6 +2,23 @@
 groups:
   - name: chronik
     rules:
+      # A job counts as a cluster if it is named chronik, or had a node in the last day.
+      - alert: AllNodesDown
+        expr: >-
+          count by (job) (count_over_time(chronik_build_info[1d]) or up{job="chronik"})
+          unless on (job) chronik_build_info
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "All nodes of {{ $labels.job }} are down, or cannot be scraped"
+          runbook: docs/troubleshooting.md#all-nodes-down
+      - alert: NodeNotScraped
+        expr: up == 0 and on (job) chronik_build_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped, so its alerts cannot fire"
+          runbook: docs/troubleshooting.md#all-nodes-down
       - alert: NodeAway
         expr: max by (job) (chronik_brokers_fenced) > 0
         for: 1m
@@ -168,6 +185,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its open file limit"
           runbook: docs/troubleshooting.md#limits
+      - alert: CertificateExpiring
+        expr: 0 < chronik_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          runbook: docs/troubleshooting.md#certificates
+      - alert: CertificateExpired
+        expr: chronik_tls_certificate_expiry_timestamp_seconds - time() <= 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} has expired"
+          runbook: docs/troubleshooting.md#certificates
+      - alert: CertificateRefused
+        expr: chronik_tls_certificate_refused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} cannot be reloaded"
+          runbook: docs/troubleshooting.md#certificates
       - alert: MetricsOmitted
         expr: max by (job, kind) (chronik_metrics_omitted) > 0
         for: 1h

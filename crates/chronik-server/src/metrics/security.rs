@@ -21,9 +21,6 @@ pub(super) fn collect(
             sockets.unsecured_count(),
         )?;
     }
-    if certificates.is_empty() {
-        return Ok(());
-    }
     into.gauges(
         "chronik_tls_certificate_expiry_timestamp_seconds",
         "The expiry time of a listener's first certificate, in seconds since 1970.",
