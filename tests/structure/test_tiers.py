@@ -23,7 +23,7 @@ FEATURES = """
     classic-groups consumer-protocol share-groups dead-letters streams-groups transactions
     tiered-storage restore links
     tls sasl oauthbearer acls quotas
-    kafka-settings cli console monitoring chart image-scripts cluster-script
+    kafka-settings cli apply console monitoring chart image-scripts cluster-script
 """
 MISSION = [f"M{number}" for number in range(1, 13)]
 
