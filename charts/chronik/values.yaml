@@ -19,6 +19,36 @@ auth:
   # A Secret with the keys cluster-secret (at least 32 characters), admin-password and metrics-token. If empty, the
   # chart generates one at installation. Set it if manifests are rendered without cluster access, as by Argo CD.
   existingSecret: ""
+  # Set this while you change `enabled` on a running cluster (docs/kubernetes.md#change-security). Clients without
+  # credentials are then accepted.
+  transition: false
+
+# Resources that `chronik apply` creates or updates after each installation and upgrade (docs/apply.md). Removing an
+# entry deletes nothing.
+provisioning:
+  # - {name: orders, partitions: 6, config: {retention.ms: 7d}}
+  topics: []
+  # - {name: shop, passwordSecret: {name: shop-kafka, key: password}}
+  users: []
+  # - {principal: shop, operations: [read, write], topic: orders}
+  acls: []
+  # - {user: shop, produce: 10MB}
+  quotas: []
+  # How long the Job waits for the cluster.
+  waitSeconds: 1800
+
+# The bootstrap Service.
+service:
+  annotations: {}
+  labels: {}
+
+# Admits only the release's own pods to the Raft port. Each list holds NetworkPolicy peers; an empty one admits all.
+networkPolicy:
+  enabled: false
+  kafkaFrom: []
+  # Metrics and the console.
+  httpFrom: []
+  externalFrom: []
 
 tls:
   # A Secret with tls.crt, tls.key and optionally ca.crt. Enables TLS for clients, and requires auth.enabled.
@@ -43,8 +73,10 @@ rack:
   enabled: false
   nodeLabel: topology.kubernetes.io/zone
 
-# Kubernetes does not allow changes to these after installation.
+# An upgrade alone cannot change these; see docs/kubernetes.md#enlarge-the-volumes.
 persistence:
+  # If false, a node loses its data whenever its pod is deleted. Use that only for tests.
+  enabled: true
   size: 10Gi
   # Defaults to the cluster's default class.
   storageClass: ""
@@ -65,6 +97,9 @@ remoteStorage:
   restore: ""
 
 serviceAccount:
+  create: true
+  # Defaults to the name of the StatefulSet, or to "default" if create is false.
+  name: ""
   # For a cloud identity, such as eks.amazonaws.com/role-arn or iam.gke.io/gcp-service-account.
   annotations: {}
 
@@ -72,6 +107,10 @@ serviceAccount:
 resources:
   requests: {cpu: 250m, memory: 1Gi}
   limits: {memory: 1Gi}
+
+# With OnDelete, a pod is updated only when you delete it.
+updateStrategy:
+  type: RollingUpdate
 
 shutdown:
   # How long a terminating node waits until every partition would stay available without it.
@@ -114,6 +153,12 @@ podLabels: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+extraInitContainers: []
+extraContainers: []
+
+# For all objects and pods, except the PersistentVolumeClaims.
+commonLabels: {}
+commonAnnotations: {}
 
 clusterDomain: cluster.local
 # Replaces the generated name of the resources. Do not change it after installation.

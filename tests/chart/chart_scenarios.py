@@ -11,6 +11,7 @@ import traceback
 from pathlib import Path
 
 import confluent_kafka.admin
+from chart_changes import change_security, platform, upgrade
 from control_plane import CHART, CORE, NAMESPACE, ControlPlane
 from kubelet import NODE_ADDRESSES, Kubelet, http_get
 from pod_network import PodNetwork
@@ -173,6 +174,11 @@ def unauthenticated(kubelet: Kubelet) -> None:
         release.await_nodes(3)
 
 
+def securing(kubelet: Kubelet) -> None:
+    create_prerequisites(kubelet.api)
+    change_security(kubelet)
+
+
 def create_prerequisites(api: ControlPlane) -> None:
     """Create the Secrets, and the resource types of the Prometheus Operator without their schemas."""
     directory, domain = api.directory, f"{NAMESPACE}.svc.cluster.local"
@@ -240,7 +246,7 @@ def main() -> None:
     threading.excepthook = fail
     os.umask(0o022)
     network = PodNetwork(directory, NODE_ADDRESSES)
-    scenario = {"scaling": scaling, "features": features, "unauthenticated": unauthenticated}[name]
+    scenario = {it.__name__: it for it in (scaling, features, unauthenticated, securing, upgrade, platform)}[name]
     scenario(Kubelet(ControlPlane(directory, logs), network, binary))
 
 

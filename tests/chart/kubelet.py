@@ -107,8 +107,10 @@ class Pod:
             found = self.api.request("GET", f"{CORE}/configmaps/{reference['name']}")
             files = {name: text.encode() for name, text in found.get("data", {}).items()}
         elif reference := source.get("secret"):
-            found = self.api.request("GET", f"{CORE}/secrets/{reference['secretName']}")
+            found = self.api.request("GET", f"{CORE}/secrets/{reference.get('secretName') or reference['name']}")
             files = {name: base64.b64decode(text) for name, text in found.get("data", {}).items()}
+            if found and "items" in reference:
+                files = {item["path"]: files[item["key"]] for item in reference["items"]}
         else:
             assert source.keys() & {"emptyDir", "persistentVolumeClaim"}, f"unsupported volume {source}"
             return {}
@@ -130,13 +132,14 @@ class Pod:
             path.chmod(0o2775)
             for name, data in files.items():
                 (path / ".new").write_bytes(data)
-                (path / ".new").chmod(volume.get("secret", {}).get("defaultMode", 0o644))
+                (path / ".new").chmod(volume.get("secret", volume.get("projected", {})).get("defaultMode", 0o644))
                 (path / ".new").rename(path / name)
         return True
 
     def _start(self, spec: Object) -> Container:
         volumes = {volume["name"]: self._volume_path(volume) for volume in self.spec["volumes"]}
-        mounts = {"/usr/local/bin": (self.kubelet.programs, True), "/etc/hosts": (self.kubelet.network.hosts, True)}
+        programs = self.kubelet.images.get(spec["image"], self.kubelet.programs)
+        mounts = {"/usr/local/bin": (programs, True), "/etc/hosts": (self.kubelet.network.hosts, True)}
         mounts |= {use["mountPath"]: (volumes[use["name"]], use.get("readOnly", False)) for use in spec["volumeMounts"]}
         variables = {"KUBERNETES_SERVICE_HOST": API_SERVICE_ADDRESS, "KUBERNETES_SERVICE_PORT": "443"}
         return Container(self.manifest, spec, variables, self.directory / f"root-{spec['name']}", mounts, self.log)
@@ -203,6 +206,8 @@ class Kubelet:
         self.directory = api.directory / "pods"
         self.claims, self.programs = api.directory / "claims", api.directory / "programs"
         install_programs(binary, self.programs)
+        # The programs of other images than the current one.
+        self.images: dict[str, Path] = {}
         # The newest pod of each name.
         self.pods: dict[str, Pod] = {}
         # The name and exit code of each container that has ended.

@@ -54,7 +54,10 @@ def test_chart_passes_lint_and_has_the_version_of_the_server(tmp_path: Path) -> 
     result = helm(tmp_path, "lint", "--strict", CHART, "--set", EVERYTHING)
     assert result.returncode == 0, result.stdout
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    assert f'\nappVersion: "{version}"\n' in (CHART / "Chart.yaml").read_text()
+    assert f'\nversion: {version}\nappVersion: "{version}"\n' in (CHART / "Chart.yaml").read_text()
+    manifests = helm(tmp_path, "template", CHART, "--set", f"{EVERYTHING},provisioning.topics[0].name=a").stdout
+    assert set(re.findall('image: "(.*)"', manifests)) == {f"chronik:{version}"}
+    assert set(re.findall(r"/chronik:(\S+)", (ROOT / "docs/kubernetes.md").read_text())) == {version}
 
 
 def test_scaling_changes_neither_the_pods_nor_their_settings(tmp_path: Path) -> None:
@@ -98,7 +101,9 @@ def test_alerts_are_those_of_the_manual_limited_to_the_release(tmp_path: Path) -
         scope = 'job="streaming/chronik"'
         assert scope in rule["expr"], rule
         rule["expr"] = rule["expr"].replace(f"{{{scope}}}", "").replace(f"{scope},", "")
-    assert [rules] == parse(tmp_path, (ROOT / "docs/monitoring/alerts.yml").read_text())
+    [manual] = parse(tmp_path, (ROOT / "docs/monitoring/alerts.yml").read_text())
+    manual["groups"][0]["rules"][0] |= {"alert": "AllNodesDown", "expr": "absent(chronik_build_info)"}
+    assert rules == manual
 
 
 @pytest.mark.parametrize(
@@ -117,6 +122,12 @@ def test_alerts_are_those_of_the_manual_limited_to_the_release(tmp_path: Path) -
         ("remoteStorage.url=gs://bucket,remoteStorage.region=eu", "applies only to s3://"),
         ("remoteStorage.url=file:///mnt,remoteStorage.endpoint=http://a", "does not apply to file://"),
         ("remoteStorage.restore=abc", "set remoteStorage.url"),
+        ("updateStrategy.rollingUpdate.maxUnavailable=2", "maxUnavailable"),
+        ("serviceAccount.create=false,serviceAccount.annotations.a=b", "annotate the existing account"),
+        ("provisioning.topics[0].name=false", "want string"),
+        ("provisioning.topics[0].name=a,provisioning.topics[0].replicas=4", "more replicas than"),
+        ("provisioning.users[0].name=a,provisioning.users[0].password=b", "passwordSecret"),
+        ("auth.enabled=false,provisioning.acls[0].principal=a,provisioning.acls[0].operations=all", "not be enforced"),
         ("prometheusRule.enabled=true", "serviceMonitor.enabled=true"),
     ],
 )
@@ -159,5 +170,64 @@ def test_remote_storage_sets_the_variables_of_its_provider(tmp_path: Path) -> No
 
 def test_values_of_an_earlier_chart_still_render(tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` does not add the new chart's defaults."""
-    earlier = render(tmp_path, "--set", "remoteStorage=null,serviceAccount=null")
+    added = (
+        "remoteStorage serviceAccount auth.transition provisioning service networkPolicy persistence.enabled "
+        "updateStrategy extraInitContainers extraContainers commonLabels commonAnnotations"
+    )
+    earlier = render(tmp_path, "--set", ",".join(f"{name}=null" for name in added.split()))
     assert earlier["StatefulSet/chronik"] == render(tmp_path)["StatefulSet/chronik"]
+
+
+def test_common_labels_reach_every_object_but_no_immutable_field(tmp_path: Path) -> None:
+    labels = json.dumps({"team": "1", "app.kubernetes.io/name": "other"})
+    values = f"{EVERYTHING},networkPolicy.enabled=true,provisioning.topics[0].name=a,commonAnnotations.owner=me"
+    objects = render(tmp_path, "--set", values, "--set-json", f"commonLabels={labels}")
+    pods = [found["spec"]["template"] for found in objects.values() if "template" in found.get("spec", {})]
+    for found in [*objects.values(), *pods]:
+        assert found["metadata"]["labels"].items() >= {"team": "1", "app.kubernetes.io/name": "chronik"}.items()
+        assert found["metadata"]["annotations"]["owner"] == "me"
+    plain = render(tmp_path)["StatefulSet/chronik"]["spec"]
+    for field in ["selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates"]:
+        assert objects["StatefulSet/chronik"]["spec"][field] == plain[field]
+    peers = objects["NetworkPolicy/chronik"]["spec"]["ingress"][0]["from"][0]["podSelector"]["matchLabels"]
+    assert len(pods) == 3 and all(pod["metadata"]["labels"].items() >= peers.items() for pod in pods)
+
+
+def test_platform_values_take_effect(tmp_path: Path) -> None:
+    values = (
+        "serviceAccount.create=false,serviceAccount.name=writer,service.annotations.owner=me,persistence.enabled=false,"
+        "updateStrategy.type=OnDelete,networkPolicy.enabled=true,networkPolicy.kafkaFrom[0].ipBlock.cidr=10.0.0.0/8,"
+        "extraInitContainers[0].name=first,extraContainers[0].name=proxy"
+    )
+    objects = render(tmp_path, "--set", f"{EVERYTHING},{values}")
+    kinds = {found["kind"]: found for found in objects.values()}
+    spec = kinds["StatefulSet"]["spec"]
+    pod = spec["template"]["spec"]
+    assert "ServiceAccount" not in kinds
+    assert pod["serviceAccountName"] == kinds["ClusterRoleBinding"]["subjects"][0]["name"] == "writer"
+    assert "volumeClaimTemplates" not in spec and {"name": "data", "emptyDir": {}} in pod["volumes"]
+    assert spec["updateStrategy"] == {"type": "OnDelete"}
+    names = [found["name"] for found in pod["initContainers"] + pod["containers"]]
+    assert names == ["first", "read-rack", "chronik", "proxy"]
+    assert objects["Service/chronik"]["metadata"]["annotations"] == {"owner": "me"}
+    rules = {rule["ports"][0]["port"]: rule.get("from") for rule in kinds["NetworkPolicy"]["spec"]["ingress"][1:]}
+    assert rules == {9092: [{"ipBlock": {"cidr": "10.0.0.0/8"}}], 9644: None, 9094: None}
+
+
+def test_declared_resources_keep_their_values_and_restart_no_pod(tmp_path: Path) -> None:
+    topics = [{"name": "no", "config": {"retention.ms": 604800000000, "flush.ms": None}}]
+    users = [{"name": "shop", "passwordSecret": {"name": "123"}}]
+    (tmp_path / "values.json").write_text(json.dumps({"provisioning": {"topics": topics, "users": users}}))
+    objects, plain = render(tmp_path, "--values", tmp_path / "values.json"), render(tmp_path)
+    text = objects["ConfigMap/chronik-provisioning"]["data"]["resources.yaml"]
+    assert "604800000000" in text and parse(tmp_path, text)[0]["topics"] == topics
+    passwords = objects["Job/chronik-provisioning"]["spec"]["template"]["spec"]["volumes"][-1]["projected"]["sources"]
+    assert passwords == [{"secret": {"name": "123", "items": [{"key": "password", "path": "0"}]}}]
+    assert objects["StatefulSet/chronik"] == plain["StatefulSet/chronik"] and "Job/chronik-provisioning" not in plain
+
+
+def test_targets_get_the_labels_of_strimzis_dashboards(tmp_path: Path) -> None:
+    [endpoint] = render(tmp_path, "--set", EVERYTHING)["ServiceMonitor/chronik"]["spec"]["endpoints"]
+    labels = {rule["targetLabel"]: rule.get("replacement") or rule["sourceLabels"] for rule in endpoint["relabelings"]}
+    assert (labels["strimzi_io_cluster"], labels["strimzi_io_name"]) == ("chronik", "chronik-kafka")
+    assert labels["kubernetes_pod_name"] == ["__meta_kubernetes_pod_name"]

@@ -42,6 +42,47 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
+{{/*
+An object's metadata. Takes `root`, and optionally `name` or `suffix`, `component`, `labels`, `annotations` and
+`isClusterScoped`. The chart's own labels take precedence, because selectors use them.
+*/}}
+{{- define "chronik.metadata" -}}
+{{- $labels := include "chronik.labels" .root | fromYaml -}}
+{{- with .component }}{{ $_ := set $labels "app.kubernetes.io/component" . }}{{ end -}}
+metadata:
+  name: {{ .name | default (print (include "chronik.name" .root) (.suffix | default "")) | quote }}
+  {{- if not .isClusterScoped }}
+  namespace: {{ quote .root.Release.Namespace }}
+  {{- end }}
+  labels: {{- merge $labels (.labels | default dict) (.root.Values.commonLabels | default dict) | toYaml | nindent 4 }}
+  {{- with merge (dict) (.annotations | default dict) (.root.Values.commonAnnotations | default dict) }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+{{- end -}}
+
+{{/* These two are empty for false. With `--reuse-values`, an earlier chart's values lack the keys. */}}
+{{- define "chronik.isPersistent" -}}
+{{ if ne (toJson .Values.persistence.enabled) "false" }}true{{ end }}
+{{- end -}}
+
+{{- define "chronik.createsServiceAccount" -}}
+{{ if ne (toJson (.Values.serviceAccount).create) "false" }}true{{ end }}
+{{- end -}}
+
+{{- define "chronik.serviceAccount" -}}
+{{ (.Values.serviceAccount).name | default (include "chronik.createsServiceAccount" . | empty | ternary "default" (include "chronik.name" .)) }}
+{{- end -}}
+
+{{/* A quantity in bytes. The API server rewrites 1.5Gi as 1536Mi, and 0.1Gi in thousandths of a byte. */}}
+{{- define "chronik.bytes" -}}
+{{- $unit := regexFind `[A-Za-z]*$` . -}}
+{{- $bytes := divf (trimSuffix $unit .) (eq $unit "m" | ternary 1000 1) -}}
+{{- range get (dict "k" 1 "K" 1 "M" 2 "G" 3 "T" 4 "P" 5 "E" 6) (trunc 1 $unit) | int | until -}}
+{{- $bytes = mulf $bytes (hasSuffix "i" $unit | ternary 1024 1000) -}}
+{{- end -}}
+{{- int64 $bytes -}}
+{{- end -}}
+
 {{/* A value as text. Helm reads numbers from files as floats, which would otherwise print as 6.048e+08. */}}
 {{- define "chronik.text" -}}
 {{- if kindIs "string" . }}{{ . }}{{ else if kindIs "slice" . }}{{ join "," . }}{{ else }}{{ toJson . }}{{ end -}}

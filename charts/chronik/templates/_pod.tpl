@@ -1,4 +1,4 @@
-{{/* The parts that the nodes and the scale-down hook share. */}}
+{{/* The parts that the nodes and the hooks share. */}}
 
 {{- define "chronik.podSettings" -}}
 automountServiceAccountToken: false
@@ -57,4 +57,35 @@ terminationMessagePolicy: FallbackToLogsOnError
 - name: tls
   secret: {secretName: {{ quote . }}, defaultMode: 288, optional: {{ $.optional }}} # 0440
 {{- end }}
+{{- end -}}
+
+{{/* Takes `root` and `component`. */}}
+{{- define "chronik.hookPodMetadata" -}}
+{{- $labels := set (include "chronik.releaseLabels" .root | fromYaml) "app.kubernetes.io/component" .component -}}
+labels: {{ merge $labels (.root.Values.commonLabels | default dict) | toJson }}
+{{- with .root.Values.commonAnnotations }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end -}}
+
+{{/* A container that runs `scripts` with the CLI. Takes `root`. It ends with `env`, so that the caller can add to it. */}}
+{{- define "chronik.hookContainer" -}}
+{{- $root := .root -}}
+{{ include "chronik.containerSettings" $root }}
+command:
+  - bash
+  - -c
+  # Kubernetes expands $(NAME) in commands, and $$ stands for $.
+  - |
+    {{- range prepend .scripts "client-properties.sh" }}
+    {{- $root.Files.Get (print "files/" .) | replace "\r\n" "\n" | replace "$(" "$$(" | trim | nindent 4 }}
+    {{- end }}
+resources:
+  requests: {cpu: 10m, memory: 64Mi}
+  limits: {memory: 256Mi}
+env:
+  - {name: REPLICAS, value: {{ int $root.Values.replicas | quote }}}
+  - name: CHRONIK_BOOTSTRAP
+    value: "{{ range $id := until (int (min 3 $root.Values.replicas)) }}{{ if $id }},{{ end }}{{ include "chronik.name" $root }}-{{ $id }}.{{ include "chronik.podDomain" $root }}:9092{{ end }}"
+  {{- include "chronik.securityEnv" $root | nindent 2 }}
 {{- end -}}

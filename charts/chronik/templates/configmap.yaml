@@ -1,11 +1,8 @@
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: {{ include "chronik.name" $ }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
+{{ include "chronik.metadata" (dict "root" $) }}
 data:
   replicas: {{ int .Values.replicas | quote }}
+  security: {{ include "chronik.securityMode" . | quote }}
   chronik.toml: {{ include "chronik.config" . | trim | toJson }}
   {{- include "chronik.scripts" . | indent 2 }}

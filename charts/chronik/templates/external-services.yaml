@@ -7,17 +7,7 @@
 ---
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ include "chronik.name" $ }}-{{ $id }}-external
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
-  {{- with $external.annotations }}
-  annotations:
-    {{- range $key, $value := . }}
-    {{ quote $key }}: {{ replace "{id}" (toString $id) $value | quote }}
-    {{- end }}
-  {{- end }}
+{{ include "chronik.metadata" (dict "root" $ "suffix" (printf "-%d-external" $id) "annotations" ($external.annotations | default dict | toJson | replace "{id}" (toString $id) | fromJson)) }}
 spec:
   type: {{ $external.type }}
   # A node leads partitions before all its replicas are in sync.

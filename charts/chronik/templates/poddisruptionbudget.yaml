@@ -1,11 +1,7 @@
 {{- if .Values.podDisruptionBudget.enabled }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata:
-  name: {{ include "chronik.name" $ }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
+{{ include "chronik.metadata" (dict "root" $) }}
 spec:
   maxUnavailable: {{ int .Values.podDisruptionBudget.maxUnavailable }}
   selector:

@@ -8,15 +8,14 @@
 {{- range $alerts.groups }}
 {{- range .rules }}
 {{- $_ := set . "expr" (regexReplaceAll `\b(chronik|kafka|process)_\w+` .expr $scoped | replace "}{" ",") }}
+{{- /* The job is known here, so the alert needs no earlier samples. */}}
+{{- if eq .alert "AllNodesDown" }}
+{{- $_ := set . "expr" (printf "absent(chronik_build_info{job=%q})" (include "chronik.job" $)) }}
+{{- end }}
 {{- end }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
-metadata:
-  name: {{ include "chronik.name" $ }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
-    {{- with .Values.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+{{ include "chronik.metadata" (dict "root" $ "labels" .Values.prometheusRule.labels) }}
 spec: {{- toYaml $alerts | nindent 2 }}
 {{- end }}

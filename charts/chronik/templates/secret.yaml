@@ -5,14 +5,8 @@
 {{- $existing := (lookup "v1" "Secret" .Release.Namespace (include "chronik.secretName" .)).data | default dict }}
 apiVersion: v1
 kind: Secret
-metadata:
-  name: {{ include "chronik.secretName" . }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
-  annotations:
-    # The volumes outlive the release, and their clients need the same password.
-    helm.sh/resource-policy: keep
+# The volumes outlive the release, and their clients need the same password.
+{{ include "chronik.metadata" (dict "root" $ "suffix" "-auth" "annotations" (dict "helm.sh/resource-policy" "keep")) }}
 type: Opaque
 # Rendering without cluster access generates other values each time. Kubernetes must reject those, because nodes with
 # different secrets cannot connect to each other.

@@ -1,12 +1,7 @@
 {{- if .Values.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
-metadata:
-  name: {{ include "chronik.name" $ }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+{{ include "chronik.metadata" (dict "root" $ "labels" .Values.serviceMonitor.labels) }}
 spec:
   selector:
     matchLabels:
@@ -24,6 +19,10 @@ spec:
         - {action: replace, targetLabel: job, replacement: {{ include "chronik.job" . | quote }}}
         # A pod keeps its name when it restarts, but not its address.
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+        # For Strimzi's dashboards. The operator adds the label namespace.
+        - {action: replace, targetLabel: kubernetes_pod_name, sourceLabels: [__meta_kubernetes_pod_name]}
+        - {action: replace, targetLabel: strimzi_io_cluster, replacement: {{ include "chronik.name" . | quote }}}
+        - {action: replace, targetLabel: strimzi_io_name, replacement: {{ include "chronik.name" . }}-kafka}
       metricRelabelings:
         # For kafka_exporter dashboards, which expect the whole cluster from one instance.
         - action: replace

@@ -1,11 +1,7 @@
 # The bootstrap address of clients, and the console.
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ include "chronik.name" $ }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
+{{ include "chronik.metadata" (dict "root" $ "labels" (.Values.service).labels "annotations" (.Values.service).annotations) }}
 spec:
   selector: {{- include "chronik.selector" . | nindent 4 }}
   ports:
@@ -15,12 +11,7 @@ spec:
 # The DNS names of the pods. Nodes need each other before they can become ready.
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ include "chronik.name" $ }}-headless
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
-    app.kubernetes.io/component: headless
+{{ include "chronik.metadata" (dict "root" $ "suffix" "-headless" "component" "headless") }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

@@ -1,27 +1,23 @@
 {{- /* Nothing in the pod template may depend on `replicas`: scaling must not restart pods. */}}
 apiVersion: apps/v1
 kind: StatefulSet
-metadata:
-  name: {{ include "chronik.name" $ }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "chronik.labels" $ | nindent 4 }}
+{{ include "chronik.metadata" (dict "root" $) }}
 spec:
   replicas: {{ int .Values.replicas }}
   serviceName: {{ include "chronik.name" . }}-headless
   # A node becomes ready only once a majority runs.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  updateStrategy: {{ .Values.updateStrategy | default (dict "type" "RollingUpdate") | toJson }}
   selector:
     matchLabels: {{- include "chronik.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "chronik.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      labels: {{- merge (include "chronik.selector" . | fromYaml) .Values.podLabels (.Values.commonLabels | default dict) | toYaml | nindent 8 }}
       annotations:
         checksum/config: {{ print (include "chronik.config" .) (include "chronik.scripts" .) | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with merge (dict) (.Values.podAnnotations | default dict) (.Values.commonAnnotations | default dict) }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      serviceAccountName: {{ include "chronik.name" . }}
+      serviceAccountName: {{ include "chronik.serviceAccount" . | quote }}
       {{- include "chronik.podSettings" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.shutdown.waitSeconds 30 }}
       {{- with .Values.affinity }}
@@ -39,8 +35,11 @@ spec:
             matchLabels: {{- include "chronik.selector" $ | nindent 14 }}
         {{- end }}
         {{- end }}
-      {{- if .Values.rack.enabled }}
+      {{- if or .Values.rack.enabled .Values.extraInitContainers }}
       initContainers:
+        {{- with .Values.extraInitContainers }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- end }}
+      {{- if .Values.rack.enabled }}
         - name: read-rack
           {{- include "chronik.containerSettings" . | nindent 10 }}
           command: [bash, /etc/chronik/chart/read-rack.sh, $(NODE_NAME), {{ quote .Values.rack.nodeLabel }}]
@@ -64,7 +63,7 @@ spec:
             - {name: CHRONIK_DATA_DIR, value: /var/lib/chronik/data}
             - {name: CHRONIK_HTTP_PORT, value: "9644"}
             - {name: CHRONIK_BOOTSTRAP, value: "$(POD_NAME).$(POD_DOMAIN):9092"}
-            {{- include "chronik.securityEnv" . | nindent 12 }}
+            {{- include "chronik.nodeSecurityEnv" . | nindent 12 }}
             {{- with .Values.external }}
             {{- if .enabled }}
             {{- if .host }}
@@ -119,7 +118,11 @@ spec:
             - {name: data, mountPath: /var/lib/chronik}
             {{- include "chronik.volumeMounts" . | nindent 12 }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- with .Values.extraContainers }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
+        {{- if not (include "chronik.isPersistent" .) }}
+        - {name: data, emptyDir: {}}
+        {{- end }}
         {{- include "chronik.volumes" (dict "root" . "optional" false) | nindent 8 }}
         {{- if .Values.rack.enabled }}
         - name: api-access
@@ -129,6 +132,8 @@ spec:
               - configMap: {name: kube-root-ca.crt}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  {{- if include "chronik.isPersistent" . }}
+  {{- /* This is immutable, so it has no labels that an upgrade could change. */}}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -140,3 +145,4 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ quote .Values.persistence.size }}}
+  {{- end }}
