@@ -43,12 +43,12 @@ impl BrokerValues {
     /// Whether DescribeConfigs lists a topic or broker config. Without a bucket, those that Kafka does not have are
     /// listed only if they are set, because tools copy the listed configs to other clusters.
     pub fn lists(&self, name: &str, overrides: &TopicOverrides) -> bool {
-        if name == super::DELETION_PROTECTION || name == UPLOAD_FIRST {
+        if [super::DELETION_PROTECTION, UPLOAD_FIRST, SKIP_LOST].contains(&name) {
             // Also with a bucket: a cluster in an earlier format would reject the configs that it has listed.
             return overrides.contains_key(name);
         }
         self.has_remote_storage
-            || ![BACKUP_ENABLE, BROKER_BACKUP_ENABLE, SKIP_LOST].contains(&name)
+            || ![BACKUP_ENABLE, BROKER_BACKUP_ENABLE].contains(&name)
             || overrides.contains_key(name)
             || self.get(BROKER_BACKUP_ENABLE).is_some()
     }
