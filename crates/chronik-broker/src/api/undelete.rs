@@ -26,7 +26,8 @@ const BACKUP_ENABLE: &str = "remote.backup.enable";
 fn check_support(image: &MetadataImage) -> Result<(), ApiError> {
     let cause = if image.remote_state().is_none() {
         if image.deleted_topics().next().is_some() {
-            let message = "The cluster has left the bucket with its deleted topics. Set remote.storage.url back on all nodes.";
+            let message = "The cluster has left the bucket with its deleted topics. Set remote.storage.url back on all \
+                           nodes, and wait for a checkpoint.";
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
         "The cluster has no remote storage, so deletions are final. Set remote.storage.url on all nodes"
@@ -171,7 +172,8 @@ pub(super) fn plan(
     }
     if let Some(location) = &deleted.former_location {
         let message = format!(
-            "Its records are in {location}, which the cluster has left. Set remote.storage.url back on all nodes."
+            "Its records are in {location}, which the cluster has left. Set remote.storage.url back on all nodes, and wait \
+             for a checkpoint."
         );
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));
     }
