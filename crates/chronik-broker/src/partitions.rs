@@ -346,7 +346,7 @@ impl Partitions {
     ///
     /// | the log belongs to | action |
     /// |---|---|
-    /// | a topic whose deletion this process has applied | deleted |
+    /// | a topic whose deletion preceded the broker's start; an operator may have put it back (MOVE-5) | set aside |
     /// | a partition that was reassigned away while this broker caught up with the metadata | deleted |
     /// | any other partition of other nodes, as in or after a forced recovery, whose metadata may be wrong | set aside |
     /// | an earlier topic with an existing name, or a partition that its topic does not have | set aside |
@@ -369,10 +369,6 @@ impl Partitions {
             if self.awaits_deletion(log.topic_id()) {
                 continue;
             }
-            if deleted.contains(&log.topic_id()) && image.topic_by_id(log.topic_id()).is_none() {
-                self.delete_log(now, log.topic_id(), name);
-                continue;
-            }
             // A directory whose topic id was lost belongs to the current topic of its name.
             let is_same = |id: TopicId| log.topic_id() == id || log.topic_id() == TopicId::ZERO;
             let named = image.topic(&name.topic);
@@ -385,7 +381,7 @@ impl Partitions {
                 self.delete_log(now, topic.id, name);
                 continue;
             }
-            if named.is_none() {
+            if named.is_none() && !deleted.contains(&log.topic_id()) {
                 if log.mark_unclaimed() {
                     tracing::warn!(
                         path = %log.path().display(),

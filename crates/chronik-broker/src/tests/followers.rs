@@ -693,7 +693,7 @@ fn kip_516_a_directory_with_another_topic_id_becomes_stray_and_one_of_an_unknown
 }
 
 #[test]
-fn a_log_is_deleted_if_the_deletion_of_its_topic_was_applied_before_the_broker_started() {
+fn a_log_is_set_aside_if_the_deletion_of_its_topic_was_applied_before_the_broker_started() {
     let fixture = Fixture::new();
     for topic in ["gone", "unknown"] {
         fixture.create_topic(topic, 1, &[]);
@@ -702,7 +702,10 @@ fn a_log_is_deleted_if_the_deletion_of_its_topic_was_applied_before_the_broker_s
     let id = fixture.image().topic("gone").unwrap().id;
     let stopped = fixture.crash(Crash::Process).in_new_cluster();
     stopped.metadata.missed_deletions.lock().push(id);
-    let logs = stopped.start().broker.partitions.logs.logs();
+    let fixture = stopped.start();
+    let entries = fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap();
+    assert!(entries.iter().any(|it| it.name.starts_with("gone-0") && it.name.ends_with("-stray")));
+    let logs = fixture.broker.partitions.logs.logs();
     let names: Vec<_> = logs.iter().map(|log| log.topic_partition().to_string()).collect();
     assert_eq!(names, ["unknown-0"]);
 }
