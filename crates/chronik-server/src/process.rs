@@ -205,8 +205,16 @@ fn print(text: &str) -> ExitCode {
 /// Refuses directories that are not this node's, and returns whether the metadata log had to be linked again. This comes
 /// first: if Kafka runs on the directory, a port conflict would hide the real cause.
 fn check_directories(config: &Config) -> Result<bool, Box<dyn Error>> {
-    foreign_data::check(&config.data_dir)?;
-    Ok(config.directories().pair()?)
+    let directories = config.directories();
+    match foreign_data::check(&config.data_dir) {
+        Ok(()) => Ok(directories.pair()?),
+        // A data directory that took the former path of the metadata directory has a link to itself.
+        Err(system::DataDirError::Unreadable { .. }) if matches!(directories.pair(), Ok(true)) => {
+            foreign_data::check(&config.data_dir)?;
+            Ok(true)
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Finds the node in this process's container, for the CLI.
