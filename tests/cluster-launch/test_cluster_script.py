@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import socket
 import subprocess
 import tempfile
 import threading
@@ -23,7 +24,7 @@ from workload import Producer, read_all
 import wire
 from checks import expect
 from cluster import create_topics, eventually, metadata
-from daemon import responds
+from daemon import Chronik, responds
 
 pytestmark = [
     pytest.mark.suite("cluster-script", area="cluster"),
@@ -319,6 +320,44 @@ def test_start_reports_a_port_that_is_in_use(launcher: Launcher) -> None:
     code, output = launcher.call("start", "1", KAFKA_BASE_PORT=str(launcher.kafka + 1))
     expect(f"exit code and message: {output}", (code, "another process uses that port" in output), (1, True))
     launcher.ok("start", "1")
+
+
+@pytest.fixture
+def unstarted(binary: Path, tmp_path: Path) -> Iterator[Launcher]:
+    """The script, with a cluster of its own that has never run."""
+    launcher = Launcher(binary, tmp_path / "cluster")
+    yield launcher
+    launcher.call("down", "-v")
+
+
+def expect_port_in_use(launcher: Launcher, port: int, variable: str) -> None:
+    code, output = launcher.call("up", WAIT_S="20")
+    assert f"port {port}: another process uses that port; stop it, or set {variable}" in output
+    expect("exit code, and whether a node was started", (code, launcher.directory.exists()), (1, False))
+
+
+def test_up_starts_nothing_beside_a_single_broker(unstarted: Launcher, binary: Path, tmp_path: Path) -> None:
+    single = Chronik(binary, tmp_path / "single", unstarted.kafka)
+    single.configs = {"http.port": str(unstarted.http), "bind": "127.0.0.1"}
+    single.start()
+    try:
+        expect_port_in_use(unstarted, unstarted.kafka, "KAFKA_BASE_PORT")
+    finally:
+        single.kill()
+
+
+@pytest.mark.parametrize("variable", ["KAFKA_BASE_PORT", "RAFT_BASE_PORT", "HTTP_BASE_PORT"])
+def test_up_starts_nothing_if_a_port_of_the_last_node_is_in_use(unstarted: Launcher, variable: str) -> None:
+    port = int(unstarted.environment[variable]) + 2
+    with socket.create_server(("127.0.0.1", port)):
+        expect_port_in_use(unstarted, port, variable)
+
+
+def test_up_reports_the_exit_of_nodes_that_the_first_waits_for(unstarted: Launcher) -> None:
+    for node in (2, 3):
+        (unstarted.directory / f"node-{node}" / "__cluster_metadata-0").mkdir(parents=True)
+    code, output = unstarted.call("up")
+    expect(output, (code, "exited unexpectedly" in output, "Apache Kafka" in output), (1, True, True))
 
 
 def test_down_stops_all_nodes_and_deletes_data_only_with_v(launcher: Launcher) -> None:
