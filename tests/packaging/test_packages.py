@@ -86,7 +86,7 @@ def test_tarball_serves_a_client_and_its_commented_settings_are_valid(packages: 
         zgrep -c 'Permission is hereby granted' /usr/local/share/doc/chronik/third-party-licenses.gz
         head -c 32 /dev/urandom | base64 >/etc/chronik/cluster-secret
         sed -i '/^#tls/!s/^#\\([a-z]\\)/\\1/' /etc/chronik/chronik.toml
-        chronik-server client-properties --config /etc/chronik/chronik.toml | grep security.protocol
+        chronik-server client-properties | grep security.protocol
     """
     assert "security.protocol=SASL_PLAINTEXT" in run_in_new_root(tmp_path, packages, script)
 
