@@ -1,0 +1,253 @@
+"""Uses each feature of a cluster and a secured node, and collects the facts of their commands, routes and metrics."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import ssl
+import subprocess
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import probes
+import streams_client
+from batch_client import Client
+from cli_tool import LONG_TIMEOUTS, Tool
+from confluent_kafka import Producer
+from group_client import Member
+from interface_facts import Facts, json_facts, metric_facts
+from share_client import ACCEPT, ShareMember
+
+import security
+from cluster import LONG_BROKER_SESSION, Cluster
+from daemon import Chronik, settings_of
+
+TIMEOUT_S = 90
+PASSWORD, TOKEN = "the-admin-password", "the-token-for-the-metrics"
+# The members send no further heartbeats.
+LONG_GROUP_SESSIONS = {
+    f"group.{kind}.{name}session.timeout.ms": "900000"
+    for kind in ("consumer", "share", "streams")
+    for name in ("", "max.")
+}
+GROUPS = ("billing", "workers", "counter", "copy")
+ROUTES = """
+    overview pulse session topics topics/orders topics/orders/configs topics/orders/records topics/orders/records/0/0
+    topics/orders/records/0/0/key topics/orders/records/0/0/value topics/absent groups nodes nodes/1/configs clients
+    events links remote-storage live?want=pulse
+"""
+ACL = {
+    "principal": "User:bob",
+    "host": "*",
+    "permission": "allow",
+    "operations": ["read"],
+    "resource_type": "topic",
+    "resource_name": "notes",
+    "pattern_type": "literal",
+}
+CHANGES: dict[str, object] = {
+    "topics": {"topic": "notes", "partitions": 1, "replicas": 1, "is_compacted": False},
+    "topics/notes/configs": {"name": "retention.ms", "value": "86400000"},
+    "topics/notes/records": {"key": "k", "value": "v"},
+    "topics/notes/partitions": {"count": 2},
+    "topics/notes/replicas": {"count": 1},
+    "topics/notes/trim": {"name": "notes", "before": "end"},
+    "groups/readers/reset": {"to": "end", "topic": "source"},
+    "groups/readers/delete": {"name": "readers"},
+    "topics/notes/delete": {"name": "notes"},
+    "moves/cancel": {},
+    "acls": ACL,
+    "acls/delete": ACL,
+    "users": {"user": "bob", "password": PASSWORD},
+    "users/password": {"user": "bob", "password": PASSWORD},
+    "users/delete": {"user": "bob", "name": "bob"},
+    "quotas": {"entity": {"user": "bob"}, "values": {"producer_byte_rate": "1000000"}},
+    "login": {"user": "admin", "password": PASSWORD},
+    "logout": {},
+}
+
+# Observations without side effects, by subject.
+Queries = dict[str, Callable[[], set[str]]]
+
+
+class Target:
+    """The commands and routes of a cluster or a single node."""
+
+    def __init__(self, name: str, tool: Tool, nodes: list[Chronik], values: dict[str, object]) -> None:
+        self.name, self.tool, self.nodes = name, tool, nodes
+        # The values of the placeholders in commands, which differ between runs.
+        self.values = values
+        self.tls: ssl.SSLContext | None = None
+        self.after_change: Callable[[], None] = lambda: None
+
+    def change(self, *commands: str) -> Facts:
+        """Run commands that must succeed."""
+        facts = {}
+        for command in commands:
+            facts[f"{self.name}: chronik {command}"] = self._run(command, must_succeed=True)
+            self.after_change()
+        return facts
+
+    def post(self, bodies: dict[str, object]) -> Facts:
+        paths = {f"/api/v1/{route}": body for route, body in bodies.items()}
+        return {f"{self.name}: POST {path}": self._request(self.nodes[0], path, body) for path, body in paths.items()}
+
+    def commands(self, *commands: str) -> Queries:
+        return {f"{self.name}: chronik {command}": partial(self._run, command) for command in commands}
+
+    def routes(self, *routes: str) -> Queries:
+        """Query each route on all nodes, because leaders and coordinators report more than the others."""
+
+        def get(path: str) -> set[str]:
+            return {fact for node in self.nodes for fact in self._request(node, path)}
+
+        paths = (route if route.startswith("/") else f"/api/v1/{route}" for route in routes)
+        return {f"{self.name}: GET {path}": partial(get, path) for path in paths}
+
+    def _run(self, command: str, must_succeed: bool = False) -> set[str]:
+        words = [word.format(**self.values) for word in command.split()]
+        given = b'{"key": "k", "value": "v"}' if words[0] == "produce" else PASSWORD.encode()
+        done = self.tool.run(*words, "--format", "json", *LONG_TIMEOUTS, given=given)
+        assert done.returncode == 0 or not must_succeed, f"chronik {command}: {done.stderr.decode()}"
+        fields = {fact for line in done.stdout.splitlines() for fact in json_facts(json.loads(line))}
+        return {f"exit code {done.returncode}", *fields}
+
+    def _request(self, node: Chronik, path: str, body: object = None) -> set[str]:
+        port, headers = int(node.settings["CHRONIK_HTTP_PORT"]), {"Content-Type": "application/json"}
+        connection = http.client.HTTPConnection("localhost", port, timeout=TIMEOUT_S)
+        if self.tls:
+            connection = http.client.HTTPSConnection("localhost", port, timeout=TIMEOUT_S, context=self.tls)
+            headers["Origin"] = f"https://localhost:{port}"
+            basic = base64.b64encode(f"admin:{PASSWORD}".encode()).decode()
+            headers["Authorization"] = f"Basic {basic}" if path.startswith("/api") else f"Bearer {TOKEN}"
+        try:
+            connection.request(
+                "GET" if body is None else "POST", path, None if body is None else json.dumps(body), headers
+            )
+            response = connection.getresponse()
+            assert body is None or response.status == 200, f"POST {path}: {response.read()!r}"
+            kind = response.headers.get_content_type()
+            facts = {f"status {response.status} with {kind}"}
+            if kind == "application/json":
+                facts.update(json_facts(json.load(response)))
+            elif path == "/metrics":
+                facts.update(metric_facts(response.read().decode()))
+            return facts
+        finally:
+            connection.close()
+
+
+def tour(binary: Path, directory: Path, observe: Callable[[Queries], Facts]) -> Facts:
+    """Return all facts. `observe` repeats queries until their results have settled."""
+    bucket, properties = directory / "bucket", directory / "admin.properties"
+    bucket.mkdir()
+    common = {"CHRONIK_BIND": "127.0.0.1", "CHRONIK_CONSOLE": "write"}
+    configs = LONG_BROKER_SESSION | LONG_GROUP_SESSIONS | {"remote.storage.url": bucket.as_uri()}
+    secrets = {"CHRONIK_ADMIN_PASSWORD": PASSWORD, "CHRONIK_METRICS_TOKEN": TOKEN, "CHRONIK_ADVERTISE": "localhost"}
+    with security.certificate_authority("server") as keys:
+        secrets |= {"CHRONIK_TLS_CERT": str(keys / "server.pem"), "CHRONIK_TLS_KEY": str(keys / "server.key")}
+        printed = subprocess.check_output([binary, "client-properties"], env=secrets, text=True)
+        properties.write_text(printed.replace("server.pem", "ca.pem"))
+        with (
+            security.broker(binary, directory, common | secrets) as node,
+            Cluster(binary, settings=common | settings_of(configs)) as cluster,
+        ):
+            address = f"localhost:{node.port}"
+            tool = Tool(binary, address, {"CHRONIK_COMMAND_CONFIG": str(properties)})
+            secured = Target("secured", tool, [node], {"log": node.data_dir / "source-0"})
+            secured.tls = ssl.create_default_context(cafile=keys / "ca.pem")
+            secured.tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+            probes.enable(cluster.nodes)
+            cluster.start()
+            values = {"bucket": bucket.as_uri(), "source": address, "properties": properties}
+            target = Target("cluster", Tool(binary, cluster.bootstrap), [*cluster.nodes], values)
+            target.after_change = cluster.catch_up
+            return _tour_secured(secured, observe) | _tour_cluster(target, observe)
+
+
+def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
+    facts = target.change(
+        "topic create source -p 1",
+        "produce source",
+        "group reset readers --topic source --to start --yes",
+        "user create alice",
+        "user password alice --yes",
+        "acl create --allow-principal alice --operation read --topic source",
+        "quota set --user alice produce=10MB",
+    )
+    module = "org.apache.kafka.common.security.scram.ScramLoginModule"
+    as_alice = f'sasl.jaas.config={module} required username="alice" password="{PASSWORD}";'
+    target.tool.raw("topic", "create", "denied", "--command-property", as_alice, code=1)
+    facts |= observe(
+        target.commands("user list", "acl list", "quota list", "log dump {log}", "log verify {log}", "version")
+        | target.routes("users", "acls", "quotas", "session", "/metrics")
+    )
+    facts |= target.post(CHANGES)
+    return facts | target.change(
+        "quota delete --user alice --yes",
+        "acl delete --principal alice --topic source --yes",
+        "user delete alice --yes",
+    )
+
+
+def _tour_cluster(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
+    facts = target.change(
+        "topic create orders payments -p 1 -r 3 remote.storage.enable=true",
+        "topic alter orders retention.ms=2d --yes",
+        "config set share.auto.offset.reset=earliest --group workers --yes",
+        "produce orders",
+        "link create old --source {source} --source-config {properties} --yes",
+        "link alter old --rate 10MB --yes",
+        "link status old --wait 90s",
+        "remote flush",
+        "profile set staging -b {source}",
+    )
+    address = target.nodes[0].bootstrap
+    _join_groups(address)
+    producer = Producer({"bootstrap.servers": address, "transactional.id": "open", "transaction.timeout.ms": 900_000})
+    producer.init_transactions(TIMEOUT_S)
+    producer.begin_transaction()
+    producer.produce("payments", b"value")
+    assert producer.flush(TIMEOUT_S) == 0
+    facts |= target.change("group copy billing copy --yes")
+    facts |= observe(
+        target.commands(
+            *(f"{noun} list" for noun in ("topic", "group", "node", "move", "link", "transaction", "profile")),
+            *(f"group describe {group}" for group in GROUPS),
+            *("status", "doctor versions", "events -n 500", "clients", "node describe 1", "link status old"),
+            *("topic describe orders", "topic describe absent", "topic create", "consume orders --from start"),
+            *("config get --topic orders", "config get --node 1", "remote inspect {bucket}"),
+            *("transaction describe open", "transaction producers payments", "transaction find-hanging"),
+            *("transaction terminate open --dry-run", "node remove 3 --dry-run", "link resume old --dry-run"),
+        )
+        | target.routes("/", "/cluster", "/health/live", "/health/ready", "/health/in-sync", "/metrics")
+        | target.routes(*ROUTES.split(), *(f"groups/{group}" for group in GROUPS))
+    )
+    return facts | target.change(
+        "transaction abort open --yes",
+        "group delete-offsets copy --topic orders --dry-run",
+        "group delete copy --yes",
+        "config unset retention.ms --topic orders --yes",
+        "leader elect orders --dry-run",
+        "move cancel --all --yes",
+        "link promote old --failover --yes",
+        "link delete old --yes",
+        "topic trim orders --before end --yes",
+        "topic delete orders --yes",
+        "profile use staging",
+        "profile delete staging",
+    )
+
+
+def _join_groups(address: str) -> None:
+    consumer = Member(address, "billing", "the-consumer")
+    consumer.join("orders", 1)
+    consumer.commit("orders", 0, 1)
+    streams_client.join(address, "counter", "orders")
+    with Client(address) as client:
+        worker = ShareMember(client, "workers", "orders")
+        worker.join()
+        worker.leave(dict.fromkeys(worker.fetch(1), ACCEPT))
+        ShareMember(client, "workers", "orders").join()
