@@ -158,7 +158,8 @@ impl Partition {
         let Some(applied) = applied else { return Applied::Over };
         match applied {
             Ok(delay_ms) => {
-                let position = self.fetch_position();
+                let position =
+                    FetchPosition { log_start_offset: self.reported_start(), ..self.fetch_position() };
                 if delay_ms == 0 { Applied::At(position) } else { Applied::Wait { position, delay_ms } }
             }
             Err(error) => {

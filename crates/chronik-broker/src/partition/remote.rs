@@ -242,6 +242,14 @@ impl Partition {
         Ok(())
     }
 
+    /// The log start offset that a follower reports, and that `DeleteRecords` waits for. A tiered one confirms its
+    /// leader's at once: the head decides what is deleted, and may arrive after an idle partition's last response.
+    pub(super) fn reported_start(&self) -> Offset {
+        let own = self.log.log_start_offset();
+        let leader_start = Offset(self.remote.leader_start.load(Ordering::SeqCst)).min(self.high_watermark());
+        if own < leader_start && self.log.config().is_tiered { leader_start } else { own }
+    }
+
     fn delete_committed_below(&self, offset: Offset) -> Result<(), LogError> {
         if self.log.log_start_offset() < offset {
             self.log.delete_records(offset.min(self.high_watermark()))?;

@@ -4,7 +4,8 @@ use chronik_metadata::{ConfigResource, SetConfig, SetLogStart};
 use chronik_types::Offset;
 
 use super::Setup;
-use crate::partition::LeaderResponse;
+use crate::clock::Clock as _;
+use crate::partition::{Applied, LeaderResponse};
 use crate::tests::followers::{apply_response, as_stored, batch, empty_response};
 use crate::tests::leadership::{TOPIC, apply, create_shared, elect_leader};
 
@@ -62,4 +63,16 @@ fn follower_deletes_what_the_head_has_deleted_before_its_leader_responds() {
     set_head(&setup, 2, true);
     report_leader_start(&setup, 4);
     assert_eq!(local_start(&setup), 2);
+}
+
+#[test]
+fn follower_confirms_its_leaders_start_before_the_head_arrives() {
+    let setup = follower();
+    let response = LeaderResponse { log_start_offset: Offset(4), ..empty_response(1, 5, 5) };
+    let applied = setup.fixture.partition("shared", 0).apply_response(setup.fixture.clock.now(), response);
+    assert!(
+        matches!(applied, Applied::At(position) if position.log_start_offset == Offset(4)),
+        "{applied:?}"
+    );
+    assert_eq!(local_start(&setup), 0);
 }
