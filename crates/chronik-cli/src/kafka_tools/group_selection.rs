@@ -56,10 +56,10 @@ pub(super) fn delete(
     if super::consumer_groups::delete(call, cluster, kind, &ids) { Ok(()) } else { Err(ToolError::Reported) }
 }
 
-/// Returns the cells of `--state --verbose`.
-pub(super) fn state_row(cluster: &Cluster, group: &Group) -> Vec<String> {
+/// Returns the cells of `--state --verbose`. `gap` separates the coordinator's address from its id.
+pub(super) fn state_row(cluster: &Cluster, group: &Group, gap: &str) -> Vec<String> {
     let node = cluster.client.nodes().into_iter().find(|node| node.id == group.coordinator);
-    let coordinator = format!("{}  ({})", or_dash(node.map(|node| node.address)), group.coordinator);
+    let coordinator = format!("{}{gap}({})", or_dash(node.map(|node| node.address)), group.coordinator);
     let [epoch, target_epoch] = [group.group_epoch, group.assignment_epoch].map(or_dash);
     row(&[&group.id, &coordinator, &group.state, &epoch, &target_epoch, &group.members.len()])
 }

@@ -61,7 +61,7 @@ fn describe(call: &mut Call, cluster: &Cluster, flags: &Flags, group: &Group) ->
     }
     if !flags.has("members") {
         call.out.line("");
-        print(call, flags, &STATE, vec![state_row(cluster, group)]);
+        print(call, flags, &STATE, vec![state_row(cluster, group, "  ")]);
     } else if group.is_active() {
         let rows = group.members.iter().map(|it| {
             let topics = it.partitions.chunk_by(|left, right| left.topic == right.topic);

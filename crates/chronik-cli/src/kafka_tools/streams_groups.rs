@@ -10,9 +10,10 @@ use super::flags::Flags;
 use super::group_selection::{self, print, state_row};
 use super::print::{join, row};
 
-const STATE: [(&str, usize); 6] = [
+const STATE: [(&str, usize); 7] = [
     ("GROUP", 15),
     ("COORDINATOR (ID)", 25),
+    ("ASSIGNOR", 15),
     ("STATE", 25),
     ("+GROUP-EPOCH", 15),
     ("+TARGET-ASSIGNMENT-EPOCH", 25),
@@ -42,7 +43,9 @@ fn describe(call: &mut Call, cluster: &Cluster, flags: &Flags, group: &Group) ->
         if !group.is_active() {
             print_error(call, &format!("Streams group '{}' has no active members.", group.id));
         }
-        print(call, flags, &STATE, vec![state_row(cluster, group)]);
+        let mut cells = state_row(cluster, group, " ");
+        cells.insert(2, group.assignor.clone().unwrap_or_default());
+        print(call, flags, &STATE, vec![cells]);
     } else if group.is_active() && flags.has("members") {
         let members = group.members.iter().filter_map(|member| Some((member, member.streams.as_ref()?)));
         let rows = members.map(|(member, it)| {
