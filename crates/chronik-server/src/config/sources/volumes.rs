@@ -108,13 +108,9 @@ pub(super) fn choose_data_dir(values: &mut Values, read: FileReader<'_>) {
         let point = &mount.point;
         let is_expected = mount.is_anonymous && point == OWN_DATA_DIR || is_kept && mount.is_general();
         if !is_expected && is_unused(mount, dir, values, read) {
-            let remedy = if filled.is_some() {
-                "stop the node, move the data there, and name the directory in KAFKA_LOG_DIRS"
-            } else {
-                "name it in CHRONIK_DATA_DIR"
-            };
             values.warn(format!(
-                "The volume at {point} is unused: this node's data is in {dir}{risk}. To use that volume, {remedy}"
+                "The volume at {point} is unused: this node's data is in {dir}{risk}. To use that volume, stop \
+                 the node, move the data there, and name the directory in KAFKA_LOG_DIRS"
             ));
         }
     }
