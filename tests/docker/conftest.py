@@ -1,14 +1,16 @@
-"""The Docker engine that the tests of this directory share."""
+"""The Docker engine and the script runner that the tests of this directory share."""
 
 from __future__ import annotations
 
 import contextlib
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from docker_engine import BASE_IMAGE, DEBIAN, NODE_IMAGE, STAGED, Engine, build_image, import_base_image
+from script_classes import Run
 
 from prerequisites import CACHE, ROOT
 
@@ -28,3 +30,15 @@ def engine(binary: Path) -> Iterator[Engine]:
                 engine.run("docker", "rmi", "-f", NODE_IMAGE, BASE_IMAGE, check=False)
             engine.stop()
             (ROOT / STAGED).unlink(missing_ok=True)
+
+
+@pytest.fixture
+def run(binary: Path) -> Run:
+    """A function that runs a stand-in."""
+
+    def call(script: str, *arguments: str, given: str = "") -> tuple[int, str, str]:
+        command = [script, *arguments]
+        done = subprocess.run(command, executable=binary, input=given, capture_output=True, text=True, check=False)
+        return done.returncode, done.stdout, done.stderr
+
+    return call

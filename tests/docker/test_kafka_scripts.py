@@ -8,18 +8,20 @@ import shlex
 import socket
 import subprocess
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from ports import free_port
+from script_classes import CLASSES, Run
 
 import kafka_tools
 import wire
 from checks import expect
 from cluster import eventually
 from daemon import Chronik
+from prerequisites import ROOT
 
 pytestmark = [
     pytest.mark.suite("kafka-scripts", area="cli"),
@@ -27,38 +29,14 @@ pytestmark = [
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
-CLASSES = {
-    "kafka-acls": "org.apache.kafka.tools.AclCommand",
-    "kafka-broker-api-versions": "org.apache.kafka.tools.BrokerApiVersionsCommand",
-    "kafka-cluster": "org.apache.kafka.tools.ClusterTool",
-    "kafka-configs": kafka_tools.CONFIGS,
-    "kafka-console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
-    "kafka-console-producer": "org.apache.kafka.tools.ConsoleProducer",
-    "kafka-consumer-groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-    "kafka-metadata-quorum": kafka_tools.METADATA_QUORUM,
-    "kafka-topics": kafka_tools.TOPICS,
-}
 STEPS = [it for it in Path(__file__).with_name("script_steps.txt").read_text().splitlines() if not it.startswith("#")]
 # What Kafka's scripts print for the steps.
 RECORDED = Path(__file__).with_name("script_output.txt")
+PARTITIONS = Path(__file__).with_name("script_partitions.json")
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
 }
-# Runs a script with its arguments and its input. Returns the exit code, standard output and standard error.
-Run = Callable[..., tuple[int, str, str]]
-
-
-@pytest.fixture
-def run(binary: Path) -> Run:
-    """A function that runs a stand-in."""
-
-    def call(script: str, *arguments: str, given: str = "") -> tuple[int, str, str]:
-        command = [script, *arguments]
-        done = subprocess.run(command, executable=binary, input=given, capture_output=True, text=True, check=False)
-        return done.returncode, done.stdout, done.stderr
-
-    return call
 
 
 @contextmanager
@@ -78,13 +56,16 @@ def transcript(run: Run, binary: Path, directory: Path) -> list[str]:
     with running(broker) as bootstrap:
         for step in STEPS:
             command, _, given = step.lstrip("~?").partition(" < ")
-            script, *arguments = shlex.split(command)
+            script, *arguments = shlex.split(command.replace("PARTITIONS", shlex.quote(str(PARTITIONS))))
             at = 1 if script == "kafka-cluster" else 0
             arguments[at:at] = ["--bootstrap-server", bootstrap]
             code, output, _ = run(script, *arguments, given=given.encode().decode("unicode_escape"))
             output = re.sub(r"((?:Id|ID): +|directoryId.: .|^1 +\t)[\w-]{22}", r"\1ID", output, flags=re.MULTILINE)
             output = re.sub(r"\b\d{13}\b", "TIME", output.replace(str(broker.port), "PORT"))
             output = re.sub(r"(HighWatermark: +|\tID\t)\d+ *", r"\1OFFSET", output)
+            output = re.sub(r"(  Epoch: )\d+", r"\1EPOCH", output.replace(str(directory), "DATA"))
+            output = re.sub(r"Feature: chronik\..*\n|.*max latency\.\n", "", output)
+            output = re.sub(r"[\d.]+ (records/sec|MB/sec|ms )", r"N \1", output)
             lines = output.split("\n")
             lines = {"~": sorted(line.strip() for line in lines), "?": []}.get(step[0], lines)
             results += [f"$ {step}", *(f"{line}|" for line in lines), f"exit {code}"]
@@ -115,6 +96,19 @@ def test_api_versions_are_those_that_kafkas_script_prints(run: Run, kafka_libs: 
     # The list of unsupported APIs depends on the script's version.
     ours, kafkas = ([line.rstrip(",") for line in it.splitlines() if "UNSUPPORTED" not in line] for it in outputs)
     assert ours == kafkas
+
+
+def test_every_script_and_flag_in_the_manual_has_a_stand_in(run: Run) -> None:
+    pages = [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]
+    uses = re.findall(r"\b((?:kafka|connect)-[a-z-]+)\.sh\b([^`|\n]*)", "\n".join(it.read_text() for it in pages))
+    # MirrorMaker runs on Kafka Connect, so the manual takes it from Kafka's distribution.
+    scripts = {script for script, _ in uses} - {"connect-mirror-maker"}
+    assert {"kafka-features", "kafka-share-groups"} <= scripts <= set((ROOT / "docker/tools.txt").read_text().split())
+    for script in sorted(scripts):
+        code, output, errors = run(f"{script}.sh", "--help")
+        assert code == 0, errors
+        used = {flag for name, rest in uses if name == script for flag in re.findall(r"--[a-z.-]+", rest)}
+        expect(f"flags that {script} lacks", used - set(re.findall(r"--[a-z.-]+", output)), set())
 
 
 def test_script_waits_for_a_broker_that_starts_later(binary: Path, tmp_path: Path) -> None:
@@ -193,7 +187,9 @@ def test_kafka_ready_counts_the_brokers(run: Run, bootstrap: str) -> None:
 @pytest.mark.parametrize(
     ("command", "remedy"),
     [
-        ("kafka-reassign-partitions.sh --list", "use 'chronik move'"),
+        ("connect-mirror-maker.sh mm2.properties", "use 'chronik link'"),
+        ("chronik-server redpanda start --kafka-addr=in://0.0.0.0:1", "KAFKA_LISTENERS: IN://0.0.0.0:1"),
+        ("rpk cluster health", "chronik-server health"),
         ("kafka-consumer-groups --reset-offsets --by-duration PT1H", "the flag --by-duration; use 'chronik group'"),
         ("kafka-console-consumer --topic t --formatter x", "the flag --formatter; use 'chronik consume'"),
         ("kafka-topics --list --zookeeper zookeeper:2181", "--bootstrap-server HOST:PORT"),
