@@ -131,7 +131,7 @@ const TOPIC_TABS = {
     })} ${button(app, "Replicas…", {
       title: `Replicas of ${name}`, path: `${path(name)}/replicas`, verb: "Change", text: "Partitions are reassigned in the background.",
       fields: [{ name: "count", label: "Replication factor", type: "number", value: data.partitions[0]?.replicas.length ?? 1, isRequired: true }],
-    })} ${button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [{ name: "before", label: "Older than", isTime: true, hint: "2d, 2026-12-21, or end for all", isRequired: true }]), verb: "Delete records" })}
+    })} ${data.mirror_of_link ? nothing : button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [{ name: "before", label: "Older than", isTime: true, hint: "2d, 2026-12-21, or end for all", isRequired: true }]), verb: "Delete records" })}
     ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics")), verb: "Delete topic" })}</p>
     ${command(`chronik topic describe ${shellQuote(name)}`)}`,
   groups: (data) => html`${table([["Group"], ["State"], ["Members", "n"], ["Lag", "n"]],
