@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import socket
 import ssl
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, admin
 from console_driver import PHONE, Console, check_accessibility, screenshot, themes
-from playwright.sync_api import Browser, Page
+from console_login import LOCAL, OTHER, PASSWORD, ConsoleClient, submit_login
+from playwright.sync_api import Browser
 from ports import free_port, free_ports
 
 import log_messages
@@ -34,57 +33,8 @@ pytestmark = [
     pytest.mark.chronik_only,
 ]
 
-PASSWORD, TOKEN = "a pass:wörd", "token-of-the-scraper"
-LOCAL, OTHER = "127.0.0.1", "127.0.0.2"
+TOKEN = "token-of-the-scraper"
 LISTS = ["overview", "topics?internal=1", "groups", "nodes", "events", "clients", "events?own=1", "clients?own=1"]
-
-
-@dataclass
-class ConsoleClient:
-    """A client of one node's HTTP port that keeps its session cookie. It uses TLS if `trusted` is set."""
-
-    port: int
-    trusted: Path | None = None
-    address: str = LOCAL
-    headers: dict[str, str] = field(default_factory=dict)
-
-    def send(self, path: str, body: object = None) -> http.client.HTTPResponse:
-        """GET a path, or POST `body` to it. A path without a leading slash is relative to /api/v1/."""
-        target: dict[str, Any] = {"host": LOCAL, "port": self.port, "timeout": 60, "source_address": (self.address, 0)}
-        connection = http.client.HTTPConnection(**target)
-        if self.trusted:
-            connection = http.client.HTTPSConnection(**target, context=ssl.create_default_context(cafile=self.trusted))
-        headers = {"origin": f"http://{LOCAL}:{self.port}", "content-type": "application/json"} | self.headers
-        method, text = ("GET", None) if body is None else ("POST", json.dumps(body).encode())
-        connection.request(method, path if path.startswith("/") else f"/api/v1/{path}", text, headers)
-        response = connection.getresponse()
-        if cookie := response.headers["Set-Cookie"]:
-            value, *flags = cookie.split("; ")
-            expect("the cookie", flags, ["HttpOnly", "SameSite=Strict", *(["Secure"] if self.trusted else [])])
-            self.headers = self.headers | {"cookie": value}
-        return response
-
-    def text(self, path: str, body: object = None) -> str:
-        """Return the body of the response."""
-        return self.send(path, body).read().decode()
-
-    def try_login(self, user: str, password: str = PASSWORD) -> int:
-        """Try to log in once, and return the status."""
-        return self.send("login", {"user": user, "password": password}).status
-
-    def authenticate(self, user: str, password: str = PASSWORD) -> ConsoleClient:
-        """Log in, as soon as the node knows the user."""
-        eventually(f"{user} logs in", lambda: self.try_login(user, password) == 200)
-        return self
-
-    def await_text(self, path: str, fragment: str) -> None:
-        """Wait until the response for `path` contains `fragment`."""
-
-        def has_fragment() -> bool:
-            assert fragment in (text := self.text(path)), text[:600]
-            return True
-
-        eventually(f"{path} has {fragment}", has_fragment, 45)
 
 
 def await_ready(node: Chronik) -> None:
@@ -95,14 +45,6 @@ def await_ready(node: Chronik) -> None:
 def lacks_format(error: Exception) -> bool:
     """Whether users and ACLs are still rejected: a new cluster raises its metadata format after its nodes are ready."""
     return isinstance(error, KafkaException) and error.args[0].code() == KafkaError.UNSUPPORTED_VERSION
-
-
-def submit_login(page: Page, user: str, password: str = PASSWORD) -> None:
-    """Fill in and submit the login form with the keyboard."""
-    page.get_by_label("User").fill(user)
-    page.keyboard.press("Tab")
-    page.keyboard.insert_text(password)
-    page.keyboard.press("Enter")
 
 
 class Certificate:
@@ -227,7 +169,8 @@ def test_login_leads_to_the_linked_page_and_logout_ends_the_session(secured: Sec
         page.get_by_role("heading", name="Log in").wait_for()
         console.errors[:] = [error for error in console.errors if "401" not in error]
     alice = secured.client().authenticate("alice")
-    alice.send("logout", {})
+    elsewhere = replace(alice, port=secured.client(2).port)
+    expect("logout on another node", elsewhere.send("logout", {}).status, 200)
     expect("the cookie after logout", alice.send("topics").status, 401)
 
 
@@ -307,6 +250,8 @@ def test_password_change_and_user_deletion_end_sessions(secured: Secured, browse
     bob = secured.client()
     secured.set_password("bob", PASSWORD)
     bob.authenticate("bob")
+    bob.port = secured.client(2).port
+    expect("the session on another node", bob.send("topics").status, 200)
     console = Console(browser, f"http://{LOCAL}:{bob.port}/")
     with console.page("topics") as page:
         submit_login(page, "bob")
