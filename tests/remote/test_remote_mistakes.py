@@ -148,6 +148,20 @@ def test_copied_data_directory_leaves_the_bucket_to_the_original(new_site: NewSi
     topic.verify()
 
 
+def test_unfinalized_original_reports_a_copy_that_started_first(
+    new_site: NewSite, directory: Directory, old_binary: Path, binary: Path
+) -> None:
+    site = new_site(1, directory, LOCAL_HTTP)
+    site.node(1).binary = old_binary
+    copy = stopped_copy(new_site, site.start()).start()
+    directory.await_checkpoints(16)
+    site.node(1).binary = binary
+    await_error(site.start(), "two copies of this cluster")
+    copy.stop()
+    succeed(site, "remote", "reclaim", "--yes")
+    succeed(site, "status", "--wait", "60s")
+
+
 def test_original_reclaims_the_bucket_from_a_copy_that_started_first(new_site: NewSite, directory: Directory) -> None:
     site = new_site(1, directory, LOCAL_HTTP).start()
     topic = site.new_topic()

@@ -1,7 +1,7 @@
 //! This node's evidence about its bucket. Every eviction and every deletion of objects is checked against it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use chronik_metadata::MetadataImage;
 use chronik_remote::evidence::Doubt;
@@ -18,6 +18,8 @@ pub(crate) struct Proof {
     evidence: Mutex<Evidence>,
     /// Whether a request has contradicted the evidence.
     is_contradicted: AtomicBool,
+    /// The generation that this node has left to a copy of the cluster, or 0. Before format 9, no metadata records it.
+    conceded_generation: AtomicU64,
 }
 
 impl Proof {
@@ -26,14 +28,24 @@ impl Proof {
             cluster: Arc::clone(cluster),
             evidence: Mutex::default(),
             is_contradicted: false.into(),
+            conceded_generation: AtomicU64::new(0),
         })
     }
 
     /// Why this node must keep all records and objects now, if it must.
     pub(crate) fn hold(&self) -> Option<Hold> {
         let (image, now) = (self.cluster.metadata.image(), self.cluster.clock.now().monotonic);
+        let conceded = self.conceded_generation.load(Ordering::Acquire);
+        if image.remote_state().is_some_and(|state| state.is_rolled_back && state.generation == conceded) {
+            return Some(Hold::Doubt(Doubt::Forked));
+        }
         Hold::find(&image, &self.evidence(), now, self.cluster.config.remote.task_interval_ms)
             .or_else(|| self.is_contradicted().then_some(Hold::Unverified))
+    }
+
+    /// Records that a running copy of the cluster uses the bucket.
+    pub(crate) fn concede(&self, generation: u64) {
+        self.conceded_generation.store(generation, Ordering::Release);
     }
 
     pub(crate) fn evidence(&self) -> Evidence {

@@ -96,6 +96,7 @@ impl RemoteControl {
             if reclaim_request(&self.image()).is_some() {
                 return Ok(());
             }
+            self.remote.proof.concede(self.image().remote_generation());
             self.remote.report_failure(format_args!("write to {}", store.location()), cause);
             self.pause().await;
         }
