@@ -92,7 +92,7 @@ mod tests {
         }
         assert_eq!(count, FILES.len());
         let size: usize = FILES.iter().map(|file| file.content.len()).sum();
-        assert!(size < 130_000, "the web files total {size} bytes");
+        assert!(size < 120_000, "the web files total {size} bytes");
         assert_eq!(handle("/../Cargo.toml").status, 404);
     }
 }
