@@ -176,6 +176,16 @@ def test_renamed_directories_keep_their_records(node: Node, tmp_path: Path) -> N
     assert node.append() == 3
 
 
+def test_copied_metadata_log_is_used_although_the_original_exists(node: Node, tmp_path: Path) -> None:
+    original = node.metadata_dir
+    before = {path: path.read_bytes() for path in original.glob("raft/wal-*")}
+    node.metadata_dir = shutil.copytree(original, tmp_path / "copy")
+    assert node.append() == 1
+    assert before and all(path.read_bytes() == contents for path, contents in before.items())
+    shutil.rmtree(original)
+    assert node.append() == 2
+
+
 def test_metadata_log_that_is_moved_to_its_own_disk_is_required_there(binary: Path, tmp_path: Path) -> None:
     node = Node(binary, tmp_path)
     separate, node.metadata_dir = node.metadata_dir, node.data_dir

@@ -106,7 +106,10 @@ impl Directories {
         if let Some(log) = self.configured_log().filter(|log| metadata_dir::has_log(log)) {
             self.check_data(own, &log)?;
             let is_own = |log: &Path| list_in(log).is_some_and(|list| list.lists(own));
-            let has_moved = self.entry.is_symlink() && is_own(&log) && !is_own(&self.entry);
+            // After a copy, the link still leads to the original, which has the same ids.
+            let has_moved = self.entry.is_symlink()
+                && is_own(&log)
+                && self.entry.canonicalize().ok() != log.canonicalize().ok();
             if has_moved || !self.has_entry() {
                 self.link_to(&log).map_err(|source| self.update_error(source))?;
                 return Ok(true);
