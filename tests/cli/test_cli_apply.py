@@ -14,6 +14,7 @@ from test_cli_admin import MECHANISMS, PASSWORD, Secured
 
 from cluster import Cluster, eventually
 from daemon import Daemon
+from security import broker
 
 pytestmark = [pytest.mark.suite("cli-apply", area="cli"), pytest.mark.full]
 
@@ -179,6 +180,25 @@ def test_thousands_of_entries_are_applied(secured: Secured) -> None:
     }
     assert apply(secured.tool, json.dumps(resources), *secured.as_guest).count("\ncreate ") == 4620
     assert apply(secured.tool, json.dumps(resources), *secured.as_guest) == UNCHANGED
+
+
+def test_star_after_a_prefix_is_reported(secured: Secured) -> None:
+    text = "acls: [{principal: a, operations: read, group: secret-*, permission: deny}]"
+    assert "not a wildcard" in apply(secured.tool, text, "--dry-run")
+
+
+@pytest.mark.chronik_only
+def test_first_cluster_acls_do_not_lock_out_the_caller(binary: Path, tmp_path: Path) -> None:
+    settings = {
+        "CHRONIK_AUTHORIZER_CLASS_NAME": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "CHRONIK_ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true",
+    }
+    text = "acls:\n- {principal: ANONYMOUS, operations: all, cluster: true}\n"
+    text += "- {principal: guest, operations: alter, cluster: true, permission: deny}"
+    with broker(binary, tmp_path, settings) as node:
+        tool = Tool(binary, node.bootstrap)
+        apply(tool, text)
+        assert apply(tool, text) == UNCHANGED
 
 
 @pytest.mark.chronik_only

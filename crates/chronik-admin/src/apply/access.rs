@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_client::{Client, Deadline};
-use chronik_security::Permission;
+use chronik_security::{Permission, ResourceType};
 
 use super::{ApplyPlan, Declared, PlannedChange, Request};
 use crate::access::{AclBinding, format_quota, list_acls, list_quotas};
@@ -50,12 +50,14 @@ pub(super) fn plan_acls(
     timeout: Duration,
 ) -> Result<(), AdminError> {
     let existing: BTreeSet<AclBinding> = list_acls(client, Deadline::after(timeout))?.into_iter().collect();
-    // DENY ACLs go first, so that a failure in between grants no more than is declared.
-    for permission in [Permission::Deny, Permission::Allow] {
-        let missing = declared
-            .acls
-            .iter()
-            .filter(|&(acl, _)| acl.0.entry.permission == permission && !existing.contains(acl));
+    // DENY ACLs go first, so that a failure in between grants no more than is declared. The cluster's ACLs go together:
+    // with `allow.everyone.if.no.acl.found`, the first of them would otherwise lock out the caller.
+    let round_of = |acl: &AclBinding| {
+        (acl.0.pattern.resource_type != ResourceType::Cluster).then_some(acl.0.entry.permission)
+    };
+    for round in [Some(Permission::Deny), Some(Permission::Allow), None] {
+        let missing =
+            declared.acls.iter().filter(|&(acl, _)| round_of(acl) == round && !existing.contains(acl));
         let steps = missing.map(|(acl, line)| {
             (
                 PlannedChange::new(*line, "create", "acl", &acl.0.entry.principal, acl.to_string()),
@@ -63,6 +65,11 @@ pub(super) fn plan_acls(
             )
         });
         plan.add(steps.collect(), Request::Acls);
+    }
+    let names: BTreeSet<&str> = declared.acls.keys().map(|acl| &*acl.0.pattern.name).collect();
+    for name in names.into_iter().filter(|name| name.len() > 1 && name.ends_with('*')) {
+        plan.notes
+            .push(format!("the '*' in '{name}' is not a wildcard; use 'patternType: prefixed' without it"));
     }
     let principals: BTreeSet<&str> = declared.acls.keys().map(|acl| &*acl.0.entry.principal).collect();
     let mut undeclared: BTreeMap<&str, usize> = BTreeMap::new();
