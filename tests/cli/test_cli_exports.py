@@ -58,6 +58,7 @@ def test_open_transaction_fails_every_read_that_reaches_it(chronik: Tool, node: 
         "",
         "--from 1h --until 2099-01-01",
         "--from start --timeout-ms 1",
+        "--from end --timeout-ms 1",
         "--group g",
         "--next g",
         "--group g --timeout-ms 1",

@@ -236,6 +236,14 @@ fn ranges(
     };
     let from = match &arguments.next {
         Some(group) => Some(commits(client, group, deadline)?),
+        // As in Kafka's consumer, the records that an open transaction holds back are still to come.
+        None if arguments.follow && arguments.from == Some(Position::End) => {
+            let found = offsets_at(client, layout, ids.clone(), arguments.isolation().end(), deadline)?;
+            if let Some(id) = ids.iter().find(|id| !found.contains_key(*id)) {
+                return Err(missing_offset_error(client, layout, id, deadline));
+            }
+            Some(found.into_iter().map(|(id, it)| (id, it.offset)).collect())
+        }
         None => arguments.from.map(resolve).transpose()?,
     };
     let until = arguments.until.map(resolve).transpose()?;
