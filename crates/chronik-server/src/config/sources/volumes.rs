@@ -23,6 +23,8 @@ pub(super) const KAFKA_DATA_DIRS: [&str; 7] = [
     "/tmp/kraft-controller-logs",
     "/kafka/data",
 ];
+/// Those that take precedence over a volume at [`OWN_DATA_DIR`], as in release 3.
+const BEFORE_OWN_VOLUME: [&str; 2] = ["/bitnami/kafka/data", "/var/lib/kafka/data"];
 /// The parents of those directories that are also mounted for other purposes.
 const GENERAL_PARENTS: [&str; 4] = ["/tmp", "/var", "/var/lib", "/kafka"];
 /// The directories whose mounts are never meant for records.
@@ -89,8 +91,8 @@ pub(super) fn choose_data_dir(values: &mut Values, read: FileReader<'_>) {
     let has_own_volume =
         mount_of(OWN_DATA_DIR).is_some_and(|it| it.point == OWN_DATA_DIR && !it.is_anonymous);
     let is_for_data = |it: &&Mount| !it.is_general() || it.is_writable && !it.is_temporary && !has_own_volume;
-    let mounted =
-        KAFKA_DATA_DIRS.into_iter().filter_map(|dir| Some((dir, mount_of(dir).filter(is_for_data)?)));
+    let dirs = KAFKA_DATA_DIRS.into_iter().filter(|dir| !has_own_volume || BEFORE_OWN_VOLUME.contains(dir));
+    let mounted = dirs.filter_map(|dir| Some((dir, mount_of(dir).filter(is_for_data)?)));
     let mounted = mounted.min_by_key(|(_, it)| (it.is_temporary, it.is_anonymous, it.is_general()));
 
     // Data that this user cannot read must fail the start, instead of being left behind.

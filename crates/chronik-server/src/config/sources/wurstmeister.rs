@@ -12,12 +12,13 @@ const HOST: &str = "KAFKA_HOST_NAME";
 const PORT: &str = "KAFKA_PORT";
 /// The names of [`ADVERTISED_HOST`] in the images of Debezium, Spotify and Lenses.
 const OTHER_ADVERTISED_HOSTS: [&str; 3] = ["ADVERTISED_HOST_NAME", "ADVERTISED_HOST", "ADV_HOST"];
-/// The variables whose shell command the image runs, each with the setting that takes the output.
-const COMMANDS: [(&str, &str); 4] = [
-    ("HOSTNAME_COMMAND", "advertised.listeners"),
-    ("PORT_COMMAND", "advertised.listeners"),
-    ("BROKER_ID_COMMAND", "broker.id"),
-    ("RACK_COMMAND", "broker.rack"),
+/// The variables whose shell command the image runs, each with the setting that takes the output, and Chronik's
+/// variable for that.
+const COMMANDS: [(&str, &str, &str); 4] = [
+    ("HOSTNAME_COMMAND", "advertised.listeners", "CHRONIK_ADVERTISE"),
+    ("PORT_COMMAND", "advertised.listeners", "CHRONIK_ADVERTISE"),
+    ("BROKER_ID_COMMAND", "broker.id", "CHRONIK_NODE_ID"),
+    ("RACK_COMMAND", "broker.rack", "CHRONIK_RACK"),
 ];
 
 /// An entry of `KAFKA_CREATE_TOPICS`.
@@ -79,8 +80,10 @@ pub(super) fn derive_listener(kafka: &mut KafkaSettings, environment: &Environme
 
 /// Rejects a shell command whose output the node would need.
 pub(super) fn reject_commands(kafka: &KafkaSettings, environment: &Environment) -> Result<(), ConfigError> {
-    for (variable, setting) in COMMANDS {
-        if environment.get(variable).is_some() && kafka.text(setting).is_none_or(|text| text.contains("_{")) {
+    for (variable, setting, own) in COMMANDS {
+        let is_needed =
+            kafka.text(setting).map_or_else(|| environment.get(own).is_none(), |text| text.contains("_{"));
+        if environment.get(variable).is_some() && is_needed {
             return Err(ConfigError::Contradiction(format!(
                 "{variable} is set, but Chronik runs no shell commands; remove it, and put the command's output \
                  into KAFKA_{}",

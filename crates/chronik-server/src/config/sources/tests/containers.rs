@@ -46,7 +46,12 @@ fn volume_at_or_above_a_default_path_holds_the_data() {
 
 #[test]
 fn scratch_space_does_not_attract_the_data() {
-    for volumes in [&["/tmp:tmpfs"][..], &["/kafka:ro"], &["/tmp", OWN_DATA_DIR]] {
+    for volumes in [
+        &["/tmp:tmpfs"][..],
+        &["/kafka:ro"],
+        &["/tmp", OWN_DATA_DIR],
+        &["/tmp/kafka-logs:tmpfs", OWN_DATA_DIR],
+    ] {
         assert_eq!(placement("", volumes, ""), (OWN_DATA_DIR.to_owned(), String::new()), "{volumes:?}");
     }
 }
@@ -126,6 +131,7 @@ fn host_and_port_variables_define_the_listener() {
     assert_eq!(text(&config("", &format!("{IMAGE}\nADV_HOST=h"), &[]), "advertise"), Some("h:9092"));
     assert_eq!(text(&config("", "KAFKA_ADVERTISED_HOST_NAME=h", &[]), "advertise"), None);
     assert_refused("", &format!("{IMAGE}\nHOSTNAME_COMMAND=hostname"), &[], &["KAFKA_ADVERTISED_LISTENERS"]);
+    config("", &format!("{IMAGE}\nHOSTNAME_COMMAND=hostname\nCHRONIK_ADVERTISE=h"), &[]);
 }
 
 #[test]
