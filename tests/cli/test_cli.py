@@ -125,6 +125,9 @@ def test_every_help_example_works(tool: Tool) -> None:
         if line.startswith(("chronik link", "chronik remote", "chronik topic undelete")):
             # These need a source or a bucket: see tests/link and tests/remote.
             continue
+        if line.startswith("chronik upgrade"):
+            # Kafka has no such command: see tests/stored/test_finalize.py.
+            continue
         if line.startswith("chronik console"):
             # This never exits: see test_cli_clusters.py.
             continue

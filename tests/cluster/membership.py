@@ -79,7 +79,7 @@ def members(cluster: Cluster) -> dict[int, Any]:
 
 
 def await_bootstrap(cluster: Cluster) -> None:
-    """Wait until the metadata of a new cluster has its members. The controller writes them after the format upgrade."""
+    """Wait until the metadata of a new cluster has its members."""
     remove = ("node", "remove", "9", "--yes")
     eventually(
         "the metadata has members", lambda: "node 9 does not belong to the cluster" in cli(cluster, *remove, code=1)

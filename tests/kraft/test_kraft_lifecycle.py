@@ -108,6 +108,33 @@ def test_only_voter_is_a_single_node_until_a_broker_joins(setup_of: SetupOf) -> 
     assert "no controller would remain" in refusal.stderr
 
 
+def test_upgraded_only_voter_admits_brokers_and_rolls_back(setup_of: SetupOf, old_binary: Path) -> None:
+    setup = setup_of("one-voter-two-brokers-file")
+    for build, nodes in ((old_binary, [1]), (setup.binary, [1, 2, 3]), (old_binary, [1, 2, 3])):
+        for node in setup.nodes.values():
+            node.kill()
+            node.binary = build
+        setup.start(*nodes)
+        setup.await_brokers(1, *nodes)
+        if nodes == [1]:
+            setup.produce(1, "orders", "kept")
+        assert setup.consume(nodes[-1], "orders", 1) == ["kept"]
+
+
+def test_finalization_waits_for_a_dedicated_controller(setup_of: SetupOf, old_binary: Path) -> None:
+    setup = setup_of("dedicated-controllers-file")
+    for node in setup.nodes.values():
+        node.binary = old_binary
+    setup.start()
+    for number in (2, 3, 4, 5, 6, 1):
+        if number == 1:
+            assert "node 1 runs an older release" in setup.chronik(4, "upgrade", "finalize").stderr
+        assert setup.nodes[number].stop() == 0
+        setup.nodes[number].binary = setup.binary
+        setup.start(number)
+    eventually("it is finalized", lambda: "upgrade is finalized" in setup.chronik(4, "upgrade", "finalize").stdout)
+
+
 def test_bootstrap_servers_start_one_cluster_only_together(setup_of: SetupOf) -> None:
     setup = setup_of("bootstrap-servers-file")
     setup.spawn(4, 3, 2)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from batch_client import Client, Record, encode
+from cli_tool import Tool
 from group_client import Member, feature_level, set_group_config
 
 import wire
@@ -137,6 +138,7 @@ def test_acls_are_rejected_until_the_last_node_is_upgraded(old_binary: Path, bin
                 expect("while the last old node is offline", create_acl_codes(), while_mixed)
             node.binary = new
             node.settings |= secured | {"CHRONIK_SASL_ENABLED_MECHANISMS": "PLAIN"}
+            node.settings["CHRONIK_UPGRADE_AUTO_FINALIZE"] = "true"
             upgrade.restore()
             if not is_last:
                 # Only a controller of the new build could raise the metadata format.
@@ -149,7 +151,7 @@ def test_acls_are_rejected_until_the_last_node_is_upgraded(old_binary: Path, bin
 
 
 @pytest.mark.long
-def test_consumer_groups_wait_for_the_last_node_so_that_others_can_roll_back(
+def test_consumer_groups_wait_for_finalization_so_that_nodes_can_roll_back(
     release_2_binary: Path, binary: Path
 ) -> None:
     """The old build is one before format 5."""
@@ -183,6 +185,10 @@ def test_consumer_groups_wait_for_the_last_node_so_that_others_can_roll_back(
         replace(last, new)
         expect("group.version while a node is rolled back", feature_level(last.bootstrap, "group.version"), 0)
         replace(first, new)
+        replace(second, old)
+        upgrade.check("after a rollback from a complete upgrade")
+        replace(second, new)
+        Tool(new, cluster.bootstrap).text("upgrade", "finalize")
         eventually(
             "share.version is 2",
             lambda: all(feature_level(node.bootstrap, "share.version") == 2 for node in cluster.nodes),

@@ -15,6 +15,7 @@ import pytest
 import streams_client
 from archives import unpack
 from batch_client import Client, Producer, Record, encode
+from cli_tool import LONG_TIMEOUTS, Tool
 from generate import (
     LIVE_GROUP,
     LIVE_HEARTBEAT_MS,
@@ -114,13 +115,19 @@ def write_more(bootstrap: str, stored: Contents, replicas: int) -> Contents:
     admin.alter_group_offsets("simple", {TopicPartition("codecs", 0): OffsetAndMetadata(9, "new", -1)})
     admin.close()
     first = bootstrap.split(",", maxsplit=1)[0]
-    eventually("data of any format gets share.version 2", lambda: feature_level(first, "share.version") == 2)
-    expect("group.version", feature_level(first, "group.version"), 1)
     resume_member(first, stored)
     resume_streams_member(first, stored)
     resume_share_group(bootstrap, stored)
     catch_up(bootstrap.split(","))
     return read(bootstrap)
+
+
+def finalize(binary: Path, address: str, name: str) -> None:
+    """Check that the data still has its format, and raise it."""
+    result = Tool(binary, address).json("upgrade", "finalize", *LONG_TIMEOUTS)
+    expect("the format before", f"format-{result['previous_data_format']}", name)
+    eventually("data of any format gets share.version 2", lambda: feature_level(address, "share.version") == 2)
+    expect("group.version", feature_level(address, "group.version"), 1)
 
 
 def check_preserved(stored: Contents, extended: Contents) -> None:
@@ -146,6 +153,7 @@ def test_data_of_a_killed_node_opens_unchanged(binary: Path, name: str) -> None:
             expect("the exit code", broker.stop(), 0)
             broker.start()
             check_same("after a restart", read(broker.bootstrap), extended)
+            finalize(binary, broker.bootstrap, name)
             broker.kill()
             broker.start()
             check_same("after a crash", read(broker.bootstrap), extended)
@@ -180,6 +188,7 @@ def test_data_of_a_stopped_cluster_opens_unchanged(binary: Path, name: str) -> N
         check_same("as it was stored", read(nodes.bootstrap), expected)
         extended = write_more(nodes.bootstrap, expected, 3)
         check_preserved(expected, extended)
+        finalize(binary, nodes.nodes[0].bootstrap, name)
         nodes.stop()
         nodes.start()
         await_in_sync(nodes)

@@ -1,0 +1,180 @@
+"""Until an upgrade is finalized, the nodes and the bucket can return to the last release."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import probes
+import pytest
+from cli_tool import LONG_TIMEOUTS, Tool
+from generate import LONG_SESSIONS
+from generate_remote import with_bucket
+from membership import add_node
+from rollback_workload import TIMEOUT_S, Workload
+
+from checks import expect
+from cluster import LONG_BROKER_SESSION, Cluster, Node, eventually, write_everywhere
+from daemon import Chronik, settings_of
+
+pytestmark = [pytest.mark.suite("cluster-upgrade", area="upgrade"), pytest.mark.full, pytest.mark.chronik_only]
+
+OLD_FORMAT, NEW_FORMAT = 8, 9
+SETTINGS = LONG_SESSIONS | settings_of(
+    LONG_BROKER_SESSION
+    | {
+        "offsets.topic.num.partitions": "1",
+        "transaction.state.log.num.partitions": "1",
+        "share.coordinator.state.topic.num.partitions": "1",
+        "group.initial.rebalance.delay.ms": "0",
+        "auto.leader.rebalance.enable": "false",
+    }
+)
+
+
+@pytest.fixture
+def source(old_binary: Path, tmp_path: Path) -> Iterator[Chronik]:
+    node = Chronik(old_binary, tmp_path / "source")
+    node.configs = {"log.retention.ms": "-1"}
+    node.start()
+    yield node
+    node.kill()
+
+
+def new_cluster(build: Path, node_count: int, settings: dict[str, str]) -> Cluster:
+    cluster = Cluster(build, list(range(1, node_count + 1)), settings)
+    if node_count == 1:
+        cluster.nodes[0].settings = settings | settings_of({"data.dir": str(cluster.nodes[0].data_dir)})
+    probes.enable(cluster.nodes)
+    return cluster
+
+
+def restart(cluster: Cluster, nodes: list[Node], build: Path) -> None:
+    """Start stopped nodes with a build, and wait until all replicas are in sync."""
+    for node in nodes:
+        node.binary = build
+        node.spawn()
+    cluster.wait_until_ready()
+    for node in cluster.nodes:
+        probes.await_in_sync(node)
+
+
+def roll(cluster: Cluster, build: Path) -> None:
+    for node in cluster.nodes:
+        expect("the exit code", node.stop(), 0)
+        restart(cluster, [node], build)
+
+
+def kill_and_restart(cluster: Cluster, build: Path) -> None:
+    for node in cluster.nodes:
+        node.kill()
+    restart(cluster, cluster.nodes, build)
+
+
+def data_format(tool: Tool) -> int:
+    return int(tool.json("status", "--wait", "1m")["data_format"])
+
+
+def flush(tool: Tool) -> bool:
+    """Return whether a checkpoint lacks only the load and the open transaction."""
+    report = tool.text("remote", "flush", "--wait", "3s", code=10)
+    return "ledger-0 has an open" in report and not any(it in report for it in ("mirror-", "jobs-", "tiered-"))
+
+
+def check_restore(workload: Workload, build: Path, directory: Path, wanted_format: int) -> None:
+    """Restore a copy of the bucket. The copy is made while no node runs."""
+    copy = directory / f"restore-{wanted_format}"
+    shutil.copytree(directory / "bucket", copy / "bucket")
+    node = with_bucket(build, copy)
+    tool = Tool(workload.tool.path, node.bootstrap)
+    node.configs["restore"] = tool.json("remote", "inspect", node.configs["remote.storage.url"])["cluster_id"]
+    try:
+        node.start()
+        expect("the restored cluster's format", data_format(tool), wanted_format)
+        eventually("all is restored", lambda: workload.check(tool, [it for it in workload.values if it != "load"]))
+    finally:
+        node.kill()
+
+
+@pytest.mark.parametrize("node_count", [1, 3])
+def test_upgrade_kill_rollback_and_finalization_lose_nothing(
+    old_binary: Path, binary: Path, source: Chronik, tmp_path: Path, node_count: int
+) -> None:
+    (tmp_path / "bucket").mkdir()
+    remote = with_bucket(binary, tmp_path).configs | {"remote.checkpoint.retention.ms": "3000"}
+    with new_cluster(old_binary, node_count, SETTINGS | settings_of(remote)) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+        workload = Workload(cluster, tool, Tool(old_binary, source.bootstrap))
+        with workload.load():
+            workload.step()
+            roll(cluster, binary)
+            workload.step()
+            expect("the format", data_format(tool), OLD_FORMAT)
+            eventually("the idle topics are in the bucket", lambda: flush(tool))
+            for node in cluster.nodes:
+                node.kill()
+            check_restore(workload, old_binary, tmp_path, OLD_FORMAT)
+            check_restore(workload, binary, tmp_path, NEW_FORMAT)
+            restart(cluster, cluster.nodes, old_binary)
+            workload.step()
+            kill_and_restart(cluster, binary)
+            workload.step()
+            expect("the format", data_format(tool), OLD_FORMAT)
+            tool.text("upgrade", "finalize", *LONG_TIMEOUTS)
+            workload.step()
+        workload.transactional.abort_transaction(TIMEOUT_S)
+        expect("the format", data_format(tool), NEW_FORMAT)
+        eventually("nothing is lost", lambda: workload.check(tool, list(workload.values)))
+
+
+def test_unfinalized_node_grows_with_both_builds_replaces_a_disk_and_rolls_back(old_binary: Path, binary: Path) -> None:
+    with new_cluster(old_binary, 1, SETTINGS) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+        tool.text("topic", "create", "before", "-p", "1")
+        tool.text("produce", "before", "kept")
+        assert "0.4.0 or later" in tool.error_text("upgrade", "finalize")
+        cluster.nodes[0].settings |= settings_of(
+            {"cluster.enabled": "true", "node.id": "1", "cluster.peers": cluster.peers}
+        )
+        roll(cluster, binary)
+        for node_id, build in ((2, binary), (3, old_binary)):
+            added = add_node(cluster, node_id)
+            added.settings |= SETTINGS
+            restart(cluster, [added], build)
+        through_old = Tool(binary, cluster.nodes[2].bootstrap)
+        builds = [(it["version"] == "0.1.0", it["data_format"]) for it in through_old.json("node", "list")]
+        expect("the builds", builds, [(False, OLD_FORMAT), (False, OLD_FORMAT), (True, OLD_FORMAT)])
+        assert "different releases: 0.1.0 on node 3" in through_old.text("doctor", "versions")
+        assert "node 3 runs an older release" in through_old.error_text("upgrade", "finalize")
+        tool.text("topic", "create", "after", "-p", "3")
+        write_everywhere(cluster, "after")
+        eventually("all nodes vote", lambda: all(it["role"] in ("leads", "votes") for it in tool.json("node", "list")))
+        wiped = cluster.nodes[2]
+        wiped.kill()
+        shutil.rmtree(wiped.data_dir)
+        restart(cluster, [wiped], binary)
+        expect("the format", data_format(tool), OLD_FORMAT)
+        roll(cluster, old_binary)
+        write_everywhere(cluster, "after")
+        expect("the records", tool.text("consume", "before", "--from", "start", *LONG_TIMEOUTS), "kept\n")
+
+
+def test_unfinalized_cluster_cleans_its_bucket(old_binary: Path, binary: Path, tmp_path: Path) -> None:
+    (tmp_path / "bucket").mkdir()
+    remote = with_bucket(binary, tmp_path).configs | {"remote.checkpoint.retention.ms": "1000"}
+    with new_cluster(old_binary, 1, settings_of(remote)) as cluster:
+        cluster.start()
+        tool = Tool(binary, cluster.bootstrap)
+        tool.text("topic", "create", "gone", "-p", "1")
+        tool.text("produce", "gone", "record")
+        tool.text("remote", "flush", *LONG_TIMEOUTS)
+        configs = tool.json("config", "get", "--topic", "gone", "--all")
+        roll(cluster, binary)
+        # Tools write the listed configs back, which a config of a later format would prevent.
+        expect("the configs", tool.json("config", "get", "--topic", "gone", "--all"), configs)
+        objects = list(tmp_path.rglob("*.data"))
+        tool.text("topic", "delete", "gone", "--yes")
+        eventually("the objects are deleted", lambda: objects and not any(path.exists() for path in objects))
