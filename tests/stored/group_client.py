@@ -12,7 +12,7 @@ from cluster import eventually
 OFFSET_COMMIT, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS = 8, 32, 44
 CONSUMER_GROUP_HEARTBEAT, CONSUMER_GROUP_DESCRIBE, LIST_CONFIG_RESOURCES = 68, 69, 74
 GROUP_RESOURCE, GROUP_SOURCE = 32, 8
-GROUP_ID_NOT_FOUND = 69
+UNSUPPORTED_VERSION, GROUP_ID_NOT_FOUND = 35, 69
 # COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
 RETRIABLE = (14, 15, 16)
 FINALIZED_FEATURES_TAG = 2
@@ -139,7 +139,8 @@ def describe_consumer_group(address: str, group: str) -> dict[str, Any] | None:
         return reader.i16(), reader
 
     code, reader = on_coordinator(address, group, send)
-    if code == GROUP_ID_NOT_FOUND:
+    # Before format 5, all groups are classic.
+    if code in (GROUP_ID_NOT_FOUND, UNSUPPORTED_VERSION):
         return None
     expect(f"the error of describing {group}", code, 0)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -75,6 +76,18 @@ def test_automatic_finalization_needs_the_setting_on_every_node(upgraded: Cluste
     last.settings |= AUTO
     last.start()
     eventually("the format rises", lambda: probes.metric(last, "chronik_data_format") == 9)
+
+
+@pytest.mark.parametrize("data_format", [1, 4])
+def test_wiped_node_is_replaced_in_an_old_format(binary: Path, data_format: int) -> None:
+    with Cluster(binary) as cluster:
+        unpack(HERE / f"format-{data_format}/cluster.tar.xz", cluster.directory)
+        cluster.start()
+        wiped = cluster.nodes[0]
+        wiped.kill()
+        shutil.rmtree(wiped.data_dir)
+        wiped.start()
+        expect("the format", Tool(binary, wiped.bootstrap).json("status", "--wait", "1m")["data_format"], data_format)
 
 
 def test_new_cluster_has_the_newest_format_although_a_node_has_never_started(binary: Path) -> None:
