@@ -647,6 +647,7 @@ impl Partition {
         if !self.may_be_deposed() {
             return;
         }
+        self.log.record_interruption(now);
         let (waiting, trimming) = {
             let mut replicas = self.replicas.lock();
             (replicas.take_all(), replicas.take_all_trimming())

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use bytes::{Bytes, BytesMut};
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{BatchHeader, patch_append};
-use chronik_types::{LeaderEpoch, Now, Offset, ProducerId, TimestampMs};
+use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, ProducerId, TimestampMs};
 use smallvec::SmallVec;
 
 use crate::append::{AppendOrigin, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
@@ -413,17 +413,21 @@ impl<'a> Appending<'a> {
         Ok(())
     }
 
-    /// Shortly after an election, returns a retriable error for a batch that may have overtaken batches sent to the
-    /// previous leader.
+    /// Shortly after an election or an interruption, returns a retriable error for a batch that may have overtaken
+    /// earlier ones.
     fn check_not_ahead(&self, header: &BatchHeader) -> Result<(), AppendError> {
-        let Some(elected) = self.writer.elected else { return Ok(()) };
-        let Some(gap) = self.writer.producers.gap_before(header) else { return Ok(()) };
-        let (last_sequence, wait_ms_max) = match gap {
-            Gap::After(last_sequence) => (last_sequence, EARLIER_BATCHES_MS_MAX),
-            Gap::Unknown if self.log.log_start_offset() == Offset::ZERO => (-1, EARLIER_BATCHES_MS_MAX),
-            Gap::Unknown => (-1, FIRST_BATCHES_MS_MAX),
+        let (elected, interrupted_ms) =
+            (self.writer.elected, self.log.interrupted_ms.load(Ordering::Acquire));
+        let latest = elected.max((0 < interrupted_ms).then_some(MonotonicMs(interrupted_ms)));
+        let Some(gap) = latest.and_then(|_| self.writer.producers.gap_before(header)) else { return Ok(()) };
+        let (last_sequence, since, wait_ms_max) = match gap {
+            Gap::After(last_sequence) => (last_sequence, latest, EARLIER_BATCHES_MS_MAX),
+            Gap::Unknown if self.log.log_start_offset() == Offset::ZERO => {
+                (-1, elected, EARLIER_BATCHES_MS_MAX)
+            }
+            Gap::Unknown => (-1, elected, FIRST_BATCHES_MS_MAX),
         };
-        if wait_ms_max <= self.now.monotonic.since_ms(elected) {
+        if since.is_none_or(|since| wait_ms_max <= self.now.monotonic.since_ms(since)) {
             return Ok(());
         }
         let (producer_id, sequence) = (header.producer_id, header.base_sequence);

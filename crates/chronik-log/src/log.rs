@@ -68,6 +68,8 @@ pub struct Log {
     unstable: Mutex<UnstableTransactions>,
     pub(crate) size_bytes: AtomicU64,
     closed: AtomicBool,
+    /// The monotonic time of the last [`Log::record_interruption`], or 0.
+    pub(crate) interrupted_ms: AtomicU64,
     /// The flags of the [`Visitor`]s that have yet to see the last change.
     pub(crate) change_flags: AtomicU8,
     /// See [`Log::is_unclaimed`].
@@ -211,6 +213,7 @@ impl Log {
             unstable: Mutex::default(),
             size_bytes: AtomicU64::new(size_bytes),
             closed: AtomicBool::new(false),
+            interrupted_ms: AtomicU64::new(0),
             change_flags: AtomicU8::new(0),
             unclaimed: AtomicBool::new(false),
             cleaned_up_to: AtomicI64::new(parts.cleaned_up_to.unwrap_or(NEVER_CLEANED)),
@@ -597,6 +600,12 @@ impl Log {
     /// that leader (ADR 14).
     pub fn record_election(&self, now: Now) {
         self.writer.lock().elected = Some(now.monotonic);
+    }
+
+    /// Records that this leader fails batches for now, including appended ones. Later batches may overtake their retries,
+    /// as after an election. It does not wait for an append.
+    pub fn record_interruption(&self, now: Now) {
+        self.interrupted_ms.store(now.monotonic.0, Ordering::Release);
     }
 
     /// Fails if the log is closed or its directory is offline.

@@ -21,7 +21,10 @@ use chronik_replication::FollowerFetch;
 use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset, PartitionIndex, TimestampMs};
 
 use super::groups::{commit_request, committed_or_error, find_coordinator, join};
-use super::leadership::{TOPIC, apply, batch, elect_leader, produce, replica_fetch, three_brokers};
+use super::leadership::{
+    TOPIC, apply, batch, elect_leader, idempotent_options, produce, produce_batch, replica_fetch,
+    three_brokers,
+};
 use super::{Fixture, NODE, Pending, code, take_response};
 use crate::clock::Clock as _;
 use crate::partition::Confirmation;
@@ -412,4 +415,23 @@ fn groups_are_not_loaded_while_an_offset_commit_is_queued_for_the_log() {
         fixture.advance(100);
     }
     assert_eq!(committed_offset(), Ok(6));
+}
+
+/// `OUT_OF_ORDER_SEQUENCE_NUMBER` would make librdkafka resend the appended batch in a new epoch (ADR 14).
+#[test]
+fn a_batch_waits_for_those_that_failed_without_a_lease() {
+    let fixture = leading();
+    let sent = |sequence| produce_batch(&fixture, 9, batch(idempotent_options(sequence)));
+    let appended = sent(0);
+    fixture.advance(1_000);
+    for failed in [appended, sent(1)] {
+        assert_eq!(produced(&failed, 9).0, ErrorCode::NotLeaderOrFollower);
+    }
+    renew_lease(&fixture);
+    assert_eq!(produced(&sent(2), 9).0, ErrorCode::LeaderNotAvailable);
+    let retries = [0, 1, 2].map(sent);
+    replica_fetch(&fixture, 2, 4, 0);
+    replica_fetch(&fixture, 3, 4, 0);
+    assert_eq!(retries.map(|it| produced(&it, 9).0), [ErrorCode::None; 3]);
+    assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(4));
 }
