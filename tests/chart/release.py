@@ -135,7 +135,8 @@ def load(bootstrap: str, settings: dict[str, Any]) -> Iterator[Producer]:
     expect("acknowledged records", len(producer.spans_s), producer.sent_count)
     found = read_all(bootstrap, TOPIC, settings=settings)
     copies = Counter(map(int, found.values()))
-    expect("lost or duplicated records", [number for number in range(producer.sent_count) if copies[number] != 1], [])
+    wrong = {number: copies[number] for number in range(producer.sent_count) if copies[number] != 1}
+    expect("copies of lost or duplicated records", wrong, {})
     # The acknowledgement of a retried batch may have no offset (ADR 12).
     unplaced = [position for position in producer.acknowledged if position[1] is None or position[1] < 0]
     for position in unplaced:
