@@ -129,6 +129,17 @@ build_rskafka_suite() (
     touch "$stamp" "$stamp$feature"
 )
 
+# Builds a version that reads the rustdoc JSON of rust-toolchain.toml's Rust. Optimizing it takes longer than it saves.
+install_semver_checks() (
+    local root=$CACHE/cargo-semver-checks
+    begin "$root/installed-$1" cargo-semver-checks rust cc
+    rm -rf "$root"
+    CARGO_INCREMENTAL=0 nice cargo install cargo-semver-checks --quiet --locked --version "$1" --root "$root" --debug \
+        --config profile.dev.debug=false --config 'profile.dev.package."*".opt-level=0' \
+        --config 'profile.dev.package."*".debug-assertions=false'
+    touch "$root/installed-$1"
+)
+
 build_old_binary() {
     if [ -z "${CHRONIK_OLD_BINARY:-}" ]; then build_release old-binary "$OLD_COMMIT"; fi
 }
