@@ -116,21 +116,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has archived records without a complete dead letter"
           runbook: docs/troubleshooting.md#groups
-      - alert: DeadLettersWaiting
-        expr: chronik_sharegroup_waiting_dead_letters > 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} cannot write {{ $value }} dead letters, which hold back their share groups"
-          runbook: docs/troubleshooting.md#groups
-      - alert: DeadLettersIncomplete
-        expr: >-
-          increase(chronik_sharegroup_truncated_dead_letters_total[1h]) > 0
-          or increase(chronik_sharegroup_dead_letters_total{result="failed"}[1h]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has archived records without a complete dead letter"
-          runbook: docs/troubleshooting.md#groups
       - alert: GroupStuck
         expr: >-
           sum by (job, consumergroup, topic) (kafka_consumergroup_lag) > 0
