@@ -31,6 +31,7 @@ type load struct {
 	seconds                                     float64
 	fsync, spread                               bool
 	value                                       []byte
+	replayOptions
 }
 
 // loadResult is printed as JSON.
@@ -47,9 +48,10 @@ func runLoad(arguments []string) error {
 	var l load
 	actions := map[string]func(context.Context, *kadm.Client) (loadResult, error){
 		"create": l.create, "delete": l.delete, "produce": l.produce, "consume": l.consume, "latency": l.latency,
+		"configure": l.configure, "replay": l.replay,
 	}
 	if len(arguments) < 3 || actions[arguments[0]] == nil {
-		return errors.New("usage: go-suite load create|delete|produce|consume|latency HOST:PORT TOPIC [FLAG...]")
+		return errors.New("usage: go-suite load create|delete|produce|consume|latency|configure|replay HOST:PORT TOPIC [FLAG...]")
 	}
 	l.address, l.topic = arguments[1], arguments[2]
 	flags := flag.NewFlagSet("load", flag.ExitOnError)
@@ -63,11 +65,12 @@ func runLoad(arguments []string) error {
 	flags.IntVar(&l.window, "window", 0, "produce: unacknowledged records per client, without linger (0: defaults)")
 	flags.BoolVar(&l.spread, "spread", false, "produce: send each record to the next partition")
 	flags.IntVar(&l.rate, "rate", 500, "latency: records per second")
+	l.replayOptions.register(flags)
 	if err := flags.Parse(arguments[3:]); err != nil {
 		return err
 	}
-	if min(l.size, l.clients, l.rate) < 1 {
-		return errors.New("-size, -clients and -rate must be positive")
+	if min(l.size, l.clients, l.rate, l.perRequest) < 1 {
+		return errors.New("-size, -clients, -rate and -per-request must be positive")
 	}
 	l.value = make([]byte, l.size)
 	rand.New(rand.NewSource(1)).Read(l.value)

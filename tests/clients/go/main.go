@@ -84,7 +84,7 @@ type namedTest struct {
 
 func main() {
 	if len(os.Args) < 3 {
-		fmt.Println("usage: go-suite HOST:PORT TEST | list GROUP | member ... | secured ... | load ...")
+		fmt.Println("usage: go-suite HOST:PORT TEST | list GROUP | member ... | secured ... | load ... | write-batches ...")
 		os.Exit(2)
 	}
 	if os.Args[1] == "member" && len(os.Args) == 10 {
@@ -96,6 +96,13 @@ func main() {
 	}
 	if os.Args[1] == "secured" && len(os.Args) == 3 {
 		if err := runSecured(os.Args[2]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	if os.Args[1] == "write-batches" && len(os.Args) == 7 {
+		if err := writeBatches(os.Args[2], os.Args[3], os.Args[4], os.Args[5], os.Args[6]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
