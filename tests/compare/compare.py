@@ -1,7 +1,9 @@
 """Compare Chronik with Apache Kafka on this machine, and write results.json, report.md and chart.svg.
 
 cases, by group:
-  node     small latency produce-100 produce-1k consume-1 consume-8 fsync (the default)
+  traffic  json-lz4 json-lz4-go json-snappy json-zstd json-gzip json-none json-behind bulk json-tls
+           compact-lz4-go compact-zstd compact-gzip compact-small (one node), json-lz4-3 bulk-3 (three nodes)
+  node     small latency produce-100 produce-1k consume-1 consume-8 fsync
   cluster  replicated idle topics failover (three Chronik nodes)
   tls      tls-produce tls-consume (Chronik with and without TLS)
   all      all of these
@@ -28,15 +30,22 @@ from pathlib import Path
 
 import compare_cluster
 import compare_docs
+import compare_traffic
 from compare_chart import chart
 from compare_node import TLS_WORKLOADS, WORKLOADS, peak_memory, run_case, running, running_with_tls
 from compare_report import Results, report
 from compare_tools import Options, Samples
+from compare_traffic import TRAFFIC
 
 from checks import unwind_when_terminated
 from prerequisites import CACHE, ROOT, go_suite, kafka_libs
 
-GROUPS = {"node": list(WORKLOADS), "tls": list(TLS_WORKLOADS), "cluster": list(compare_cluster.CASES)}
+GROUPS = {
+    "traffic": list(TRAFFIC),
+    "node": list(WORKLOADS),
+    "tls": list(TLS_WORKLOADS),
+    "cluster": list(compare_cluster.CASES),
+}
 GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
 WARM_UP_S = 10.0
 
@@ -47,7 +56,7 @@ def parse_arguments() -> argparse.Namespace:
         "scripts/compare", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("cases", nargs="*", default=["node"], metavar="CASE", help="cases or groups to run")
+    add("cases", nargs="*", default=["traffic"], metavar="CASE", help="cases or groups to run (default: traffic)")
     other = parser.add_mutually_exclusive_group()
     other.add_argument("--chronik-only", action="store_true", help="do not run Kafka")
     other.add_argument("--beside", type=Path, metavar="BINARY", help="run another chronik-server in place of Kafka")
@@ -78,16 +87,20 @@ def parse_arguments() -> argparse.Namespace:
 
 
 def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
-    """Install and build what the cases need. Return the options, and the programs of the single-node systems."""
+    """Install and build what the cases need. Return the options, and the programs of the compared systems."""
     others, needs = {}, ["go"]
-    if arguments.beside:
-        others["other"] = arguments.beside
-    elif not arguments.chronik_only and WORKLOADS.keys() & arguments.cases:
+    has_traffic = bool(TRAFFIC.keys() & arguments.cases)
+    is_compared = has_traffic or WORKLOADS.keys() & arguments.cases
+    runs_kafka = is_compared and not (arguments.beside or arguments.chronik_only)
+    # Kafka's jars include the Java client.
+    if runs_kafka or has_traffic:
         needs.append("kafka")
-    if TLS_WORKLOADS.keys() & arguments.cases:
+    if has_traffic or TLS_WORKLOADS.keys() & arguments.cases:
         needs.append("openssl")
     subprocess.run([ROOT / "scripts/install-test-tools", *needs], check=True)
-    if "kafka" in needs:
+    if arguments.beside:
+        others["other"] = arguments.beside
+    elif runs_kafka:
         others["kafka"] = kafka_libs()
     if given := os.environ.get("CHRONIK_BINARY"):
         binary = Path(given).resolve()
@@ -129,6 +142,7 @@ def measure(
     cases: list[str], options: Options, programs: dict[str, Path]
 ) -> Generator[tuple[str, Samples], None, None]:
     """Run the cases, and yield the samples of each."""
+    yield from compare_traffic.measure(cases, options, programs)
     if selected := [case for case in cases if case in WORKLOADS]:
         with contextlib.ExitStack() as stack:
             systems = [stack.enter_context(running(name, program, options)) for name, program in programs.items()]

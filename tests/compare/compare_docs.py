@@ -17,6 +17,7 @@ PUBLISHED = "docs/performance.json"
 SECTIONS: dict[str, dict[str, Callable[[Results], str]]] = {
     "README.md": {"headline": compare_report.headline},
     "docs/performance.md": {
+        "traffic": compare_report.traffic_table,
         "node": partial(compare_report.node_table, has_targets=False),
         "level": compare_report.level_or_ahead,
         "cluster": partial(compare_report.cluster_table, has_targets=False),

@@ -25,6 +25,7 @@ LATENCY_WARM_UP_RATE = 5_000
 # Additional warm-up time, in multiples of that of one case. The first case compiles most of the shared code.
 SPARE_WARM_UPS = 6
 DELETE_DELAY_MS = "200"
+KAFKA_CONFIGS = {"log.segment.delete.delay.ms": DELETE_DELAY_MS, "log.initial.task.delay.ms": "0"}
 CHRONIK_SETTINGS = {"CHRONIK_HTTP_PORT": "0", "CHRONIK_LOG_SEGMENT_DELETE_DELAY_MS": DELETE_DELAY_MS}
 
 
@@ -74,7 +75,7 @@ def running(name: str, program: Path, options: Options) -> Iterator[System]:
         node: Daemon
         if name == "kafka":
             node = ProductionKafka(program, Path(directory, "data"))
-            node.configs = {"log.segment.delete.delay.ms": DELETE_DELAY_MS, "log.initial.task.delay.ms": "0"}
+            node.configs = dict(KAFKA_CONFIGS)
         else:
             node = Chronik(program, Path(directory, "data"))
             node.settings = CHRONIK_SETTINGS | (options.settings if name == "chronik" else {})

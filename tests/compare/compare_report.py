@@ -7,7 +7,8 @@ import statistics
 from dataclasses import dataclass
 from typing import TypedDict
 
-from compare_tools import WARM_JIT_CORES, Samples
+from compare_tools import WARM_JIT_CORES, WARM_JIT_SHARE, Samples
+from compare_traffic import TRAFFIC
 
 NOT_MEASURED = "Not measured."
 # Producing 1 KB records also meets its target within this multiple of the bare copy.
@@ -174,28 +175,66 @@ def node_table(results: Results, has_targets: bool = True) -> str:
 
 def level_or_ahead(results: Results) -> str:
     """List the rows in which Chronik is not clearly ahead of Kafka."""
-    if baseline(results) != "kafka":
+    if baseline(results) != "kafka" or not rows(results):
         return NOT_MEASURED
     lines = [f"- {row.label}, ratio {number(row.ratio)}: {row.standing()}." for row in rows(results) if row.standing()]
     return "\n".join(lines) or "Chronik is clearly ahead in every row of the table."
 
 
-def headline(results: Results) -> str:
-    """Summarize the single-node ratios for the README."""
-    names = {
-        "cpu_s_gb": "Broker CPU per GB produced or consumed",
-        "mb_s": "Throughput",
-        "fsync": "Throughput with fsync before each acknowledgement",
-        "p99_ms": "End-to-end p99 latency",
-        "peak_mb": "Peak memory",
-    }
-    ratios: dict[str, list[float]] = {}
-    for row in rows(results):
-        ratios.setdefault(names.get(row.case) or names[row.metric], []).append(row.ratio)
-    lines = [
-        [name, " to ".join(f"{it:.2f}" for it in sorted({min(found), max(found)}))] for name, found in ratios.items()
+def cpu_ratio(results: Results, case: str) -> float:
+    """Return Chronik's median CPU time divided by the other system's."""
+    return median(results, case, "cpu_s_gb") / median(results, case, "cpu_s_gb", baseline(results) or "")
+
+
+def traffic_table(results: Results) -> str:
+    """Format the results with production traffic."""
+    other, cases = baseline(results), [case for case in TRAFFIC if case in results]
+    systems = ["chronik", other] if other else ["chronik"]
+    head = ["Case", "Broker CPU s/GB", *map(str.title, systems), *(["Ratio"] if other else [])]
+    lines = []
+    for case in cases:
+        costs = [spread(values(results, case, "cpu_s_gb", system)) for system in systems]
+        lines.append([f"`{case}`", TRAFFIC[case].label, *costs, f"{cpu_ratio(results, case):.2f}"][: len(head)])
+    parts = [table(head, lines)]
+    factors = [
+        f"{median(results, f'{case}-3', 'cpu_s_gb') / median(results, case, 'cpu_s_gb'):.1f} in `{case}`"
+        for case in cases
+        if f"{case}-3" in cases
     ]
-    return table(["One node, franz-go", "Chronik ÷ Kafka"], lines)
+    if factors:
+        parts.append(f"Chronik's CPU time on three nodes, divided by that on one, is {' and '.join(factors)}.")
+    shares = {case: median(results, case, "jit_share", "kafka") for case in cases}
+    if cold := [f"`{case}` ({share:.0%})" for case, share in shares.items() if share > WARM_JIT_SHARE]:
+        parts.append(
+            f"Kafka's JIT compiler still took a share of its CPU time in {', '.join(cold)}. "
+            "That time is not counted, but a longer run may favour Kafka."
+        )
+    return "\n\n".join(parts)
+
+
+def headline(results: Results) -> str:
+    """Summarize the production traffic and the failover time for the README."""
+    groups = {
+        "Produce and consume, 100 partitions: lz4, snappy or none": "json-lz4 json-lz4-go json-snappy json-none",
+        "The same with zstd or gzip": "json-zstd json-gzip",
+        "The same with lz4 over TLS": "json-tls",
+        "The same with lz4 on three nodes, replication factor 3": "json-lz4-3",
+        "Consume a backlog": "json-behind",
+        "Compaction: lz4, zstd or gzip": "compact-lz4-go compact-zstd compact-gzip",
+    }
+    lines = []
+    for label, cases in groups.items():
+        if ratios := [round(cpu_ratio(results, case), 2) for case in cases.split() if case in results]:
+            lines.append([label, " to ".join(f"{it:.2f}" for it in sorted({min(ratios), max(ratios)}))])
+    led, accepted = (
+        max(median(results, "failover", f"{metric}_s_{role}") for role in ("broker", "controller"))
+        for metric in ("leaders", "accepted")
+    )
+    return (
+        f"{table(['Keyed JSON in batches of 14 KB', 'Broker CPU, Chronik ÷ Kafka'], lines)}\n\n"
+        f"After a `kill -9` of one of three nodes, all 10,000 partitions have live leaders in {led:.1f} s, and each "
+        f"has\nacknowledged a write in {accepted:.1f} s."
+    )
 
 
 def cluster_table(results: Results, has_targets: bool = True) -> str:
@@ -252,5 +291,5 @@ def runs(results: Results) -> str:
 
 def report(results: Results) -> str:
     """Format everything that was measured."""
-    parts = [part(results) for part in (runs, node_table, level_or_ahead, cluster_table, tls_table)]
+    parts = [part(results) for part in (runs, traffic_table, node_table, level_or_ahead, cluster_table, tls_table)]
     return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

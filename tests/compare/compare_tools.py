@@ -9,7 +9,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,6 +24,8 @@ CHUNK_BYTES = 256 << 10
 QUIET_INTERVAL_S, QUIET_INTERVALS_MAX = 0.05, 10
 # A JVM is warm if its compiler threads use at most this share of a core under load.
 WARM_JIT_CORES = 0.1
+# The same as a share of the JVM's CPU time, which does not depend on how busy the machine is.
+WARM_JIT_SHARE = 0.15
 
 # One measurement, by metric.
 Sample = dict[str, float]
@@ -65,10 +67,14 @@ class System:
     client_environment: dict[str, str] = field(default_factory=dict)
     # The warm-up time that earlier cases have left over.
     spare_warm_up_s: float = 0
+    # The listener to load, if it is not the first node's default one.
+    address: str = ""
+    # The same nodes, through their TLS listener.
+    over_tls: System | None = None
 
     def load(self, action: str, topic: str, flags: str = "") -> Sample:
         """Run `go-suite load`, which verifies the record counts."""
-        command = [str(self.go_suite), "load", action, self.nodes[0].bootstrap, topic, *flags.split()]
+        command = [str(self.go_suite), "load", action, self.address or self.nodes[0].bootstrap, topic, *flags.split()]
         # Fewer garbage collections in the client leave more CPU to the broker.
         environment = {"GOGC": "400", **self.client_environment}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
@@ -118,12 +124,17 @@ class System:
 
     def measure(self, action: str, topic: str, size: int, flags: str) -> Sample:
         """Run a load with values of `size` bytes, and return its rates and costs."""
+        return self.measure_work(lambda: self.load(action, topic, f"-size {size} {flags}"), size)
+
+    def measure_work(self, work: Callable[[], Sample], size: int) -> Sample:
+        """Like `measure`, for any work that returns its `records` and `seconds`."""
         began, cpu_before, jit_before = time.monotonic(), self.cpu_s(), self.jit_s()
-        result = self.load(action, topic, f"-size {size} {flags}")
+        result = work()
         self.settle()
         jit_s = self.jit_s() - jit_before
         cpu_s, jit_cores = self.cpu_s() - cpu_before - jit_s, jit_s / (time.monotonic() - began)
-        return result | rates(result["records"], size, result["seconds"], cpu_s) | {"jit_cores": jit_cores}
+        jit = {"jit_cores": jit_cores, "jit_share": jit_s / (cpu_s + jit_s)}
+        return result | rates(result["records"], size, result["seconds"], cpu_s) | jit
 
 
 def rates(records: float, size: int, seconds: float, cpu_s: float) -> Sample:

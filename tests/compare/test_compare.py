@@ -15,9 +15,10 @@ import compare_docs
 import pytest
 from compare_chart import BARS_WIDTH, BARS_X, chart
 from compare_node import alternate, running, warm_up_jvm
-from compare_report import TARGETS, Results, cluster_table, level_or_ahead, node_table, rows
+from compare_report import TARGETS, Results, cluster_table, headline, level_or_ahead, node_table, rows, traffic_table
 from compare_sizing import DESCRIPTIONS, Example, unit_costs
 from compare_tools import Options, Sample, Samples, System, rates
+from compare_traffic import warm_up
 
 from compare import GROUPS
 
@@ -27,7 +28,7 @@ from prerequisites import ROOT, go_suite
 pytestmark = [
     pytest.mark.suite("compare", area="cli"),
     pytest.mark.full,
-    pytest.mark.needs("go", "openssl"),
+    pytest.mark.needs("go", "kafka", "openssl"),
     pytest.mark.heavy,
     pytest.mark.chronik_only,
 ]
@@ -72,6 +73,30 @@ def test_warm_up_ends_after_two_quiet_turns_or_its_allowance(allowance_s: float,
 def test_a_jvm_that_is_still_compiling_is_reported() -> None:
     results = measured("small", "jit_cores", kafka=[0.3]) | measured("fsync", "jit_cores", kafka=[0.05])
     assert "still active in `small` (30% of a core). " in node_table(results)
+
+
+@pytest.mark.parametrize(("allowance_s", "unused_count"), [(60, 1), (2, 4)])
+def test_traffic_warm_up_ends_after_two_quiet_turns_or_its_cpu_time(allowance_s: float, unused_count: int) -> None:
+    shares = [0.5, 0, 0.5, 0, 0, 0]
+    warm_up(lambda: {"jit_share": shares.pop(0)}, lambda: -len(shares), allowance_s)
+    assert len(shares) == unused_count
+
+
+def test_traffic_is_compared_with_kafka_and_with_one_node() -> None:
+    three = result("bulk-3", {"chronik": {"cpu_s_gb": [7]}, "kafka": {"cpu_s_gb": [28], "jit_share": [0.4]}})
+    text = traffic_table(measured("bulk", "cpu_s_gb", chronik=[2], kafka=[4]) | three)
+    for part in ("| 7.00 | 28.0 | 0.25 |", "3.5 in `bulk`", "`bulk-3` (40%)"):
+        assert part in text
+
+
+def test_headline_has_the_range_of_ratios_and_the_slower_failover() -> None:
+    text = headline(
+        measured("json-zstd", "cpu_s_gb", chronik=[3], kafka=[4])
+        | measured("json-gzip", "cpu_s_gb", chronik=[1], kafka=[4])
+        | result("failover", {"chronik": {"leaders_s_broker": [0.3], "leaders_s_controller": [0.5]}})
+    )
+    assert "| 0.25 to 0.75 |" in text
+    assert "10,000 partitions have live leaders in 0.5 s" in text
 
 
 def test_a_row_has_medians_ranges_and_the_ratio_of_medians() -> None:

@@ -60,11 +60,11 @@ class KafkaNode(Kafka):
 class KafkaCluster:
     """A Kafka cluster of three nodes."""
 
-    def __init__(self, libs: Path, configs: dict[str, str] | None = None) -> None:
+    def __init__(self, libs: Path, configs: dict[str, str] | None = None, kind: type[KafkaNode] = KafkaNode) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="kafka-cluster-"))
         ports = free_ports(6)
         voters = dict(zip([1, 2, 3], ports[3:], strict=True))
-        self.nodes = [KafkaNode(libs, self.directory, number, port, voters) for number, port in enumerate(ports[:3], 1)]
+        self.nodes = [kind(libs, self.directory, number, port, voters) for number, port in enumerate(ports[:3], 1)]
         for node in self.nodes:
             node.configs |= configs or {}
 
