@@ -145,6 +145,9 @@ pub struct BatchBuilder {
     record_count: i32,
 }
 
+// A part of the released API, which the encoder would remove. The builder shares its state with nothing.
+impl std::panic::UnwindSafe for BatchBuilder {}
+
 impl BatchBuilder {
     /// Creates an empty batch.
     pub fn new(options: BatchOptions) -> Self {
