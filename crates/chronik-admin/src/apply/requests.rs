@@ -138,7 +138,7 @@ fn credentials_request(
             _ if validate_only => deletions.push(deletion(UNKNOWN_MECHANISM)),
             CredentialChange::Delete(mechanism) => deletions.push(deletion(mechanism.code())),
             CredentialChange::Set(credential, password) => {
-                upsertions.push(upsertion(user, *credential, password)?)
+                upsertions.push(upsertion(user, *credential, password)?);
             }
         }
     }

@@ -28,8 +28,9 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     if let Some(topic) = inputs.iter().find(|topic| !layout.topics.contains_key(**topic)) {
         return fail(format!("nothing was changed: the input topic {topic} does not exist"));
     }
-    let names = layout.topics.keys().map(|name| &**name);
-    let inferred: Vec<&str> = names.filter(|name| is_internal(id, name) && !inputs.contains(name)).collect();
+    let existing = layout.topics.keys().map(|name| &**name);
+    let inferred: Vec<&str> =
+        existing.filter(|name| is_internal(id, name) && !inputs.contains(name)).collect();
     if let Some(topic) = named.iter().find(|topic| !inferred.contains(*topic)) {
         return fail(format!(
             "nothing was changed: {topic} is not an internal topic of {id}; --dry-run lists them"
