@@ -122,11 +122,8 @@ def test_every_help_example_works(tool: Tool) -> None:
         if line.startswith("chronik node remove"):
             # This needs a cluster: see test_cli_clusters.py and tests/cluster/test_elastic.py.
             continue
-        if line.startswith(("chronik link", "chronik remote", "chronik topic undelete")):
-            # These need a source or a bucket: see tests/link and tests/remote.
-            continue
-        if line.startswith("chronik upgrade"):
-            # Kafka has no such command: see tests/stored/test_finalize.py.
+        if line.startswith(("chronik link", "chronik remote", "chronik topic undelete", "chronik upgrade")):
+            # These need a source, a bucket or older data: see tests/link, tests/remote and tests/stored.
             continue
         if line.startswith("chronik console"):
             # This never exits: see test_cli_clusters.py.
