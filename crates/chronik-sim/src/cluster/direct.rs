@@ -107,6 +107,19 @@ impl World {
         read(slot, version).ok_or_else(|| format!("there is no {}", R::NAME))
     }
 
+    /// Sends a request to a random node, and runs until it has ended or that process has exited, which would close a
+    /// client's connection. A proposal in flight may keep the slot of an exited process.
+    pub(super) fn call_any<Q: Message, R: Message>(&mut self, version: i16, request: &Q) -> Option<R> {
+        let node = self.rng.index(self.plan.node_count);
+        let incarnation = |world: &Self| world.nodes[node].process.as_ref().map(|it| it.incarnation);
+        let receiver = incarnation(self);
+        let slot = self.submit(Some(node), version, request);
+        self.run_while(STEP_MS_MAX, |world| {
+            (1 < Arc::strong_count(&slot) && incarnation(world) == receiver).then(String::new)
+        });
+        read(&slot, version)
+    }
+
     /// Repeats a step until it succeeds.
     pub(super) fn retry<T>(
         &mut self,

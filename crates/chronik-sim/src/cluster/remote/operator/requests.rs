@@ -50,13 +50,9 @@ impl World {
                 ..Default::default()
             }],
         };
-        let slot = self.submit(
-            None,
-            1,
-            &IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() },
-        );
-        let response = self.response::<IncrementalAlterConfigsResponse>(&slot, 1);
-        response.is_ok_and(|it| it.responses.iter().all(|it| it.error_code == 0))
+        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let response = self.call_any::<_, IncrementalAlterConfigsResponse>(1, &request);
+        response.is_some_and(|it| it.responses.iter().all(|it| it.error_code == 0))
     }
 
     /// Runs `chronik remote flush`. Returns whether it has written a checkpoint.
