@@ -252,6 +252,9 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
             &mut config,
             Store::new(Arc::new(NodeBucket { incarnation, url, effects: effects.clone() })),
         );
+    } else if let Some(remote) = &plan.remote {
+        // The longest retention of all nodes applies, and the default would outlast the history.
+        config.remote.checkpoint_retention_ms = remote.checkpoint_retention_ms;
     }
     if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {
         config.default_address.0.clone_from(&node.host);

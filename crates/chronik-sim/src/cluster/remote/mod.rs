@@ -71,7 +71,7 @@ pub(super) struct RemotePlan {
     cache_bytes: u64,
     upload_interval_ms: u64,
     task_interval_ms: u64,
-    checkpoint_retention_ms: u64,
+    pub(super) checkpoint_retention_ms: u64,
     pub(super) retention_check_ms: u64,
     /// Whether `t0`, `t1` and the output of the transactions start tiered. Otherwise they are only backed up.
     pub(super) tiered: [bool; 3],
