@@ -330,6 +330,18 @@ fn closing_a_session_releases_the_records_of_a_forgotten_partition() {
     assert_eq!(delivered(&fixture.call(2, &fetch(topic_id, "b", 0, &[]))).0, [(0, 1)]);
 }
 
+/// Detects this bug: the parked fetch of a closing connection acquires the records that the connection releases.
+#[test]
+fn closing_a_connection_with_two_sessions_uses_up_no_delivery() {
+    let (mut fixture, topic_id) = broker_with(BrokerConfig::default(), 1);
+    delivered(&fixture.call(2, &fetch(topic_id, "a", 0, &[])));
+    drop(fixture.send(2, &ShareFetchRequest { max_wait_ms: 60_000, ..fetch(topic_id, "b", 0, &[]) }));
+    let closed = std::mem::replace(&mut fixture.connection, connection(7));
+    fixture.broker.connection_closed(&closed);
+    let response: ShareFetchResponse = fixture.call(2, &fetch(topic_id, "c", 0, &[]));
+    assert_eq!(response.responses[0].partitions[0].acquired_records[0].delivery_count, 2);
+}
+
 #[test]
 fn a_corrupt_batch_is_neither_delivered_nor_archived() {
     let config = BrokerConfig { response_record_bytes_max: 0, ..BrokerConfig::default() };

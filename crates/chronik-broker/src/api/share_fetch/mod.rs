@@ -178,8 +178,10 @@ fn read_and_respond(broker: &Arc<Broker>, mut context: RequestContext, plan: Pla
     context.now = now;
     let settings = broker.shares.settings(&plan.member.group);
     let mut results: BTreeMap<TopicPartition, Result<Fetched, ErrorCode>> = BTreeMap::new();
-    // The quota is checked before acquiring, because withheld records would stay locked.
+    // The quota is checked before acquiring, because withheld records would stay locked. A closing connection may release
+    // another member's records before it cancels this fetch, which must not use up a delivery of them.
     if plan.partitions.is_empty()
+        || context.connection.is_closed()
         || !broker.shares.is_open(&plan.member, plan.session_id)
         || !broker.quotas.try_charge_fetch(&context, 0)
     {
