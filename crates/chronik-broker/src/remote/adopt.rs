@@ -26,6 +26,8 @@ const APPEND_BYTES_MAX: usize = 4 << 20;
 const READ_ATTEMPTS_MAX: u32 = 5;
 /// The delay between these attempts.
 const READ_RETRY_MS: u64 = 1_000;
+/// How many adoptions in a row must fail before the end of a topic's backup gives its uploaded records up.
+const FAILURES_BEFORE_ABANDONING: u32 = 4;
 
 impl Remote {
     /// Makes the log match the partition's head, and then makes this broker its leader.
@@ -33,6 +35,7 @@ impl Remote {
         self: Arc<Self>,
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
+        failure_count: u32,
     ) -> Result<(), Failure> {
         let (image, head) = (self.cluster.metadata.image(), self.head(partition.key()));
         if partition.adopts_in() != Some(epoch) || image.is_adoption_undecided() {
@@ -40,8 +43,15 @@ impl Remote {
         }
         let settings = self.settings(&image, &partition.topic);
         let is_unwanted = !settings.keeps_objects() && is_backup_declined(&image, &partition.topic);
-        if head.contents.is_some() && is_unwanted {
-            // This is also the operator's remedy if the objects are lost.
+        // Ending the backup is the operator's remedy if the objects cannot be read. If they can, they are the only copy.
+        if head.contents.is_some() && is_unwanted && FAILURES_BEFORE_ABANDONING <= failure_count {
+            tracing::warn!(
+                "Giving up the uploaded records of {}-{}, which end at offset {}: they cannot be downloaded, and the \
+                 topic's backup is turned off",
+                partition.topic,
+                partition.index,
+                head.end_offset(),
+            );
             self.propose(vec![abandon(&image, &partition, epoch, &head)]).await?;
             let is_abandoned = self.head(partition.key()).contents.is_none();
             return is_abandoned.then_some(()).ok_or(AdoptionError::Deposed.into());

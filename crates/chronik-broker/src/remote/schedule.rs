@@ -306,7 +306,8 @@ impl Visit<'_> {
             self.revisit_after(RETRY_MS.1);
             self.check_audit(epoch, &head, &self.remote.settings(self.image, &self.partition.topic));
             if !self.image.is_adoption_undecided() && self.may_start(Work::Adoption) {
-                self.start(Work::Adoption, |remote, partition| remote.adopt(partition, epoch));
+                let failure_count = self.tracked.activities[Work::Adoption as usize].failure_count;
+                self.start(Work::Adoption, |remote, partition| remote.adopt(partition, epoch, failure_count));
             }
         } else if self.may_start(Work::Producers)
             && self.partition.take_idle_producers_request()

@@ -6,6 +6,7 @@ use chronik_metadata::{RemoteState, SetRemoteState};
 use chronik_protocol::records::{BatchBuilder, BatchOptions, ControlType, EndTxnMarker};
 use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
+use super::retention::set_config;
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS, apply, code};
 use crate::clock::Clock as _;
 use crate::partition::{Partition, marker_batch};
@@ -149,4 +150,21 @@ fn new_leader_waits_exactly_while_the_controller_is_undecided() {
     set_undecided(false);
     setup.pass(1_000);
     assert_eq!(setup.consume(0), [0, 1]);
+}
+
+/// Detects this bug: a restored partition starts empty if its backup is turned off before its download.
+#[test]
+fn end_of_a_backup_gives_up_uploaded_records_only_if_they_cannot_be_downloaded() {
+    for (outage_ms, expected) in [(0, vec![0, 1, 2, 3]), (3_000, vec![0, 1, 2, 3]), (60_000, vec![0])] {
+        let setup = Setup::new(&[]);
+        setup.upload(2);
+        let setup = setup.restart_with(|_| ());
+        lose_from(&setup, 1);
+        set_config(&setup, "remote.backup.enable", "false");
+        setup.set_down(0 < outage_ms);
+        setup.pass(outage_ms.max(1));
+        setup.set_down(false);
+        setup.pass(15_000);
+        assert_eq!((setup.consume(0), &setup.head().contents), (expected, &None), "{outage_ms} ms");
+    }
 }
