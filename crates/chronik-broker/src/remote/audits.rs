@@ -146,9 +146,14 @@ impl Remote {
         self.schedule.lock().visit(key);
     }
 
-    /// Has all partitions checked, once this node may write to the bucket.
+    /// Has all partitions checked, once this node may write to the bucket. Salvages are repeated too, because an object
+    /// that was corrupt may be intact now, under the same name.
     pub(crate) fn request_all_audits(&self) {
-        self.audits.lock().wants_all = true;
+        let mut audits = self.audits.lock();
+        audits.wants_all = true;
+        for (damage, _) in audits.entries.values_mut().filter_map(|entry| entry.damage.as_mut()) {
+            damage.salvage_digest = None;
+        }
     }
 
     /// Of a topic's partitions that this broker leads: how many need no more check, and the losses in these. Only a

@@ -142,7 +142,8 @@ impl Remote {
             damage = self.repair(&partition, epoch, &head, audit, settings.skips_lost_objects).await?;
         }
         let (mut audits, interval_ms) = (self.audits.lock(), self.cluster.config.remote.task_interval_ms);
-        if let Some(damage) = damage.as_ref().filter(|damage| audits.damage(key) != Some(*damage)) {
+        let is_new = |damage: &&Damage| audits.damage(key).is_none_or(|it| it.message != damage.message);
+        if let Some(damage) = damage.as_ref().filter(is_new) {
             tracing::error!("The bucket has lost records: {}", damage.message);
         }
         audits.complete(key, &ticket, damage.map(|it| (it, remedies)), (self.now().monotonic, interval_ms));

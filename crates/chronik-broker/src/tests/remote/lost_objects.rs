@@ -111,6 +111,21 @@ fn lost_manifests_of_evicted_records_are_rebuilt_from_the_objects_since_the_last
 }
 
 #[test]
+fn flush_repeats_a_salvage_that_has_found_a_corrupt_object() {
+    let setup = uploaded(&TIERED);
+    lose(&setup, ".manifest", 4);
+    let (key, bytes) = lose(&setup, ".data", 4);
+    setup.bucket.inner.objects().insert(key.clone(), vec![7; bytes.len()].into());
+    setup.pass(REPAIR_MS);
+    assert_eq!(setup.stats().damaged_count, 1);
+    setup.bucket.inner.objects().insert(key, bytes);
+    setup.fixture.broker.remote.request_all_audits();
+    setup.pass(5_000);
+    assert_eq!(setup.stats().damaged_count, 0);
+    assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
+}
+
+#[test]
 fn manifest_of_a_repair_is_rebuilt_too() {
     let setup = uploaded(&[]);
     lose(&setup, ".data", 1);
