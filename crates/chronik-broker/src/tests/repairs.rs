@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::fetchers::decode_fetch;
 use super::followers::{apply_response, as_stored, batch, empty_response};
-use super::leadership::{TOPIC, elect_leader, three_brokers};
+use super::leadership::{TOPIC, elect_leader, produce, replica_fetch, three_brokers};
 use super::{Fixture, LOG_DIR, code, take_response};
 use crate::clock::Clock as _;
 use crate::node::Task;
@@ -89,6 +89,29 @@ fn a_follower_serves_committed_records_to_the_debugging_replica_id() {
             assert_eq!(len_bytes, expected_bytes, "version {version}");
         }
     }
+}
+
+/// Detects this bug: followers never learn that the corrupt batch is committed, so none of them serves its repair.
+#[test]
+fn a_leader_that_cannot_read_past_a_corrupt_batch_still_sends_its_high_watermark() {
+    let fixture = three_brokers();
+    (0..2).for_each(|_| drop(produce(&fixture, 9)));
+    [2, 3].into_iter().for_each(|node| replica_fetch(&fixture, node, 1, 0));
+    // The sign of the first batch's last offset delta.
+    fixture.disk.corrupt(&Path::new(LOG_DIR).join("shared-0/00000000000000000000.log"), 23, 0x80).unwrap();
+    let partition = FetchPartition {
+        fetch_offset: 1,
+        current_leader_epoch: -1,
+        last_fetched_epoch: -1,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    };
+    let topic = FetchTopic { topic: "shared".to_owned(), topic_id: TOPIC, partitions: vec![partition] };
+    let request =
+        FetchRequest { replica_id: 2, session_epoch: -1, topics: vec![topic], ..Default::default() };
+    let found = fixture.call::<_, FetchResponse>(12, &request).responses.remove(0).partitions.remove(0);
+    let len_bytes = found.records.map_or(0, |it| it.len());
+    assert_eq!((code(found.error_code), found.high_watermark, len_bytes), (ErrorCode::None, 1, 0));
 }
 
 /// The broker tries the leader first, and then another replica.

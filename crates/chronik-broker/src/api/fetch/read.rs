@@ -342,7 +342,13 @@ fn try_read(
             None => high_watermark,
         },
     };
-    let read = reader.read(request);
+    let read = match reader.read(request) {
+        // The follower still needs the high watermark: it serves the repair of a batch only if that is below it.
+        Err(ErrorCode::KafkaStorageError) if limits.replica.is_some() && log.check_usable().is_ok() => {
+            Ok(None)
+        }
+        read => read,
+    };
     // A leader that was deposed during the read may have truncated its log, which invalidates the result.
     limits.check_role(partition)?;
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
