@@ -278,10 +278,15 @@ impl GroupCoordinator {
         })
     }
 
-    /// Whether another coordinator can take over without disturbing any client: no group is rebalancing or about to.
+    /// Whether another coordinator can take over without disturbing any client: no group is rebalancing or about to, and
+    /// the log has no members that have left an empty group.
     pub fn is_quiescent(&self, now: Now) -> bool {
+        let is_written = |group: &Group| {
+            !group.is(State::Empty)
+                || self.timers.deadline(&Timer::EmptyMetadata { group: Arc::clone(&group.id) }).is_none()
+        };
         self.phase == Phase::Active
-            && self.groups.values().all(|group| group.is_quiescent(now.monotonic))
+            && self.groups.values().all(|group| group.is_quiescent(now.monotonic) && is_written(group))
             && self.modern.iter().all(|group| group.is_quiescent(now.monotonic))
     }
 

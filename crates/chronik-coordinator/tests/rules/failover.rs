@@ -152,6 +152,18 @@ fn departures_that_cannot_be_written_are_written_later() {
 }
 
 #[test]
+fn emptied_group_is_quiescent_only_once_that_is_written() {
+    let mut harness = Harness::new();
+    let members = harness.stable_group("g", 1);
+    harness.append_error = Some(ErrorCode::KafkaStorageError);
+    harness.send_leave("g", &[(&members[0], None)]);
+    assert!(!harness.is_at_rest(), "the next coordinator would wait for the member");
+    harness.append_error = None;
+    harness.advance(5_000);
+    assert!(harness.is_at_rest());
+}
+
+#[test]
 fn completed_rebalance_clears_the_departure() {
     let mut harness = Harness::new();
     let members = harness.stable_group("g", 3);
