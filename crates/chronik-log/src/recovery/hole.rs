@@ -30,7 +30,9 @@ impl Recovery<'_> {
             self.hole_file.as_deref().map(|contents| holes::parse(contents).unwrap_or_else(anywhere));
         let recorded: BTreeSet<i64> = recorded.into_iter().flatten().collect();
         let mut found = std::mem::take(&mut self.lost_from);
-        for offset in self.missing_segments(segments) {
+        let mut missing: BTreeSet<i64> = self.missing_segments(segments).into_iter().collect();
+        missing.extend(self.missing_clean_segments(segments));
+        for offset in missing {
             self.warn(offset, names::LOG, "the segment is missing, but later segments exist");
             self.dir.shared.report_data_loss();
             // Force a checkpoint without the missing segment, so that the loss is reported only once.
@@ -145,6 +147,28 @@ impl Recovery<'_> {
         };
         let missing = expected.map(|(base_offset, _)| base_offset).filter(is_missing);
         missing.map(|base_offset| base_offset.max(start)).collect()
+    }
+
+    /// Returns the base offsets of missing segments in the cleaned part of the log, where gaps are normal. The journal
+    /// omits the segments that the cleaner has left unchanged, so only their indexes show that they existed. A swap
+    /// never leaves an index behind.
+    fn missing_clean_segments(&self, segments: &[Segment]) -> Vec<i64> {
+        if self.prior.last_writer != LastWriter::Chronik {
+            return Vec::new();
+        }
+        let cleaned = self.known_start()..self.cleaned_end().max(self.cleaned_up_to().unwrap_or(i64::MIN));
+        let is_in_gap = |offset: &i64| {
+            let count = segments.partition_point(|segment| segment.base_offset <= *offset);
+            let (before, after) = segments.split_at(count);
+            let is_after = |last: &Segment| last.base_offset < *offset && last.next_offset <= *offset;
+            before.last().is_some_and(is_after) && !after.is_empty()
+        };
+        let indexes = self.files.keys().filter(|(_, extension)| extension == names::INDEX);
+        indexes
+            .map(|(offset, _)| *offset)
+            .filter(|offset| cleaned.contains(offset))
+            .filter(is_in_gap)
+            .collect()
     }
 
     /// The segments that the log should have according to the checkpoint and journal, as a map from base offset to next

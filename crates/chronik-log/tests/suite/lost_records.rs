@@ -434,10 +434,10 @@ fn segments_deleted_on_a_full_disk_are_never_reported_as_lost() {
 
 /// A node with a compacted log of several segments that has been cleaned. The replaced files await removal.
 fn cleaned() -> Node {
-    cleaned_after(true)
+    cleaned_after(true, false)
 }
 
-fn cleaned_after(checkpoint: bool) -> Node {
+fn cleaned_after(checkpoint: bool, has_unique_keys: bool) -> Node {
     let config = LogConfig {
         cleanup_policy: CleanupPolicy { compact: true, delete: true },
         min_cleanable_dirty_ratio: 0.0,
@@ -449,7 +449,7 @@ fn cleaned_after(checkpoint: bool) -> Node {
     let log = node.log();
     for at in 0..40_i64 {
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        let key = format!("{}", if at % 2 == 0 { at } else { 1 });
+        let key = format!("{}", if has_unique_keys || at % 2 == 0 { at } else { 1 });
         builder.append(TimestampMs(0), Some(key.as_bytes()), Some(b"some value"), &[]).unwrap();
         log.append(now_at(0), builder.finish().unwrap(), AppendOrigin::Client, LeaderEpoch(0)).unwrap();
     }
@@ -494,17 +494,20 @@ fn a_lost_cleaned_segment_is_not_mistaken_for_a_deleted_one() {
     assert_eq!((node.log().hole(), node.manager.has_lost_records()), (Some(Offset(first)), true));
 }
 
-/// The power fails before the first checkpoint, and the disk loses a cleaned segment.
+/// The power fails before the first checkpoint, and the disk loses a cleaned segment. With unique keys, the cleaner has
+/// left it unchanged, so the journal does not list it.
 #[test]
 fn a_cleaned_segment_lost_before_the_first_checkpoint_is_detected() {
-    let node = cleaned_after(false);
-    let gone = bases(&node.disk)[1];
-    let (disk, config) = (node.disk.clone(), LogConfig::clone(&node.config));
-    drop(node);
-    disk.crash(Crash::PowerLoss { seed: 1 });
-    disk.remove_file(&segment(gone, "log")).unwrap();
-    let node = Node::on(disk, config, "boot-2");
-    assert_eq!((node.log().hole(), node.manager.has_lost_records()), (Some(Offset(gone)), true));
+    for has_unique_keys in [false, true] {
+        let node = cleaned_after(false, has_unique_keys);
+        let gone = bases(&node.disk)[1];
+        let (disk, config) = (node.disk.clone(), LogConfig::clone(&node.config));
+        drop(node);
+        disk.crash(Crash::PowerLoss { seed: 1 });
+        disk.remove_file(&segment(gone, "log")).unwrap();
+        let node = Node::on(disk, config, "boot-2");
+        assert_eq!((node.log().hole(), node.manager.has_lost_records()), (Some(Offset(gone)), true));
+    }
 }
 
 /// A node with a fully synced log of several segments, and their base offsets.
