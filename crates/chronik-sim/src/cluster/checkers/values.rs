@@ -92,7 +92,13 @@ impl Checkers {
     pub(in crate::cluster) fn logs_recovered(&mut self, logs: &LogManager) {
         for log in logs.logs() {
             let (name, start) = (log.topic_partition(), log.log_start_offset());
-            if self.is_lossy() && !log.config().is_tiered && log.hole().is_some_and(|hole| hole < start) {
+            if !self.is_lossy() || log.hole().is_none_or(|hole| start <= hole) {
+                continue;
+            }
+            if log.config().is_tiered {
+                let key = PartitionKey { topic: log.topic_id(), partition: name.partition.get() };
+                self.remote.first_segments_lost(key, start.get());
+            } else {
                 self.deletes_before(&name.topic, name.partition.get(), start.get());
             }
         }

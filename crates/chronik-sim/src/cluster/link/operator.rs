@@ -206,7 +206,12 @@ impl World {
     pub(super) fn check_moved_group(&mut self, offsets: &Offsets) -> Result<(), String> {
         self.heal();
         self.retry(|world| world.not_converged(Producer::is_idle).map_or(Ok(()), Err))?;
-        let copied = self.committed_offsets(GROUP)?;
+        let mut copied = self.committed_offsets(GROUP)?;
+        // The mirror of a topic that the source has deleted keeps its offsets, and is not promoted.
+        let image = self.newest_image().ok_or("no node is running")?;
+        copied.retain(|(name, _), _| {
+            image.mirror_named(name).is_none_or(|mirror| mirror.state() == MirrorState::Promoted)
+        });
         if copied != *offsets {
             return Err(format!("the group has committed {offsets:?}, but continues at {copied:?}"));
         }

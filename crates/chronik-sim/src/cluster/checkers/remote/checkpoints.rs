@@ -102,7 +102,7 @@ impl Checkers {
                 // An undeleted topic begins with the objects of the deleted one.
                 let end = head.map_or(0, |head| head.end_offset()).max(uploads.inherited_end);
                 if log.config().is_tiered
-                    && end < local_start
+                    && end.max(uploads.lost_before) < local_start
                     && image.topic_by_id(key.topic_id).is_some()
                     && !self.may_start_at(key.into(), local_start)
                 {

@@ -44,6 +44,8 @@ struct Uploads {
     log_end_offset: i64,
     /// The end offset with which the partition was undeleted.
     inherited_end: i64,
+    /// The highest offset before which a power loss has destroyed a replica's records, if committed ones may be lost.
+    lost_before: i64,
     /// The number of schemas that were committed before an offset was written.
     schemas_before: BTreeMap<i64, i64>,
 }
@@ -79,6 +81,12 @@ impl RemoteHistory {
 
     pub(super) fn suspends(&self, rule: Rule) -> bool {
         self.is_lossy() && LOSSY_RULES.contains(&rule)
+    }
+
+    /// Records that a tiered replica starts at an offset because it has lost the earlier segments, not by eviction.
+    pub(super) fn first_segments_lost(&mut self, key: PartitionKey, start: i64) {
+        let uploads = self.uploads.entry(key).or_default();
+        uploads.lost_before = uploads.lost_before.max(start);
     }
 
     pub(super) fn expired_before(&self, key: PartitionKey) -> i64 {

@@ -148,10 +148,10 @@ impl Checkers {
                 }
             }
         }
+        self.remote.uploads.insert(key, Uploads { contents: Arc::clone(&contents), ..uploads });
         if has_new_objects && self.is_compacted {
             self.check_latest_values(key, "backup", start..head.end_offset(), contents.records(start));
         }
-        self.remote.uploads.insert(key, Uploads { contents, ..uploads });
     }
 
     /// Checks that the records of a compacted partition give each key the latest value that was written in `offsets`.
@@ -171,7 +171,7 @@ impl Checkers {
         let Some(known) = self.known.get(&key).filter(|_| !self.remote.is_lossy()) else { return };
         let found: BTreeMap<_, _> =
             records.filter_map(|(offset, it)| Some((it.key.as_deref()?, *offset))).collect();
-        let written = known.range(offsets).map(|(offset, value)| {
+        let written = known.range(offsets.clone()).map(|(offset, value)| {
             if has_tombstones {
                 let (key, is_tombstone) = key_of(*value);
                 (key.to_be_bytes().to_vec(), (*offset, is_tombstone))
@@ -179,14 +179,22 @@ impl Checkers {
                 (vec![value.key()], (*offset, false))
             }
         });
-        let wrong =
-            written.collect::<BTreeMap<_, _>>().into_iter().find_map(|(key, (latest, is_tombstone))| {
-                let found = found.get(&key[..]).copied();
-                let what = if is_tombstone { "deleted" } else { "written" };
-                found
-                    .map_or(!is_tombstone, |found| found < latest)
-                    .then(|| format!("key {key:?} was {what} at offset {latest}, but is at {found:?}"))
-            });
+        let mut written: BTreeMap<_, _> = written.collect();
+        // A restore also returns tombstones whose acknowledgement the lost cluster never sent.
+        let uploaded =
+            self.remote.uploads.get(&key).into_iter().flat_map(|it| it.records.range(offsets.clone()));
+        for (offset, record) in uploaded.filter(|(_, record)| has_tombstones && record.value.is_none()) {
+            if let Some(latest) = record.key.as_deref().and_then(|key| written.get_mut(key)) {
+                *latest = (*offset, true).max(*latest);
+            }
+        }
+        let wrong = written.into_iter().find_map(|(key, (latest, is_tombstone))| {
+            let found = found.get(&key[..]).copied();
+            let what = if is_tombstone { "deleted" } else { "written" };
+            found
+                .map_or(!is_tombstone, |found| found < latest)
+                .then(|| format!("key {key:?} was {what} at offset {latest}, but is at {found:?}"))
+        });
         if let Some(text) = wrong {
             self.report(Rule::Restores, format!("{text} in the {source} of {}", self.name_of(key)));
         }
