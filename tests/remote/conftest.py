@@ -79,8 +79,10 @@ def logging_to(site: Site, directory: Path) -> Site:
 
 
 @pytest.fixture
-def new_site(request: pytest.FixtureRequest, binary: Path, schemas: Schemas, remote_logs: Path) -> Callable[..., Site]:
-    """A function that returns unstarted nodes, which are erased after the test."""
+def new_site(
+    request: pytest.FixtureRequest, binary: Path, schemas: Schemas, remote_logs: Path, directory: Directory
+) -> Callable[..., Site]:
+    """A function that returns unstarted nodes, which are erased after the test, and before `directory` is removed."""
     sites: list[Site] = []
 
     def new(count: int, storage: Storage, configs: dict[str, str] | None = None) -> Site:
