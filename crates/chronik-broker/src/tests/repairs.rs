@@ -95,8 +95,12 @@ fn a_follower_serves_committed_records_to_the_debugging_replica_id() {
 #[test]
 fn a_leader_that_cannot_read_past_a_corrupt_batch_still_sends_its_high_watermark() {
     let fixture = three_brokers();
-    (0..2).for_each(|_| drop(produce(&fixture, 9)));
-    [2, 3].into_iter().for_each(|node| replica_fetch(&fixture, node, 1, 0));
+    drop(produce(&fixture, 9));
+    // This kind of append drops the tail ring, so that the next read walks the file.
+    let (log, second) = (Arc::clone(fixture.partition("shared", 0).log()), as_stored(batch("second"), 1, 0));
+    log.append_as_follower(fixture.clock.now(), second, chronik_types::LeaderEpoch(0)).unwrap();
+    replica_fetch(&fixture, 2, 1, 0);
+    replica_fetch(&fixture, 3, 1, 0);
     // The sign of the first batch's last offset delta.
     fixture.disk.corrupt(&Path::new(LOG_DIR).join("shared-0/00000000000000000000.log"), 23, 0x80).unwrap();
     let partition = FetchPartition {
