@@ -113,8 +113,8 @@ def change_security(kubelet: Kubelet) -> None:
     records = read_all(BOOTSTRAP, TOPIC)
     shop = release.client_settings() | {"sasl.username": "shop", "sasl.password": password}
 
-    def roll(values: str, settings: dict[str, object]) -> None:
-        release.upgrade(values)
+    def roll(values: str, settings: dict[str, object], *arguments: str) -> None:
+        release.upgrade(values, *arguments)
         expect("cluster id", release.await_nodes(3), cluster_id)
         assert read_all(BOOTSTRAP, TOPIC, settings=settings) == records
 
@@ -123,10 +123,16 @@ def change_security(kubelet: Kubelet) -> None:
     trust = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(api.directory / "ca.crt")}
     roll("tls.existingSecret=certificate", shop | trust)
 
-    disabled = "auth.enabled=false,tls.existingSecret=,provisioning.acls=null"
+    disabled = "auth.enabled=false,tls.existingSecret="
     expect_refusal(release, "auth.existingSecret=credentials", "differ in cluster-secret")
     expect_refusal(release, disabled, "keep auth.transition=true")
     assert api.run("helm", "rollback", NAME, "1", TIMEOUT).returncode != 0
     assert "from enforced to off" in logs_of(kubelet, "scale-down")
+    assert "pending-rollback" in logs_of(kubelet, "scale-down")
+    uids, history = release.uids(3), json.loads(api.check("helm", "history", NAME, "--output=json"))
+    [deployed] = [entry["revision"] for entry in history if entry["status"] == "deployed"]
+    api.check("helm", "rollback", NAME, str(deployed), TIMEOUT)
+    release.await_nodes(3)
+    expect("pods after the return to the deployed revision", release.uids(3), uids)
     roll("auth.transition=true,tls.existingSecret=", {})
-    roll(disabled, {})
+    roll(disabled, {}, provisioning(acls=[]))

@@ -31,9 +31,9 @@ class Release:
     def upgrade_arguments(self, values: str) -> list[str]:
         return ["upgrade", NAME, str(CHART), "--reuse-values", "--set", values, f"--timeout={TIMEOUT_S}s"]
 
-    def upgrade(self, values: str) -> None:
+    def upgrade(self, values: str, *arguments: str) -> None:
         print(f"helm upgrade --set {values}", flush=True)
-        self.api.check("helm", *self.upgrade_arguments(values))
+        self.api.check("helm", *self.upgrade_arguments(values), *arguments)
 
     def pod(self, node: int) -> Pod:
         return self.kubelet.pods[f"{NAME}-{node}"]

@@ -2,7 +2,7 @@
 {{- $values := .Values.provisioning | default dict }}
 {{- if or $values.topics $values.users $values.acls $values.quotas }}
 {{- if and $values.acls (eq (include "chronik.securityMode" .) "off") (not (contains "authorizer.class.name" (include "chronik.config" .))) }}
-{{- fail "provisioning.acls would not be enforced; set auth.enabled=true, or remove them" }}
+{{- fail "provisioning.acls would not be enforced; set auth.enabled=true, or remove them with --set-json provisioning.acls=[]" }}
 {{- end }}
 {{- range $values.topics }}
 {{- if gt (int (.replicas | default .replicationFactor)) (int $.Values.replicas) }}
