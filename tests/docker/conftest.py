@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -18,7 +19,12 @@ from prerequisites import CACHE, ROOT
 @pytest.fixture(scope="session")
 def engine(binary: Path) -> Iterator[Engine]:
     """A Docker engine with the base image and the image under test. The images are removed afterwards."""
-    with tempfile.TemporaryDirectory(prefix="chronik-docker-", ignore_cleanup_errors=True) as directory:
+    with (
+        (CACHE / "docker.lock").open("w") as lock,
+        tempfile.TemporaryDirectory(prefix="chronik-docker-", ignore_cleanup_errors=True) as directory,
+    ):
+        # The suites share the staged binary, the image names and the bridge, so they take turns.
+        fcntl.flock(lock, fcntl.LOCK_EX)
         engine = Engine(Path(directory))
         engine.start()
         try:
