@@ -76,9 +76,10 @@ impl Checkers {
                 let name = TopicPartition { topic: Arc::clone(&topic.name), partition };
                 match (replicas(self, source, &name), replicas(theirs, destination, &name)) {
                     (Ok(originals), Ok(mirrors)) => {
-                        let lost_before = theirs.lost_before(&name);
+                        // A power loss may undo a deletion that the mirror has followed (ADR 61).
+                        let start_max = self.removed_before(&name).max(theirs.removed_before(&name));
                         for (original, mirror) in originals.iter().cycle().zip(&mirrors) {
-                            self.mirror(&name, original, mirror, lost_before);
+                            self.mirror(&name, original, mirror, start_max);
                             count += mirror.batches.len() as u64;
                         }
                     }
@@ -89,16 +90,14 @@ impl Checkers {
         count
     }
 
-    /// The offset at which a mirror may start because an unclean election has chosen a replica without its first
-    /// segments (ADR 61).
-    fn lost_before(&self, name: &TopicPartition) -> i64 {
-        let before = self.deleted_before.get(&(name.topic.to_string(), name.partition.get()));
-        before.copied().filter(|_| self.is_lossy()).unwrap_or(0)
+    /// The offset before which a partition's records were deleted on request, or lost in a history that allows it.
+    fn removed_before(&self, name: &TopicPartition) -> i64 {
+        self.deleted_before.get(&(name.topic.to_string(), name.partition.get())).copied().unwrap_or(0)
     }
 
-    fn mirror(&mut self, name: &TopicPartition, original: &Replica, mirror: &Replica, lost_before: i64) {
+    fn mirror(&mut self, name: &TopicPartition, original: &Replica, mirror: &Replica, start_max: i64) {
         let ((begin, end), (mirror_begin, mirror_end)) = (original.offsets(), mirror.offsets());
-        let begin = begin.max(lost_before.min(mirror_begin));
+        let begin = begin.max(start_max.min(mirror_begin));
         if begin < mirror_begin || end != mirror_end {
             let text = format!(
                 "{name} has the offsets {begin} to {end}, but was promoted with {mirror_begin} to {mirror_end}"
