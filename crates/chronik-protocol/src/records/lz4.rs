@@ -206,7 +206,8 @@ impl<'a> Lz4Reader<'a> {
         self.output.resize(self.consumed.saturating_add(written.unwrap_or(0)));
         let written = written?;
         if self.source == Lz4Source::Produced {
-            if may_end_early(block) && ends_early(block) {
+            let decoded = self.output.get(self.consumed..).unwrap_or_default();
+            if may_end_early(block, decoded) && ends_early(block) {
                 return Err(CORRUPT);
             }
             // Kafka's reader treats an empty block as the end of the frame.
@@ -244,10 +245,25 @@ impl<'a> Lz4Reader<'a> {
     }
 }
 
-/// Whether the block's last bytes could be a final sequence with fewer than five literals. This cheap test rules out
-/// most blocks before [`ends_early`] scans them.
-fn may_end_early(block: &[u8]) -> bool {
-    block.iter().rev().take(5).enumerate().any(|(literals, token)| usize::from(token >> 4) == literals)
+/// Whether the block's last bytes could be a match and a final sequence with fewer than five literals. This cheap test
+/// rules out most blocks before [`ends_early`] scans them. The token alone would not: the last byte of a record without
+/// headers is 0, which looks like one.
+fn may_end_early(block: &[u8], decoded: &[u8]) -> bool {
+    let mut tokens = block.iter().rev().take(5).enumerate();
+    tokens.any(|(literals, token)| {
+        let before_token = block.get(..block.len().saturating_sub(literals).saturating_sub(1));
+        let matched = decoded.get(..decoded.len().saturating_sub(literals)).unwrap_or_default();
+        // Up to four bytes of the match's length lie between its offset and the token.
+        let mut offsets = before_token.unwrap_or_default().array_windows().rev().take(5);
+        usize::from(token >> 4) == literals
+            && offsets.any(|offset| repeats_end(matched, u16::from_le_bytes(*offset).into()))
+    })
+}
+
+/// Whether the last four bytes, which is the shortest match, also occur `distance` bytes earlier.
+fn repeats_end(bytes: &[u8], distance: usize) -> bool {
+    let earlier = bytes.len().checked_sub(distance).and_then(|end| bytes.get(..end)?.last_chunk::<4>());
+    earlier.is_some() && earlier == bytes.last_chunk()
 }
 
 /// Whether a decodable block has a match closer to its end than the format allows. The reference LZ4 decoder rejects
@@ -343,6 +359,29 @@ mod tests {
             let bytes = [&MAGIC[..], &DESCRIPTOR, &[10, 0, 0, 0], &block, &[0; 4]].concat();
             assert_eq!(read(&bytes, usize::MAX).is_ok(), is_valid);
         }
+    }
+
+    #[test]
+    fn no_block_that_ends_early_escapes_the_scan() {
+        let (alphabet, mut early_count) = ([0, 2, 0x0f, 0x10, 0x40], 0);
+        for (token, length) in [0x90, 0x9f].into_iter().flat_map(|token| (3..=7).map(move |it| (token, it))) {
+            for number in 0..5_usize.pow(length) {
+                let tail = (0..length).map(|digit| alphabet[number / 5_usize.pow(digit) % 5]);
+                let block: Vec<u8> = [token].into_iter().chain(*b"abcdefghi").chain(tail).collect();
+                let mut decoded = [0; 512];
+                if let Ok(written) = lz4_flex::block::decompress_into(&block, &mut decoded) {
+                    assert!(ends_early(&block) && may_end_early(&block, &decoded[..written]), "{block:?}");
+                    early_count += 1;
+                }
+            }
+        }
+        assert!(500 < early_count, "{early_count}");
+    }
+
+    #[test]
+    fn block_that_ends_with_a_record_without_headers_is_not_scanned() {
+        let records = b"{\"id\":17,\"state\":\"paid\"}\0".repeat(30);
+        assert!(!may_end_early(&lz4_flex::block::compress(&records), &records));
     }
 
     #[test]
