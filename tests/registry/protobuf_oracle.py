@@ -128,7 +128,9 @@ def payloads(rng: Random, files: Any, names: list[str]) -> Iterator[dict[str, An
             "message": descriptor.full_name,
             "indexes": indexes(descriptor),
             "bytes": base64.b64encode(message.SerializeToString()).decode(),
-            "json": json_format.MessageToDict(message, preserving_proto_field_name=True),
+            "json": json_format.MessageToDict(
+                message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
+            ),
         }
 
 

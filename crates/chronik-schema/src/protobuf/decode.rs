@@ -1,4 +1,6 @@
 //! Writes a valid payload as JSON: Protobuf's mapping, but with the schema's field names and unquoted integers.
+//!
+//! A field without presence is written even if the payload omits its default value, so that filters can match it.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +50,7 @@ impl Decoder<'_> {
 
     /// Several parts are merged, as Protobuf specifies.
     fn message(&mut self, message: &MessageType, parts: &[Raw<'_>]) -> Result<(), Mismatch> {
-        let fields = message.gather(parts)?;
+        let mut fields = message.gather(parts)?;
         match (WellKnown::of(message), &fields[..]) {
             (Some(WellKnown::Wrapper | WellKnown::Value), [(field, raws)]) => return self.field(field, raws),
             (Some(WellKnown::Wrapper), []) => return self.field(&message.fields[0], &[]),
@@ -59,7 +61,7 @@ impl Decoder<'_> {
                     return self.write(&quote(&text));
                 }
             }
-            (None, _) => {}
+            (None, _) => add_defaults(message, &mut fields),
         }
         self.write("{")?;
         for (at, (field, raws)) in fields.iter().enumerate() {
@@ -117,7 +119,8 @@ impl Decoder<'_> {
 
     /// Writes one value: the last of `parts`, or all of them merged, or the default.
     fn value(&mut self, field: &FieldType, parts: &[Raw<'_>]) -> Result<(), Mismatch> {
-        self.budget.spend(1)?;
+        // A default takes no space in the payload, which the budget is proportional to. The output limit bounds these.
+        self.budget.spend(u64::from(!parts.is_empty()))?;
         if let Some(message) = self.types.message_of(field) {
             return self.message(message, parts);
         }
@@ -138,6 +141,15 @@ impl Decoder<'_> {
             text => text,
         })
     }
+}
+
+/// Adds the omitted fields that have a value nevertheless.
+fn add_defaults<'a>(message: &'a MessageType, fields: &mut Vec<(&'a FieldType, Vec<Raw<'_>>)>) {
+    let implicit = message.implicit.iter().filter_map(|number| message.field(*number));
+    fields.extend(implicit.map(|field| (field, Vec::new())));
+    // The sort is stable, so a field that is present stays before its default.
+    fields.sort_by_key(|(field, _)| field.number);
+    fields.dedup_by_key(|(field, _)| field.number);
 }
 
 fn string(raw: Raw<'_>) -> String {

@@ -78,6 +78,8 @@ fn index_fields(message: &mut MessageType) {
     message.by_name.extend(fields.map(|(at, field)| (field.name.clone(), at)));
     let required = message.fields.iter().filter(|field| field.label == Label::Required);
     message.required = required.map(|field| field.number).collect();
+    let implicit = message.fields.iter().filter(|field| field.is_implicit());
+    message.implicit = implicit.map(|field| field.number).collect();
 }
 
 struct Linker<'a> {

@@ -79,6 +79,8 @@ pub(super) struct MessageType {
     /// The index of each field by its name and by its JSON name.
     pub by_name: BTreeMap<String, usize>,
     pub required: Vec<u32>,
+    /// The numbers of the fields that have a value even if a payload omits them.
+    pub implicit: Vec<u32>,
     pub oneofs: Vec<String>,
     pub nested: Nested,
 }
@@ -214,6 +216,12 @@ impl FieldType {
 
     pub(super) fn is_extension(&self) -> bool {
         self.name.starts_with('[')
+    }
+
+    /// Whether the field's absence means its default value. An absent list or map is empty.
+    pub(super) fn is_implicit(&self) -> bool {
+        let is_plain = !self.has_presence && !matches!(self.kind, Type::Message | Type::Group);
+        !self.is_extension() && (is_plain || self.is_repeated())
     }
 
     /// Checks the wire type of one occurrence of the field, and passes on its values.

@@ -127,7 +127,7 @@ fn a_message_that_only_claims_to_be_a_map_entry_is_an_ordinary_one() {
     let schema = parse(&JAVA_TEXT.replace("int32 value", "int32 count"));
     assert!(schema.canonical().contains("option map_entry = true;"));
     assert!(descriptor(&schema).message_type[0].nested_type[0].options.is_none());
-    assert_eq!(decode(&schema, b"\x0a\x02\x10\x07").unwrap(), "{'tags':[{'count':7}]}");
+    assert_eq!(decode(&schema, b"\x0a\x02\x10\x07").unwrap(), "{'tags':[{'key':'','count':7}]}");
 }
 
 #[test]

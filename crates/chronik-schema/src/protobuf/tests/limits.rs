@@ -17,7 +17,7 @@ fn nested(start: &str, inner: &str, end: &str, depth: usize) -> String {
 fn definitions_nest_up_to_the_limit_in_text_and_in_descriptors() {
     let deepest = parse(&nested("message M {", "map<int32, M> m = 1;", "}", MESSAGE_DEPTH_MAX));
     assert_eq!(parse(&deepest.serialized().unwrap()).normalized(), deepest.normalized());
-    assert_eq!(decode_framed(&deepest, &framed(&[0; MESSAGE_DEPTH_MAX], &[])).unwrap(), "{}");
+    assert_eq!(decode_framed(&deepest, &framed(&[0; MESSAGE_DEPTH_MAX], &[])).unwrap(), r#"{"m":{}}"#);
     for (depth, in_descriptor) in [(MESSAGE_DEPTH_MAX + 1, "limit of 31 levels"), (3_000, "recursion limit")]
     {
         assert_fails(try_new(&nested("message M {", "", "}", depth)), "limit of 31 levels");
@@ -130,6 +130,6 @@ fn a_file_with_500_messages_options_and_services_works() {
     let schema = parse(&proto2(&format!("import 'common.proto'; {definitions}")));
     assert_eq!(descriptor(&schema).service.len(), 500);
     assert!(compare(&schema, &schema).is_compatible());
-    let json = r#"{"name":"a","m":{"k":{"name":"b","[p.e7]":{"name":"c"}}},"g":{"n":1}}"#;
+    let json = r#"{"name":"a","m":{"k":{"name":"b","m":{},"[p.e7]":{"name":"c","m":{}}}},"g":{"n":1}}"#;
     assert_eq!(decode_framed(&schema, &schema.encode(1, Some("M500"), json).unwrap()).unwrap(), json);
 }

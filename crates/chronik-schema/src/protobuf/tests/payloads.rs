@@ -66,6 +66,23 @@ fn defaults_are_written_only_for_fields_with_presence() {
 }
 
 #[test]
+fn omitted_fields_without_presence_show_their_defaults() {
+    let schema = with_fields(
+        "int32 a = 1; optional int32 b = 2; oneof o { string c = 3; } M m = 4; repeated E r = 5; bool t = 6; E e = 7;",
+    );
+    assert_both_ways(&schema, "{'a':0,'r':[],'t':false,'e':'X'}", b"");
+    assert_both_ways(&schema, "{'a':0,'r':[],'t':true,'e':'X'}", b"\x30\x01");
+}
+
+#[test]
+fn many_sparse_messages_stay_within_the_budget() {
+    let fields: Vec<_> = (1..=100).map(|number| format!("bool f{number} = {number};")).collect();
+    let schema = with_fields(&format!("message S {{ {} }} repeated S s = 1;", fields.concat()));
+    let text = decode(&schema, &b"\x0a\0".repeat(1_000)).unwrap();
+    assert_eq!(text.matches("false").count(), 100 * 1_000);
+}
+
+#[test]
 fn repeated_numbers_are_packed_as_declared_and_read_in_both_forms() {
     let schema = with_fields("repeated int32 a = 1; repeated int32 b = 2 [packed = false];");
     assert_both_ways(&schema, "{'a':[1,2],'b':[3,4]}", b"\x0a\x02\x01\x02\x10\x03\x10\x04");
@@ -77,10 +94,13 @@ fn a_map_has_string_keys_defaults_and_the_last_value_of_a_key() {
     let schema = with_fields("map<sint32, E> a = 1; map<bool, M> b = 2;");
     assert_both_ways(
         &schema,
-        "{'a':{'-1':'Y'},'b':{'true':{}}}",
+        "{'a':{'-1':'Y'},'b':{'true':{'a':{},'b':{}}}}",
         b"\x0a\x04\x08\x01\x10\x01\x12\x04\x08\x01\x12\0",
     );
-    assert_eq!(decode(&schema, b"\x0a\x02\x10\x01\x0a\0\x12\0").unwrap(), "{'a':{'0':'X'},'b':{'false':{}}}");
+    assert_eq!(
+        decode(&schema, b"\x0a\x02\x10\x01\x0a\0\x12\0").unwrap(),
+        "{'a':{'0':'X'},'b':{'false':{'a':{},'b':{}}}}"
+    );
 }
 
 #[test]
