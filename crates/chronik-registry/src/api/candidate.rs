@@ -63,11 +63,17 @@ pub(super) struct Candidate<'a> {
 enum Form {
     Canonical,
     Normalized,
+    Resolved,
 }
 
 impl Form {
     fn print(self, schema: &Schema) -> String {
-        if self == Self::Canonical { schema.canonical() } else { schema.normalized() }
+        match self {
+            Self::Canonical => schema.canonical(),
+            Self::Normalized => schema.normalized(),
+            // A text that nests too deeply equals no request.
+            Self::Resolved => schema.resolved().unwrap_or_default(),
+        }
     }
 }
 
@@ -277,7 +283,33 @@ impl<'a> Candidate<'a> {
                 compared.sort_by_cached_key(|version| !state.is_live(version));
             }
         }
-        self.find(compared.into_iter().filter(|version| is_wanted(version)), annotations, is_lenient)
+        compared.retain(|version| is_wanted(version));
+        let found = self.find(compared.iter().copied(), annotations, is_lenient)?;
+        Ok(found.or_else(|| self.find_resolved(&compared, annotations)))
+    }
+
+    /// The first of `versions` that is this Avro schema once it defines the types of its references. The serializers of
+    /// generated classes send that form. A request with an id imports its own text.
+    fn find_resolved(
+        &self,
+        versions: &[&'a Arc<Version>],
+        annotations: &Annotations,
+    ) -> Option<&'a Arc<Version>> {
+        let has_id = self.body.id.is_some_and(|id| 0 <= id);
+        if self.format != Format::Avro || !self.body.references.is_empty() || has_id {
+            return None;
+        }
+        let referring = versions.iter().copied().filter(|version| {
+            let stored = &version.content;
+            stored.format == Format::Avro
+                && !stored.references.is_empty()
+                && annotations.finds(&stored.annotations)
+        });
+        let mut referring = referring.peekable();
+        referring.peek()?;
+        let text = self.parsed().ok()?.schema.canonical();
+        let wanted = hash(&text);
+        referring.find(|version| self.prints_as(version, Form::Resolved, &text, wanted))
     }
 
     /// The first of `versions` that holds this schema. If none does and `is_lenient`, both sides are normalized.

@@ -29,8 +29,8 @@ pub(crate) struct Version {
     pub(crate) offset: i64,
     /// Whether its own record soft-deletes it. A `DELETE_SUBJECT` record may do so too.
     pub(crate) has_deleted_flag: bool,
-    /// Hashes of the canonical and the normalized text, so that a lookup need not parse the schema again.
-    pub(crate) text_hashes: [OnceLock<u64>; 2],
+    /// Hashes of the canonical, normalized and resolved texts, so that a lookup need not parse the schema again.
+    pub(crate) text_hashes: [OnceLock<u64>; 3],
 }
 
 impl Version {
@@ -144,6 +144,11 @@ impl State {
     /// The size of the state, in constant time.
     pub fn counts(&self) -> Counts {
         self.counts
+    }
+
+    /// Whether the default context is in the mode IMPORT, in which serializers cannot register schemas.
+    pub fn is_importing(&self) -> bool {
+        self.mode("") == Mode::Import
     }
 
     /// Whether a context has a schema, deleted softly or not.

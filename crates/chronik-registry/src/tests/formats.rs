@@ -32,6 +32,21 @@ fn spellings_of_a_type_are_one_schema_but_a_changed_doc_is_another() {
 }
 
 #[test]
+fn an_avro_schema_with_its_references_inlined_is_the_version_with_the_references() {
+    let mut registry = Registry::new();
+    registry.register("Item", &record("Item", ""));
+    let id = registry.register("a", &referring("Order", &[("Item", 1)]));
+    let inlined = |fields: &str| {
+        let item = format!(r#"{{"type":"record","name":"Item","fields":[{fields}]}}"#);
+        record("Order", &format!(r#"{{"name":"f0","type":{item}}}"#))
+    };
+    assert_eq!(registry.lookup("a", &inlined(""))["id"], id);
+    assert_eq!(registry.register("a", &inlined("")), id);
+    assert_eq!(registry.get("/subjects/a/versions"), json!([1]));
+    assert_eq!(code(&registry.lookup("a", &inlined(r#"{"name":"n","type":"int"}"#))), 40403);
+}
+
+#[test]
 fn normalization_is_asked_for_by_a_parameter_or_a_config() {
     let mut registry = Registry::new();
     let texts = [r#"{"type":"object","title":"A"}"#, r#"{"title":"A","type":"object"}"#];
