@@ -17,6 +17,7 @@ mod protobuf;
 mod schema;
 mod text;
 
+pub use avro::text::without_comments;
 pub use comparison::{Comparison, Difference, Policy};
 pub use error::{PayloadError, SchemaError};
 pub use frame::{Frame, Guid, KEY_HEADER, NotFramed, SchemaId, VALUE_HEADER};

@@ -13,7 +13,7 @@ mod parse;
 mod print;
 #[cfg(test)]
 mod tests;
-mod text;
+pub(crate) mod text;
 
 use self::model::{TypeId, Types};
 use self::print::Style;

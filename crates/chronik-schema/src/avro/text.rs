@@ -7,7 +7,7 @@ use crate::json::Json;
 use crate::text::{excerpt, shorten};
 
 /// Replaces comments with spaces, which keeps the positions of errors. An unclosed comment stays.
-pub(super) fn without_comments(text: &str) -> Cow<'_, str> {
+pub fn without_comments(text: &str) -> Cow<'_, str> {
     let (bytes, mut result) = (text.as_bytes(), String::new());
     let (mut at, mut copied, mut is_quoted) = (0, 0, false);
     while let Some(byte) = bytes.get(at) {

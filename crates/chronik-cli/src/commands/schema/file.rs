@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use chronik_admin::schemas::Definition;
-use chronik_schema::Format;
 use chronik_schema::json::Json;
+use chronik_schema::{Format, without_comments};
 
 use crate::error::CliError;
 use crate::text_file::decode_unicode;
@@ -47,6 +47,7 @@ pub(crate) fn read_schema(path: &str, format: Option<Format>) -> Result<Definiti
 }
 
 fn recognize(path: &str, text: &str) -> Format {
+    let text = &*without_comments(text);
     let extension = Path::new(path).extension().map(|it| it.to_string_lossy().to_ascii_lowercase());
     // Many Avro schemas are saved as `.json`, so that extension decides only if the content does not.
     let otherwise = match extension.as_deref() {
@@ -98,6 +99,8 @@ mod tests {
             ("-", r#"{"type":"string"}"#, Format::Avro),
             ("-", r#"{"type":"string","$schema":""}"#, Format::Json),
             ("-", r#"{"oneOf":[]}"#, Format::Json),
+            ("-", r#"/* licence */ {"type":"record"}"#, Format::Avro),
+            ("a.json", "// licence\n{\"type\":\"record\"}", Format::Avro),
             ("-", "true", Format::Json),
             ("-", "// {\nmessage A {}", Format::Protobuf),
         ] {

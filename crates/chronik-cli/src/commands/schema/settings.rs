@@ -28,7 +28,7 @@ const JSON_MEMBERS: [&str; 8] = [
     full-transitive --set normalize=true\n  chronik schema config orders-value --reset"
 )]
 pub(crate) struct Config {
-    /// Use this subject, or the context :.CONTEXT:. [default: the whole registry]
+    /// Use this subject, or the context :.CONTEXT:. [default: the default context; :.__GLOBAL: applies to all]
     #[arg(value_name = "SUBJECT", value_parser = super::subject)]
     subject: Option<String>,
     /// Set the level to none, backward, forward or full; the last three also with -transitive.
