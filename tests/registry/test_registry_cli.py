@@ -184,8 +184,10 @@ def test_an_import_reproduces_the_export(binary: Path, tmp_path: Path) -> None:
         old.post("/subjects/contract/versions", contract)
         old.text("schema", "create", "proto", old.file("order.proto"))
         highest = old.json("schema", "create", "gone", old.file("order.json"))["id"]
+        old.text("schema", "create", ":.emptied:gone", old.file("order.json"))
         for line in (
             "delete gone --permanent --yes",
+            "delete :.emptied:gone --permanent --yes",
             "delete bill --yes",
             "delete order --yes",
             "config other --set alias=proto",
@@ -203,10 +205,14 @@ def test_an_import_reproduces_the_export(binary: Path, tmp_path: Path) -> None:
         part = {"versions": [it for it in export["versions"] if it["subject"] == ":.c:order"], "settings": []}
         new.text("schema", "import", "-", "--yes", given=json.dumps(part).encode())
         new.text("schema", "mode", "--set", "import", "--force")
+        has("the findings", new.text("doctor", "schemas", "--strict", code=10), "mode IMPORT", "run it again")
         path = new.file("export.json", json.dumps(export))
         expect("applied", [new.json("schema", "import", path, "--yes")["is_applied"] for _ in range(2)], [True, False])
         expect("the copy", new.json("schema", "export"), export)
+        new.text("doctor", "schemas", "--strict")
         expect("the next id", new.json("schema", "create", "next", new.file("long.avsc", '"long"'))["id"], highest + 1)
+        expect("without versions", new.json("schema", "create", ":.emptied:a", new.file("order.avsc"))["id"], 2)
+        expect("applied to its source", old.json("schema", "import", path, "--yes")["is_applied"], False)
 
 
 def test_an_import_and_an_export_survive_the_loss_of_the_bootstrap_node(binary: Path) -> None:

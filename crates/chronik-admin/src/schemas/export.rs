@@ -89,7 +89,7 @@ impl Registry {
         let subjects = self.subjects(true, deadline())?;
         let mut names = names.clone();
         if let Some(stored) = stored {
-            names.extend(stored.0.keys().cloned());
+            names.extend(stored.names.keys().cloned());
         } else {
             names.extend(self.contexts(deadline())?.iter().map(|context| qualify(context, "")));
             names.extend(subjects.iter().cloned());
@@ -111,6 +111,7 @@ impl Registry {
             let max_id = self.max_id(version, deadline())?.filter(|max_id| *max_id > version.id);
             max_ids.extend(max_id.map(|max_id| (context.to_owned(), max_id)));
         }
+        max_ids.extend(stored.into_iter().flat_map(|stored| stored.emptied_contexts(&export)));
         Ok(Export { max_ids, ..export })
     }
 
@@ -138,8 +139,9 @@ impl Registry {
             overriding.map(|it| it.subject.clone().unwrap_or_default()).collect();
         for Settings { subject, config, mode } in &mut all {
             let Some(name) = subject.as_deref() else { continue };
-            let lacks_level = stored.is_some_and(|all| all.0.get(name).is_none_or(|it| it.level.is_none()));
-            let stored = stored.and_then(|stored| stored.0.get(name));
+            let lacks_level =
+                stored.is_some_and(|all| all.names.get(name).is_none_or(|it| it.level.is_none()));
+            let stored = stored.and_then(|stored| stored.names.get(name));
             let scopes = ["", GLOBAL_CONTEXT, &qualify(context_of(name), "")];
             if scopes.iter().any(|scope| *scope != name && overriding.contains(*scope)) {
                 *mode = stored.and_then(|it| it.mode.clone());

@@ -11,6 +11,7 @@ use super::export::{Export, GLOBAL_CONTEXT, Settings};
 use super::model::{Definition, RegistryConfig, SchemaVersion};
 use super::names::{context_of, qualify, scope_name};
 use super::registry::Registry;
+use super::stored::StoredSettings;
 use crate::error::AdminError;
 
 const IMPORT: &str = "IMPORT";
@@ -41,9 +42,17 @@ pub struct ImportPlan {
 
 impl ImportPlan {
     /// Compares an export with a registry. Fails if an id or a version names different schemas in them.
-    pub fn new(registry: &Registry, export: &Export, timeout: Duration) -> Result<Self, AdminError> {
+    /// `stored` tells which ids the registry has assigned in contexts without a version.
+    pub fn new(
+        registry: &Registry,
+        stored: Option<&StoredSettings>,
+        export: &Export,
+        timeout: Duration,
+    ) -> Result<Self, AdminError> {
         let names = export.settings.iter().filter_map(|settings| settings.subject.clone()).collect();
-        let current = registry.export(&names, None, timeout).map_err(|error| error.during(OPERATION))?;
+        let mut current = registry.export(&names, None, timeout).map_err(|error| error.during(OPERATION))?;
+        let emptied = stored.map(|stored| stored.emptied_contexts(&current));
+        current.max_ids.extend(emptied.into_iter().flatten());
         let versions: BTreeMap<_, _> =
             current.versions.iter().map(|it| ((&*it.subject, it.version), it)).collect();
         let ids: BTreeMap<_, _> =

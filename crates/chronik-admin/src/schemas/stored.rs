@@ -1,4 +1,4 @@
-//! Reads from a registry's topic what the REST API does not tell about configs and modes.
+//! Reads from a registry's topic what the REST API does not tell about configs, modes and ids.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,14 +6,20 @@ use std::time::Duration;
 use chronik_client::{Client, Deadline};
 use serde::Deserialize;
 
+use super::export::Export;
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, missing_offset_error, offsets_at};
 use crate::records::{Range, Reader};
 
-/// The subjects and contexts that have or had a config or a mode. The REST API cannot list them.
+/// What the REST API cannot list.
 #[derive(Clone, Debug, Default)]
-pub struct StoredSettings(pub(super) BTreeMap<String, Stored>);
+pub struct StoredSettings {
+    /// The subjects and contexts that have or had a config or a mode.
+    pub(super) names: BTreeMap<String, Stored>,
+    /// By context, an id up to which all are taken. It is the highest if the context has no version left.
+    pub(super) max_ids: BTreeMap<String, i32>,
+}
 
 /// The settings of a name in which the REST API cannot tell its own from the inherited ones.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -26,7 +32,16 @@ pub(super) struct Stored {
 #[derive(Deserialize)]
 struct Key {
     keytype: String,
-    subject: String,
+    subject: Option<String>,
+}
+
+/// The value of Chronik's NOOP record, which a permanent deletion writes.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Counters {
+    next_ids: BTreeMap<String, i64>,
+    /// No context assigns a lower id.
+    first_id: i64,
 }
 
 impl StoredSettings {
@@ -42,21 +57,36 @@ impl StoredSettings {
         });
         let ranges = ranges.collect::<Result<Vec<_>, _>>()?;
 
-        let (mut reader, mut names) =
-            (Reader::new(client.clone(), layout, ranges), BTreeMap::<_, Stored>::new());
+        let (mut reader, mut stored) = (Reader::new(client.clone(), layout, ranges), Self::default());
         while let Some(record) = reader.next(timeout)? {
-            let Some(key) = record.key.and_then(|key| serde_json::from_slice::<Key>(&key).ok()) else {
-                continue;
-            };
-            let value = || -> Stored {
-                record.value.as_ref().and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default()
-            };
-            match &*key.keytype {
-                "CONFIG" => names.entry(key.subject).or_default().level = value().level,
-                "MODE" => names.entry(key.subject).or_default().mode = value().mode,
-                _ => {}
+            if let Some(key) = record.key.and_then(|key| serde_json::from_slice(&key).ok()) {
+                stored.apply(key, record.value.as_deref().unwrap_or_default());
             }
         }
-        Ok(Self(names))
+        Ok(stored)
+    }
+
+    fn apply(&mut self, key: Key, value: &[u8]) {
+        let settings = || serde_json::from_slice::<Stored>(value).unwrap_or_default();
+        match (&*key.keytype, key.subject) {
+            ("CONFIG", Some(name)) => self.names.entry(name).or_default().level = settings().level,
+            ("MODE", Some(name)) => self.names.entry(name).or_default().mode = settings().mode,
+            ("NOOP", _) => {
+                let Ok(Counters { next_ids, first_id }) = serde_json::from_slice(value) else { return };
+                for (context, next_id) in next_ids.into_iter().chain([(".".to_owned(), first_id)]) {
+                    let max_id = self.max_ids.entry(context).or_default();
+                    *max_id = i32::try_from(next_id.saturating_sub(1)).unwrap_or(i32::MAX).max(*max_id);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The highest id of each context that has assigned ids, but has no version in the export.
+    pub(super) fn emptied_contexts(&self, export: &Export) -> Vec<(String, i32)> {
+        let used = export.highest_versions();
+        let emptied =
+            self.max_ids.iter().filter(|(context, id)| 0 < **id && !used.contains_key(context.as_str()));
+        emptied.map(|(context, id)| (context.clone(), *id)).collect()
     }
 }

@@ -208,7 +208,7 @@ fn export() -> Export {
 /// The changes that an import requests, and its error.
 fn import(responses: &[(&str, Value)]) -> (Vec<String>, Option<String>) {
     let (fake, registry) = fake(&[&[("GET /subjects?deleted=true", json!([]))], responses].concat());
-    let result = ImportPlan::new(&registry, &export(), TIMEOUT)
+    let result = ImportPlan::new(&registry, None, &export(), TIMEOUT)
         .and_then(|plan| plan.apply(&registry, &export(), TIMEOUT));
     let mut requests = fake.requests.lock().unwrap().clone();
     requests.retain(|request| !request.starts_with("GET"));

@@ -135,6 +135,13 @@ impl Registry {
                  node's log names them; register their schemas again if they are in use."
             ));
         }
+        if state.is_importing() {
+            problems.push(
+                "The registry is in the mode IMPORT, so clients cannot register schemas. If `chronik schema import` was \
+                 interrupted, run it again. After another import, run `chronik schema mode --set readwrite`."
+                    .to_owned(),
+            );
+        }
         let status = json!({
             "topic": name,
             "owner": located.owner.name(),

@@ -1,9 +1,11 @@
 //! `schema export` and `schema import`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use chronik_admin::schemas::{self, ImportPlan, Registry, StoredSettings, scope_name};
+use chronik_admin::schemas::{self, ImportPlan, Registry, RegistryStatus, StoredSettings, scope_name};
 use chronik_admin::{AdminError, counted};
+use chronik_client::Client;
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
@@ -82,10 +84,7 @@ fn export_own(
     names: &BTreeSet<String>,
 ) -> Result<(schemas::Export, Option<String>), CliError> {
     let (before, timeout) = (session.call_registry(EXPORTING, Registry::status)?, session.timeout());
-    let stored = match &*before.owner {
-        "missing" => Ok(StoredSettings::default()),
-        _ => StoredSettings::read(&session.connect()?, &before.topic, timeout),
-    };
+    let stored = read_stored(&session.connect()?, &before, timeout);
     let (export, stored) = session.call_registry(EXPORTING, |registry, _| {
         match registry.export(names, stored.as_ref().ok(), timeout) {
             // The topic has names that the user may not read.
@@ -108,8 +107,19 @@ fn export_own(
         });
     let unlisted = stored
         .err()
-        .map(|cause| format!("it may lack the configs and modes of names without a version: {cause}"));
+        .map(|cause| format!("it may lack the configs, modes and ids of names without a version: {cause}"));
     Ok((export, hidden.or(unlisted)))
+}
+
+fn read_stored(
+    client: &Client,
+    status: &RegistryStatus,
+    timeout: Duration,
+) -> Result<StoredSettings, AdminError> {
+    match &*status.owner {
+        "missing" => Ok(StoredSettings::default()),
+        _ => StoredSettings::read(client, &status.topic, timeout),
+    }
 }
 
 #[derive(Serialize)]
@@ -128,7 +138,14 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<Exit, 
             ))
         })?;
     let (registry, timeout) = (session.registry()?, session.timeout());
-    let import = ImportPlan::new(&registry, &export, timeout).map_err(registry_failure)?;
+    // Without the topic, the plan may reserve ids again, which the registry accepts or refuses.
+    let stored = if export.max_ids.is_empty() || session.external_registry()?.is_some() {
+        None
+    } else {
+        let status = session.call_registry("cannot import the schemas", Registry::status)?;
+        read_stored(&session.connect()?, &status, timeout).ok()
+    };
+    let import = ImportPlan::new(&registry, stored.as_ref(), &export, timeout).map_err(registry_failure)?;
     if import.is_empty() {
         session.output.remark("the registry already has everything in the export")?;
         return Confirmation::nothing_to_do(session);
