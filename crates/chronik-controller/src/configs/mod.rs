@@ -29,6 +29,7 @@ pub use broker::{BrokerConfigEntry, BrokerConfigs, DescribedConfig, Synonym, Val
 pub use broker_rules::BrokerRule;
 pub use change::{ConfigChange, ConfigRequest, PlannedConfigs};
 pub use chronik_config::*;
+pub use chronik_metadata::UPLOAD_FIRST;
 pub use client_metrics::{PUSH_INTERVAL_MS, SUBSCRIPTION_CONFIGS, Subscription};
 pub use group::{CONFIGURED_GROUPS_MAX, GroupCapacity, GroupConfigDef};
 pub use group_configs::GROUP_CONFIGS;
@@ -49,7 +50,7 @@ pub use scopes::check_cordoned;
 pub(crate) use scopes::check_record_limit_support;
 pub use topic::{
     ConfigSource, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
-    TopicOverrides, TopicSettings, UPLOAD_FIRST, check_topic_constraints, effective,
+    TopicOverrides, TopicSettings, check_topic_constraints, effective,
 };
 pub use topic_policy::TopicPolicy;
 pub use values::BrokerValues;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_metadata::SCHEMA_REGISTRY_MANAGED;
+use chronik_metadata::{SCHEMA_REGISTRY_MANAGED, UPLOAD_FIRST};
 use chronik_protocol::records::Compression;
 
 use super::{AllowedValues, BrokerValues, ConfigType};
@@ -45,9 +45,6 @@ pub const DEAD_LETTER_TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable"
 
 /// The topic config that limits a record in a compressed batch.
 pub(super) const RECORD_BYTES_MAX: &str = "max.decompressed.message.bytes";
-
-/// The topic config that marks the topic of a schema registry.
-pub const UPLOAD_FIRST: &str = "remote.upload.first";
 
 /// Every topic config, by name.
 pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
@@ -363,7 +360,7 @@ pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "auto",
         AllowedValues::OneOf(&["auto", "true", "false"]),
         "Whether the topic is uploaded to remote storage at once, and later records of other topics wait for that. It \
-         is meant for the topic of a schema registry; \"auto\" selects _schemas."
+         is meant for the topic of a schema registry; \"auto\" selects _schemas and the topic of the cluster's own registry."
     ),
     def!(
         "retention.bytes",

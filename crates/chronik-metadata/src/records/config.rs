@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use chronik_types::NodeId;
 use prost::Message;
-use rpds::RedBlackTreeMapSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
+use super::schema_topic::SCHEMA_TOPIC_MARKS;
 use super::{Record, Section};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
@@ -210,6 +211,8 @@ pub(crate) struct Configs {
     use_counts: RedBlackTreeMapSync<String, usize>,
     /// The sum of [`group_weight`] over the groups in `by_resource`.
     groups_weight: usize,
+    /// The topics in `by_resource` that have one of the [`SCHEMA_TOPIC_MARKS`].
+    pub(super) schema_topics: RedBlackTreeSetSync<Arc<str>>,
 }
 
 impl Configs {
@@ -223,6 +226,13 @@ impl Configs {
             let weight = |has_configs: bool| if has_configs { group_weight(group_id) } else { 0 };
             let others = self.groups_weight.saturating_sub(weight(self.by_resource.contains_key(resource)));
             self.groups_weight = others.saturating_add(weight(!configs.is_empty()));
+        }
+        if let ConfigResource::Topic(name) = resource {
+            if SCHEMA_TOPIC_MARKS.iter().any(|key| configs.get(*key).is_some_and(|value| value == "true")) {
+                self.schema_topics.insert_mut(Arc::clone(name));
+            } else {
+                self.schema_topics.remove_mut(name);
+            }
         }
         if configs.is_empty() {
             self.by_resource.remove_mut(resource);

@@ -77,7 +77,7 @@ pub use remote_restore::{RaiseLeaderEpoch, RaiseProducerId, RestoreSource, SetRe
 pub use remote_trust::{AddCheckpointWriter, Lineage, REMOTE_TRUST_FORMAT, ReportBucket};
 pub use retention_settings::{CONSISTENT_RESTORE_FORMAT, ReportRetentionSettings};
 pub use roles::Roles;
-pub use schema_topic::{SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED};
+pub use schema_topic::{SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED, UPLOAD_FIRST};
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 
 use crate::apply::{CommandOutput, Draft};
