@@ -22,7 +22,7 @@ CRATES = [
 ]
 BROKER = [
     ["audit", "clock", "config", "connection", "deleted_topics", "registration_file", "sharded", "source_client"],
-    ["first_batches", "random", "reply", "stats", "timers"],
+    ["budget", "first_batches", "random", "reply", "stats", "timers"],
     ["cluster", "context", "partition"],
     ["authorization", "fetch_session", "partitions", "peer", "producer_ids", "waiting"],
     ["authentication", "coordination", "replication", "telemetry"],

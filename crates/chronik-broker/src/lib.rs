@@ -12,6 +12,7 @@ mod audit;
 mod authentication;
 mod authorization;
 mod broker;
+mod budget;
 mod clock;
 mod cluster;
 pub mod config;

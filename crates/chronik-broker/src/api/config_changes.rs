@@ -149,7 +149,7 @@ fn run_on(
 fn check_registry_for(broker: &Broker, image: &MetadataImage, plan: &PlannedConfigs) -> Result<(), ApiError> {
     let PlannedConfigs::Changes(changes) = plan else { return Ok(()) };
     let set = changes.iter().filter_map(|change| Some((&change.key, change.value.as_ref()?)));
-    crate::schema_validation::check_registry(&broker.registry, image, set)
+    broker.controller.check_registry(image, set)
 }
 
 /// A flush of remote storage is an operation on the cluster, although it is requested through a config.

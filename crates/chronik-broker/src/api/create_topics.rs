@@ -132,10 +132,7 @@ fn create(
         } else if let Some(deleted_id) = undelete::requested_id(topic) {
             undelete::plan(broker, &permissions, (image, &mut placer), request, deleted_id)
         } else {
-            broker.controller.plan_topic(image, &mut placer, &to_new_topic(topic)).and_then(|planned| {
-                crate::schema_validation::check_registry(&broker.registry, image, &planned.configs)
-                    .map(|()| planned)
-            })
+            broker.controller.plan_topic(image, &mut placer, &to_new_topic(topic))
         };
         let planned = planned.and_then(|planned| {
             let is_affordable =

@@ -76,10 +76,6 @@ impl Attempt {
                 break;
             }
             let planned = (self.broker.controller.plan_topic(image, &mut placer, &to_new_topic(topic)))
-                .and_then(|planned| {
-                    crate::schema_validation::check_registry(&self.broker.registry, image, &planned.configs)
-                        .map(|()| planned)
-                })
                 .map_err(|error| failure(&topic.name, &error))?;
             proposals.push(Proposal {
                 name: topic.name.clone(),

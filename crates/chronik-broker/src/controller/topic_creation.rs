@@ -54,6 +54,7 @@ impl Controller {
     ) -> Result<PlannedTopic, ApiError> {
         let planned = self.plan_exempt_topic(image, placer, wanted)?;
         crate::config::check_unmanaged(&planned.configs)?;
+        self.check_registry(image, &planned.configs)?;
         let policy = self.cluster.configs.topic_policy();
         policy.check_new(&wanted.name, &planned.configs, &self.cluster.configs.values())?;
         policy.check_partitions(&wanted.name, planned.replicas.len())?;
@@ -78,6 +79,28 @@ impl Controller {
             values: self.cluster.configs.values(),
         };
         plan_topic(image, placer, wanted, &defaults, || self.cluster.random.uuid())
+    }
+
+    /// Rejects the configs of validation in a cluster without a schema registry, where no record could pass.
+    pub(crate) fn check_registry<'a>(
+        &self,
+        image: &MetadataImage,
+        configs: impl IntoIterator<Item = (&'a String, &'a String)>,
+    ) -> Result<(), ApiError> {
+        let settings = &self.cluster.config.schema_registry;
+        let exists = settings.port.is_some()
+            || image.topic(&settings.topic).is_some()
+            || image.managed_schema_topic().is_some();
+        match configs.into_iter().find(|(name, value)| crate::config::needs_registry(name, value)) {
+            Some((name, _)) if !exists => Err(ApiError::new(
+                ErrorCode::InvalidConfig,
+                format!(
+                    "Cannot set {name}, because this node has no schema registry, and the cluster has no schemas. Set \
+                     schema.registry.port, or register a schema on a node that has it."
+                ),
+            )),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Whether a new topic of this name belongs to the schema registry, whichever request causes its creation.

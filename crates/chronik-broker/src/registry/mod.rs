@@ -31,12 +31,13 @@ use parking_lot::Mutex;
 
 use crate::authentication::Worker;
 use crate::authorization::AccessControl;
+use crate::budget::Budget;
 use crate::cluster::{Cluster, callback};
 use crate::controller::Controller;
 use crate::partitions::Partitions;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, SerialChannel};
-use crate::remote::{Budget, Remote};
+use crate::remote::Remote;
 
 pub(crate) use follower::Unavailable;
 pub use topic::TopicOwner;

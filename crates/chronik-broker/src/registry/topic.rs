@@ -134,11 +134,6 @@ impl Registry {
         managed.map_or(own, |topic| Located::new(image, &topic.name))
     }
 
-    /// Whether the cluster has a registry: this node has its port, or the topic exists.
-    pub(crate) fn exists(&self, image: &MetadataImage) -> bool {
-        self.cluster.config.schema_registry.port.is_some() || self.locate(image).topic.is_some()
-    }
-
     /// Whether this node serves the registry's API. Another registry's topic is served only by nodes with the port.
     pub(crate) fn is_enabled(&self, image: &MetadataImage) -> bool {
         self.cluster.config.schema_registry.port.is_some() || self.locate(image).owner == TopicOwner::Managed

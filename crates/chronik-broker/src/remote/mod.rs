@@ -11,7 +11,6 @@
 mod adopt;
 mod audits;
 mod backlog;
-mod budget;
 mod eviction;
 mod flush;
 mod lookup;
@@ -37,13 +36,13 @@ use chronik_remote::{Reader, Store};
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
 
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::config::{RemoteSettings, TopicOverrides};
 use crate::partitions::Partitions;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, SerialChannel};
 
-pub(crate) use budget::Budget;
 use pace::Pace;
 pub(crate) use read::{DownloadWaker, EvictedRead};
 use schedule::Schedule;

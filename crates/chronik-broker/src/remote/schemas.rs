@@ -20,8 +20,8 @@ use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use parking_lot::Mutex;
 
-use super::budget::Budget;
 use super::{CHECKS_MAX, Failure, REPAIRS_MAX, Remote};
+use crate::budget::Budget;
 use crate::config::UPLOAD_FIRST;
 use crate::partition::Partition;
 use crate::peer::requests::SerialChannel;
@@ -164,15 +164,10 @@ impl Remote {
     async fn query_schema_ends(&self) -> SchemaEnds {
         // An older image may lack such a topic, or name a deposed leader.
         let image = self.cluster.current_image().await.map_err(|error| error.to_string())?;
-        let usual = image.topic(SCHEMAS_TOPIC);
-        let has_other_name = image.is_config_in_use(UPLOAD_FIRST)
-            || image.is_config_in_use(SCHEMA_REGISTRY_MANAGED)
-                && !usual.is_some_and(|topic| image.is_managed_schema_topic(topic));
-        let topics: Vec<_> = if has_other_name {
-            image.topics().filter(|topic| is_uploaded_first(&image, &topic.name)).collect()
-        } else {
-            usual.into_iter().filter(|topic| is_uploaded_first(&image, &topic.name)).collect()
-        };
+        let others = image.marked_schema_topics().filter(|topic| &*topic.name != SCHEMAS_TOPIC);
+        let topics: Vec<_> = (image.topic(SCHEMAS_TOPIC).into_iter().chain(others))
+            .filter(|topic| is_uploaded_first(&image, &topic.name))
+            .collect();
         let mut ends = Vec::new();
         for topic in topics {
             for index in (0..topic.next_partition().get()).map(PartitionIndex) {

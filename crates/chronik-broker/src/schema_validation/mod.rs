@@ -13,16 +13,15 @@ mod records;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use chronik_controller::ApiError;
 use chronik_log::{AppendError, PendingBatch, ValidatedBatch};
 use chronik_metadata::{ConfigResource, MetadataImage};
 use chronik_registry::State;
-use chronik_types::{ErrorCode, Now, PartitionIndex, ProducerId, TopicId};
+use chronik_types::{Now, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::clock::SharedClock;
 use crate::cluster::Cluster;
-use crate::config::{SchemaRules, VALIDATION_SWITCHES, needs_registry};
+use crate::config::{SchemaRules, VALIDATION_SWITCHES};
 use crate::connection::ConnectionId;
 use crate::partition::Partition;
 use crate::registry::Registry;
@@ -78,24 +77,6 @@ pub(crate) fn rules_of(image: &MetadataImage, partition: &Partition) -> Option<A
         rules
     });
     rules.strategies.iter().any(Option::is_some).then_some(rules)
-}
-
-/// Rejects the configs of validation in a cluster without a registry, where no record could pass.
-pub(crate) fn check_registry<'a>(
-    registry: &Registry,
-    image: &MetadataImage,
-    configs: impl IntoIterator<Item = (&'a String, &'a String)>,
-) -> Result<(), ApiError> {
-    match configs.into_iter().find(|(name, value)| needs_registry(name, value)) {
-        Some((name, _)) if !registry.exists(image) => Err(ApiError::new(
-            ErrorCode::InvalidConfig,
-            format!(
-                "Cannot set {name}, because this node has no schema registry, and the cluster has no schemas. Set \
-                 schema.registry.port, or register a schema on a node that has it."
-            ),
-        )),
-        Some(_) | None => Ok(()),
-    }
 }
 
 impl SchemaValidation {
