@@ -353,6 +353,14 @@ def test_up_starts_nothing_if_a_port_of_the_last_node_is_in_use(unstarted: Launc
         expect_port_in_use(unstarted, port, variable)
 
 
+def test_each_node_gets_its_own_schema_registry_port(unstarted: Launcher) -> None:
+    first = free_port_range(len(NODES))
+    unstarted.ok("up", CHRONIK_SCHEMA_REGISTRY_PORT=str(first))
+    for port in range(first, first + len(NODES)):
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/schemas/types", timeout=30) as response:
+            assert b"AVRO" in response.read()
+
+
 def test_up_reports_the_exit_of_nodes_that_the_first_waits_for(unstarted: Launcher) -> None:
     for node in (2, 3):
         (unstarted.directory / f"node-{node}" / "__cluster_metadata-0").mkdir(parents=True)
