@@ -45,6 +45,7 @@ BENCHMARKS = {
     "groups-share-figures": _benchmark("groups/share/share_figures.py", needs="kafka go"),
     "remote-figures": _benchmark("remote/remote_figures.py", needs="kafka minio tiered-storage"),
     "link-figures": _benchmark("link/link_figures.py", needs="kafka connect"),
+    "registry-figures": _benchmark("registry/registry_figures.py"),
 }
 PROGRAMS = {
     **BENCHMARKS,
