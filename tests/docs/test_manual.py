@@ -32,7 +32,10 @@ PAGE_S_MAX = 900
 MARK = "\x1e"
 # Values for the placeholders in inline commands.
 EXAMPLES = {"TOPIC": "orders", "GROUP": "billing", "NODE": "3", "N": "12", "DIRECTORY": ".cache/cluster/node-1"}
-SCENE = """three_nodes
+EXAMPLES |= {"SUBJECT": "orders-value", "FILE": "order.avsc", "LEVEL": "backward", "URL": "http://localhost:8081"}
+SCENE = """CHRONIK_SCHEMA_REGISTRY_PORT=8081 three_nodes
+echo '"string"' >order.avsc
+await chronik schema create orders-value order.avsc
 chronik topic create orders copy -p 6 -r 3
 chronik status --wait 2m
 await chronik produce orders paid
