@@ -32,7 +32,7 @@ PAGE_S_MAX = 900
 MARK = "\x1e"
 # Values for the placeholders in inline commands.
 EXAMPLES = {"TOPIC": "orders", "GROUP": "billing", "NODE": "3", "N": "12", "DIRECTORY": ".cache/cluster/node-1"}
-EXAMPLES |= {"SUBJECT": "orders-value", "FILE": "order.avsc", "LEVEL": "backward", "URL": "http://localhost:8081"}
+SCHEMA_EXAMPLES = {"SUBJECT": "orders-value", "FILE": "order.avsc", "LEVEL": "backward", "URL": "http://localhost:8081"}
 SCENE = """CHRONIK_SCHEMA_REGISTRY_PORT=8081 three_nodes
 echo '"string"' >order.avsc
 await chronik schema create orders-value order.avsc
@@ -137,7 +137,9 @@ def test_inline_commands_run(environment: dict[str, str]) -> None:
     expect("inline commands were found", len(found) > 20, True)
     steps = [("the cluster", SCENE, "")]
     for line, page in found.items():
-        command = re.sub(r"\b[A-Z]+\b", lambda word: EXAMPLES.get(word[0], word[0]), line).replace(" --yes", "")
+        command = line.replace(" --yes", "")
+        for name, value in (SCHEMA_EXAMPLES if line.startswith("chronik schema") else EXAMPLES).items():
+            command = re.sub(rf"\b{name}\b", value, command)
         if re.search(r"--watch|--follow| -F|^chronik (console|server)", command):
             # These commands never exit, so check only their arguments.
             command += " --help"
