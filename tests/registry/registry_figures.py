@@ -11,6 +11,7 @@ import os
 import statistics
 import tempfile
 import time
+import uuid
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -99,7 +100,7 @@ def produce(connection: wire.Connection, topic: str, records: bytes) -> None:
 def validation(node: Chronik) -> None:
     """Alternate between a plain and a validated topic, and compare each pair of rounds."""
     prefix = b"\0" + register(node, "checked-value", '"bytes"').to_bytes(4)
-    with node.connect() as connection:
+    with wire.Connection(node.bootstrap) as connection:
         for topic, switch in (("plain", "false"), ("checked", "true")):
             configs = {"confluent.value.schema.validation": switch}
             expect("the error", wire.create_topic(connection, topic, 1, configs), 0)
@@ -120,13 +121,13 @@ def validation(node: Chronik) -> None:
 def kill_writers(cluster: Cluster, tool: Tool, label: str) -> None:
     """Kill the leader of the registry's topic, and register a schema on another node."""
     times = []
-    for number in range(RUNS):
+    for _ in range(RUNS):
         eventually("all nodes have loaded the schemas", lambda: all(schema_of(it, 1) for it in cluster.nodes))
         all_in_sync(cluster, [TOPIC])
         writer, others = writer_and_others(cluster)
         began = time.monotonic()
         writer.kill()
-        register(others[0], f"{label}-{number}", '"string"')
+        register(others[0], f"after-{uuid.uuid4()}", '"string"')
         times.append(time.monotonic() - began)
         writer.start()
         tool.text("status", "--wait", "5m")
