@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
+from cli_tool import LONG_TIMEOUTS, Tool
 from import_site import Site
 from import_workload import TIMEOUT_S, assert_serves, call, commit, describe, fill, read, write
+from link_site import keyed_batch
+from ports import free_port
 
 import prerequisites
 import wire
@@ -79,3 +83,22 @@ def test_clients_continue_on_chronik_and_kafka_returns_to_the_state_at_the_impor
         site.chronik.stop()
         site.chronik.start()
         assert_serves(site, schemas, later)
+
+
+def test_schemas_in_kafkas_volume_keep_their_ids(binary: Path, tmp_path: Path) -> None:
+    key = '{"keytype":"SCHEMA","subject":"orders-value","version":1,"magic":1}'
+    value = json.dumps({"subject": "orders-value", "version": 1, "id": 7, "schema": '"string"', "deleted": False})
+    with Site(binary, prerequisites.kafka_libs(), tmp_path, "4.4") as site:
+        site.kafka.start()
+        with wire.Connection(site.bootstrap) as connection:
+            expect("the error", wire.create_topic(connection, "_schemas", 1, {"cleanup.policy": "compact"}), 0)
+            records = keyed_batch([(key, value.encode())])
+            eventually("Kafka stores the schema", lambda: wire.produce(connection, "_schemas", records)[0] == 0)
+        site.kafka.stop()
+
+        site.chronik.configs["schema.registry.port"] = str(free_port())
+        site.chronik.start()
+        tool = Tool(binary, site.bootstrap)
+        expect("the imported id", tool.json("schema", "get", "orders-value", *LONG_TIMEOUTS)["id"], 7)
+        tool.text("schema", "adopt", "--yes", *LONG_TIMEOUTS)
+        expect("the next id", tool.json("schema", "create", "payments-value", "-", given=b'"long"')["id"], 8)
