@@ -21,6 +21,8 @@ trap '[ $? = 0 ] || tail -n 8 background.log 2>/dev/null' EXIT
 kafka_tool() { java -XX:TieredStopAtLevel=1 -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp "$KAFKA_LIBS/*" "$@"; }
 kafka-acls.sh() { kafka_tool org.apache.kafka.tools.AclCommand "$@"; }
 kafka-configs.sh() { kafka_tool org.apache.kafka.tools.ConfigCommand "$@"; }
+kafka-console-consumer.sh() { kafka_tool org.apache.kafka.tools.consumer.ConsoleConsumer "$@"; }
+kafka-console-share-consumer.sh() { kafka_tool org.apache.kafka.tools.consumer.ConsoleShareConsumer "$@"; }
 kafka-features.sh() { kafka_tool org.apache.kafka.tools.FeatureCommand "$@"; }
 kafka-leader-election.sh() { kafka_tool org.apache.kafka.tools.LeaderElectionCommand "$@"; }
 kafka-reassign-partitions.sh() { kafka_tool org.apache.kafka.tools.reassign.ReassignPartitionsCommand "$@"; }
