@@ -288,6 +288,11 @@ impl<'a> Candidate<'a> {
         Ok(found.or_else(|| self.find_resolved(&compared, annotations)))
     }
 
+    /// The id that the request asks for.
+    pub(super) fn requested_id(&self) -> Option<i32> {
+        self.body.id.filter(|id| 0 <= *id)
+    }
+
     /// The first of `versions` that is this Avro schema once it defines the types of its references. The serializers of
     /// generated classes send that form. A request with an id imports its own text.
     fn find_resolved(
@@ -295,8 +300,7 @@ impl<'a> Candidate<'a> {
         versions: &[&'a Arc<Version>],
         annotations: &Annotations,
     ) -> Option<&'a Arc<Version>> {
-        let has_id = self.body.id.is_some_and(|id| 0 <= id);
-        if self.format != Format::Avro || !self.body.references.is_empty() || has_id {
+        if self.format != Format::Avro || !self.body.references.is_empty() || self.requested_id().is_some() {
             return None;
         }
         let referring = versions.iter().copied().filter(|version| {

@@ -23,11 +23,6 @@ struct NewVersion {
     warnings: Vec<String>,
 }
 
-/// The id that a request asks for.
-fn requested_id(candidate: &Candidate<'_>) -> Option<i32> {
-    candidate.body.id.filter(|id| 0 <= *id)
-}
-
 /// The version that a request asks for.
 fn requested_number(candidate: &Candidate<'_>) -> Option<i32> {
     candidate.body.version.filter(|number| 0 < *number)
@@ -49,7 +44,7 @@ impl<'a> Call<'a> {
         candidate.parsed()?;
         candidate.check_rules()?;
         self.require_writable(subject)?;
-        match (requested_id(&candidate), self.state.mode(subject) == Mode::Import) {
+        match (candidate.requested_id(), self.state.mode(subject) == Mode::Import) {
             (None, false) => {
                 candidate.check_new_references(Filter::Live)?;
                 let warning = candidate.check_valid()?;
@@ -77,7 +72,7 @@ impl<'a> Call<'a> {
     fn registered(&self, candidate: &Candidate<'a>) -> Result<Option<&'a Arc<Version>>, Error> {
         let latest = self.state.version(&candidate.subject, -1, Filter::Live).map(|found| found.number);
         let number = if candidate.body.version == Some(-1) { latest } else { requested_number(candidate) };
-        let id = requested_id(candidate);
+        let id = candidate.requested_id();
         let find = |annotations: &Annotations| {
             candidate.find_in_subject(Filter::Live, annotations, candidate.is_serialized(), |version| {
                 id.is_none_or(|id| id == version.id) && number.is_none_or(|number| number == version.number)
