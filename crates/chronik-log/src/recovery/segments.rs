@@ -51,7 +51,10 @@ impl Recovery<'_> {
         // so its headers are rescanned otherwise.
         let undisturbed = self.prior.clean && self.prior.journal_entries.is_empty();
         let is_closed = next_base.is_some() && !is_last_known;
-        let synced = segment.next_offset <= recovery_point && (is_closed || undisturbed);
+        // A deletion advances the recovery point without a sync.
+        let is_deleted =
+            self.prior.checkpoint.as_ref().is_some_and(|it| segment.next_offset <= it.log_start_offset);
+        let synced = segment.next_offset <= recovery_point && (undisturbed || (is_closed && !is_deleted));
         // Data below the recovery point may have been deleted without ever being synced. So after a failed sync,
         // validate all of it.
         let check_from =

@@ -2,7 +2,7 @@
 
 use crate::common::compaction::*;
 use crate::common::*;
-use chronik_disk::{Crash, Fault, FaultRule, Operation, SimDisk};
+use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation, SimDisk};
 use chronik_types::Offset;
 
 /// The events between the deletion and the power loss.
@@ -65,6 +65,10 @@ fn a_log_whose_deleted_segments_were_never_synced_is_recovered() {
             }
             if before.is_clean_shutdown {
                 node.manager.shutdown(now_at(20_000)).unwrap();
+            }
+            if seed % 2 == 0 {
+                // A file system may persist the names of files before their data.
+                node.disk.sync_dir(&partition_dir()).unwrap();
             }
             let node = restart(node, Crash::PowerLoss { seed }, "boot 1");
             let failed = node.manager.failed();
