@@ -5,7 +5,8 @@ use std::io;
 
 use chronik_disk::OpenMode;
 
-use super::Recovery;
+use super::{Offsets, Recovery};
+use crate::flush::SyncTarget;
 use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry, encode_all, read_entry};
 use crate::scan::{BatchWalker, ScanError};
 use crate::segment::{BatchSummary, Segment};
@@ -39,7 +40,7 @@ impl Recovery<'_> {
     }
 
     /// Rebuilds a segment's indexes from its batch headers.
-    pub(super) fn rebuild_indexes(&self, segment: &mut Segment) -> Result<(), LogError> {
+    pub(super) fn rebuild_indexes(&mut self, segment: &mut Segment) -> Result<(), LogError> {
         let path = self.dir.file_path(&self.partition, segment.base_offset, names::LOG);
         let mut fresh = Segment::new(segment.base_offset, segment.created_ms);
         let walk = || -> Result<Segment, ScanError> {
@@ -69,7 +70,7 @@ impl Recovery<'_> {
         self.write_closed_indexes(segment)
     }
 
-    pub(super) fn write_closed_indexes(&self, segment: &mut Segment) -> Result<(), LogError> {
+    pub(super) fn write_closed_indexes(&mut self, segment: &mut Segment) -> Result<(), LogError> {
         self.append_index(segment.base_offset, names::INDEX, &mut segment.offset_index)?;
         self.append_index(segment.base_offset, names::TIME_INDEX, &mut segment.time_index)?;
         if segment.txn_index.unwritten().is_empty() {
@@ -79,9 +80,9 @@ impl Recovery<'_> {
     }
 
     pub(super) fn append_index<E: IndexEntry>(
-        &self,
+        &mut self,
         base_offset: i64,
-        extension: &str,
+        extension: &'static str,
         index: &mut Index<E>,
     ) -> Result<(), LogError> {
         let path = self.dir.file_path(&self.partition, base_offset, extension);
@@ -93,7 +94,26 @@ impl Recovery<'_> {
         };
         write().map_err(|source| self.dir.write_failed("write", &path, source))?;
         index.mark_written(index.unwritten().len());
+        self.written_indexes.insert((base_offset, extension));
         Ok(())
+    }
+
+    /// Syncs the indexes that this recovery has written for segments between the log start offset and the recovery
+    /// point. No later sync of the log covers them, but they are trusted after a power loss.
+    pub(super) fn sync_indexes(&self, segments: &[Segment], offsets: &Offsets) -> Result<(), LogError> {
+        let is_synced = |segment: &Segment| {
+            offsets.log_start < segment.next_offset && segment.next_offset <= offsets.recovery_point
+        };
+        let mut has_synced = false;
+        for &(base_offset, extension) in &self.written_indexes {
+            let at = segments.binary_search_by_key(&base_offset, |segment| segment.base_offset);
+            if at.ok().and_then(|at| segments.get(at)).is_some_and(is_synced) {
+                let path = self.dir.file_path(&self.partition, base_offset, extension);
+                self.dir.sync_step(path, SyncTarget::File(None))()?;
+                has_synced = true;
+            }
+        }
+        if has_synced { self.sync_partition_dir() } else { Ok(()) }
     }
 
     /// Recovers a closed, synced segment that is not in the checkpoint by validating only its tail. The last index

@@ -9,7 +9,7 @@
 //! | Clean shutdown | everything |
 //! | Process crash | everything in the checkpoint, unless the journal records a truncation |
 //! | Failed sync | data below the recovery point; the rest is also rewritten |
-//! | Reboot (a different boot id) | data below the recovery point |
+//! | Reboot (a different boot id) | data below the recovery point, except segments below the log start offset |
 //! | No checkpoint | nothing |
 //! | No checkpoint, and Kafka shut down cleanly | a closed segment whose index points at batches that end where the next segment starts |
 //! | Segments were cleaned | the same as for Kafka: data below the journal entry was synced first, except after a later truncation |
@@ -102,6 +102,8 @@ struct Recovery<'a> {
     snapshots: BTreeSet<i64>,
     /// The base offsets of segments whose transaction index is incomplete.
     unindexed_aborts: BTreeSet<i64>,
+    /// The index files that this recovery has written, by base offset and extension.
+    written_indexes: BTreeSet<(i64, &'static str)>,
     /// The base offsets of the cleaned segments that this recovery swapped in.
     swapped_in: BTreeSet<i64>,
     /// Whether a corrupt batch was found. Without a power loss, only the last, unacknowledged write can be torn. The
@@ -164,6 +166,7 @@ pub(crate) fn recover(
         producers_invalid_from: None,
         snapshots: BTreeSet::new(),
         unindexed_aborts: BTreeSet::new(),
+        written_indexes: BTreeSet::new(),
         swapped_in: BTreeSet::new(),
         found_corruption: false,
         lost_from: BTreeSet::new(),
@@ -244,6 +247,7 @@ impl Recovery<'_> {
         self.remove_orphans(&segments)?;
         let producers = self.recover_producers(&segments, offsets.log_end)?;
         self.index_aborts(&mut segments)?;
+        self.sync_indexes(&segments, &offsets)?;
         let cleaned_up_to = self.cleaned_up_to();
         self.epochs_changed |= self.prior.has_failed_sync && !self.epochs.entries().is_empty();
         self.epochs_changed |= self.was_truncated();

@@ -274,6 +274,35 @@ fn a_lost_transaction_index_is_rebuilt() {
     assert_eq!(all_aborted(&node.log()), expected);
 }
 
+/// After a power loss, recovery trusts the indexes of synced segments. So it must sync the ones that it rebuilds.
+#[test]
+fn rebuilt_indexes_of_synced_segments_are_durable() {
+    let indexes = |disk: &SimDisk, extension: &str| -> BTreeMap<String, Vec<u8>> {
+        let names = disk.read_dir(&partition_dir()).unwrap().into_iter().map(|entry| entry.name);
+        let with_contents = |name: String| (name.clone(), disk.read_file(&file(&name)).unwrap());
+        names.filter(|name| name.ends_with(extension)).map(with_contents).collect()
+    };
+    for extension in [".txnindex", ".index", ".timeindex"] {
+        let node = file_backed(small_segments());
+        let log = node.log();
+        for round in 0..40 {
+            put(&log, within(round % 3, b"k"));
+            end(&log, round % 3, false);
+        }
+        node.manager.shutdown(now_at(1_000)).unwrap();
+        drop(log);
+        let expected = indexes(&node.disk, extension);
+        let (name, contents) = expected.first_key_value().unwrap();
+        assert!(expected.len() > 1 && !contents.is_empty(), "{expected:?}");
+        node.disk.remove_file(&file(name)).unwrap();
+        node.disk.sync_dir(&partition_dir()).unwrap();
+
+        let node = restart(node, Crash::Process, "boot-1");
+        drop(node.log());
+        assert_eq!(indexes(&node.disk.durable_copy(), extension).get(name), Some(contents), "{name}");
+    }
+}
+
 /// Compaction stops at the first unstable transaction and drops aborted records. It keeps a marker and its index entry
 /// while any batch of the transaction remains.
 #[test]
