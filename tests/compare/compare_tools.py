@@ -16,7 +16,7 @@ from pathlib import Path
 
 from checks import expect
 from cluster import eventually
-from daemon import Daemon
+from daemon import Daemon, process_cpu_s
 
 MB, GB = 1e6, 1e9
 CHUNK_BYTES = 256 << 10
@@ -102,8 +102,7 @@ class System:
 
     def cpu_s(self) -> float:
         """Return the nodes' user and system time, including that of threads that have exited."""
-        # This is the clock that clock_getcpuclockid(3) returns. /proc/PID/stat only counts ticks of 10 ms.
-        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids())
+        return sum(map(process_cpu_s, self.pids()))
 
     def jit_s(self) -> float:
         """Return the CPU time of a JVM's compiler threads."""

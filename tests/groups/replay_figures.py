@@ -21,14 +21,6 @@ import daemon
 from checks import unwind_when_terminated
 
 
-def cpu_s(broker: daemon.Daemon) -> float:
-    """Return the broker's CPU time, which does not depend on machine load."""
-    if broker.process is None:
-        return 0.0
-    fields = Path(f"/proc/{broker.process.pid}/stat").read_text().rsplit(") ", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("broker", choices=["chronik", "kafka"])
@@ -59,7 +51,7 @@ def main() -> int:
         # Time only one offset per group: fetching all of them takes this program longer than it takes the broker.
         await_offsets(broker, groups, {partitions - 1: last + partitions - 1})
         ended = time.monotonic()
-        cpu = cpu_s(broker)
+        cpu = broker.cpu_s()
         await_offsets(broker, groups, {partition: last + partition for partition in range(partitions)})
         records = options.rounds * options.offsets
         print(f"{options.groups} groups, {options.offsets} offsets, {records} records in the log")

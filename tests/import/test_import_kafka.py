@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 import subprocess
 from pathlib import Path
@@ -13,6 +12,7 @@ from import_site import Site
 from import_workload import TIMEOUT_S, assert_serves, call, commit, describe, fill, read, write
 from link_site import keyed_batch
 from ports import free_port
+from schema_records import stored_version
 
 import prerequisites
 import wire
@@ -86,13 +86,11 @@ def test_clients_continue_on_chronik_and_kafka_returns_to_the_state_at_the_impor
 
 
 def test_schemas_in_kafkas_volume_keep_their_ids(binary: Path, tmp_path: Path) -> None:
-    key = '{"keytype":"SCHEMA","subject":"orders-value","version":1,"magic":1}'
-    value = json.dumps({"subject": "orders-value", "version": 1, "id": 7, "schema": '"string"', "deleted": False})
     with Site(binary, prerequisites.kafka_libs(), tmp_path, "4.4") as site:
         site.kafka.start()
         with wire.Connection(site.bootstrap) as connection:
             expect("the error", wire.create_topic(connection, "_schemas", 1, {"cleanup.policy": "compact"}), 0)
-            records = keyed_batch([(key, value.encode())])
+            records = keyed_batch([stored_version("orders-value", 7, '"string"')])
             eventually("Kafka stores the schema", lambda: wire.produce(connection, "_schemas", records)[0] == 0)
         site.kafka.stop()
 

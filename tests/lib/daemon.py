@@ -33,6 +33,12 @@ def responds(host: str, port: int, timeout_s: float = 2.0) -> bool:
         return False
 
 
+def process_cpu_s(pid: int) -> float:
+    """Return the user and system time of a process, including that of threads that have exited."""
+    # This is the clock that clock_getcpuclockid(3) returns. /proc/PID/stat only counts ticks of 10 ms.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def settings_of(configs: dict[str, str]) -> dict[str, str]:
     """Return Chronik's environment variables for broker configs."""
     return {"CHRONIK_" + name.upper().replace(".", "_"): value for name, value in configs.items()}
@@ -103,6 +109,12 @@ class Daemon:
     def alive(self) -> bool:
         """Whether the process is running."""
         return self.process is not None and self.process.poll() is None
+
+    def cpu_s(self) -> float:
+        """The CPU time of the current process."""
+        if self.process is None:
+            raise AssertionError("the broker was not started")
+        return process_cpu_s(self.process.pid)
 
     def memory_bytes(self, field: str = "VmHWM") -> int:
         """The peak resident memory of the current process, or another field of its status, such as `VmRSS`."""

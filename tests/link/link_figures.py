@@ -35,6 +35,7 @@ from link_tool import Link
 
 from checks import expect, unwind_when_terminated
 from cluster import Cluster
+from daemon import process_cpu_s
 from prerequisites import CACHE, kafka_libs
 from schema_codec import Schemas
 
@@ -102,8 +103,7 @@ def measure(target: Site, topic: str, ends: list[int], processes: list[int]) -> 
     """Wait until the target's topic has these end offsets."""
 
     def now() -> tuple[float, float]:
-        # The clock that clock_getcpuclockid(3) returns.
-        return time.monotonic(), sum(time.clock_gettime(~pid << 3 | 2) for pid in processes)
+        return time.monotonic(), sum(map(process_cpu_s, processes))
 
     def is_empty() -> bool:
         # This costs the target nothing, and sees a record before it is replicated.

@@ -19,6 +19,7 @@ from pathlib import Path
 from cli_tool import Tool
 from registry_nodes import TOPIC, demand, enable, record, register, schema_of, writer_and_others
 from registry_port import RegistryPort
+from schema_records import stored_version
 from workload import all_in_sync
 
 import wire
@@ -35,21 +36,17 @@ ROUNDS = 40
 
 
 def cpu_s(node: Chronik, action: Callable[[], object], count: int) -> float:
-    """Return the node's CPU time for one of `count` repetitions, from the clock that clock_getcpuclockid(3) returns."""
-    assert node.process
-    clock = ~node.process.pid << 3 | 2
-    before = time.clock_gettime(clock)
+    """Return the node's CPU time for one of `count` repetitions."""
+    before = node.cpu_s()
     for _ in range(count):
         action()
-    return (time.clock_gettime(clock) - before) / count
+    return (node.cpu_s() - before) / count
 
 
 def stored_schema(number: int) -> str:
     """Return a record of the registry's topic, for `chronik produce --format json`."""
-    version = {"subject": f"s{number}", "version": 1}
-    key = json.dumps({"keytype": "SCHEMA", **version, "magic": 1}, separators=(",", ":"))
-    value = {**version, "id": number, "schema": record(f"R{number}", **FIELDS), "deleted": False}
-    return json.dumps({"key": key, "value": json.dumps(value)})
+    key, value = stored_version(f"s{number}", number, record(f"R{number}", **FIELDS))
+    return json.dumps({"key": key, "value": value.decode()})
 
 
 def fill(binary: Path, node: Chronik) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 from cli_tool import LONG_TIMEOUTS, Tool
 from link_site import keyed_batch
 from registry_nodes import SKIPPED, TOPIC, call, demand, enable, record, register, schema_of
+from schema_records import stored_version
 
 import wire
 from checks import expect
@@ -46,12 +46,6 @@ def append(node: Chronik, *records: tuple[str, bytes | None]) -> int:
     """Write to the topic as another registry does, and return the error code."""
     with wire.Connection(node.bootstrap) as connection:
         return wire.produce(connection, TOPIC, keyed_batch(records), acks=-1)[0]
-
-
-def stored(subject: str, schema_id: int, schema: str) -> tuple[str, bytes]:
-    """Return the record of a first version, as Confluent's registry writes it."""
-    value = {"subject": subject, "version": 1, "id": schema_id, "schema": schema, "deleted": False}
-    return f'{{"keytype":"SCHEMA","subject":"{subject}","version":1,"magic":1}}', json.dumps(value).encode()
 
 
 def test_highest_id_is_not_reused_after_deletion_compaction_and_a_restart(start: Start) -> None:
@@ -128,24 +122,24 @@ def test_topic_of_another_registry_is_followed_and_has_one_writer_at_a_time(star
     """Cases 10 and 12."""
     node, tool = start()
     tool.text("topic", "create", TOPIC, "-p", "1", "cleanup.policy=compact", *LONG_TIMEOUTS)
-    eventually("the other registry writes", lambda: append(node, stored("users", 7, USER)) == 0)
-    expect("the error of two bad records", append(node, ("{", b"}"), stored("twice", 7, PAYMENT)), 0)
+    eventually("the other registry writes", lambda: append(node, stored_version("users", 7, USER)) == 0)
+    expect("the error of two bad records", append(node, ("{", b"}"), stored_version("twice", 7, PAYMENT)), 0)
     expect("the schema", schema_of(node, 7), USER)
     expect("the skipped records", demand(node, "GET", "/chronik/status")["skipped_records"], 2)
     refusal = call(node, "POST", "/subjects/payments/versions", {"schema": PAYMENT})
     assert refusal.code == 42205 and "chronik schema adopt" in refusal.body["message"], refusal
     tool.text("schema", "adopt", "--yes", *LONG_TIMEOUTS)
-    expect("the error of the other registry", append(node, stored("late", 8, '"int"')), POLICY_VIOLATION)
+    expect("the error of the other registry", append(node, stored_version("late", 8, '"int"')), POLICY_VIOLATION)
     expect("the next id", register(node, "payments", PAYMENT), 8)
     tool.text("schema", "release", "--yes", *LONG_TIMEOUTS)
-    expect("the error after the release", append(node, stored("late", 9, '"int"')), 0)
+    expect("the error after the release", append(node, stored_version("late", 9, '"int"')), 0)
     expect("its schema", schema_of(node, 9), '"int"')
 
 
 def test_adoption_stores_the_next_id_before_compaction_can_remove_its_proof(start: Start) -> None:
     node, tool = start()
     tool.text("topic", "create", TOPIC, "-p", "1", "cleanup.policy=compact", *LONG_TIMEOUTS)
-    key, value = stored("users", 7, USER)
+    key, value = stored_version("users", 7, USER)
     eventually("the other registry deletes a schema", lambda: append(node, (key, value), (key, None)) == 0)
     tool.text("schema", "adopt", "--yes", *LONG_TIMEOUTS)
     eventually("the topic has the next id", lambda: '{".":8}' in tool.text("consume", TOPIC, "--from", "start"))

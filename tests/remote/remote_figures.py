@@ -38,7 +38,7 @@ from s3_server import S3Server, client_variables, forget_cloud_variables
 
 from checks import expect, unwind_when_terminated
 from cluster import eventually
-from daemon import Daemon, settings_of
+from daemon import settings_of
 from prerequisites import kafka_libs
 from schema_codec import Schemas
 
@@ -57,12 +57,6 @@ def report(what: str, values: list[float]) -> float:
     median = statistics.median(values)
     print(f"{what}: median {median:.3f}, from {min(values):.3f} to {max(values):.3f}", flush=True)
     return median
-
-
-def cpu_s(node: Daemon) -> float:
-    """Return the user and system time of a node, from the clock that clock_getcpuclockid(3) returns."""
-    assert node.process
-    return time.clock_gettime(~node.process.pid << 3 | 2)
 
 
 def await_slowly(label: str, check: Callable[[], object], pause_s: float) -> None:
@@ -230,10 +224,10 @@ class Benchmark:
         node, topic = brokers.nodes[0], RemoteTopic.create(brokers, configs=self.segment_configs | configs)
         topic.write_bulk(self.options.mebibytes)
         os.sync()
-        before = cpu_s(node)
+        before = node.cpu_s()
         topic.configure(dict(TIERING))
         end_offset = await_eviction(topic)
-        upload_s, before = cpu_s(node) - before, cpu_s(node)
+        upload_s, before = node.cpu_s() - before, node.cpu_s()
         offset = size_bytes = 0
         with brokers.connect() as channel:
             while offset < end_offset:
@@ -241,7 +235,7 @@ class Benchmark:
                 expect("error of Fetch", fetched["ErrorCode"], 0)
                 end, size = end_of_batches(fetched["Records"] or b"")
                 offset, size_bytes = max(offset, end), size_bytes + size
-        read_s, gibibytes = cpu_s(node) - before, size_bytes / (1024 * MIB)
+        read_s, gibibytes = node.cpu_s() - before, size_bytes / (1024 * MIB)
         topic.delete()
         return upload_s / gibibytes, read_s / gibibytes
 

@@ -48,8 +48,8 @@ Results = dict[str, float]
 
 
 def cpu_s(brokers: Brokers) -> float:
-    """Return the user and system time of all nodes, from the clock that clock_getcpuclockid(3) returns."""
-    return sum(time.clock_gettime(~node.process.pid << 3 | 2) for node in brokers.nodes if node.process)
+    """Return the user and system time of all nodes."""
+    return sum(node.cpu_s() for node in brokers.nodes if node.process)
 
 
 class ConsumerGroup:
