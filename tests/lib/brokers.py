@@ -66,9 +66,9 @@ class Error(IntEnum):
 COORDINATOR_ERRORS = {Error.COORDINATOR_LOAD_IN_PROGRESS, Error.COORDINATOR_NOT_AVAILABLE, Error.NOT_COORDINATOR}
 
 
-def until_successful(call: Callable[[], Result]) -> Result:
+def until_successful(call: Callable[[], Result], timeout_s: float = 90.0) -> Result:
     """Return the result of `call`, retrying after I/O errors and failed assertions."""
-    return retried(call, lambda error: isinstance(error, OSError | AssertionError | wire.Closed))
+    return retried(call, lambda error: isinstance(error, OSError | AssertionError | wire.Closed), timeout_s)
 
 
 def await_value(label: str, read: Callable[[], object], expected: object) -> None:

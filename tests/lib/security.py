@@ -76,7 +76,7 @@ def broker(binary: Path, directory: Path, settings: dict[str, str], port: int | 
         node.kill()
 
 
-def await_ready(node: Chronik, start_count: int = 1) -> None:
+def await_ready(node: Chronik, start_count: int = 1, timeout_s: float = 90.0) -> None:
     """Wait until the log has `start_count` ready lines. A plain request would fail against TLS or SASL."""
 
     def is_ready() -> bool:
@@ -84,7 +84,7 @@ def await_ready(node: Chronik, start_count: int = 1) -> None:
             raise RuntimeError(f"the node exited\n{node.log_tail()}")
         return node.log_path.read_text(errors="replace").count(READY) >= start_count
 
-    eventually("the node is ready", is_ready)
+    eventually("the node is ready", is_ready, timeout_s)
 
 
 def start_cluster(cluster: Cluster) -> None:

@@ -108,14 +108,14 @@ class Site(Brokers):
         """Return a node by its id."""
         return self.cluster.nodes[number - 1]
 
-    def start(self, *numbers: int) -> Site:
+    def start(self, *numbers: int, timeout_s: float = 90.0) -> Site:
         """Start these nodes, and wait until they serve. By default, start all and wait until the cluster is ready."""
         stopped = [node for node in (map(self.node, numbers) if numbers else self.cluster.nodes) if not node.alive()]
         start_counts = [node.log().count(security.READY) if node.log_path.exists() else 0 for node in stopped]
         for node in stopped:
             node.spawn()
         for node, count in zip(stopped, start_counts, strict=True):
-            security.await_ready(node, count + 1)
+            security.await_ready(node, count + 1, timeout_s)
         if not numbers:
             for node in self.cluster.nodes:
                 await_value("brokers", lambda node=node: self.broker_count(node), len(self.nodes))  # type: ignore[misc]

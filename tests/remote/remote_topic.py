@@ -175,7 +175,7 @@ class RemoteTopic(Topic):
 
         eventually(f"the transactions of {self.name}-0 have their markers", is_stable)
 
-    def await_evicted(self, partition: int = 0) -> int:
+    def await_evicted(self, partition: int = 0, timeout_s: float = 90.0) -> int:
         """Wait until the leader has only its active segment, and the running followers little more.
 
         Return the leader's local start offset.
@@ -190,7 +190,7 @@ class RemoteTopic(Topic):
                 expect(f"a replica has evicted all but {own}", len(own) in (1, 2) and own[0] > 0, True)
             return bases[0]
 
-        return until_successful(local_start)
+        return until_successful(local_start, timeout_s)
 
     def segment_files(self, node: Daemon, partition: int = 0) -> list[Path]:
         """Return a replica's local segments, the oldest first."""

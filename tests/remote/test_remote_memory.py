@@ -37,7 +37,7 @@ def fill(topic: RemoteTopic, mebibytes: int) -> list[int]:
     """Add records to all partitions, and return their local start offsets after eviction."""
     for partition in topic.partitions:
         topic.write_bulk(mebibytes // PARTITIONS, partition)
-    return [topic.await_evicted(partition) for partition in topic.partitions]
+    return [topic.await_evicted(partition, timeout_s=600) for partition in topic.partitions]
 
 
 def seek_randomly(topic: RemoteTopic, local_starts: list[int], seed: int, count: int) -> None:

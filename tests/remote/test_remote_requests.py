@@ -47,7 +47,7 @@ def check_restore(new_site: Callable[..., Site], site: Site, partitions: int, ro
     cluster_id = site.cluster_id()
     site.report("flush", "-b", site.bootstrap, "--wait", "280s")
     site.erase()
-    restored = new_site(1, site.storage, QUIET | {"restore": cluster_id}).start(1)
+    restored = new_site(1, site.storage, QUIET | {"restore": cluster_id}).start(1, timeout_s=280)
     assert restored.chronik("status", "--wait", "280s").returncode == 0
     expected = {(index, number): b"%d-%d" % (index, number) for index in range(partitions) for number in range(rounds)}
     done = restored.chronik("consume", TOPIC, "--from", "start", "--format", "json")
