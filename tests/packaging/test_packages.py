@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -96,9 +97,13 @@ def test_tarball_serves_a_client_and_its_commented_settings_are_valid(packages: 
 def test_git_install_gives_both_programs_and_names_the_commit(tmp_path: Path) -> None:
     """Installs the last commit, without uncommitted changes."""
     commit = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True).strip()
-    prefix = tmp_path / "prefix"
+    prefix, target = tmp_path / "prefix", CACHE / "target-install"
+    # Cargo assumes that the files of a Git checkout never change, so it would reuse the crates of another commit.
+    for crate in (ROOT / "crates").iterdir():
+        for fingerprint in target.glob(f"debug/.fingerprint/{crate.name}-{'?' * 16}"):
+            shutil.rmtree(fingerprint)
     install = [os.environ.get("CARGO", "cargo"), "install", "--locked", "--git", ROOT.as_uri(), "chronik-server"]
-    options = ["--rev", commit, "--debug", "--root", str(prefix), "--target-dir", str(CACHE / "target-install")]
+    options = ["--rev", commit, "--debug", "--root", str(prefix), "--target-dir", str(target)]
     subprocess.run(install + options, cwd=ROOT, check=True)
     script = f"""
         PATH=/packages/bin:$PATH
