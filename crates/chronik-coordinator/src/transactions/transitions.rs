@@ -163,12 +163,11 @@ impl EventContext {
         if self.is_pending {
             return Err(ErrorCode::ConcurrentTransactions);
         }
-        let is_known = |expected: Producer| {
-            expected.id == current.producer.id
-                || (expected.id == current.previous_producer_id && PRODUCER_EPOCH_MAX <= expected.epoch)
-        };
-        if !expected.is_none_or(is_known) {
-            return Err(ErrorCode::ProducerFenced);
+        if let Some(expected) = expected {
+            check_not_early(current, expected)?;
+            if !is_known(current, expected) {
+                return Err(ErrorCode::ProducerFenced);
+            }
         }
         self.check_settled(current)?;
         if current.status == Status::Ongoing {
@@ -198,10 +197,12 @@ impl EventContext {
             } else {
                 next.producer.epoch = bumped(epoch);
             }
-        } else if expected != Some(current.last_epoch) {
+        } else if expected == Some(current.last_epoch) {
+            // A retry after a lost response gets the same result, and so must the next one.
+            next.previous_producer_id = current.previous_producer_id;
+        } else {
             return Err(ErrorCode::ProducerFenced);
         }
-        // Otherwise this is a retry after a lost response, and gets the same result.
         Ok(granted(next))
     }
 
@@ -262,6 +263,7 @@ impl EventContext {
         if self.is_pending {
             return Err(ErrorCode::ConcurrentTransactions);
         }
+        check_not_early(current, producer)?;
         if producer.id != current.producer.id && producer.id != current.previous_producer_id {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }
@@ -327,13 +329,27 @@ impl EventContext {
 
 /// Checks that a request comes from the current producer.
 pub(crate) fn check_producer(current: &Transaction, producer: Producer) -> Result<(), ErrorCode> {
-    if producer.id != current.producer.id {
-        Err(ErrorCode::InvalidProducerIdMapping)
-    } else if producer.epoch != current.producer.epoch {
+    check_not_early(current, producer)?;
+    if producer == current.producer {
+        Ok(())
+    } else if is_known(current, producer) {
         Err(ErrorCode::ProducerFenced)
     } else {
-        Ok(())
+        Err(ErrorCode::InvalidProducerIdMapping)
     }
+}
+
+/// Makes a request wait if it belongs to the transaction after the one whose markers are in flight. `EndTxn` has
+/// already returned that epoch, and perhaps a new producer id, which the state adopts only after the markers.
+fn check_not_early(current: &Transaction, producer: Producer) -> Result<(), ErrorCode> {
+    let is_bumping = current.status.is_ending() && BUMPS_EPOCH_FROM <= current.client_version;
+    if is_bumping && producer == after_end(current) { Err(ErrorCode::ConcurrentTransactions) } else { Ok(()) }
+}
+
+/// Whether a producer has the current id, or the last epoch of the id that was just exhausted.
+fn is_known(current: &Transaction, producer: Producer) -> bool {
+    producer.id == current.producer.id
+        || (producer.id == current.previous_producer_id && PRODUCER_EPOCH_MAX <= producer.epoch)
 }
 
 fn prepared(commits: bool) -> Status {

@@ -3,6 +3,7 @@
 mod harness;
 
 mod endings;
+mod epoch_limit;
 mod expiry;
 mod fencing;
 mod requests;
