@@ -18,6 +18,7 @@ from pathlib import Path
 
 import confluent_kafka
 import pytest
+from cli_tool import Tool
 
 import security
 import wire
@@ -124,6 +125,23 @@ def expect_reported(node: Chronik, setting: str) -> None:
     expect("refusals are counted", metric(node, f'chronik_limit_refusals_total{{setting="{setting}"}}') > 0, True)
     await_line(node, rf"(?:Refused|Rejected) .*{re.escape(setting)}=\d+ is reached; .* or raise the limit")
     print(f"# {setting}: {memory_mb(node, 'VmRSS')} MB resident", flush=True)
+
+
+def doctor_limits(binary: Path, node: Chronik) -> str:
+    """Return the output of `chronik doctor limits`, which must find a problem."""
+    tool = Tool(binary, node.bootstrap, {"CHRONIK_METRICS_TOKEN": security.METRICS_TOKEN})
+    with tool.directory:
+        return tool.raw("doctor", "limits", "--strict", code=10).decode()
+
+
+def test_doctor_warns_before_connections_are_refused(binary: Path) -> None:
+    with single_node(binary, {"CHRONIK_MAX_CONNECTIONS": "50"}) as node, ExitStack() as connections:
+        for _ in range(41):
+            connections.enter_context(wire.Connection(node.bootstrap)).request(LIST_GROUPS, 0, b"")
+        assert re.search(r"uses 4\d of 50 for max.connections", doctor_limits(binary, node))
+        for limit in ("group.share.max.share.sessions", "share-session-partitions", "configured-groups"):
+            labels = f'{{setting="{limit}"}}'
+            assert metric(node, f"chronik_limit_used{labels}") == 0 < metric(node, f"chronik_limit_max{labels}")
 
 
 def expect_bounded(errors: Counter[int], limit: int) -> None:
@@ -250,6 +268,7 @@ def test_new_groups_are_refused_at_the_limit(binary: Path, is_long: bool) -> Non
     with limited_node(binary, is_long, "max.groups") as (node, connection, limit):
         expect_bounded(commit(connection, (f"g{number}" for number in range(limit + 1_000))), limit)
         expect_reported(node, "max.groups")
+        assert f"has reached its limit of {limit} for max.groups" in doctor_limits(binary, node)
         expect("an existing group", commit(connection, ["g0"]), {0: 1})
         connection.request(DELETE_GROUPS, 0, array(*(string(f"g{number}") for number in range(1, WINDOW + 2))))
         expect("a new group after deletions", commit(connection, ["new"]), {0: 1})

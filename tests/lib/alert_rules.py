@@ -11,9 +11,15 @@ from prerequisites import ROOT, program
 ALERTS = ROOT / "docs/monitoring/alerts.yml"
 
 
-def expect_firing(directory: Path, name: str, values: str, firing: list[str]) -> None:
-    """Check which alerts fire after 30 minutes. `values` has one sample per minute, in promtool's notation."""
+def expect_firing(
+    directory: Path, name: str, values: str, firing: list[str], constants: dict[str, int] | None = None
+) -> None:
+    """Check which alerts fire after 30 minutes. `values` has one sample per minute, in promtool's notation.
+
+    `constants` are further series, whose values do not change.
+    """
     series = [{"series": name, "values": values}]
+    series += [{"series": other, "values": f"{value}+0x30"} for other, value in (constants or {}).items()]
     query = {
         "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
         "eval_time": "30m",

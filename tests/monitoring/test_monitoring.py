@@ -138,6 +138,8 @@ def test_every_metric_in_the_dashboard_alerts_and_manual_is_served(cluster: Clus
             named = {it for it in NAME.findall(page.read_text()) if not it.endswith("_")} - {"kafka_exporter"}
             # test_link_alerts.py covers the metrics that only a cluster with a link has.
             named = {it for it in named if not it.startswith("chronik_link_")}
+            # Only a node in a limited cgroup has these.
+            named -= {"chronik_memory_limit_bytes", "chronik_threads_limit"}
             expect(f"metrics in {page.name} that no node serves", sorted(named - served), [])
         return True
 

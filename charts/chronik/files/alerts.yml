@@ -184,6 +184,36 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its open file limit"
           runbook: docs/troubleshooting.md#limits
+      - alert: MemoryNearLimit
+        expr: process_resident_memory_bytes / chronik_memory_limit_bytes > 0.8
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its memory limit"
+          runbook: docs/troubleshooting.md#limits
+      - alert: ThreadsNearLimit
+        expr: process_threads / chronik_threads_limit > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its thread limit"
+          runbook: docs/troubleshooting.md#limits
+      # The usage of two limits is the peak since the start, so it counts only for a day after it has risen.
+      - alert: ClientLimitNear
+        expr: >-
+          chronik_limit_used / chronik_limit_max > 0.8
+          unless changes(chronik_limit_used{setting=~"max.request.memory.bytes|max.producers.per.partition"}[1d]) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of {{ $labels.setting }}"
+          runbook: docs/troubleshooting.md#client-limits
+      - alert: ClientLimitReached
+        expr: increase(chronik_limit_refusals_total{setting!~"max.request.memory.bytes|max.client.metrics.bytes"}[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses requests at the limit {{ $labels.setting }}"
+          runbook: docs/troubleshooting.md#client-limits
       - alert: CertificateExpiring
         expr: 0 < chronik_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 5m

@@ -216,10 +216,18 @@ impl From<TcpListener> for Socket {
 pub struct Gauges {
     registry: Arc<Registry>,
     budgets: Arc<Budgets>,
+    limits: Arc<LiveLimits>,
     unsecured_count: Arc<AtomicU64>,
 }
 
 impl Gauges {
+    /// The connections that count toward `max.connections`, and that limit, which the open file limit may have lowered.
+    pub fn connection_usage(&self) -> (usize, usize) {
+        let (taken, max) = self.limits.connection_usage();
+        // A listener may take a permit before its next client connects.
+        (taken.min(self.connection_count()), max)
+    }
+
     /// How many clients are connected.
     pub fn connection_count(&self) -> usize {
         self.registry.connection_count()
@@ -360,6 +368,7 @@ impl Listener {
         Gauges {
             registry: Arc::clone(&self.registry),
             budgets: Arc::clone(&self.budgets),
+            limits: Arc::clone(self.live_limits()),
             unsecured_count: Arc::clone(&self.unsecured_count),
         }
     }

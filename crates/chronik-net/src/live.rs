@@ -83,6 +83,13 @@ impl LiveLimits {
         connections.max = max;
     }
 
+    /// The client permits that are taken, and how many clients may be connected.
+    pub(super) fn connection_usage(&self) -> (usize, usize) {
+        let connections = self.connections.lock();
+        let issued = connections.max + connections.surplus_count;
+        (issued.saturating_sub(self.permits.available_permits()), connections.max)
+    }
+
     /// Changes how many clients may be connected from one address.
     pub fn set_connections_per_ip_max(&self, max: u32) {
         self.connections_per_ip_max.store(max, Ordering::Relaxed);

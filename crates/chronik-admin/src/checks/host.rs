@@ -10,10 +10,10 @@ use jiff::fmt::rfc2822::DateTimeParser;
 use super::scrape::metric;
 use super::{Finding, Subject};
 
-const LIMITS: &str = "limits";
+pub(super) const LIMITS: &str = "limits";
 const CLOCKS: &str = "clocks";
 /// Usage above this percentage of a limit gets a warning.
-const USED_PERCENT_MAX: f64 = 80.0;
+pub(super) const USED_PERCENT_MAX: f64 = 80.0;
 /// Smaller skew cannot be distinguished from latency, because the `Date` header has a resolution of one second.
 const SKEW_MS_MIN: i64 = 3_000;
 

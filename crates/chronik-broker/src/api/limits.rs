@@ -6,6 +6,7 @@ use chronik_coordinator::GroupLimits;
 use chronik_types::Limit;
 
 use crate::broker::Broker;
+use crate::config::CONFIGURED_GROUPS_MAX;
 
 impl Broker {
     /// All limits on clients. They allow everything until the process sets their values.
@@ -27,6 +28,17 @@ impl Broker {
             tokens,
             client_metrics,
             Arc::clone(&self.registry.limit),
+        ]
+    }
+
+    /// The name, usage and maximum of the other limits that clients can approach. A fixed one has no setting's name.
+    pub fn other_limits(&self) -> [(&'static str, (usize, usize)); 3] {
+        let [sessions, partitions] = self.shares.session_usage();
+        let configured_groups = self.cluster.metadata.image().configured_groups_weight();
+        [
+            ("group.share.max.share.sessions", sessions),
+            ("share-session-partitions", partitions),
+            ("configured-groups", (configured_groups, CONFIGURED_GROUPS_MAX)),
         ]
     }
 }

@@ -91,6 +91,13 @@ impl Parked for Disconnect {
 }
 
 impl Shares {
+    /// The number and the limit of the sessions, and of their partitions.
+    pub(crate) fn session_usage(&self) -> [(usize, usize); 2] {
+        let sessions = self.sessions.lock();
+        let sessions_max = self.partitions.cluster.config.shares.sessions_max;
+        [(sessions.count(), sessions_max), (sessions.partition_count, ALL_PARTITIONS_MAX)]
+    }
+
     /// Opens a session without partitions. It replaces the member's previous one, whose locks stay valid.
     pub(crate) fn open_session(
         self: &Arc<Self>,

@@ -221,7 +221,7 @@ impl Collector for NodeCollector {
         let mut omitted = Omitted::default();
         cluster::collect(&mut into, node)?;
         authorization::collect(&mut into, node)?;
-        client_limits::collect(&mut into, node)?;
+        client_limits::collect(&mut into, node, telemetry.sockets.get())?;
         security::collect_authentications(&mut into, node)?;
         traffic::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
         partitions::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
