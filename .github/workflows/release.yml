@@ -1,4 +1,4 @@
-# Builds the packages, the image and the chart. A tag such as v0.4.0 publishes them; a manual run only builds them.
+# Builds the packages, the image and the chart. A tag such as v0.5.0 publishes them; a manual run only builds them.
 name: release
 
 on:
