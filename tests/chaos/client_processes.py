@@ -34,12 +34,12 @@ class DeadlockError(Exception):
 class Client:
     """A client process. Its standard output and error go to files."""
 
-    def __init__(self, name: str, command: list[str], directory: Path) -> None:
+    def __init__(self, name: str, command: list[str], directory: Path, stdin: int = subprocess.DEVNULL) -> None:
         self.name, self.command, self.directory = name, command, directory
         self.path = directory / f"{name}.out"
         # A replacement appends to the output of its predecessor.
         with self.path.open("ab") as out, (directory / f"{name}.err").open("ab") as err:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=err)
+            self.process = subprocess.Popen(command, stdin=stdin, stdout=out, stderr=err)
 
     def stop(self) -> None:
         """Send SIGTERM. The client stops sending and waits for the records in flight."""

@@ -35,10 +35,12 @@ def basic(user: str, password: str) -> str:
 
 
 class RegistryPort:
-    """One connection to a node's registry."""
+    """One connection to the registry of a node, or on a port."""
 
-    def __init__(self, node: Chronik, authorization: str | None = None, tls: ssl.SSLContext | None = None) -> None:
-        address = f"127.0.0.1:{node.settings[PORT]}"
+    def __init__(
+        self, node: Chronik | str, authorization: str | None = None, tls: ssl.SSLContext | None = None
+    ) -> None:
+        address = f"127.0.0.1:{node if isinstance(node, str) else node.settings[PORT]}"
         self.authorization = authorization
         self.connection = (
             http.client.HTTPSConnection(address, timeout=90, context=tls)

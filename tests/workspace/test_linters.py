@@ -15,6 +15,7 @@ pytestmark = [pytest.mark.suite("scripts", area="lint"), pytest.mark.default, py
 SHELL_SCRIPTS = [
     ".ci/run",
     *(f"scripts/{name}" for name in ("test", "install-test-tools", "cluster", "compare", "package", "check-macos")),
+    "scripts/soak",
     *(f"docker/{name}" for name in ("entrypoint", "health", "install", "run-as-owner", "start", "storage")),
     "scripts/lib/**/*.sh",
     "tests/docs/stage.sh",

@@ -1,0 +1,30 @@
+"""Runs scripts/soak briefly, with a transactional id that crosses the epoch limit."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from prerequisites import ROOT
+
+pytestmark = [
+    pytest.mark.suite("soak", area="chaos"),
+    pytest.mark.long,
+    pytest.mark.needs("streams"),
+    pytest.mark.heavy,
+    pytest.mark.chronik_only,
+]
+
+
+def test_brief_soak_verifies_every_record_across_the_epoch_limit(binary: Path, logs: Path) -> None:
+    output = logs / "run"
+    shutil.rmtree(output, ignore_errors=True)
+    command = [str(ROOT / "scripts/soak"), "--minutes=4", "--fault-interval=20", "--aged", f"--output={output}"]
+    subprocess.run(command, env=os.environ | {"CHRONIK_BINARY": str(binary)}, check=True)
+    report = (output / "report.txt").read_text()
+    for words in ("Result: passed", "Producer id changes: 1,", "× rolling restart", "× kill", "too short to tell"):
+        assert words in report
