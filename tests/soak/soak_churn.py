@@ -35,6 +35,8 @@ ROUND_S = 15
 TIMEOUT_S = 240
 PARTITIONS = 2
 UNKNOWN_TOPIC, TOPIC_EXISTS = 3, 36
+# As in Confluent's clients.
+RETRIED_STATUSES = (408, 429, 500, 502, 503, 504)
 # The last value in each partition. All duplicates of the numbered records precede it.
 END = b"end"
 
@@ -80,7 +82,7 @@ def use_registry(ports: list[str], name: str) -> None:
     def attempt(method: str, path: str, body: object) -> Reply:
         with RegistryPort(random.choice(ports)) as port:
             reply = port.call(method, path, body)
-        if reply.code in (50002, 50003, 50004):
+        if reply.status in RETRIED_STATUSES:
             raise Unavailable(reply.body)
         return reply
 

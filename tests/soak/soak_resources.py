@@ -52,7 +52,7 @@ def judge(resource: str, incarnations: list[Series]) -> tuple[str, str]:
     thirds = [[value for at, value in series if 0 <= at - start - part * third_s <= third_s] for part in range(3)]
     if end - start < JUDGED_MIN_S or not all(thirds):
         return TOO_SHORT, f"last {round(incarnations[-1][-1][1] / scale, 1):g}{unit}"
-    first, middle, last = map(median, thirds)
+    first, middle, last = (median(third) for third in thirds)
     verdict = GROWS if last - middle > max(NOISE[resource], TOLERANCE * middle) else LEVELS_OFF
     medians = ", ".join(f"{round(value / scale, 1):g}" for value in (first, middle, last))
     return verdict, f"{medians}{unit} in minutes {start / 60:.0f} to {end / 60:.0f}"
