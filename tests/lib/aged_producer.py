@@ -5,8 +5,8 @@ from __future__ import annotations
 import wire
 from cluster import Node, eventually
 
-# A producer that starts after this epoch gets a new producer id within ten transactions.
-AGED_EPOCH = 32_759
+# This leaves about 100 transactions. A JVM that has not warmed up is too slow to overtake a transaction's markers.
+AGED_EPOCH = 32_660
 # The number of requests in flight.
 WINDOW = 200
 TIMEOUT_S = 1800.0

@@ -18,7 +18,8 @@ CONFIGS = LONG_BROKER_SESSION | {
     "auto.create.topics.enable": "false",
     "min.insync.replicas": "2",
     "group.initial.rebalance.delay.ms": "0",
-    "memory.bytes": "512Mi",
+    # The caches are shares of this, and fill during the warm-up.
+    "memory.bytes": "256Mi",
     "log.retention.ms": "600000",
     "log.retention.check.interval.ms": "15000",
     "log.roll.ms": "60000",

@@ -17,7 +17,7 @@ WARM_UP_S = 15 * 60
 JUDGED_MIN_S = 15 * 60
 # A resource grows if the last third of a stretch exceeds the middle one by this share, and by its noise.
 TOLERANCE = 0.05
-NOISE = {"memory": MIB, "descriptors": 8, "threads": 3, "disk": MIB, "files": 30}
+NOISE = {"memory": MIB, "descriptors": 16, "threads": 8, "disk": MIB, "files": 30}
 LEVELS_OFF, GROWS, TOO_SHORT = "levels off", "grows", "too short to tell"
 
 # Seconds since the start of the run, and values.

@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 from aged_producer import age
+from confluent_kafka.admin import AdminClient, NewTopic
 from readers import expect_once, values_of
 
 import kafka_tools
 from checks import expect
-from cluster import Cluster, create_topics
+from cluster import Cluster
 
 pytestmark = [
     pytest.mark.suite("transactions-epoch-limit", area="transactions"),
@@ -22,15 +23,15 @@ pytestmark = [
 
 PROGRAM = Path(__file__).with_name("TransactionLoop.java")
 TOPIC = "aged"
-# With this many replicated partitions, markers are still in flight when the next transaction's first batch arrives.
-PARTITIONS = 12
-TRANSACTIONS = 30
+# Many replicated partitions that sync each write keep markers in flight until the next transaction's first batch.
+PARTITIONS, CONFIGS = 12, {"flush.messages": "1"}
+TRANSACTIONS = 120
 
 
 @pytest.mark.timeout(2400)
 def test_producer_continues_under_a_new_id_when_its_epochs_are_exhausted(cluster: Cluster, kafka_libs: Path) -> None:
-    with cluster.nodes[0].connect() as connection:
-        expect("error of CreateTopics", create_topics(connection, {TOPIC: (PARTITIONS, 3)})[TOPIC][0], 0)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.create_topics([NewTopic(TOPIC, PARTITIONS, 3, config=CONFIGS)])[TOPIC].result()
     age(cluster.nodes[0], TOPIC)
 
     command = kafka_tools.command(
