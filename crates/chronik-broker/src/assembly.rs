@@ -81,11 +81,11 @@ impl Recovery {
         let config_for = move |topic: &str| topic_log_config(&image, &values, topic);
         let other_count = log_dirs.iter().all(|dir| dir != data_dir).then_some(log_dirs.len());
         let logs = LogManager::open(disk, log_dirs, options, Arc::new(config_for), now)?;
-        let registration_file = registration_file.with_copies(logs.dirs());
+        let registration_file = registration_file.with_copies(logs.dirs().paths());
         let (previous_registration, disk_epoch) =
             (registration_file.previous(), registration_file.disk_epoch());
         // A disk that held only the metadata log has taken no log with it.
-        let has_all_logs = other_count == Some(logs.dirs().filter(|(_, is_known)| *is_known).count());
+        let has_all_logs = other_count == Some(logs.dirs().paths().filter(|(_, is_known)| *is_known).count());
         let has_new_first_disk = registration_file.has_only_copies() && !has_all_logs;
         let file = registration_file.clone();
         logs.set_loss_listener(Box::new(move || {
@@ -114,14 +114,14 @@ impl Recovery {
         let Self { logs, registration_file, previous_registration, disk_epoch, has_new_first_disk } = self;
         let logs = logs.finish(now);
         if has_new_first_disk {
-            logs.distrust_placement();
+            logs.dirs().distrust_placement();
         }
         let on_failure: Arc<dyn Fn() + Send + Sync> = on_failure.into();
         let (file, manager, fail) =
             (registration_file.clone(), Arc::downgrade(&logs), Arc::clone(&on_failure));
         logs.set_offline_listener(Box::new(move || {
             registration_file::report(file.invalidate_permanently());
-            if manager.upgrade().is_none_or(|logs| logs.has_failed()) {
+            if manager.upgrade().is_none_or(|logs| logs.dirs().has_failed()) {
                 fail();
             }
         }));

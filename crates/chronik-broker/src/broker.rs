@@ -288,9 +288,7 @@ impl Broker {
         self.links.wake_if_in_use(image);
         self.cluster.lost_brokers.record(image, delta, self.cluster.clock.now().monotonic);
         let broker_configs_changed = self.cluster.configs.apply(image, delta);
-        if broker_configs_changed || self.partitions.logs.has_placement() {
-            self.partitions.follow_dir_settings(image);
-        }
+        self.partitions.follow_dir_settings(image);
         self.partitions.record_removals(delta);
         self.groups.record_topic_changes(image, delta);
         self.share_states.record_topic_changes(image, delta);

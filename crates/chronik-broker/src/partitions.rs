@@ -330,9 +330,11 @@ impl Partitions {
             Some(_) => LogDirSettings::read(|name| values.get(name)).cordoned,
             None => self.cluster.config.log_dirs.cordoned.clone(),
         };
-        self.logs.set_dir_rules(DirRules { is_first_only: image.format_version() < PARITY_FORMAT, cordoned });
+        self.logs
+            .dirs()
+            .set_rules(DirRules { is_first_only: image.format_version() < PARITY_FORMAT, cordoned });
         if let Some(cluster_id) = image.cluster_id() {
-            self.logs.set_cluster_id(cluster_id);
+            self.logs.dirs().set_cluster_id(cluster_id);
         }
     }
 

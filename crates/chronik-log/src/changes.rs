@@ -150,7 +150,7 @@ impl LogManager {
 
     /// How many visits maintenance and the cleaner have made to logs.
     pub fn visit_count(&self) -> u64 {
-        self.dirs.iter().map(|managed_dir| managed_dir.dir.changes.visit_count.load(Ordering::Relaxed)).sum()
+        self.dirs.open.iter().map(|dir| dir.changes.visit_count.load(Ordering::Relaxed)).sum()
     }
 }
 

@@ -17,12 +17,12 @@ use crate::change_listener::ChangeListeners;
 use crate::changes::Changes;
 use crate::checkpoint::pacing::Pacing;
 use crate::config::ManagerOptions;
+use crate::dirs::placement::{DirId, Placement};
 use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
 use crate::flush::{FlushQueue, SyncClass, SyncExecutor, SyncTarget};
 use crate::journal::{Journal, JournalEntry, JournalEntryKind};
 use crate::names;
-use crate::placement::{DirId, Placement};
 use crate::producer_state::limits::ProducerLimits;
 use crate::removal::RemovalQueue;
 use crate::stats::{LogCounters, add};
@@ -56,11 +56,10 @@ pub(crate) struct Shared {
     /// Offsets at which readers suspect corruption, queued for the scrubber.
     corruption_reports: Mutex<VecDeque<(TopicPartition, i64)>>,
     pub(crate) scrub_waker: OnceLock<Waker>,
-    /// See [`LogManager::set_dir_waker`](crate::LogManager::set_dir_waker).
+    /// See [`LogDirs::set_waker`](crate::LogDirs::set_waker).
     pub(crate) dir_waker: OnceLock<Waker>,
     pub(crate) change_listeners: ChangeListeners,
-    /// `None` if the broker has always had a single directory.
-    pub(crate) placement: Option<Placement>,
+    pub(crate) placement: Placement,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
     /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
@@ -70,7 +69,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(options: ManagerOptions, placement: Option<Placement>) -> Self {
+    pub(crate) fn new(options: ManagerOptions, placement: Placement) -> Self {
         Self {
             files: FileCache::new(options.open_files_max),
             active_files: ActiveFiles::new(options.active_files_max),
@@ -94,9 +93,10 @@ impl Shared {
         }
     }
 
-    /// Whether a log directory contains the placement file.
+    /// Whether the broker cannot run without a log directory: it is the only one, or contains the placement file.
     pub(crate) fn is_essential(&self, path: &Path) -> bool {
-        self.options.dirs.placement_dir.as_ref().is_some_and(|dir| dir.starts_with(path))
+        !self.placement.has_several_dirs()
+            || self.options.dirs.placement_dir.as_ref().is_some_and(|dir| dir.starts_with(path))
     }
 
     pub(crate) fn flush_queue(&self) -> Option<Arc<FlushQueue>> {
@@ -137,7 +137,7 @@ impl Shared {
     }
 
     pub(crate) fn wake_dir_listener(&self) {
-        if let Some(wake) = self.dir_waker.get().filter(|_| self.placement.is_some()) {
+        if let Some(wake) = self.dir_waker.get() {
             wake();
         }
     }
@@ -178,9 +178,8 @@ impl Shared {
 pub(crate) struct LogDir {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) path: PathBuf,
-    /// Zero without a placement.
     pub(crate) id: DirId,
-    /// See [`LogManager::set_full`](crate::LogManager::set_full).
+    /// See [`LogDirs::set_full`](crate::LogDirs::set_full).
     pub(crate) is_full: AtomicBool,
     pub(crate) shared: Arc<Shared>,
     /// The file system, if it can be synced as a whole. It is opened with the directory, so that it reports all

@@ -11,65 +11,68 @@
 //! | Removing data | `truncate`, `retention`, `cleaner` |
 //! | Restarting | `checkpoint`, `journal`, `startup`, `recovery` |
 //! | Remote storage | `remote` |
-//! | Several directories | `dirs`, `placement`, `mover` |
+//! | Log directories | `dirs` |
 //! | Corruption | `scrub`, `repair` |
 //!
 //! This crate does not know which broker leads a partition, and it never reads a clock.
 
-mod active_files;
-mod append;
-mod appender;
-mod bytes_io;
-mod change_listener;
-mod changes;
-mod checkpoint;
-mod cleaner;
+// Settings, errors and counters.
 mod config;
-mod creation;
-mod dir;
-mod dir_identity;
-mod dir_slot;
-mod dirs;
-mod epoch_cache;
-mod epoch_file;
 mod error;
-mod file_cache;
-mod flush;
+mod stats;
+mod throttle;
+
+// File formats.
+mod bytes_io;
+mod checkpoint;
+mod epoch_file;
 mod holes;
 mod index;
 mod journal;
 mod kafka_checkpoint;
+mod marker;
+mod names;
+mod partition_metadata;
+mod scan;
+mod txn_index;
+
+// One log.
+mod active_files;
+mod append;
+mod appender;
+mod cleaner;
+mod creation;
+mod epoch_cache;
+mod file_cache;
+mod flush;
 mod log;
 mod lookup;
-mod maintenance;
-mod manager;
-mod marker;
-mod mover;
-mod names;
 mod open_transactions;
 mod page_cache;
-mod partition_metadata;
-mod partition_queue;
-mod placement;
 mod producer_state;
 mod reader;
 mod recovery;
 mod remote;
-mod removal;
 mod repair;
 mod retention;
-mod scan;
 mod scrub;
 mod segment;
-mod startup;
-mod stats;
 mod tail_ring;
-mod throttle;
 mod topic_id_sync;
 mod truncate;
-mod txn_index;
 mod validate;
 mod visibility;
+
+// Directories, and all logs in them.
+mod change_listener;
+mod changes;
+mod dir;
+mod dirs;
+mod maintenance;
+mod manager;
+mod partition_queue;
+mod removal;
+mod startup;
 
 pub use append::{
     AppendOrigin, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
@@ -77,13 +80,12 @@ pub use append::{
 };
 pub use cleaner::{Cleaner, CleanerOptions, CleanerWorker, CompactedOffsetDone, OtherReplicas};
 pub use config::{CleanupPolicy, DirOptions, LogConfig, ManagerOptions};
-pub use dirs::{DirRules, FutureReplica, Impairment, LogDirDescription};
+pub use dirs::{DirRules, FutureReplica, Impairment, LogDirDescription, LogDirs, MoveError, Mover};
 pub use error::{AppendError, LogError, RejectedRecords, SchemaViolations};
 pub use flush::{FlushDone, FlushQueue, SyncClass, SyncExecutor, SyncJob, SyncedBatch, TopicIdSyncDone};
 pub use log::{EpochEndOffset, Log};
 pub use lookup::{OffsetQuery, TimestampAndOffset};
 pub use manager::{ConfigSource, LogManager};
-pub use mover::{MoveError, Mover};
 pub use names::{
     DIR_IDENTITY, KAFKA_META_PROPERTIES, NEW_DISK, PLACEMENT, is_chronik_file, is_kafka_checkpoint,
 };

@@ -28,7 +28,7 @@ use crate::active_files::ActiveFile;
 use crate::changes::Visitor;
 use crate::checkpoint::delta::Checkpointed;
 use crate::dir::LogDir;
-use crate::dir_slot::DirSlot;
+use crate::dirs::slot::DirSlot;
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
 use crate::flush::{FlushDone, Requests, TopicIdSyncDone};

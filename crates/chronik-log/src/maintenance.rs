@@ -14,9 +14,10 @@ use crate::checkpoint::delta::DeltaFile;
 use crate::checkpoint::pacing::CheckpointTimer;
 use crate::checkpoint::{self, CheckpointWriter, SYNCED_INTERVAL_MS};
 use crate::dir::LogDir;
+use crate::dirs::ManagedDir;
 use crate::flush::{SyncClass, sync_together};
 use crate::log::{Log, View, Writer};
-use crate::manager::{LogManager, ManagedDir};
+use crate::manager::LogManager;
 use crate::partition_queue::PartitionQueue;
 use crate::retention::delete_old_segments;
 use crate::stats::add;
@@ -102,14 +103,14 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
     let mut due = manager.maintenance.lock();
     let options = &manager.shared.options;
     manager.recover_waiting(now);
-    manager.store_dirs();
+    manager.dirs.store();
     let mut next = now.monotonic.plus_ms(PASS_MS_MAX);
     let holds_deletions = manager.are_deletions_paused();
     let retention_is_due = due.retention <= now.monotonic && !holds_deletions;
     if retention_is_due {
         due.retention = now.monotonic.plus_ms(options.retention_check_interval_ms);
     }
-    for managed_dir in &manager.dirs {
+    for managed_dir in &manager.dirs.managed {
         if managed_dir.dir.check_online().is_err() {
             continue;
         }
@@ -147,8 +148,7 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
     if !holds_deletions {
         next = next.min(due.retention);
     }
-    let online = manager.log_dirs.iter().filter(|dir| dir.check_online().is_ok());
-    let removal = online.filter_map(|dir| dir.removals.next_due()).min();
+    let removal = manager.dirs.online().filter_map(|dir| dir.removals.next_due()).min();
     removal.map_or(next, |removal| next.min(removal.max(now.monotonic.plus_ms(1))))
 }
 
@@ -459,18 +459,17 @@ pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> 
     let mut first_error = None;
     // Complete the queued syncs first. Any failure surfaces again below.
     manager.flush_queue().sync_batch();
-    manager.dirs.iter().for_each(|it| it.is_generation_due.store(true, Ordering::Release));
-    manager.store_dirs();
+    manager.dirs.store_next_generation();
     // A log without a directory is empty, and has nothing to persist.
     let (logs, uncreated): (Vec<_>, Vec<_>) =
         manager.logs().into_iter().partition(|log| log.ensure_created().is_ok());
     for log in uncreated {
         log.close();
     }
-    for managed_dir in &manager.dirs {
+    for managed_dir in &manager.dirs.managed {
         let dir = &managed_dir.dir;
         // The broker has run without this directory, and the others are complete.
-        let is_given_up = dir.check_online().is_err() && !manager.has_failed();
+        let is_given_up = dir.check_online().is_err() && !manager.dirs.has_failed();
         let mut result = dir.check_online().and_then(|()| prepare_together(manager, managed_dir, &logs));
         for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
             let prepared = log.prepare_shutdown();

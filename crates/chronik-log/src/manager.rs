@@ -1,24 +1,21 @@
-//! [`LogManager`] owns all logs of a broker. It creates and deletes them, assigns them to log directories, and retries
-//! the recovery of logs that failed at startup.
+//! [`LogManager`] owns all logs of a broker. It creates and deletes them, and retries the recovery of logs that failed
+//! at startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_disk::{Disk, DiskLock};
+use chronik_disk::Disk;
 use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
 use crate::changes::Visitor;
-use crate::checkpoint::delta::DeltaFile;
 use crate::dir::{LogDir, Shared};
-use crate::dir_identity::DirIdentity;
-use crate::dirs::DirState;
+use crate::dirs::{Impairment, LogDirDescription, LogDirs, MoveError};
 use crate::journal::JournalEntryKind;
 use crate::log::{LogParts, replace_unsynced};
-use crate::maintenance::DirSchedule;
 use crate::recovery::PriorState;
 use crate::startup::{FailedLog, Recovered, StartingLogManager};
 use crate::stats::LogStats;
@@ -38,10 +35,7 @@ pub type ConfigSource = dyn Fn(&str) -> Arc<LogConfig> + Send + Sync;
 pub struct LogManager {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) dirs: Vec<ManagedDir>,
-    /// The directories of `dirs`, in a form that new logs can share.
-    pub(crate) log_dirs: Arc<[Arc<LogDir>]>,
-    pub(crate) dir_state: DirState,
+    pub(crate) dirs: LogDirs,
     logs: RwLock<BTreeMap<TopicPartition, Arc<Log>>>,
     failed: RwLock<BTreeMap<TopicPartition, FailedLog>>,
     /// Directories that are named like partitions but contain no partition files.
@@ -53,42 +47,6 @@ pub struct LogManager {
     /// See [`LogManager::pause_deletions`].
     holds_deletions: AtomicBool,
     pub(crate) maintenance: Mutex<crate::maintenance::Schedule>,
-}
-
-/// A log directory, with the state that only the manager uses.
-pub(crate) struct ManagedDir {
-    pub(crate) dir: Arc<LogDir>,
-    /// Released at shutdown.
-    pub(crate) lock: Mutex<Option<Box<dyn DiskLock>>>,
-    /// The generations of the journals to delete after the next checkpoint.
-    pub(crate) old_journals: Mutex<Vec<u64>>,
-    /// Whether the last checkpoint failed because the disk was full.
-    pub(crate) was_disk_full: AtomicBool,
-    /// The size of the last checkpoint, whether or not it was written.
-    pub(crate) checkpoint_bytes: AtomicU64,
-    /// `None` if the next checkpoint must be a full one. Held while a checkpoint is written.
-    pub(crate) deltas: Mutex<Option<DeltaFile>>,
-    pub(crate) schedule: Mutex<DirSchedule>,
-    /// The contents of the identity file, once it exists.
-    pub(crate) identity: Mutex<Option<DirIdentity>>,
-    /// Whether that file needs its next generation.
-    pub(crate) is_generation_due: AtomicBool,
-}
-
-impl ManagedDir {
-    pub(crate) fn new(dir: Arc<LogDir>, lock: Box<dyn DiskLock>, journals: Vec<u64>) -> Self {
-        Self {
-            dir,
-            lock: Mutex::new(Some(lock)),
-            old_journals: Mutex::new(journals),
-            was_disk_full: AtomicBool::new(false),
-            checkpoint_bytes: AtomicU64::new(0),
-            deltas: Mutex::default(),
-            schedule: Mutex::default(),
-            identity: Mutex::default(),
-            is_generation_due: AtomicBool::new(true),
-        }
-    }
 }
 
 impl LogManager {
@@ -105,24 +63,15 @@ impl LogManager {
         StartingLogManager::open(disk, &log_dirs, options, config_for, now)
     }
 
-    pub(crate) fn new(
-        disk: Arc<dyn Disk>,
-        shared: Arc<Shared>,
-        dirs: Vec<ManagedDir>,
-        dir_state: DirState,
-        recovered: Recovered,
-        now: Now,
-    ) -> Self {
+    pub(crate) fn new(dirs: LogDirs, recovered: Recovered, now: Now) -> Self {
+        let (disk, shared) = (Arc::clone(&dirs.disk), Arc::clone(&dirs.shared));
         let maintenance = Mutex::new(crate::maintenance::Schedule::first(&shared.options, now));
-        let log_dirs = dirs.iter().map(|managed_dir| Arc::clone(&managed_dir.dir)).collect();
         let flush_queue = Arc::default();
         shared.flush_queue.get_or_init(|| Arc::downgrade(&flush_queue));
         Self {
             disk,
             shared,
             dirs,
-            log_dirs,
-            dir_state,
             logs: RwLock::new(recovered.logs),
             failed: RwLock::new(recovered.failed),
             others: recovered.others,
@@ -131,6 +80,11 @@ impl LogManager {
             holds_deletions: AtomicBool::new(false),
             maintenance,
         }
+    }
+
+    /// The log directories.
+    pub fn dirs(&self) -> &LogDirs {
+        &self.dirs
     }
 
     /// Suspends time and size retention and compaction until [`Self::resume_deletions`]. Use this while
@@ -173,17 +127,14 @@ impl LogManager {
         if let Some(failed) = self.failed.read().get(partition) {
             return Err(failed.error.clone());
         }
-        self.check_not_placed(partition, topic_id)?;
-        let is_online = |managed_dir: &&ManagedDir| managed_dir.dir.check_online().is_ok();
-        for managed_dir in self.dirs.iter().filter(is_online) {
-            managed_dir.dir.write_deferred_deletion(partition)?;
-        }
-        let dir = self.choose_dir(partition)?;
+        self.dirs.check_not_placed(partition, topic_id)?;
+        self.dirs.online().try_for_each(|dir| dir.write_deferred_deletion(partition))?;
+        let dir = self.dirs.choose(partition)?;
         let path = dir.partition_path(partition);
         if self.others.contains(partition) {
             return Err(LogError::NotAPartition(path));
         }
-        let pending_topic_id_sync = PendingTopicIdSync::for_new_log(Arc::clone(&self.log_dirs));
+        let pending_topic_id_sync = PendingTopicIdSync::for_new_log(Arc::clone(&self.dirs.open));
         let parts = LogParts { pending_topic_id_sync, ..LogParts::default() };
         let log = Log::new(Arc::clone(&dir), partition.clone(), topic_id, config, parts);
         let log = Arc::new(log);
@@ -277,10 +228,10 @@ impl LogManager {
         is_uncreated
     }
 
-    /// If the partition is in one of several directories, and that is offline or missing, removes it without touching
+    /// If the partition is offline or lost, removes it without touching
     /// its files and returns true. The caller holds `creating`.
     fn forget_unavailable(&self, partition: &TopicPartition) -> bool {
-        let is_unavailable = self.unavailable_entry(partition).is_some();
+        let is_unavailable = self.dirs.unavailable_entry(partition).is_some();
         if is_unavailable {
             if let Some(log) = self.get(partition) {
                 log.close();
@@ -295,9 +246,17 @@ impl LogManager {
     pub fn release(&self, partition: &TopicPartition, topic_id: TopicId) {
         let _creating = self.creating.lock();
         let is_recovering = self.failed.read().get(partition).is_some_and(FailedLog::is_being_recovered);
-        if !is_recovering && self.unavailable_entry(partition).is_some_and(|entry| entry.topic_id == topic_id)
+        if !is_recovering
+            && self.dirs.unavailable_entry(partition).is_some_and(|entry| entry.topic_id == topic_id)
         {
             self.forget_unavailable(partition);
+        }
+    }
+
+    /// Gives up the logs whose directories were removed from an online log directory. Startup has reported that loss.
+    pub fn release_missing(&self) {
+        for (partition, topic_id) in self.dirs.missing() {
+            self.release(&partition, topic_id);
         }
     }
 
@@ -369,16 +328,53 @@ impl LogManager {
         self.failed.read().iter().map(|(partition, log)| (partition.clone(), log.error.clone())).collect()
     }
 
-    pub(crate) fn failed_count(&self) -> usize {
-        self.failed.read().len()
+    /// Whether the partition's log could not be recovered, or is offline or lost.
+    pub fn is_failed(&self, partition: &TopicPartition) -> bool {
+        self.failed.read().contains_key(partition) || self.dirs.is_unavailable(partition)
     }
 
-    /// Whether the partition's log could not be recovered, or is in one of several directories that is offline or
-    /// missing.
-    pub fn is_failed(&self, partition: &TopicPartition) -> bool {
-        self.failed.read().contains_key(partition)
-            || self.dir_state.duplicates.contains_key(partition)
-            || self.unavailable_entry(partition).is_some()
+    /// The number of replicas for which [`is_failed`](Self::is_failed) holds.
+    pub fn offline_count(&self) -> usize {
+        let mut offline = self.failed_partitions();
+        let impaired = self.impaired().into_iter().filter(|(_, _, it)| *it != Impairment::Full);
+        offline.extend(impaired.map(|(partition, _, _)| partition));
+        offline.len()
+    }
+
+    fn failed_partitions(&self) -> BTreeSet<TopicPartition> {
+        self.failed.read().keys().cloned().collect()
+    }
+
+    /// The replicas that cannot be written while the broker serves others. A topic id is zero if it is unknown.
+    pub fn impaired(&self) -> Vec<(TopicPartition, TopicId, Impairment)> {
+        self.dirs.impaired(&self.failed_partitions())
+    }
+
+    /// Changes whenever [`impaired`](Self::impaired) does. `None` while that is empty.
+    pub fn impaired_version(&self) -> Option<u64> {
+        let failed_count = self.failed.read().len();
+        self.dirs.impaired_version(failed_count)
+    }
+
+    /// The topic id of a partition's log, even if its directory is offline or lost.
+    pub fn topic_id_of(&self, partition: &TopicPartition) -> Option<TopicId> {
+        let placed = || self.dirs.unavailable_entry(partition).map(|entry| entry.topic_id);
+        self.get(partition).map(|log| log.topic_id()).or_else(placed)
+    }
+
+    /// Describes each directory and its partitions.
+    pub fn describe_dirs(&self) -> Vec<LogDirDescription> {
+        self.dirs.describe(&self.logs())
+    }
+
+    /// Requests that a [`Mover`](crate::Mover) moves a log to the directory at `path`. Naming its current directory
+    /// cancels a move.
+    pub fn request_move(&self, partition: &TopicPartition, path: &Path) -> Result<(), MoveError> {
+        let target = self.dirs.online_at(path)?;
+        if self.is_failed(partition) {
+            return Err(MoveError::Offline);
+        }
+        self.dirs.request_move(partition, self.get(partition).as_deref(), target)
     }
 
     /// Whether any partition failed to recover only because the disk is full. It is not known yet whether such a
@@ -424,12 +420,8 @@ impl LogManager {
             return;
         }
         // Query the free space without holding a lock, because fetches read `failed` too.
-        let with_space: Vec<&Arc<LogDir>> = self
-            .dirs
-            .iter()
-            .map(|managed_dir| &managed_dir.dir)
-            .filter(|dir| crate::startup::has_space(dir))
-            .collect();
+        let with_space: Vec<&Arc<LogDir>> =
+            self.dirs.open.iter().filter(|dir| crate::startup::has_space(dir)).collect();
         let due = |(partition, failed): (&TopicPartition, &mut FailedLog)| {
             let has_space = with_space.iter().any(|dir| Arc::ptr_eq(dir, failed.dir()));
             failed.is_due(now, has_space).then(|| partition.clone())
@@ -496,7 +488,7 @@ impl LogManager {
     pub fn set_offline_listener(&self, listener: Box<dyn Fn() + Send + Sync>) {
         let is_first = self.shared.offline_listener.set(listener).is_ok();
         debug_assert!(is_first, "the offline listener is set only once");
-        if self.log_dirs.iter().any(|dir| dir.check_online().is_err()) || self.has_failed() {
+        if self.dirs.open.iter().any(|dir| dir.check_online().is_err()) || self.dirs.has_failed() {
             self.shared.notify_offline();
         }
     }
@@ -504,7 +496,7 @@ impl LogManager {
     /// Sets the threads that sync and create logs. Only the first call has an effect.
     pub fn set_sync_executor(&self, executor: Arc<dyn SyncExecutor>) {
         let executor = self.shared.executor.get_or_init(|| executor);
-        for dir in self.log_dirs.iter().map(Arc::clone) {
+        for dir in self.dirs.open.iter().map(Arc::clone) {
             // Otherwise the first new log waits for these syncs. A failure takes the directory offline.
             executor.execute(
                 SyncClass::Background,

@@ -96,7 +96,7 @@ impl Log {
                 self.dir.sync_step(self.path().join(names::PARTITION_METADATA), SyncTarget::File(None)),
                 self.dir.sync_step(self.path(), SyncTarget::Directory),
             ];
-            if self.dir.shared.placement.is_some() {
+            if self.dir.shared.placement.needs_sync() {
                 let shared = Arc::clone(&self.dir.shared);
                 steps.push(Box::new(move || shared.sync_placement(None)));
             }

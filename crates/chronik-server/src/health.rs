@@ -235,9 +235,9 @@ fn unready_reason(node: &NodeSources) -> Option<(&'static str, String)> {
     if behind > ENTRIES_BEHIND_MAX {
         return Some(("catching_up", format!("{behind} metadata entries are still to be applied")));
     }
-    let offline = node.logs.offline_dirs();
+    let offline = node.logs.dirs().offline();
     // A node serves the partitions of its other directories.
-    if let Some((path, reason)) = offline.first().filter(|_| node.logs.has_failed()) {
+    if let Some((path, reason)) = offline.first().filter(|_| node.logs.dirs().has_failed()) {
         return Some(("log_dir_offline", format!("{} is offline: {reason}", path.display())));
     }
     None

@@ -58,7 +58,7 @@ impl Api for AlterReplicaLogDirs {
                 results.push(AlterReplicaLogDirTopicResult { topic_name: topic.name, partitions });
             }
         }
-        broker.partitions.logs.sync_move_requests();
+        broker.partitions.logs.dirs().sync_move_requests();
         context.reply(&AlterReplicaLogDirsResponse { results, ..Default::default() });
     }
 }

@@ -54,10 +54,10 @@ impl Api for DescribeLogDirs {
         let (logs, mut without_files) = (&broker.partitions.logs, Vec::new());
         // The controller polls for disk space with an empty list.
         let dirs = if wanted.as_ref().is_some_and(BTreeMap::is_empty) {
-            logs.describe_dirs_with(&[])
+            logs.dirs().describe(&[])
         } else {
             without_files = partitions_without_logs(broker, &is_wanted);
-            for name in without_files.extract_if(.., |_| logs.has_placement()) {
+            for name in without_files.extract_if(.., |_| logs.dirs().are_several()) {
                 // A replica that cannot be opened is offline, and is left out as in Kafka.
                 drop(broker.partitions.partition_by_name(&name.topic, name.partition.get()));
             }

@@ -275,7 +275,7 @@ fn epoch_without_log(
         && image.remote_head(PartitionKey { topic_id: topic.id, index }).is_none()
         && image.broker(node).is_some_and(|own| own.incarnation == broker.cluster.incarnation)
         && [LeaderEpoch::NONE, state.leader_epoch].contains(&LeaderEpoch(wanted.current_leader_epoch));
-    let has_no_log = || !logs.is_failed(&name) && logs.get(&name).is_none() && !logs.has_failed();
+    let has_no_log = || !logs.is_failed(&name) && logs.get(&name).is_none() && !logs.dirs().has_failed();
     // Logs are deleted after the image changes, so with an older image a just-reassigned partition would look empty.
     let is_current = || std::ptr::eq(image, Arc::as_ptr(&broker.cluster.metadata.image()));
     (is_led && has_no_log() && is_current()).then_some(state.leader_epoch)

@@ -58,7 +58,7 @@ impl Controller {
             };
             Some((PartitionKey { topic_id, index: name.partition }, fault))
         };
-        let is_cordoned = self.partitions.logs.is_cordoned();
+        let is_cordoned = self.partitions.logs.dirs().is_cordoned();
         BrokerDirectories { faults: impaired.iter().filter_map(fault).collect(), is_cordoned }
     }
 
@@ -69,7 +69,7 @@ impl Controller {
         if !logs.are_deletions_paused() && self.cannot_report_directories() {
             logs.release_missing();
         }
-        if !logs.is_placement_incomplete() {
+        if !logs.dirs().is_placement_incomplete() {
             return true;
         }
         if logs.are_deletions_paused() {
@@ -82,7 +82,7 @@ impl Controller {
             let own = topic.partitions().filter(move |(_, state)| state.replicas.contains(&node));
             own.map(|(partition, _)| (TopicPartition { topic: Arc::clone(&topic.name), partition }, topic.id))
         });
-        let restored = logs.restore_placement(replicas);
+        let restored = logs.dirs().restore_placement(replicas);
         if let Ok(count @ 1..) = restored {
             tracing::warn!(
                 "{count} replicas have no log after the replacement of the data directory. Those that have a leader are \
@@ -95,7 +95,7 @@ impl Controller {
     /// Whether the broker has a missing or failed directory, and its cluster's format has no record for that.
     pub(super) fn cannot_report_directories(&self) -> bool {
         self.cluster.metadata.image().format_version() < PARITY_FORMAT
-            && self.partitions.logs.has_unavailable_dir()
+            && self.partitions.logs.dirs().has_unavailable()
     }
 
     /// The report that belongs into the batch of the registration, if any.
@@ -135,7 +135,7 @@ impl Controller {
         }
         let commands = if can_report && report != *own.directories {
             vec![SetBrokerDirectories::new(own.id, Some(epoch), &report).into()]
-        } else if !self.cluster.is_in_cluster() && self.partitions.logs.has_placement() {
+        } else if !self.cluster.is_in_cluster() {
             // Nothing else elects a standalone node for the partitions of a directory that has returned.
             elections(&image, &BrokerChanges::default(), &|topic| self.cluster.topic_rules(&image, topic))
         } else {

@@ -39,7 +39,7 @@ impl Controller {
     /// validated. A broker with several directories reports those logs as offline instead, and serves the others.
     pub fn waits_for_disk_space(&self) -> bool {
         self.cluster.is_in_cluster()
-            && (!self.partitions.logs.has_placement()
+            && (!self.partitions.logs.dirs().are_several()
                 || self.cluster.metadata.image().format_version() < PARITY_FORMAT)
             && self.previous_registration().is_some()
             && self.partitions.logs.is_waiting_for_space()

@@ -114,7 +114,7 @@ impl Node {
         broker.start_replica_checks(clock.now());
         logs.set_maintenance_waker(Box::new(waker(Task::Maintenance)));
         logs.set_scrub_waker(Box::new(waker(Task::Scrub)));
-        logs.set_dir_waker(Box::new(waker(Task::Controller)));
+        logs.dirs().set_waker(Box::new(waker(Task::Controller)));
         broker.remote.set_waker(Arc::new(waker(Task::Remote)));
         Self { broker, logs, raft, metadata, clock, registration_file }
     }

@@ -70,7 +70,7 @@ impl Remote {
     }
 
     fn filling_dirs(&self) -> Vec<&Path> {
-        let spaces = self.partitions.logs.spaces();
+        let spaces = self.partitions.logs.dirs().spaces();
         spaces
             .filter(|(_, it)| it.usable_bytes < (it.total_bytes / 5).min(AMPLE_FREE_BYTES))
             .map(|(dir, _)| dir)

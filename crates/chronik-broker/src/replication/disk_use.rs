@@ -52,7 +52,7 @@ impl ReplicaFetchers {
     }
 
     fn own_disk(&self, image: &MetadataImage, with_sizes: bool) -> Option<DiskReport> {
-        let spaces = self.partitions.logs.spaces();
+        let spaces = self.partitions.logs.dirs().spaces();
         let disk =
             sum(spaces.map(|(_, it)| Disk { free_bytes: it.usable_bytes, size_bytes: it.total_bytes }))?;
         let logs = if with_sizes { self.partitions.logs.logs() } else { Vec::new() };

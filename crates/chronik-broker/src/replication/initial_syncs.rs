@@ -197,7 +197,7 @@ impl ReplicaFetchers {
             return;
         }
         let (ample, low): (Vec<_>, Vec<_>) =
-            self.partitions.logs.spaces().partition(|(_, it)| has_disk_space(*it));
+            self.partitions.logs.dirs().spaces().partition(|(_, it)| has_disk_space(*it));
         let image = self.cluster.metadata.image();
         // A log that does not exist yet avoids a directory with little space if it can.
         let is_affected = |&(topic_id, index): &Key| {

@@ -144,7 +144,7 @@ impl Cleaner {
         options: CleanerOptions,
         replicas: Option<Arc<dyn OtherReplicas>>,
     ) -> Arc<Self> {
-        for managed_dir in &manager.dirs {
+        for managed_dir in &manager.dirs.managed {
             managed_dir.dir.changes.reset(Visitor::Cleaner);
         }
         Arc::new(Self {
@@ -226,7 +226,7 @@ impl Cleaner {
         let counters = &self.manager.shared.counters;
         counters.uncleanable_count.store(state.uncleanable.len() as u64, Ordering::Relaxed);
         counters.retaining_count.store(state.retained.len() as u64, Ordering::Relaxed);
-        for managed_dir in &self.manager.dirs {
+        for managed_dir in &self.manager.dirs.managed {
             let waiting = std::mem::take(&mut waiting);
             for (partition, _) in self.manager.take_changed(&managed_dir.dir, Visitor::Cleaner, waiting) {
                 let ratio = self

@@ -288,7 +288,7 @@ fn a_deferred_deletion_in_an_offline_directory_does_not_block_the_name() {
     disk.clear_faults();
     disk.inject(FaultRule::once(Operation::Write, "failing-0", Fault::Io));
     assert!(append(&failing, batch(BASE_MS, &[b"a"])).is_err());
-    assert_eq!(manager.offline_dirs().len(), 1);
+    assert_eq!(manager.dirs().offline().len(), 1);
     let journal = of_first.join("chronik-journal").to_str().unwrap().to_owned();
     disk.inject(FaultRule::always(Operation::Write, journal, Fault::Io));
     let recreated = open(&other(), TopicId(10)).unwrap();

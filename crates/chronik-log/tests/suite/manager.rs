@@ -623,7 +623,7 @@ fn deleting_a_topic_during_its_sync_keeps_the_directory_online() {
             }
         }));
         assert_eq!(log.sync().is_err(), !is_recreated);
-        assert!(manager.offline_dirs().is_empty(), "recreated: {is_recreated}");
+        assert!(manager.dirs().offline().is_empty(), "recreated: {is_recreated}");
     }
 }
 

@@ -253,7 +253,7 @@ fn appends_reads_and_syncs_that_race_moves_take_no_directory_offline() {
         [B, A].repeat(15).into_iter().for_each(|dir| move_to(&manager, dir));
         is_done.store(true, Ordering::Relaxed);
     });
-    assert_eq!((manager.offline_dirs(), log.log_dir()), (vec![], Path::new(A)));
+    assert_eq!((manager.dirs().offline(), log.log_dir()), (vec![], Path::new(A)));
     assert_values(&log, log.log_end_offset().get());
 }
 
@@ -268,7 +268,7 @@ fn move_relieves_a_full_disk_and_gives_up_on_one() {
     assert_eq!((log.log_dir(), machine.names(A)), (Path::new(B), vec![]));
     move_to(&manager, A);
     manager.maintain(now_at(0));
-    assert_eq!((log.log_dir(), machine.names(A), manager.offline_dirs()), (Path::new(B), vec![], vec![]));
+    assert_eq!((log.log_dir(), machine.names(A), manager.dirs().offline()), (Path::new(B), vec![], vec![]));
     machine.disks[A].set_capacity_bytes(Some(0));
     assert_eq!(manager.request_move(&partition(), Path::new(A)), Err(MoveError::NoSpace));
     append_values(&log, 60);

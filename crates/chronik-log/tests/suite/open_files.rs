@@ -100,7 +100,7 @@ fn a_sync_without_free_descriptors_syncs_the_file_system() {
     assert_eq!(log.sync().unwrap(), Offset(1));
     assert!(append(log, batch(BASE_MS, &[b"b"])).is_err());
     disk.open_max.store(usize::MAX, Ordering::SeqCst);
-    assert!(manager.offline_dirs().is_empty());
+    assert!(manager.dirs().offline().is_empty());
     assert_eq!(append(log, batch(BASE_MS, &[b"c"])).unwrap().first_offset, Offset(1));
     assert_eq!(log.sync().unwrap(), Offset(2));
     // The synced records survive a power loss.

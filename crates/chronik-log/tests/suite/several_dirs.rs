@@ -31,7 +31,7 @@ fn counts(manager: &LogManager) -> Vec<usize> {
 
 fn assert_unavailable(machine: &Machine, manager: &LogManager, impairment: Impairment) {
     assert_eq!(manager.impaired(), [(partition(), TOPIC_ID, impairment)]);
-    assert!(manager.is_failed(&partition()) && !manager.has_failed());
+    assert!(manager.is_failed(&partition()) && !manager.dirs().has_failed());
     let error = machine.open(manager, &partition()).and_then(|log| log.check_usable()).unwrap_err();
     assert_eq!(error.error_code(), ErrorCode::KafkaStorageError);
     assert_eq!(machine.names(A), ["orders-1"]);
@@ -73,20 +73,20 @@ fn new_logs_avoid_cordoned_full_and_nearly_full_directories() {
         let mut place = || machine.open(&manager, &TopicPartition::new("t", next.next().unwrap())).unwrap();
         std::collections::BTreeSet::from([(); 4].map(|()| place().log_dir().to_str().unwrap().to_owned()))
     };
-    manager.set_dir_rules(DirRules { is_first_only: true, cordoned: Vec::new() });
+    manager.dirs().set_rules(DirRules { is_first_only: true, cordoned: Vec::new() });
     assert_eq!(place_four(), [A.to_owned()].into());
     assert_eq!(
         manager.request_move(&TopicPartition::new("t", 0), Path::new(B)),
         Err(MoveError::NotFinalized)
     );
-    manager.set_dir_rules(DirRules { is_first_only: false, cordoned: vec!["/b/".to_owned()] });
+    manager.dirs().set_rules(DirRules { is_first_only: false, cordoned: vec!["/b/".to_owned()] });
     assert_eq!(place_four(), [A.to_owned()].into());
     assert_eq!(manager.request_move(&TopicPartition::new("t", 0), Path::new(B)), Err(MoveError::Cordoned));
-    assert!(!manager.is_cordoned());
-    manager.set_dir_rules(DirRules::default());
-    manager.set_full(Path::new(B), true);
-    assert_eq!((place_four(), manager.is_full()), ([A.to_owned()].into(), false));
-    manager.set_full(Path::new(B), false);
+    assert!(!manager.dirs().is_cordoned());
+    manager.dirs().set_rules(DirRules::default());
+    manager.dirs().set_full(Path::new(B), true);
+    assert_eq!((place_four(), manager.dirs().is_full()), ([A.to_owned()].into(), false));
+    manager.dirs().set_full(Path::new(B), false);
     machine.disks[B].set_capacity_bytes(Some(machine.disks[B].used_bytes() * 21 / 20));
     assert_eq!(place_four(), [A.to_owned()].into());
     machine.disks[B].set_capacity_bytes(None);
@@ -100,7 +100,7 @@ fn partitions_of_a_failed_disk_are_not_recreated_empty() {
     let manager = machine.start();
     let version = manager.impaired_version();
     machine.fail(B);
-    manager.check_dir(Path::new(B), None);
+    manager.dirs().check(Path::new(B), None);
     assert_ne!(manager.impaired_version(), version);
     assert_unavailable(&machine, &manager, Impairment::Offline);
     manager.shutdown(now_at(0)).unwrap();
@@ -116,7 +116,7 @@ fn unreadable_or_locked_directory_does_not_prevent_the_start() {
             machine.fail(B);
         }
         let manager = machine.start();
-        assert_eq!(manager.offline_dirs().len(), 1);
+        assert_eq!(manager.dirs().offline().len(), 1);
         assert_unavailable(&machine, &manager, Impairment::Offline);
         machine.crash(Crash::Process);
         assert_values(&machine.start().get(&partition()).unwrap(), 30);
@@ -178,7 +178,7 @@ fn unmounted_disk_is_offline_until_its_replacement_is_confirmed() {
     machine.disks.insert(B, SimDisk::new());
     machine.options.mount_points.insert(B.into(), "/".into());
     let manager = machine.start();
-    assert!(manager.offline_dirs()[0].1.contains("no disk is mounted at /b"));
+    assert!(manager.dirs().offline()[0].1.contains("no disk is mounted at /b"));
     assert_unavailable(&machine, &manager, Impairment::Offline);
     assert!(!machine.disks[B].exists(Path::new(B)).unwrap());
 
@@ -197,7 +197,7 @@ fn foreign_and_copied_directories_prevent_the_start() {
 
     let mut machine = used_machine();
     let manager = machine.start();
-    manager.set_cluster_id("first");
+    manager.dirs().set_cluster_id("first");
     manager.maintain(now_at(0));
     machine.crash(Crash::Process);
     machine.options.cluster_id = Some("second".to_owned());
@@ -268,7 +268,7 @@ fn failed_sync_of_the_placement_rejects_the_first_record_and_fails_the_broker() 
         append(&log, batch(BASE_MS, &[b"first"])).is_err()
             && append(&log, batch(BASE_MS, &[b"again"])).is_err()
     );
-    assert!(manager.has_failed());
+    assert!(manager.dirs().has_failed());
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn removals_on_a_failed_disk_do_not_keep_maintenance_busy() {
     let manager = machine.start();
     manager.delete(now_at(0), &partition()).unwrap();
     machine.fail(B);
-    manager.check_dir(Path::new(B), None);
+    manager.dirs().check(Path::new(B), None);
     assert_eq!(manager.maintain(now_at(100_000)), now_at(101_000).monotonic);
 }
 
@@ -311,7 +311,7 @@ fn older_copy_of_a_disk_is_offline_until_it_is_confirmed() {
     machine.crash(Crash::Process);
     machine.disks.insert(B, copy);
     let manager = machine.start();
-    assert!(manager.offline_dirs()[0].1.contains("an older copy"));
+    assert!(manager.dirs().offline()[0].1.contains("an older copy"));
     assert_unavailable(&machine, &manager, Impairment::Offline);
 
     machine.crash(Crash::Process);

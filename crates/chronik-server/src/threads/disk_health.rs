@@ -89,11 +89,11 @@ pub(crate) fn start_disk_watch(
         let (prober, checker, logs) = (Waker::new(), watchdog.clone(), Arc::clone(&watch.logs));
         let run_probe = move |now: Now| {
             let (dir, is_due) = (&disk.options().dir, disk.is_probe_due());
-            logs.check_dir(dir, disk.probe());
+            let needs_checks = logs.dirs().check(dir, disk.probe());
             if is_due {
                 checker.wake();
             }
-            (logs.has_placement() && logs.is_online(dir)).then(|| now.monotonic.plus_ms(IDENTITY_CHECK_MS))
+            needs_checks.then(|| now.monotonic.plus_ms(IDENTITY_CHECK_MS))
         };
         workers.push(Worker::start("disk-probe", clock, prober.clone(), run_probe, Arc::clone(on_panic))?);
         probers.push((prober, DiskState::Healthy));
@@ -110,13 +110,13 @@ impl Watchdog {
         let (logs, mut has_changed, mut is_stalled) = (&self.watch.logs, false, false);
         for (at, (disk, (prober, last))) in self.watch.disks.0.iter().zip(&mut self.probers).enumerate() {
             let dir = &disk.options().dir;
-            if 0 < at && !logs.is_online(dir) {
+            if 0 < at && !logs.dirs().is_online(dir) {
                 continue;
             }
             let state = disk.check(now.0);
             if std::mem::replace(last, state) != state {
                 log_change(state, disk.options());
-                logs.set_full(dir, state == DiskState::Full);
+                logs.dirs().set_full(dir, state == DiskState::Full);
                 has_changed = true;
             }
             if disk.is_probe_due() {
@@ -126,11 +126,10 @@ impl Watchdog {
             is_stalled |= state == DiskState::Stalled;
         }
         let first = self.probers.first().map(|(_, state)| *state).unwrap_or_default();
-        let state = match (logs.has_placement(), is_stalled) {
-            (false, _) => first,
-            (true, true) => DiskState::Stalled,
-            (true, false) if logs.is_full() => DiskState::Full,
-            (true, false) => DiskState::Healthy,
+        let state = match (is_stalled, logs.dirs().is_full()) {
+            (true, _) => DiskState::Stalled,
+            (false, true) => DiskState::Full,
+            (false, false) => DiskState::Healthy,
         };
         (state, first, has_changed)
     }

@@ -195,8 +195,8 @@ impl World {
         else {
             return;
         };
-        process.logs.check_dir(Path::new(outage.dir), None);
-        process.logs.set_full(Path::new(outage.dir), outage.kind == OutageKind::Full);
+        process.logs.dirs().check(Path::new(outage.dir), None);
+        process.logs.dirs().set_full(Path::new(outage.dir), outage.kind == OutageKind::Full);
         self.effects.due(process.incarnation, Task::Node(NodeTask::Controller), 0);
     }
 
@@ -208,7 +208,7 @@ impl World {
         node.clear_faults();
         if kind == OutageKind::Full {
             if let Some(process) = &node.process {
-                process.logs.set_full(Path::new(dir), false);
+                process.logs.dirs().set_full(Path::new(dir), false);
                 self.effects.due(process.incarnation, Task::Node(NodeTask::Controller), 0);
             }
             return;

@@ -382,7 +382,7 @@ impl World {
             // reads. A log that is waiting for disk space recovers by itself.
             let needs_process = |error: &LogError| !matches!(error, LogError::DiskFull { .. });
             let is_offline = node.process.as_ref().is_some_and(|process| {
-                !process.logs.offline_dirs().is_empty()
+                !process.logs.dirs().offline().is_empty()
                     || process.logs.failed().iter().any(|(_, error)| needs_process(error))
             });
             if is_offline || node.is_stopping {

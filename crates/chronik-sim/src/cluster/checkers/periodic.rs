@@ -18,7 +18,7 @@ impl Checkers {
         for node in nodes {
             let Some(process) = &node.process else { continue };
             let has_failed = node.failed_syncs_before < node.disk.failed_sync_count();
-            if has_failed && process.logs.offline_dirs().is_empty() {
+            if has_failed && process.logs.dirs().offline().is_empty() {
                 let text = format!("node {}: a sync failed, but its log directory is still online", node.id);
                 self.report(Rule::FailedSync, text);
             }

@@ -1,7 +1,7 @@
 //! Records which log directory holds each partition, so that a missing disk never looks like an empty log (LOG-4).
 //!
-//! The table is local to the broker, and exists only once it has had several directories. An entry becomes durable
-//! together with the log's topic id, before the first record.
+//! The table is local to the broker. An entry becomes durable together with the log's topic id, before the first
+//! record. A broker that has always had one directory does not store the table, but rebuilds it at each start.
 
 mod file;
 mod lines;
@@ -19,6 +19,8 @@ pub(crate) use file::Placement;
 pub(crate) struct DirId(pub(crate) u128);
 
 impl DirId {
+    /// The directory of a broker that has never had another. It has no identity file.
+    pub(crate) const SOLE: Self = Self(0);
     /// The place of a log that had records, and is in no known directory.
     pub(crate) const MISSING: Self = Self(u128::MAX);
 }
@@ -60,6 +62,8 @@ pub(crate) struct Table {
     topic_counts: BTreeMap<(Arc<str>, DirId), usize>,
     /// The partitions whose entries have a target.
     moving: BTreeSet<TopicPartition>,
+    /// Whether changes are written to the file.
+    is_stored: bool,
     /// The lines that the file lacks.
     unwritten: String,
     /// Counts the changes.
@@ -112,7 +116,9 @@ impl Table {
             self.moving.extend(entry.target.map(|_| partition.clone()));
             self.entries.insert(partition.clone(), entry);
         }
-        self.unwritten += &lines::of_entry(partition, entry);
+        if self.is_stored {
+            self.unwritten += &lines::of_entry(partition, entry);
+        }
         self.version += 1;
     }
 
@@ -128,7 +134,7 @@ impl Table {
     }
 
     pub(crate) fn set_dir(&mut self, id: DirId, dir: KnownDir) {
-        if self.dirs.get(&id) != Some(&dir) {
+        if id != DirId::SOLE && self.dirs.get(&id) != Some(&dir) {
             self.unwritten += &lines::of_dir(id, &dir);
             self.dirs.insert(id, dir);
         }

@@ -1,4 +1,4 @@
-//! Opens several log directories, and decides which copy of each partition is the current one.
+//! Opens the log directories, and decides which copy of each partition is the current one.
 //!
 //! | The placement names | Copies found | Outcome |
 //! |---|---|---|
@@ -8,51 +8,91 @@
 //! | anything else | several | all stay, and the replica is offline |
 //! | a lost directory, or one whose checkpoint lists records | none | the replica is lost |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use chronik_disk::Disk;
 use chronik_types::{Now, TopicId, TopicPartition};
 
-use super::{Recovered, StartingLogManager, Task};
-use crate::dir_identity::DirIdentity;
-use crate::placement::{DirId, Entry, KnownDir, Table};
-use crate::{LogError, names};
+use super::LogDirs;
+use super::identity::DirIdentity;
+use super::placement::{DirId, Entry, KnownDir, Placement};
+use crate::dir::Shared;
+use crate::startup::Recovered;
+use crate::startup::listing::{self, Listing, Task};
+use crate::{LogError, ManagerOptions, names};
 
-impl StartingLogManager {
+/// The id of a directory and its identity file, or why that cannot be read.
+type Identified = Result<(DirId, Option<DirIdentity>), LogError>;
+
+/// Whether a directory that is now under `mount_point` was last seen on a disk that was mounted below that.
+fn is_unmounted(known: &KnownDir, mount_point: &Path) -> bool {
+    !mount_point.as_os_str().is_empty()
+        && known.mount_point != mount_point
+        && known.mount_point.starts_with(mount_point)
+}
+
+impl LogDirs {
     /// Opens the directories, and returns the current copy of each partition. A directory that cannot be used stays
     /// offline, unless it is essential or the last one.
-    pub(super) fn open_several(&mut self, paths: &[PathBuf], now: Now) -> Result<Vec<Task>, LogError> {
-        let mut known = BTreeMap::new();
-        self.shared.place(|table| known.clone_from(table.dirs()));
-        self.dir_state.cluster_id.lock().clone_from(&self.shared.options.dirs.cluster_id);
-        let mut copies = BTreeMap::<TopicPartition, Vec<Task>>::new();
-        let identities = self.read_identities(paths)?;
-        let taken: Vec<DirId> = identities.iter().flatten().flatten().map(|identity| identity.id).collect();
-        let new_ids = (0..).map(|step| DirId(self.shared.options.dirs.seed.wrapping_add(step)));
-        let is_free = |id: &DirId| id.0 != 0 && !known.contains_key(id) && !taken.contains(id);
-        let new_ids: Vec<DirId> = new_ids.filter(is_free).take(paths.len()).collect();
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        paths: &[PathBuf],
+        options: ManagerOptions,
+        now: Now,
+    ) -> Result<(Self, Vec<Task>), LogError> {
+        let first = paths.first().ok_or(LogError::Closed)?;
+        let placement =
+            Placement::open(&disk, options.dirs.placement_dir.as_ref().unwrap_or(first), paths.len())?;
+        let known = placement.table().dirs().clone();
+        let mut dirs = Self::new(disk, Arc::new(Shared::new(options, placement)));
+        let (mut copies, mut missing) = (BTreeMap::<TopicPartition, Vec<Task>>::new(), BTreeSet::new());
         let mut last_error = LogError::Closed;
-        for ((path, identity), new_id) in paths.iter().zip(identities).zip(new_ids) {
-            match identity.and_then(|identity| self.open_identified(path, identity, new_id, &known, now)) {
-                Ok(tasks) => {
-                    for task in tasks {
+        for (path, found) in paths.iter().zip(dirs.identify(paths, &known)?) {
+            match found.and_then(|(id, identity)| dirs.open_one(path, id, identity, &known, now)) {
+                Ok(listing) => {
+                    for task in listing.tasks {
                         copies.entry(task.partition.clone()).or_default().push(task);
                     }
+                    missing.extend(listing.missing);
+                    dirs.managed.push(listing.dir);
                 }
-                Err(error) if self.shared.is_essential(path) => return Err(error),
+                Err(error) if dirs.shared.is_essential(path) => return Err(error),
                 Err(error) => {
                     tracing::error!(dir = %path.display(), %error, "log directory is offline; its partitions reject requests until the disk is repaired and the broker is restarted");
                     let ids = known.iter().filter(|(_, dir)| dir.path == *path).map(|(id, _)| *id);
-                    self.dir_state.unusable_ids.extend(ids);
-                    self.dir_state.unusable.push((path.clone(), error.to_string().into()));
+                    dirs.unusable_ids.extend(ids);
+                    dirs.unusable.push((path.clone(), error.to_string().into()));
                     last_error = error;
                 }
             }
         }
-        if self.dirs.is_empty() {
+        if dirs.managed.is_empty() {
             return Err(last_error);
         }
-        Ok(self.choose_copies(copies, &known, now))
+        dirs.open = dirs.managed.iter().map(|managed_dir| Arc::clone(&managed_dir.dir)).collect();
+        let tasks = dirs.choose_copies(copies, &missing, &known, now);
+        Ok((dirs, tasks))
+    }
+
+    /// Returns the id of each directory, which is a new one if it has no identity yet.
+    fn identify(
+        &self,
+        paths: &[PathBuf],
+        known: &BTreeMap<DirId, KnownDir>,
+    ) -> Result<Vec<Identified>, LogError> {
+        if !self.are_several() {
+            return Ok(vec![Ok((DirId::SOLE, None))]);
+        }
+        let identities = self.read_identities(paths)?;
+        let taken: Vec<DirId> = identities.iter().flatten().flatten().map(|identity| identity.id).collect();
+        let new_ids = (0..).map(|step| DirId(self.shared.options.dirs.seed.wrapping_add(step)));
+        let is_free = |id: &DirId| *id != DirId::SOLE && !known.contains_key(id) && !taken.contains(id);
+        let identified = identities.into_iter().zip(new_ids.filter(is_free)).map(|(identity, new_id)| {
+            identity.map(|identity| (identity.as_ref().map_or(new_id, |identity| identity.id), identity))
+        });
+        Ok(identified.collect())
     }
 
     /// Reads the identity of each directory. Fails if any is foreign, or has the id of another.
@@ -77,23 +117,19 @@ impl StartingLogManager {
         Ok(identities)
     }
 
-    fn open_identified(
-        &mut self,
+    fn open_one(
+        &self,
         path: &Path,
+        id: DirId,
         identity: Option<DirIdentity>,
-        new_id: DirId,
         known: &BTreeMap<DirId, KnownDir>,
         now: Now,
-    ) -> Result<Vec<Task>, LogError> {
+    ) -> Result<Listing, LogError> {
         let mount_point = self.shared.options.dirs.mount_points.get(path).cloned().unwrap_or_default();
         let marker = path.join(names::NEW_DISK);
         let earlier = || known.iter().filter(|(_, dir)| dir.path == path);
-        let is_unmounted = |dir: &KnownDir| {
-            !mount_point.as_os_str().is_empty()
-                && dir.mount_point != mount_point
-                && dir.mount_point.starts_with(&mount_point)
-        };
-        if let Some((_, dir)) = earlier().find(|(_, dir)| identity.is_none() && is_unmounted(dir))
+        if let Some((_, dir)) =
+            earlier().find(|(_, dir)| identity.is_none() && is_unmounted(dir, &mount_point))
             && !self.shared.is_essential(path)
             && !self.disk.exists(&marker).unwrap_or(false)
         {
@@ -115,16 +151,13 @@ impl StartingLogManager {
             self.shared.report_data_loss();
         }
         let generation = identity.as_ref().map_or(0, |identity| identity.generation);
-        let id = identity.as_ref().map_or(new_id, |identity| identity.id);
-        let tasks = self.open_dir(path, id, now)?;
+        let mut listing = listing::open(&self.disk, &self.shared, path, id, now)?;
         if !self.shared.is_essential(path) {
             // It confirms one replacement only.
             drop(self.disk.remove_file_if_exists(&marker));
         }
-        self.known_dirs.extend(identity.as_ref().map(|_| path.to_owned()));
-        if let Some(managed_dir) = self.dirs.last() {
-            *managed_dir.identity.lock() = identity;
-        }
+        listing.dir.is_known = identity.is_some();
+        listing.dir.identity = identity.into();
         self.shared.place(|table| {
             for (other, dir) in earlier().filter(|(other, _)| **other != id) {
                 if table.dirs().get(other).is_some_and(|dir| dir.path == path) {
@@ -133,21 +166,21 @@ impl StartingLogManager {
             }
             table.set_dir(id, KnownDir { path: path.to_owned(), mount_point, generation });
         });
-        Ok(tasks)
+        Ok(listing)
     }
 
     fn is_open(&self, id: DirId) -> bool {
-        self.dirs.iter().any(|managed_dir| managed_dir.dir.id == id)
+        self.open.iter().any(|dir| dir.id == id)
     }
 
     fn choose_copies(
         &mut self,
         copies: BTreeMap<TopicPartition, Vec<Task>>,
+        missing: &BTreeSet<TopicPartition>,
         known: &BTreeMap<DirId, KnownDir>,
         now: Now,
     ) -> Vec<Task> {
-        let mut entries = BTreeMap::new();
-        self.shared.place(|table| entries.clone_from(table.entries()));
+        let mut entries = self.shared.placement.table().entries().clone();
         let choose = |(partition, found): (TopicPartition, Vec<Task>)| {
             let entry = entries.get(&partition).copied();
             let chosen = self.choose_copy(&partition, found, entry, now);
@@ -159,8 +192,7 @@ impl StartingLogManager {
         let tasks = copies.into_iter().filter_map(choose).collect();
         let mut missing_counts = BTreeMap::<DirId, usize>::new();
         for (partition, entry) in entries {
-            if self.is_open(entry.dir) && self.missing.contains(&partition) {
-                tracing::warn!(%partition, "data was lost: the directory of a non-empty partition is missing");
+            if self.is_open(entry.dir) && missing.contains(&partition) {
                 self.shared
                     .place(|table| table.set(&partition, Some(Entry::new(entry.topic_id, DirId::MISSING))));
             } else if self.is_open(entry.dir) {
@@ -170,7 +202,7 @@ impl StartingLogManager {
                 *missing_counts.entry(entry.dir).or_default() += 1;
             }
         }
-        for (id, count) in missing_counts.iter().filter(|(id, _)| !self.dir_state.unusable_ids.contains(id)) {
+        for (id, count) in missing_counts.iter().filter(|(id, _)| !self.unusable_ids.contains(id)) {
             let Some(KnownDir { path, .. }) = known.get(id) else { continue };
             tracing::warn!(
                 "The log directory that was at {} with {count} partitions is empty or no longer in log.dirs. Those that \
@@ -202,7 +234,7 @@ impl StartingLogManager {
                 }
                 return Some(current);
             }
-            let is_offline = !self.is_open(entry.dir) && self.dir_state.unusable_ids.contains(&entry.dir);
+            let is_offline = !self.is_open(entry.dir) && self.unusable_ids.contains(&entry.dir);
             let is_stale =
                 |task: &mut Task| is_offline || !self.is_open(entry.dir) && is_in(task, entry.leftover);
             for stale in found.extract_if(.., is_stale) {
@@ -218,7 +250,7 @@ impl StartingLogManager {
             ));
             tracing::error!(%partition, %error, "the replica is offline");
             self.shared.report_data_loss();
-            self.dir_state.duplicates.insert(partition.clone(), error);
+            self.duplicates.insert(partition.clone(), error);
             return None;
         }
         let only = found.pop()?;
@@ -244,7 +276,7 @@ impl StartingLogManager {
 
     /// Removes the copies that unfinished moves have left.
     fn remove_futures(&self) {
-        for dir in self.dirs.iter().map(|managed_dir| &managed_dir.dir) {
+        for dir in self.open.iter().filter(|dir| dir.id != DirId::SOLE) {
             let entries = self.disk.read_dir(&dir.path).unwrap_or_default();
             for entry in
                 entries.iter().filter(|entry| entry.is_dir && entry.name.ends_with(names::FUTURE_DIR))
@@ -256,18 +288,29 @@ impl StartingLogManager {
             }
         }
     }
-}
 
-/// Records where the recovered logs are.
-pub(super) fn confirm(table: &mut Table, recovered: &Recovered) {
-    for (partition, log) in &recovered.logs {
-        table.confirm(partition, log.topic_id(), log.dir.id);
-    }
-    for (partition, failed) in &recovered.failed {
-        let known = table.get(partition).filter(|entry| entry.dir == failed.dir.id);
-        table.confirm(partition, known.map_or(TopicId::ZERO, |entry| entry.topic_id), failed.dir.id);
-    }
-    for partition in &recovered.others {
-        table.set(partition, None);
+    /// Records and stores where the recovered logs are.
+    pub(crate) fn confirm(&self, recovered: &Recovered) {
+        self.shared.place(|table| {
+            for (partition, log) in &recovered.logs {
+                table.confirm(partition, log.topic_id(), log.dir.id);
+            }
+            for (partition, failed) in &recovered.failed {
+                let known = table.get(partition).filter(|entry| entry.dir == failed.dir().id);
+                table.confirm(
+                    partition,
+                    known.map_or(TopicId::ZERO, |entry| entry.topic_id),
+                    failed.dir().id,
+                );
+            }
+            for partition in &recovered.others {
+                table.set(partition, None);
+            }
+        });
+        if !self.store() {
+            // A disk is often added because the first one is full.
+            self.open.iter().for_each(|dir| dir.release_journal_reservation());
+            self.store();
+        }
     }
 }

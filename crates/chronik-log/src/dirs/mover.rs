@@ -17,9 +17,10 @@ use std::sync::atomic::Ordering;
 
 use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 
+use super::LogDirs;
+use super::placement::{DirId, Entry};
 use crate::dir::LogDir;
 use crate::journal::JournalEntryKind;
-use crate::placement::{DirId, Entry};
 use crate::throttle::Throttle;
 use crate::{Log, LogError, LogManager, names};
 use copy::{LogCopy, Progress};
@@ -54,30 +55,36 @@ pub enum MoveError {
     NoLog,
 }
 
-impl LogManager {
-    /// Requests that a [`Mover`] moves a log to the directory at `path`. Naming its current directory cancels a move.
-    pub fn request_move(&self, partition: &TopicPartition, path: &Path) -> Result<(), MoveError> {
+impl LogDirs {
+    /// Looks up the target of a move.
+    pub(crate) fn online_at(&self, path: &Path) -> Result<&Arc<LogDir>, MoveError> {
         let is_named = |dir: &Path| std::path::absolute(dir).is_ok_and(|dir| dir == path) || dir == path;
-        let Some(target) = self.log_dirs.iter().find(|dir| is_named(&dir.path)) else {
-            let is_unusable = self.dir_state.unusable.iter().any(|(dir, _)| is_named(dir));
-            return Err(if is_unusable { MoveError::Offline } else { MoveError::UnknownDir });
-        };
-        if target.check_online().is_err() || self.is_failed(partition) {
-            return Err(MoveError::Offline);
-        }
-        let (log, rules) = (self.get(partition), self.dir_rules());
-        if !log.as_ref().is_some_and(|log| Arc::ptr_eq(&log.dir, target)) {
+        let is_configured = self.open.iter().any(|dir| is_named(&dir.path))
+            || self.unusable.iter().any(|(dir, _)| is_named(dir));
+        let error = if is_configured { MoveError::Offline } else { MoveError::UnknownDir };
+        self.online().find(|dir| is_named(&dir.path)).ok_or(error)
+    }
+
+    /// See [`LogManager::request_move`].
+    pub(crate) fn request_move(
+        &self,
+        partition: &TopicPartition,
+        log: Option<&Log>,
+        target: &Arc<LogDir>,
+    ) -> Result<(), MoveError> {
+        let rules = self.rules();
+        if !log.is_some_and(|log| Arc::ptr_eq(&log.dir, target)) {
             if rules.is_cordoned(&target.path) {
                 return Err(MoveError::Cordoned);
             }
-            if !self.allowed_dirs(&rules).any(|dir| Arc::ptr_eq(dir, target)) {
+            if !self.allowed(&rules).any(|dir| Arc::ptr_eq(dir, target)) {
                 return Err(MoveError::NotFinalized);
             }
             let Some(log) = log else {
                 self.prefer(partition, target.id);
                 return Err(MoveError::NoLog);
             };
-            if !fits(&log, target) {
+            if !fits(log, target) {
                 return Err(MoveError::NoSpace);
             }
         }
@@ -95,13 +102,11 @@ impl LogManager {
     }
 
     fn prefer(&self, partition: &TopicPartition, dir: DirId) {
-        if self.has_placement() {
-            let mut preferred = self.dir_state.preferred.lock();
-            if PREFERRED_MAX <= preferred.len() {
-                preferred.pop_first();
-            }
-            preferred.insert(partition.clone(), dir);
+        let mut preferred = self.preferred.lock();
+        if PREFERRED_MAX <= preferred.len() {
+            preferred.pop_first();
         }
+        preferred.insert(partition.clone(), dir);
     }
 
     /// Ends the move of a partition to `target`, unless it was redirected.
@@ -111,7 +116,7 @@ impl LogManager {
     }
 
     fn move_target(&self, partition: &TopicPartition) -> Option<DirId> {
-        self.shared.placement.as_ref()?.table().get(partition)?.target
+        self.shared.placement.table().get(partition)?.target
     }
 }
 
@@ -145,7 +150,7 @@ impl Mover {
         }
         let later = now.monotonic.plus_ms(PAUSE_MS_MAX);
         let outcome = match log.check_usable().and_then(|()| target.check_online()) {
-            Ok(()) if manager.move_target(partition) != Some(target.id) => Err(LogError::Closed),
+            Ok(()) if manager.dirs.move_target(partition) != Some(target.id) => Err(LogError::Closed),
             Ok(()) if now.monotonic < self.pace.1 || log.is_being_cleaned() => {
                 self.copy = Some(copy);
                 return Some(if now.monotonic < self.pace.1 { later.min(self.pace.1) } else { later });
@@ -162,7 +167,7 @@ impl Mover {
         });
         let progress =
             matches!(is_moved, Ok(false)).then(|| (partition.clone(), target.id, copy.size_bytes()));
-        *manager.dir_state.progress.lock() = progress;
+        *manager.dirs.progress.lock() = progress;
         match is_moved {
             Ok(false) => self.copy = Some(copy),
             Ok(true) => tracing::info!("Moved {partition} to {}", target.path.display()),
@@ -180,9 +185,9 @@ impl Mover {
 
     fn begin(&mut self, now: Now) -> Option<MonotonicMs> {
         let manager = &self.manager;
-        let partition = manager.shared.placement.as_ref()?.table().moving().first()?.clone();
-        let Some(id) = manager.move_target(&partition) else { return Some(now.monotonic) };
-        let begun = match (manager.get(&partition), manager.log_dirs.iter().find(|dir| dir.id == id)) {
+        let partition = manager.shared.placement.table().moving().first()?.clone();
+        let Some(id) = manager.dirs.move_target(&partition) else { return Some(now.monotonic) };
+        let begun = match (manager.get(&partition), manager.dirs.open.iter().find(|dir| dir.id == id)) {
             (Some(log), Some(target)) if fits(&log, target) => {
                 // The entry shows after a crash that a second copy is redundant.
                 let synced = log.check_usable().and_then(|()| manager.shared.sync_placement(None));
@@ -198,14 +203,14 @@ impl Mover {
 
 fn give_up(manager: &LogManager, partition: &TopicPartition, target: DirId, error: &LogError) {
     tracing::error!(%partition, %error, "cannot move the partition to another log directory; it stays where it is. Request the move again once the cause is fixed");
-    manager.cancel_move(partition, target);
+    manager.dirs.cancel_move(partition, target);
 }
 
 /// Completes and commits a move. Returns false if the log has changed too much, so that the copying continues.
 fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, LogError> {
     let (log, source, target) = (Arc::clone(&copy.log), Arc::clone(&copy.log.dir), Arc::clone(&copy.target));
     let partition = &log.partition;
-    let index = manager.log_dirs.iter().position(|dir| Arc::ptr_eq(dir, &target)).ok_or(LogError::Closed)?;
+    let index = manager.dirs.open.iter().position(|dir| Arc::ptr_eq(dir, &target)).ok_or(LogError::Closed)?;
     // No checkpoint or retention run may see the log in between.
     let _maintenance = manager.maintenance.lock();
     {
@@ -218,7 +223,7 @@ fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, Lo
         let entry = Entry { leftover: Some(source.id), ..Entry::new(log.topic_id(), target.id) };
         let committed = publish(copy).and_then(|()| manager.shared.sync_placement(Some((partition, entry))));
         if let Err(error) = committed {
-            if manager.shared.placement.as_ref().is_some_and(crate::placement::Placement::has_failed) {
+            if manager.shared.placement.has_failed() {
                 // Either copy may count after a restart, so neither may change.
                 source.take_offline(&error);
             } else if target.disk.exists(&target.partition_path(partition)).unwrap_or(true) {
@@ -229,7 +234,7 @@ fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, Lo
             }
             return Err(error);
         }
-        log.switch_dir(&manager.log_dirs, index);
+        log.switch_dir(&manager.dirs.open, index);
         writer.active_file = None;
         writer.journal_generation = None;
         // The target's checkpoint has nothing that a delta could extend.

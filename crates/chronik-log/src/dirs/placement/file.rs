@@ -23,6 +23,7 @@ const SLACK_BYTES: u64 = 256 << 10;
 pub(crate) struct Placement {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    has_several_dirs: bool,
     /// Never held during I/O, and locked after all other locks.
     table: Mutex<Table>,
     /// Held while the file is written.
@@ -49,30 +50,40 @@ impl Writer {
 }
 
 impl Placement {
-    /// Reads the file in `dir`. Returns `None` if there is none and none `is_needed`.
-    pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, is_needed: bool) -> Result<Option<Self>, LogError> {
+    /// Reads the file in `dir`, for a broker with `dir_count` log directories.
+    pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, dir_count: usize) -> Result<Self, LogError> {
         let path = dir.join(names::PLACEMENT);
         let contents = match disk.read_file(&path) {
-            Ok(contents) => contents,
+            Ok(contents) => Some(contents),
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                if !is_needed {
-                    return Ok(None);
-                }
-                Vec::new()
+                None
             }
             Err(source) => return Err(LogError::io("read", &path, source)),
         };
-        let (table, invalid_count) = Table::parse(&contents);
+        let (mut table, invalid_count) = Table::parse(contents.as_deref().unwrap_or_default());
+        let has_several_dirs = 1 < dir_count || contents.is_some();
+        table.is_stored = has_several_dirs;
         if 0 < invalid_count {
             tracing::warn!(path = %path.display(), "ignoring {invalid_count} incomplete or corrupt lines; locating those partitions in the log directories");
         }
-        Ok(Some(Self {
+        Ok(Self {
+            has_several_dirs,
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
             table: Mutex::new(table),
             writer: Mutex::new(Writer::new()),
             failure: OnceLock::new(),
-        }))
+        })
+    }
+
+    /// See [`LogDirs::are_several`](crate::LogDirs::are_several).
+    pub(crate) const fn has_several_dirs(&self) -> bool {
+        self.has_several_dirs
+    }
+
+    /// Whether a new log's first record has to wait for [`Shared::sync_placement`].
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.has_several_dirs || self.has_unwritten()
     }
 
     pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
@@ -101,7 +112,7 @@ impl Placement {
         }
         let last = commit.map(|(partition, entry)| lines::of_entry(partition, Some(entry)));
         let text = [unwritten.as_str(), last.as_deref().unwrap_or_default()].concat();
-        if text.is_empty() && (writer.is_synced || 0 < writer.len_bytes) {
+        if text.is_empty() && (!self.has_several_dirs || writer.is_synced || 0 < writer.len_bytes) {
             return Ok(());
         }
         self.append(&mut writer, &text).inspect_err(|error| {
@@ -150,9 +161,9 @@ impl Placement {
 }
 
 impl Shared {
-    /// Makes the placement durable, if there is one. See [`Placement::write`] for `commit`.
+    /// Makes the placement durable. See [`Placement::write`] for `commit`.
     pub(crate) fn sync_placement(&self, commit: Option<(&TopicPartition, Entry)>) -> Result<(), LogError> {
-        let Some(placement) = &self.placement else { return Ok(()) };
+        let placement = &self.placement;
         let had_failed = placement.has_failed();
         placement.write(commit).inspect_err(|error| {
             if placement.has_failed() && !had_failed {
@@ -162,10 +173,8 @@ impl Shared {
         })
     }
 
-    /// Changes the placement table, if there is one.
+    /// Changes the placement table.
     pub(crate) fn place(&self, change: impl FnOnce(&mut Table)) {
-        if let Some(placement) = &self.placement {
-            change(&mut placement.table());
-        }
+        change(&mut self.placement.table());
     }
 }
