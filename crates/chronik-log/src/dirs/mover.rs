@@ -244,6 +244,8 @@ fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, Lo
         log.invalidate_cached_files(&mut log.view.lock());
         remove_copy(&source, partition, now, log.config().file_delete_delay_ms);
     }
+    // The replica may have left a full disk.
+    manager.shared.wake_dir_listener();
     if source.sync_renames(None).is_ok() {
         manager.shared.place(|table| table.update(partition, |entry| Entry { leftover: None, ..entry }));
     }

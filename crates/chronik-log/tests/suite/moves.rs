@@ -297,3 +297,17 @@ fn move_keeps_to_its_rate_and_ends_with_its_log() {
     manager.maintain(now_at(200_000));
     assert_eq!((machine.names(A), machine.names(B)), (vec![], vec![]));
 }
+
+/// The broker must report that the replica may rejoin its ISR.
+#[test]
+fn move_off_a_full_disk_wakes_the_listener() {
+    let machine = Machine::new(small_segments());
+    let manager = machine.start();
+    machine.create(&manager, &partition(), A, 10);
+    manager.dirs().set_full(Path::new(A), true);
+    let (woken, wakes) = std::sync::mpsc::channel();
+    manager.dirs().set_waker(Box::new(move || woken.send(()).unwrap()));
+    assert_eq!(manager.impaired().len(), 1);
+    move_to(&manager, B);
+    assert_eq!((wakes.try_recv(), manager.impaired()), (Ok(()), vec![]));
+}
