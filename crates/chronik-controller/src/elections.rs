@@ -121,7 +121,11 @@ fn elect(
         let successors = shortlist(state, eligible, candidates.returned);
         let clean = successors.first().copied();
         // A replica in its initial sync may have almost no data.
-        let may_lead = |node: &NodeId| rules.is_unclean_allowed && !state.is_copying(*node);
+        let may_lead = |node: &NodeId| {
+            rules.is_unclean_allowed
+                && !state.is_copying(*node)
+                && !awaits_records(candidates.image, state, *node)
+        };
         let unclean = || any_replica(candidates.image, state, live).filter(may_lead);
         // A broker in controlled shutdown keeps leading until it exits if no other replica is in sync.
         let staying = || state.leader.filter(|leader| candidates.stopping.contains(leader));
@@ -143,6 +147,16 @@ fn elect(
         let command = UpdateIsr::new(topic_id, index, &active_isr, Some(epoch)).with_elr(&elr);
         failover.push(command.with_broker_epochs(active_isr.iter().map(|_| None)).into());
     }
+}
+
+/// Whether the ISR was lost with a disk, and this replica is the last one that got an empty disk. Only a requested
+/// election chooses it then, because the other replicas would truncate their logs when their brokers return.
+fn awaits_records(image: &MetadataImage, state: &PartitionImage, node: NodeId) -> bool {
+    let emptied_at = |node: NodeId| image.broker(node).and_then(|broker| broker.emptied_at);
+    let others = || state.replicas.iter().copied().filter(|other| *other != node);
+    state.last_in_sync.is_some()
+        && others().all(|other| emptied_at(other) < emptied_at(node))
+        && others().any(|other| !state.is_copying(other))
 }
 
 /// Returns `active` without the brokers whose replica of this partition is offline.
@@ -395,6 +409,8 @@ mod tests {
         assert_eq!(world.state(), leaderless);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| CLEAN));
         assert_eq!(world.state(), leaderless, "only an unclean election can choose a leader");
+        world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
+        assert_eq!(world.state(), leaderless, "the other replicas would truncate when they return");
         world.apply(vec![UnfenceBroker::new(NodeId(3), None).into()]);
         world.apply(elections(&world.image(), &BrokerChanges::default(), &|_| UNCLEAN));
         assert_eq!(world.state(), [(Some(3), vec![3]), (Some(3), vec![3]), (Some(3), vec![3])]);
