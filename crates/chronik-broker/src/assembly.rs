@@ -75,12 +75,19 @@ impl Recovery {
     ) -> Result<Self, LogError> {
         let registration_file = RegistrationFile::new(Arc::clone(&disk), data_dir, options.boot_id.clone());
         options.dirs.placement_dir = Some(data_dir.join(METADATA_DIR));
+        options.dirs.is_same_boot = registration_file.is_same_boot();
         options.dirs.node_id = config.node_id;
         options.dirs.cluster_id = image.cluster_id().map(str::to_owned);
         let values = config.topic_values.with_image(&image, config.node_id);
         let config_for = move |topic: &str| topic_log_config(&image, &values, topic);
         let other_count = log_dirs.iter().all(|dir| dir != data_dir).then_some(log_dirs.len());
         let logs = LogManager::open(disk, log_dirs, options, Arc::new(config_for), now)?;
+        if logs.dirs().was_blank() && !registration_file.is_first() {
+            tracing::warn!(
+                "The checkpoint and journal of the logs were deleted; other replicas take precedence"
+            );
+            registration_file::report(registration_file.remove());
+        }
         let registration_file = registration_file.with_copies(logs.dirs().paths());
         let (previous_registration, disk_epoch) =
             (registration_file.previous(), registration_file.disk_epoch());

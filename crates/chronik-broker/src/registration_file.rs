@@ -95,8 +95,27 @@ impl RegistrationFile {
 
     fn read(&self, path: &Path) -> Option<PreviousRegistration> {
         let record = Record::parse(&self.disk.read_file(path).ok()?)?;
-        let is_same_boot = !record.boot_id.is_empty() && record.boot_id == self.boot_id;
-        (record.is_clean || is_same_boot).then_some(record.registration)
+        (record.is_clean || self.is_of_this_boot(&record)).then_some(record.registration)
+    }
+
+    fn is_of_this_boot(&self, record: &Record) -> bool {
+        !record.boot_id.is_empty() && record.boot_id == self.boot_id
+    }
+
+    /// Returns whether the file shows that the previous process ran since the machine booted.
+    pub(crate) fn is_same_boot(&self) -> bool {
+        let record = self.disk.read_file(&self.path).ok().and_then(|contents| Record::parse(&contents));
+        record.is_some_and(|record| self.is_of_this_boot(&record))
+    }
+
+    /// Removes the file, so that the disk counts as a new one until the next registration.
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        self.remove_at(&self.path)
+    }
+
+    fn remove_at(&self, path: &Path) -> io::Result<()> {
+        self.disk.remove_file_if_exists(path)?;
+        path.parent().map_or(Ok(()), |dir| self.disk.sync_dir(dir))
     }
 
     /// Returns the last broker epoch recorded on this disk, even if records were lost since.
@@ -164,10 +183,7 @@ impl RegistrationFile {
         });
         let written = self.disk.replace_file(path, text.as_bytes());
         // An empty file survives a power loss. If nothing can be written, a missing file has the same effect.
-        written.or_else(|_| self.disk.replace_file(path, b"")).or_else(|_| {
-            self.disk.remove_file_if_exists(path)?;
-            path.parent().map_or(Ok(()), |dir| self.disk.sync_dir(dir))
-        })
+        written.or_else(|_| self.disk.replace_file(path, b"")).or_else(|_| self.remove_at(path))
     }
 
     /// Returns a tracker that persists this process's registrations.

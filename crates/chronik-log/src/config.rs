@@ -160,7 +160,7 @@ pub struct ManagerOptions {
     pub dirs: DirOptions,
 }
 
-/// What a broker with several log directories needs to know at startup.
+/// What a broker needs to know about its log directories at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DirOptions {
     /// The directory of the placement file; by default the first log directory. A log directory that contains it is
@@ -172,8 +172,11 @@ pub struct DirOptions {
     pub cluster_id: Option<String>,
     /// A random number, for the ids of new directories.
     pub seed: u128,
-    /// The mount point of each log directory, if known.
+    /// The mount point of each log directory, if known. For a bind mount, `//` and the bound directory follow.
     pub mount_points: BTreeMap<PathBuf, PathBuf>,
+    /// Whether the previous process is known to have run since the machine booted. Its checkpoint shows that too, but it
+    /// may have been killed before it wrote one.
+    pub is_same_boot: bool,
 }
 
 impl Default for ManagerOptions {

@@ -236,6 +236,7 @@ impl LogManager {
             if let Some(log) = self.get(partition) {
                 log.close();
             }
+            self.dirs.void_missing(partition);
             self.remove(partition);
         }
         is_unavailable
@@ -250,13 +251,6 @@ impl LogManager {
             && self.dirs.unavailable_entry(partition).is_some_and(|entry| entry.topic_id == topic_id)
         {
             self.forget_unavailable(partition);
-        }
-    }
-
-    /// Gives up the logs whose directories were removed from an online log directory. Startup has reported that loss.
-    pub fn release_missing(&self) {
-        for (partition, topic_id) in self.dirs.missing() {
-            self.release(&partition, topic_id);
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_disk::Disk;
-use chronik_types::{MonotonicMs, Now, TopicPartition};
+use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::dir::LogDir;
@@ -36,6 +36,8 @@ pub(crate) struct Recovered {
     pub(crate) failed: BTreeMap<TopicPartition, FailedLog>,
     /// Directories that are named like partitions but contain no partition files.
     pub(crate) others: BTreeSet<TopicPartition>,
+    /// Logs with records whose directories have none of their files left.
+    pub(crate) emptied: BTreeMap<TopicPartition, TopicId>,
 }
 
 /// The free space required to retry a recovery that failed on a full disk. It covers indexes and small files.
@@ -196,7 +198,14 @@ impl StartingLogManager {
     pub fn recover_next(&self, now: Now) -> bool {
         let at = self.next_task.fetch_add(1, Ordering::Relaxed);
         let Some(task) = self.tasks.get(at).and_then(|task| task.lock().take()) else { return false };
-        let Task { dir, partition, prior } = task;
+        let emptied = task.emptied();
+        let Task { dir, partition, prior, .. } = task;
+        if let Some(topic_id) = emptied {
+            tracing::warn!(dir = %dir.path.display(), %partition, "data was lost: all files of a non-empty partition are missing");
+            self.dirs.shared.report_data_loss();
+            self.recovered.lock().emptied.insert(partition, topic_id);
+            return true;
+        }
         let config = (self.config_for)(&partition.topic);
         let had_space = has_space(&dir);
         let kept = prior.clone();

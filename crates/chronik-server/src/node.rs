@@ -776,7 +776,9 @@ fn wait_reason(node: &Node, network: Option<&PeerNetwork>) -> Option<String> {
         return Some(NEEDS_DISK_SPACE.to_owned());
     }
     let restoring = || "The cluster is being restored from remote storage".to_owned();
-    network.and_then(PeerNetwork::wait_reason).or_else(|| node.is_restoring().then(restoring))
+    let own =
+        || node.broker.controller.missing_log_wait_reason().or_else(|| node.is_restoring().then(restoring));
+    network.and_then(PeerNetwork::wait_reason).or_else(own)
 }
 
 /// Waits until no client would be sent to an address from before the whole cluster moved. The cluster that this one was

@@ -2,9 +2,10 @@
 //!
 //! From version 4 the response includes file system sizes (KIP-827), and from version 5 the cordons (KIP-1066). A
 //! partition that has not been opened has no files yet, and is reported as empty. With several directories it is opened,
-//! so that it has one.
+//! so that it has one. A directory that has left `log.dirs` with replicas is listed with `LOG_DIR_NOT_FOUND`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use chronik_controller::is_listed_topic;
@@ -64,16 +65,8 @@ impl Api for DescribeLogDirs {
             logs.describe_dirs()
         };
         let describe = |dir: LogDirDescription| {
-            let log_dir = dir.path.to_string_lossy().into_owned();
             if dir.offline_reason.is_some() {
-                let error_code = ErrorCode::KafkaStorageError.code();
-                return DescribeLogDirsResult {
-                    error_code,
-                    log_dir,
-                    total_bytes: -1,
-                    usable_bytes: -1,
-                    ..Default::default()
-                };
+                return failed(&dir.path, ErrorCode::KafkaStorageError);
             }
             let mut by_topic =
                 BTreeMap::<Arc<str>, BTreeMap<PartitionIndex, DescribeLogDirsPartition>>::new();
@@ -101,19 +94,30 @@ impl Api for DescribeLogDirs {
             let is_full = dir.is_full || broker.cluster.disk_state() == DiskState::Full;
             DescribeLogDirsResult {
                 error_code: ErrorCode::None.code(),
-                log_dir,
+                log_dir: dir.path.to_string_lossy().into_owned(),
                 topics: topics.collect(),
                 total_bytes: dir.total_bytes,
                 usable_bytes: if is_full { 0 } else { dir.usable_bytes },
                 is_cordoned: dir.is_cordoned,
             }
         };
-        let results = dirs.into_iter().map(describe).collect();
+        let removed = logs.dirs().removed().into_iter().map(|path| failed(&path, ErrorCode::LogDirNotFound));
+        let results = dirs.into_iter().map(describe).chain(removed).collect();
         context.reply(&DescribeLogDirsResponse { results, ..Default::default() });
     }
 }
 
-/// Returns the partitions that are assigned to this broker but not opened yet.
+fn failed(path: &Path, error: ErrorCode) -> DescribeLogDirsResult {
+    DescribeLogDirsResult {
+        error_code: error.code(),
+        log_dir: path.to_string_lossy().into_owned(),
+        total_bytes: -1,
+        usable_bytes: -1,
+        ..Default::default()
+    }
+}
+
+/// Returns the partitions that are assigned to this broker but not opened yet. Offline replicas are left out, as in Kafka.
 fn partitions_without_logs(
     broker: &Broker,
     is_wanted: &dyn Fn(&str, PartitionIndex) -> bool,
@@ -127,6 +131,7 @@ fn partitions_without_logs(
             }
         }
     }
-    missing.retain(|name| broker.partitions.logs.get(name).is_none());
+    missing
+        .retain(|name| broker.partitions.logs.get(name).is_none() && !broker.partitions.logs.is_failed(name));
     missing
 }

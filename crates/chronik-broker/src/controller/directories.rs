@@ -33,6 +33,10 @@ struct State {
     next_proposal_at: MonotonicMs,
     /// Since when the cluster has not known of an offline replica.
     unreported_since: Option<MonotonicMs>,
+    /// The missing logs without another replica that this process has given up.
+    recreated_count: usize,
+    /// Why the registration waits for a missing log.
+    wait_reason: Option<String>,
 }
 
 impl Controller {
@@ -66,9 +70,6 @@ impl Controller {
     /// that waits for the current metadata.
     pub(super) fn restore_placement(&self) -> bool {
         let logs = &self.partitions.logs;
-        if !logs.are_deletions_paused() && self.cannot_report_directories() {
-            logs.release_missing();
-        }
         if !logs.dirs().is_placement_incomplete() {
             return true;
         }
@@ -90,6 +91,62 @@ impl Controller {
             );
         }
         restored.is_ok()
+    }
+
+    /// Before the registration, gives up the missing logs that will not be reported as lost (ADR 74). Returns false
+    /// while that waits for the current metadata.
+    pub(super) fn release_missing_logs(&self) -> bool {
+        let (logs, node) = (&self.partitions.logs, self.cluster.node_id());
+        let missing = logs.dirs().missing();
+        if !missing.is_empty() && logs.are_deletions_paused() {
+            return false;
+        }
+        let (image, mut wait_reason) = (self.cluster.metadata.image(), None);
+        let can_report = PARITY_FORMAT <= image.format_version();
+        for (name, topic_id) in missing {
+            let topic =
+                image.topic(&name.topic).filter(|topic| [topic.id, TopicId::ZERO].contains(&topic_id));
+            match topic.and_then(|topic| topic.partition(name.partition)) {
+                Some(state) if *state.replicas == [node] && !(can_report && logs.dirs().are_several()) => {
+                    tracing::error!(
+                        "The log of {name} is missing, and has no other replica. It starts empty; its records are lost \
+                         unless they are in remote storage"
+                    );
+                    self.directory_reports.0.lock().recreated_count += 1;
+                }
+                _ if can_report => continue,
+                // The registration would make it the last known leader, and the other replicas would truncate.
+                Some(state) if *state.isr == [node] && state.elr.is_empty() => {
+                    wait_reason.get_or_insert_with(|| {
+                        format!(
+                            "The log of {name} is missing, and this node was its last in-sync replica. Restore its \
+                             directory and restart the node, or run 'chronik leader elect {} -p {} --unclean' through \
+                             another node, which loses the records that only this node had",
+                            name.topic, name.partition
+                        )
+                    });
+                    continue;
+                }
+                Some(_) | None => {}
+            }
+            logs.release(&name, topic_id);
+        }
+        let mut state = self.directory_reports.0.lock();
+        if let Some(reason) = wait_reason.as_ref().filter(|_| state.wait_reason != wait_reason) {
+            tracing::error!("{reason}");
+        }
+        state.wait_reason = wait_reason;
+        true
+    }
+
+    /// Why the registration waits for a missing log, with the remedy. Only before the format that can report one.
+    pub fn missing_log_wait_reason(&self) -> Option<String> {
+        self.directory_reports.0.lock().wait_reason.clone()
+    }
+
+    /// The number of logs that were missing at this start, and have started empty because they had no other replica.
+    pub fn recreated_log_count(&self) -> usize {
+        self.directory_reports.0.lock().recreated_count
     }
 
     /// Whether the broker has a missing or failed directory, and its cluster's format has no record for that.

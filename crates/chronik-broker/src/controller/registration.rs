@@ -31,6 +31,7 @@ impl Controller {
         is_known
             && !self.waits_for_disk_space()
             && self.restore_placement()
+            && self.release_missing_logs()
             && !self.cannot_report_directories()
     }
 

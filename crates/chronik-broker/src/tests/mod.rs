@@ -42,6 +42,7 @@ mod log_dirs;
 mod lost_brokers;
 mod many_partitions;
 mod markers;
+mod missing_logs;
 mod placement;
 mod produce;
 mod producers;

@@ -1,5 +1,6 @@
 //! Describes the log directories, for `DescribeLogDirs` and metrics.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -94,6 +95,15 @@ impl LogDirs {
     /// The disk space of each online directory, if known.
     pub fn spaces(&self) -> impl Iterator<Item = (&Path, DiskSpace)> {
         self.online().filter_map(|dir| Some((dir.path.as_path(), self.disk.space(&dir.path).ok()?)))
+    }
+
+    /// The directories that are no longer configured, but still have replicas that were not released.
+    pub fn removed(&self) -> BTreeSet<PathBuf> {
+        let is_configured =
+            |path: &PathBuf| self.at(path).is_some() || self.unusable.iter().any(|(it, _)| it == path);
+        let table = self.shared.placement.table();
+        let paths = table.counts().keys().filter_map(|id| Some(&table.dirs().get(id)?.path));
+        paths.filter(|path| !is_configured(path)).cloned().collect()
     }
 
     /// The directories that can no longer be written to, with the reason.

@@ -9,6 +9,7 @@ use chronik_types::{TopicId, TopicPartition};
 use super::LogDirs;
 use super::placement::{DirId, Entry};
 use crate::LogError;
+use crate::journal::JournalEntryKind;
 
 /// Why a replica cannot be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +78,17 @@ impl LogDirs {
         let entries = table.counts().contains_key(&DirId::MISSING).then(|| table.entries());
         let missing = entries.into_iter().flatten().filter(|(_, entry)| entry.dir == DirId::MISSING);
         missing.map(|(partition, entry)| (partition.clone(), entry.topic_id)).collect()
+    }
+
+    /// Journals the deletion of a missing log, so that its checkpointed state does not apply to its successor.
+    pub(crate) fn void_missing(&self, partition: &TopicPartition) {
+        let is_missing = self.unavailable_entry(partition).is_some_and(|entry| entry.dir == DirId::MISSING);
+        for dir in self.online().filter(|_| is_missing) {
+            // A failure takes the directory offline.
+            drop(dir.journal_or_defer(partition, TopicId::ZERO, JournalEntryKind::Delete, 0));
+            dir.mark_renamed();
+            dir.mark_cleaner_offsets_changed();
+        }
     }
 
     /// Whether any partition is in a directory that is offline or lost.

@@ -113,6 +113,7 @@ pub struct LogDirs {
     progress: Mutex<Option<(TopicPartition, DirId, u64)>>,
     full_change_count: AtomicU64,
     is_placement_incomplete: AtomicBool,
+    was_blank: bool,
 }
 
 impl LogDirs {
@@ -130,6 +131,7 @@ impl LogDirs {
             progress: Mutex::default(),
             full_change_count: AtomicU64::new(0),
             is_placement_incomplete: AtomicBool::new(false),
+            was_blank: false,
             shared,
         }
     }
@@ -143,6 +145,11 @@ impl LogDirs {
     /// The directories that could be opened, each with whether it had an identity before this start.
     pub fn paths(&self) -> impl Iterator<Item = (&Path, bool)> {
         self.managed.iter().map(|it| (it.dir.path.as_path(), it.is_known))
+    }
+
+    /// Whether nothing on disk showed at startup which logs the broker has had.
+    pub const fn was_blank(&self) -> bool {
+        self.was_blank
     }
 
     pub(crate) fn online(&self) -> impl Iterator<Item = &Arc<LogDir>> {
@@ -163,7 +170,7 @@ impl LogDirs {
         self.cluster_id.lock().get_or_insert_with(|| cluster_id.to_owned());
     }
 
-    /// Sets the callback that runs after a directory has gone offline, or a log was recovered late.
+    /// Sets the callback that runs after a directory has gone offline, or a log was moved or recovered late.
     /// Only the first call has an effect.
     pub fn set_waker(&self, wake: Box<dyn Fn() + Send + Sync>) {
         self.shared.dir_waker.get_or_init(|| wake);

@@ -6,9 +6,9 @@
 //! | an offline directory | any | set aside; the replica is offline |
 //! | anything else | one | adopted, as possible data loss |
 //! | anything else | several | all stay, and the replica is offline |
-//! | a lost directory, or one whose checkpoint lists records | none | the replica is lost |
+//! | a lost directory, or one whose checkpoint or journal shows records | none, or one without files | the replica is lost |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -26,11 +26,20 @@ use crate::{LogError, ManagerOptions, names};
 /// The id of a directory and its identity file, or why that cannot be read.
 type Identified = Result<(DirId, Option<DirIdentity>), LogError>;
 
-/// Whether a directory that is now under `mount_point` was last seen on a disk that was mounted below that.
-fn is_unmounted(known: &KnownDir, mount_point: &Path) -> bool {
-    !mount_point.as_os_str().is_empty()
-        && known.mount_point != mount_point
-        && known.mount_point.starts_with(mount_point)
+/// Splits a mount into its mount point and, for a bind mount, the directory of the file system that it shows.
+fn split_mount(mount: &Path) -> (PathBuf, PathBuf) {
+    let text = mount.to_string_lossy();
+    let (point, root) = text.split_once("//").unwrap_or((&text, ""));
+    (point.into(), root.into())
+}
+
+/// Whether the disk of the mount `last` is missing: its mount point is gone, or binds another directory, such as the
+/// host's bare mount point. A replaced disk has the same root.
+fn is_unmounted(last: &Path, current: &Path) -> bool {
+    let ((last_point, last_root), (point, root)) = (split_mount(last), split_mount(current));
+    !point.as_os_str().is_empty()
+        && last_point.starts_with(&point)
+        && (last_point != point || !last_root.ends_with(root))
 }
 
 impl LogDirs {
@@ -47,7 +56,8 @@ impl LogDirs {
             Placement::open(&disk, options.dirs.placement_dir.as_ref().unwrap_or(first), paths.len())?;
         let known = placement.table().dirs().clone();
         let mut dirs = Self::new(disk, Arc::new(Shared::new(options, placement)));
-        let (mut copies, mut missing) = (BTreeMap::<TopicPartition, Vec<Task>>::new(), BTreeSet::new());
+        let (mut copies, mut missing) = (BTreeMap::<TopicPartition, Vec<Task>>::new(), BTreeMap::new());
+        dirs.was_blank = known.is_empty();
         let mut last_error = LogError::Closed;
         for (path, found) in paths.iter().zip(dirs.identify(paths, &known)?) {
             match found.and_then(|(id, identity)| dirs.open_one(path, id, identity, &known, now)) {
@@ -56,6 +66,7 @@ impl LogDirs {
                         copies.entry(task.partition.clone()).or_default().push(task);
                     }
                     missing.extend(listing.missing);
+                    dirs.was_blank &= listing.was_blank;
                     dirs.managed.push(listing.dir);
                 }
                 Err(error) if dirs.shared.is_essential(path) => return Err(error),
@@ -129,13 +140,13 @@ impl LogDirs {
         let marker = path.join(names::NEW_DISK);
         let earlier = || known.iter().filter(|(_, dir)| dir.path == path);
         if let Some((_, dir)) =
-            earlier().find(|(_, dir)| identity.is_none() && is_unmounted(dir, &mount_point))
+            earlier().find(|(_, dir)| identity.is_none() && is_unmounted(&dir.mount_point, &mount_point))
             && !self.shared.is_essential(path)
             && !self.disk.exists(&marker).unwrap_or(false)
         {
             return Err(LogError::directory(format_args!(
                 "no disk is mounted at {}; mount it, or create the file {} to start with an empty directory there",
-                dir.mount_point.display(),
+                split_mount(&dir.mount_point).0.display(),
                 marker.display()
             )));
         }
@@ -176,11 +187,15 @@ impl LogDirs {
     fn choose_copies(
         &mut self,
         copies: BTreeMap<TopicPartition, Vec<Task>>,
-        missing: &BTreeSet<TopicPartition>,
+        missing: &BTreeMap<TopicPartition, TopicId>,
         known: &BTreeMap<DirId, KnownDir>,
         now: Now,
     ) -> Vec<Task> {
         let mut entries = self.shared.placement.table().entries().clone();
+        // The placement in a sole directory is not stored.
+        for (partition, topic_id) in missing.iter().filter(|_| self.is_open(DirId::SOLE)) {
+            entries.insert(partition.clone(), Entry::new(*topic_id, DirId::SOLE));
+        }
         let choose = |(partition, found): (TopicPartition, Vec<Task>)| {
             let entry = entries.get(&partition).copied();
             let chosen = self.choose_copy(&partition, found, entry, now);
@@ -192,7 +207,7 @@ impl LogDirs {
         let tasks = copies.into_iter().filter_map(choose).collect();
         let mut missing_counts = BTreeMap::<DirId, usize>::new();
         for (partition, entry) in entries {
-            if self.is_open(entry.dir) && missing.contains(&partition) {
+            if self.is_open(entry.dir) && missing.contains_key(&partition) {
                 self.shared
                     .place(|table| table.set(&partition, Some(Entry::new(entry.topic_id, DirId::MISSING))));
             } else if self.is_open(entry.dir) {
@@ -253,9 +268,15 @@ impl LogDirs {
             self.duplicates.insert(partition.clone(), error);
             return None;
         }
-        let only = found.pop()?;
+        let mut only = found.pop()?;
+        if let Some(entry) = entry.filter(|entry| entry.dir == DirId::MISSING) {
+            only.expected = Some(entry.topic_id);
+            if only.emptied().is_some() {
+                return None;
+            }
+        }
         if entry.is_some() {
-            tracing::warn!(%partition, dir = %only.dir.path.display(), "found the partition in another log directory than before; using this copy");
+            tracing::warn!(%partition, dir = %only.dir.path.display(), "found the partition in another log directory than before, or after it was missing; using this copy");
             self.shared.report_data_loss();
         }
         Some(only)
@@ -302,6 +323,9 @@ impl LogDirs {
                     known.map_or(TopicId::ZERO, |entry| entry.topic_id),
                     failed.dir().id,
                 );
+            }
+            for (partition, topic_id) in &recovered.emptied {
+                table.set(partition, Some(Entry::new(*topic_id, DirId::MISSING)));
             }
             for partition in &recovered.others {
                 table.set(partition, None);

@@ -1,7 +1,8 @@
 //! Records which log directory holds each partition, so that a missing disk never looks like an empty log (LOG-4).
 //!
 //! The table is local to the broker. An entry becomes durable together with the log's topic id, before the first
-//! record. A broker that has always had one directory does not store the table, but rebuilds it at each start.
+//! record. A broker that has always had one directory rebuilds the table at each start, and stores only the entries
+//! of missing logs, which its next checkpoint omits (ADR 74).
 
 mod file;
 mod lines;
@@ -38,6 +39,10 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    const fn is_stored(&self) -> bool {
+        self.dir.0 != DirId::SOLE.0
+    }
+
     pub(crate) const fn new(topic_id: TopicId, dir: DirId) -> Self {
         Self { topic_id, dir, target: None, leftover: None }
     }
@@ -62,8 +67,6 @@ pub(crate) struct Table {
     topic_counts: BTreeMap<(Arc<str>, DirId), usize>,
     /// The partitions whose entries have a target.
     moving: BTreeSet<TopicPartition>,
-    /// Whether changes are written to the file.
-    is_stored: bool,
     /// The lines that the file lacks.
     unwritten: String,
     /// Counts the changes.
@@ -102,8 +105,13 @@ impl Table {
 
     /// Replaces or removes a partition's entry.
     pub(crate) fn set(&mut self, partition: &TopicPartition, entry: Option<Entry>) {
-        if self.get(partition) == entry {
+        let old = self.get(partition);
+        if old == entry {
             return;
+        }
+        let stored = entry.filter(Entry::is_stored);
+        if old.filter(Entry::is_stored) != stored {
+            self.unwritten += &lines::of_entry(partition, stored);
         }
         if let Some(old) = self.entries.remove(partition) {
             decrement(&mut self.counts, &old.dir);
@@ -115,9 +123,6 @@ impl Table {
             *self.topic_counts.entry((Arc::clone(&partition.topic), entry.dir)).or_default() += 1;
             self.moving.extend(entry.target.map(|_| partition.clone()));
             self.entries.insert(partition.clone(), entry);
-        }
-        if self.is_stored {
-            self.unwritten += &lines::of_entry(partition, entry);
         }
         self.version += 1;
     }

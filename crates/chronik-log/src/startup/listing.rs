@@ -1,12 +1,12 @@
 //! Opens one log directory: locks it, reads its checkpoint and journals, and lists its partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use chronik_disk::{Disk, DiskLock};
-use chronik_types::{Now, TopicPartition};
+use chronik_types::{Now, TopicId, TopicPartition};
 
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
 use crate::dir::{LogDir, Shared};
@@ -21,6 +21,22 @@ pub(crate) struct Task {
     pub(crate) dir: Arc<LogDir>,
     pub(crate) partition: TopicPartition,
     pub(crate) prior: PriorState,
+    /// The topic id of the log, if it is known to have had records that no power loss can have taken.
+    pub(crate) expected: Option<TopicId>,
+}
+
+impl Task {
+    /// Returns the topic id of an expected log whose directory has none of its files.
+    pub(crate) fn emptied(&self) -> Option<TopicId> {
+        let (disk, path) = (&self.dir.disk, self.dir.partition_path(&self.partition));
+        let has_files = || {
+            disk.exists(&path.join(names::PARTITION_METADATA)).unwrap_or(true)
+                || disk
+                    .read_dir(&path)
+                    .map_or(true, |all| all.iter().any(|it| names::is_partition_file(&it.name)))
+        };
+        self.expected.filter(|_| !has_files())
+    }
 }
 
 /// A directory that was just opened.
@@ -28,7 +44,9 @@ pub(crate) struct Listing {
     pub(crate) dir: ManagedDir,
     pub(crate) tasks: Vec<Task>,
     /// The partitions with records that the directory should have, but lacks.
-    pub(crate) missing: Vec<TopicPartition>,
+    pub(crate) missing: BTreeMap<TopicPartition, TopicId>,
+    /// Whether it had neither a checkpoint nor a journal.
+    pub(crate) was_blank: bool,
 }
 
 /// Opens a directory.
@@ -107,9 +125,27 @@ pub(crate) fn open(
         generation = generation.max(found);
     }
     journals.sort_unstable();
+    // The partitions whose files are known to have existed at the end of the previous process.
+    let (mut expected, mut deleted) = (BTreeMap::new(), BTreeSet::new());
     for &found in journals.iter().filter(|&&found| known_generation <= found) {
         let covered_bytes = if found == known_generation { checkpoint.journal_bytes } else { 0 };
-        read_journal(&*disk, path, found, covered_bytes, &mut journal_entries);
+        let is_of_this_boot = !rebooted || shared.options.dirs.is_same_boot && found == generation;
+        for entry in read_journal(&*disk, path, found, covered_bytes) {
+            if entry.kind == JournalEntryKind::Delete {
+                expected.remove(&entry.partition);
+                deleted.insert(entry.partition.clone());
+            } else if entry.kind == JournalEntryKind::Append && is_of_this_boot {
+                expected.insert(entry.partition.clone(), entry.topic_id);
+            }
+            journal_entries.entry(entry.partition.clone()).or_default().push(entry);
+        }
+    }
+    for (name, entry) in &checkpointed {
+        // A power loss may take a directory that was never synced.
+        let is_durable = !rebooted || checkpoint.clean || entry.log_start_offset < entry.recovery_point;
+        if is_durable && 0 < entry.log_end_offset && !deleted.contains(name) {
+            expected.entry(name.clone()).or_insert(entry.topic_id);
+        }
     }
     // Always start a new journal, so that entries are never appended after the torn end of an old one.
     dir.start_journal(generation + 1);
@@ -132,23 +168,19 @@ pub(crate) fn open(
             kafka_high_watermark: kafka_high_watermark.get(&partition).copied(),
             cleaned_up_to: cleaned_up_to.get(&partition).copied(),
         };
-        tasks.push(Task { dir: Arc::clone(&dir), partition, prior });
+        tasks.push(Task { dir: Arc::clone(&dir), partition, prior, expected: expected.remove(&entry.name) });
     }
-    let mut missing = Vec::new();
-    for (name, lost) in checkpointed {
-        let deleted = journal_entries.get(&name).is_some_and(|journal_entries| {
-            journal_entries.iter().any(|entry| entry.kind == JournalEntryKind::Delete)
-        });
-        if !deleted && lost.log_end_offset > lost.log_start_offset {
-            shared.report_data_loss();
-            tracing::warn!(dir = %path.display(), partition = %name, "data was lost: the directory of a non-empty partition is missing");
-            // A power loss may take a directory that was never synced.
-            if !rebooted || lost.recovery_point > lost.log_start_offset {
-                missing.push(lost.partition);
-            }
-        }
+    checkpointed
+        .retain(|name, entry| entry.log_start_offset < entry.log_end_offset && !deleted.contains(name));
+    for name in checkpointed.keys().chain(expected.keys()).collect::<BTreeSet<_>>() {
+        shared.report_data_loss();
+        tracing::warn!(dir = %path.display(), partition = %name, "data was lost: the directory of a non-empty partition is missing");
     }
-    Ok(Listing { dir: ManagedDir::new(dir, lock, journals), tasks, missing })
+    let missing = expected
+        .into_iter()
+        .filter_map(|(name, topic_id)| Some((names::parse_partition_dir(&name)?, topic_id)));
+    let was_blank = is_first_startup && journals.is_empty();
+    Ok(Listing { dir: ManagedDir::new(dir, lock, journals), tasks, missing: missing.collect(), was_blank })
 }
 
 /// Whether Kafka's checkpoint files are ahead of `checkpoint` for any partition.
@@ -195,13 +227,7 @@ fn lock_dir(disk: &dyn Disk, path: &Path) -> Result<Box<dyn DiskLock>, LogError>
     })
 }
 
-fn read_journal(
-    disk: &dyn Disk,
-    dir: &Path,
-    generation: u64,
-    covered_bytes: u64,
-    journal_entries: &mut BTreeMap<String, Vec<JournalEntry>>,
-) {
+fn read_journal(disk: &dyn Disk, dir: &Path, generation: u64, covered_bytes: u64) -> Vec<JournalEntry> {
     let path = journal::path(dir, generation);
     let (found, is_complete) = match disk.read_file(&path) {
         Ok(contents) => journal::read_after(&contents, covered_bytes),
@@ -210,7 +236,5 @@ fn read_journal(
     if !is_complete {
         tracing::warn!(path = %path.display(), "the journal ends in a corrupt entry; using the segment sizes to detect later changes");
     }
-    for entry in found {
-        journal_entries.entry(entry.partition.clone()).or_default().push(entry);
-    }
+    found
 }

@@ -142,7 +142,9 @@ fn replicas_of_an_emptied_or_removed_directory_are_lost_until_released() {
         machine.log_dirs.truncate(if is_removed { 1 } else { 2 });
         let manager = machine.start();
         assert_unavailable(&machine, &manager, Impairment::Lost);
+        assert_eq!(manager.dirs().removed(), is_removed.then(|| B.into()).into_iter().collect());
         manager.release(&partition(), TOPIC_ID);
+        assert!(manager.dirs().removed().is_empty());
         append_values(&machine.create(&manager, &partition(), A, 0), 3);
 
         machine.crash(Crash::Process);
@@ -186,6 +188,26 @@ fn unmounted_disk_is_offline_until_its_replacement_is_confirmed() {
     machine.disks[B].create_dir_all(Path::new(B)).unwrap();
     machine.disks[B].replace_file(Path::new("/b/new-disk"), b"").unwrap();
     assert_unavailable(&machine, &machine.start(), Impairment::Lost);
+}
+
+#[test]
+fn bind_mount_of_another_directory_counts_as_an_unmounted_disk() {
+    for (last, current, is_unmounted) in [
+        ("/b", "/b//mnt/disk", true),
+        ("/b//kafka", "/b//mnt/disk/kafka", true),
+        ("/b//kafka", "/b//kafka", false),
+        ("/b//mnt/disk", "/b", false),
+        ("/b", "", false),
+    ] {
+        let mut machine = used_machine();
+        machine.options.mount_points.insert(B.into(), last.into());
+        drop(machine.start());
+        machine.crash(Crash::Process);
+        machine.disks.insert(B, SimDisk::new());
+        machine.options.mount_points.insert(B.into(), current.into());
+        let impairment = if is_unmounted { Impairment::Offline } else { Impairment::Lost };
+        assert_eq!(machine.start().impaired(), [(partition(), TOPIC_ID, impairment)], "{last} {current}");
+    }
 }
 
 #[test]
@@ -318,20 +340,5 @@ fn older_copy_of_a_disk_is_offline_until_it_is_confirmed() {
     machine.disks[B].replace_file(Path::new("/b/new-disk"), b"").unwrap();
     assert!(machine.start().has_lost_records());
     machine.crash(Crash::Process);
-    assert_values(&machine.start().get(&partition()).unwrap(), 30);
-}
-
-#[test]
-fn partition_whose_directory_was_removed_is_lost_until_it_is_put_back() {
-    let mut machine = used_machine();
-    let (path, away) = (Path::new("/b/orders-0"), Path::new("/away"));
-    machine.disks[B].rename(path, away).unwrap();
-    for _ in 0..2 {
-        let manager = machine.start();
-        assert_unavailable(&machine, &manager, Impairment::Lost);
-        manager.shutdown(now_at(0)).unwrap();
-        machine.crash(Crash::Process);
-    }
-    machine.disks[B].rename(away, path).unwrap();
     assert_values(&machine.start().get(&partition()).unwrap(), 30);
 }

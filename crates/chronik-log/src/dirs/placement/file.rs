@@ -8,7 +8,7 @@ use chronik_disk::{Disk, OpenMode, SpaceReservation};
 use chronik_types::TopicPartition;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Entry, Table, lines};
+use super::{DirId, Entry, Table, lines};
 use crate::dir::Shared;
 use crate::{LogError, names};
 
@@ -54,15 +54,16 @@ impl Placement {
     pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, dir_count: usize) -> Result<Self, LogError> {
         let path = dir.join(names::PLACEMENT);
         let contents = match disk.read_file(&path) {
-            Ok(contents) => Some(contents),
+            Ok(contents) => contents,
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                None
+                Vec::new()
             }
             Err(source) => return Err(LogError::io("read", &path, source)),
         };
-        let (mut table, invalid_count) = Table::parse(contents.as_deref().unwrap_or_default());
-        let has_several_dirs = 1 < dir_count || contents.is_some();
-        table.is_stored = has_several_dirs;
+        let (table, invalid_count) = Table::parse(&contents);
+        let has_several_dirs = 1 < dir_count
+            || !table.dirs().is_empty()
+            || table.counts().keys().any(|id| *id != DirId::MISSING);
         if 0 < invalid_count {
             tracing::warn!(path = %path.display(), "ignoring {invalid_count} incomplete or corrupt lines; locating those partitions in the log directories");
         }
@@ -99,11 +100,12 @@ impl Placement {
     fn write(&self, commit: Option<(&TopicPartition, Entry)>) -> Result<(), LogError> {
         let mut writer = self.writer.lock();
         self.failure.get().cloned().map_or(Ok(()), Err)?;
-        let (unwritten, whole) = {
+        let (unwritten, whole, is_needed) = {
             let mut table = self.table();
             let is_long = ENTRY_BYTES_MAX * table.entries.len() as u64 + SLACK_BYTES < writer.len_bytes;
             let whole = (is_long && !table.unwritten.is_empty()).then(|| table.to_text());
-            (std::mem::take(&mut table.unwritten), whole)
+            let is_needed = self.has_several_dirs || table.counts().contains_key(&DirId::MISSING);
+            (std::mem::take(&mut table.unwritten), whole, is_needed)
         };
         if let Some(whole) = whole {
             // If this fails, either file may be in place, and the lines below complete both.
@@ -112,10 +114,11 @@ impl Placement {
         }
         let last = commit.map(|(partition, entry)| lines::of_entry(partition, Some(entry)));
         let text = [unwritten.as_str(), last.as_deref().unwrap_or_default()].concat();
-        if text.is_empty() && (!self.has_several_dirs || writer.is_synced || 0 < writer.len_bytes) {
+        if text.is_empty() && (!is_needed || writer.is_synced || 0 < writer.len_bytes) {
             return Ok(());
         }
-        self.append(&mut writer, &text).inspect_err(|error| {
+        let written = if is_needed { self.append(&mut writer, &text) } else { self.remove(&mut writer) };
+        written.inspect_err(|error| {
             self.table().unwritten.insert_str(0, &unwritten);
             if !error.is_transient() {
                 self.failure.get_or_init(|| error.clone());
@@ -127,6 +130,14 @@ impl Placement {
             self.table().update(partition, |old| Entry { target: next(old), ..entry });
         }
         Ok(())
+    }
+
+    /// Removes the file, because earlier releases take it as a sign of several directories.
+    fn remove(&self, writer: &mut Writer) -> Result<(), LogError> {
+        *writer = Writer::new();
+        let path = self.dir.join(names::PLACEMENT);
+        let removed = self.disk.remove_file_if_exists(&path).and_then(|()| self.disk.sync_dir(&self.dir));
+        removed.map_err(|source| LogError::io("remove", &path, source))
     }
 
     fn append(&self, writer: &mut Writer, text: &str) -> Result<(), LogError> {

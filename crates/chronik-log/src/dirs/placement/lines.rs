@@ -75,6 +75,7 @@ impl Table {
     /// The shortest file with this table.
     pub(super) fn to_text(&self) -> String {
         let dirs = self.dirs.iter().map(|(id, dir)| of_dir(*id, dir));
-        dirs.chain(self.entries.iter().map(|(partition, entry)| of_entry(partition, Some(*entry)))).collect()
+        let stored = self.entries.iter().filter(|(_, entry)| entry.is_stored());
+        dirs.chain(stored.map(|(partition, entry)| of_entry(partition, Some(*entry)))).collect()
     }
 }
