@@ -1,4 +1,4 @@
-"""Evaluates the alerts for unreachable nodes and for certificates on synthetic series, with their real durations."""
+"""Evaluates the alerts for nodes, missing logs and certificates on synthetic series, with their real durations."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ pytestmark = [
 ALERTS = Path(__file__).parents[2] / "docs/monitoring/alerts.yml"
 UP, INFO = 'up{job="a",instance="1"}', 'chronik_build_info{job="a",instance="1"}'
 EXPIRY = "chronik_tls_certificate_expiry_timestamp_seconds"
+RECREATED, STARTED = "chronik_recreated_logs", "process_start_time_seconds"
 DAY_S = 86400
 
 
@@ -33,6 +34,9 @@ DAY_S = 86400
         pytest.param({'up{job="chronik"}': "0x30"}, ["AllNodesDown"], id="never-started"),
         pytest.param({INFO: "1x29 stale"}, [], id="restart"),
         pytest.param({INFO: "1x30", 'up{job="a",instance="2"}': "0x30"}, ["NodeNotScraped"], id="one-is-down"),
+        pytest.param({"chronik_lost_partitions": "0x29 1"}, ["LogMissing"], id="lost"),
+        pytest.param({RECREATED: "1x30", STARTED: "0x30"}, ["LogMissing"], id="recreated"),
+        pytest.param({RECREATED: "1x30", STARTED: f"-{DAY_S}x30"}, [], id="recreated-long-ago"),
         pytest.param({EXPIRY: f"{15 * DAY_S}x30"}, [], id="valid"),
         pytest.param({EXPIRY: f"{13 * DAY_S}x30"}, ["CertificateExpiring"], id="expiring"),
         pytest.param({EXPIRY: "600x30"}, ["CertificateExpired"], id="expired"),

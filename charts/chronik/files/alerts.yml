@@ -67,6 +67,16 @@ groups:
         annotations:
           summary: An unclean leader election may have lost acknowledged records
           runbook: docs/troubleshooting.md#records-lost
+      - alert: LogMissing
+        expr: >-
+          max by (job) (chronik_lost_partitions) > 0
+          or sum by (job) (chronik_recreated_logs and time() - process_start_time_seconds < 3600) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value }} partitions have lost the log of their last in-sync replica; restore its directory or disk, or
+            elect another replica
+          runbook: docs/troubleshooting.md#log-missing
       - alert: DiskFullInADay
         expr: >-
           predict_linear(chronik_log_dir_usable_bytes[6h], 86400) < 0

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::DescribeLogDirsRequest;
 use chronik_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use chronik_types::TopicPartition;
+use chronik_types::{ErrorCode, TopicPartition};
 use serde::Serialize;
 
 use crate::error::{node_failure_message, not_responding, reason, to_error};
@@ -35,6 +35,8 @@ pub struct LogDirUsage {
     pub path: String,
     /// Whether it has failed. Its sizes are then unknown.
     pub is_offline: bool,
+    /// Whether it is offline because it was removed from `log.dirs` while it had replicas.
+    pub is_removed: bool,
     /// Whether it receives no new replicas.
     pub is_cordoned: bool,
     /// The number of replicas in it.
@@ -50,6 +52,14 @@ pub struct LogDirUsage {
     /// The partitions of its replicas.
     #[serde(skip)]
     pub partitions: BTreeSet<TopicPartition>,
+}
+
+impl LogDirUsage {
+    /// Says how to bring its replicas back, if it was removed.
+    pub fn remedy(&self) -> Option<String> {
+        self.is_removed
+            .then(|| format!("add {} to log.dirs and restart the node, which loses nothing", self.path))
+    }
 }
 
 /// Fetches each node's disk usage for the given topics, or for all. A node that fails maps to its error message.
@@ -97,6 +107,10 @@ fn read(
             is_cordoned: directory.is_cordoned,
             ..LogDirUsage::default()
         };
+        if to_error(directory.error_code) == Some(ErrorCode::LogDirNotFound) {
+            disks.dirs.push(LogDirUsage { is_offline: true, is_removed: true, ..dir });
+            continue;
+        }
         if to_error(directory.error_code).is_some() {
             disks.dirs.push(LogDirUsage { is_offline: true, ..dir });
             disks.failed.push(format!("{}: {}", directory.log_dir, reason(directory.error_code, None)));

@@ -45,6 +45,8 @@ pub struct Partition {
     pub replicas: Vec<i32>,
     /// The in-sync replicas.
     pub in_sync: Vec<i32>,
+    /// The replicas whose broker or log is unavailable.
+    pub offline: Vec<i32>,
 }
 
 impl Layout {
@@ -164,6 +166,7 @@ impl Partition {
             leader: Some(partition.leader_id).filter(|id| *id >= 0),
             replicas: partition.replica_nodes,
             in_sync: partition.isr_nodes,
+            offline: partition.offline_replicas,
         }
     }
 

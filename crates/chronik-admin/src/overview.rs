@@ -70,6 +70,8 @@ pub enum NodeState {
     Ready,
     /// Active, but its disk is full.
     Full,
+    /// Active, but all of its log directories have failed.
+    Faulty,
     /// Active, but unreachable from this client.
     #[serde(rename = "silent")]
     Unreachable,
@@ -84,6 +86,7 @@ impl NodeState {
         match self {
             Self::Ready => "ready",
             Self::Full => "full",
+            Self::Faulty => "faulty",
             Self::Unreachable => "unreachable",
             Self::Offline => "offline",
         }
@@ -186,6 +189,11 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
                 address,
                 state: match disks {
                     Some(Ok(disks)) if disks.free_bytes == Some(0) => NodeState::Full,
+                    Some(Ok(disks))
+                        if !disks.failed.is_empty() && disks.dirs.iter().all(|dir| dir.is_offline) =>
+                    {
+                        NodeState::Faulty
+                    }
                     Some(Ok(_)) => NodeState::Ready,
                     Some(Err(_)) => NodeState::Unreachable,
                     None if is_controller_only && snapshot.voters.get(&id) == Some(&true) => NodeState::Ready,

@@ -213,6 +213,7 @@ mod tests {
             leader: replicas.first().copied(),
             replicas: replicas.to_vec(),
             in_sync: replicas.to_vec(),
+            offline: Vec::new(),
         });
         let topic = Topic { is_internal: false, partitions: partitions.collect() };
         Layout { nodes: nodes.collect(), topics: [("t".into(), topic)].into(), ..Layout::default() }

@@ -1,9 +1,10 @@
-//! The `disks` check: finds failed log directories, and disks that are full or filling up.
+//! The `disks` check: finds failed and removed log directories, lost logs, and disks that are full or filling up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::TopicPartition;
 
+use super::scrape::metric;
 use super::{Finding, Subject};
 use crate::disks::{LogDirUsage, NodeDisks};
 use crate::doctor::SecondSample;
@@ -61,6 +62,11 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
             };
             findings.push(Finding::error(CHECK, sentence).about(Subject::Node(*id)));
         }
+        for (path, remedy) in disks.dirs.iter().filter_map(|dir| Some((&dir.path, dir.remedy()?))) {
+            let sentence =
+                format!("node {id} has offline replicas in {path}, which was removed from log.dirs");
+            findings.push(Finding::error(CHECK, sentence).advise(remedy).about(Subject::Node(*id)));
+        }
         for disk in Disk::all(*id, disks) {
             let Disk { name, free_bytes, total_bytes, .. } = &disk;
             let percent = free_bytes
@@ -79,6 +85,20 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Reports nodes that have started without logs of which they had the only replica.
+pub(super) fn check_recreated(scrapes: &[(i32, &str)]) -> Vec<Finding> {
+    let findings = scrapes.iter().filter_map(|(node, text)| {
+        let count = metric(text, "chronik_recreated_logs").filter(|count| 0.0 < *count)?;
+        let sentence = format!(
+            "node {node} started without the only log of {count} of its partitions: their records are lost unless they \
+             are in remote storage"
+        );
+        let advice = "find the partitions in the node's log, and produce the records again; a restart clears this warning";
+        Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
+    });
+    findings.collect()
 }
 
 /// Reports disks that the logs will fill within a day. Only log growth counts, up to the local retention limits.

@@ -173,7 +173,7 @@ pub(crate) fn run_http_checks(
     let scrapes =
         responses.iter().filter_map(|(node, response)| Some((*node, response.as_ref().ok()?.body.as_str())));
     let scrapes: Vec<(i32, &str)> = scrapes.collect();
-    for check in [client_limits::check, data::check, exposed::check] {
+    for check in [client_limits::check, data::check, disks::check_recreated, exposed::check] {
         findings.extend(check(&scrapes));
     }
     (findings, responses.into_values().find_map(Result::err))

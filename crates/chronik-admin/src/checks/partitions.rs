@@ -13,9 +13,47 @@ const CHECK: &str = "partitions";
 
 /// Reports partitions without a leader.
 pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
-    let offline = partitions(snapshot, |_, partition| partition.leader.is_none());
-    let sentence = match offline.as_slice() {
-        [] => return Vec::new(),
+    let is_lost = |partition: &Partition| {
+        let is_active = |node: &i32| snapshot.layout.has_node(*node);
+        match partition.in_sync.as_slice() {
+            // While a broker is offline, Kafka also empties the ISR without a loss.
+            [] => partition.replicas.iter().all(is_active),
+            in_sync => in_sync.iter().all(|node| is_active(node) && partition.offline.contains(node)),
+        }
+    };
+    let lost = partitions(snapshot, |_, partition| partition.leader.is_none() && is_lost(partition));
+    let offline = partitions(snapshot, |_, partition| partition.leader.is_none() && !is_lost(partition));
+    report_lost(snapshot, &lost).into_iter().chain(report_offline(&offline)).collect()
+}
+
+/// Reports partitions whose last in-sync replica runs without its log.
+fn report_lost(snapshot: &Snapshot, lost: &[TopicPartition]) -> Option<Finding> {
+    let (sentence, elected) = match lost {
+        [] => return None,
+        [one] => {
+            let replica = snapshot.layout.partition(one).and_then(|partition| partition.in_sync.first());
+            let node = replica.map(|node| format!(" on node {node}")).unwrap_or_default();
+            let sentence = format!("{one} is offline: the log of its last in-sync replica is missing{node}");
+            (sentence, format!("{} -p {}", one.topic, one.partition))
+        }
+        several => {
+            let (count, names) = (several.len(), abbreviated_list(several));
+            let sentence = format!(
+                "{count} partitions are offline because the log of their last in-sync replica is missing: {names}"
+            );
+            (sentence, "TOPIC".to_owned())
+        }
+    };
+    let advice = format!(
+        "restore the directory or disk and restart the node, which loses nothing; or give up the records that only it \
+         had: chronik leader elect {elected} --unclean"
+    );
+    Some(Finding::error(CHECK, sentence).advise(advice).about(first(lost)))
+}
+
+fn report_offline(offline: &[TopicPartition]) -> Option<Finding> {
+    let sentence = match offline {
+        [] => return None,
         [one] => format!("{one} is offline: no in-sync replica is available"),
         several => format!(
             "{} partitions are offline because no in-sync replica is available: {}",
@@ -23,7 +61,7 @@ pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
             abbreviated_list(several)
         ),
     };
-    vec![Finding::error(CHECK, sentence).about(first(&offline))]
+    Some(Finding::error(CHECK, sentence).about(first(offline)))
 }
 
 /// Reports partitions whose leader rejects `acks=all`.

@@ -35,7 +35,13 @@ fn cluster(active: &[i32], topics: &[&str]) -> Snapshot {
         let partitions = words.zip(0..).map(|(word, index)| {
             let (replicas, in_sync) = word.split_once('/').unwrap();
             let in_sync = ids(in_sync);
-            Partition { index, leader: in_sync.first().copied(), replicas: ids(replicas), in_sync }
+            Partition {
+                index,
+                leader: in_sync.first().copied(),
+                replicas: ids(replicas),
+                in_sync,
+                offline: Vec::new(),
+            }
         });
         let topic = Topic { is_internal: false, partitions: partitions.collect() };
         snapshot.layout.topics.insert(name.into(), topic);
@@ -78,6 +84,31 @@ fn offline_node_and_its_effects_are_reported() {
     let overview = Overview::new(&snapshot);
     assert_eq!(overview.verdict, "2 of 3 nodes are ready: node 2 is offline. 4 errors found.");
     assert!(!overview.is_well);
+}
+
+#[test]
+fn missing_log_of_the_last_in_sync_replica_is_named_with_both_remedies() {
+    let mut snapshot = cluster(&[1, 2, 3], &["orders 2 1,2,3/"]);
+    assert_eq!(sentences(&snapshot), ["orders-0 is offline: the log of its last in-sync replica is missing"]);
+    let partition = &mut snapshot.layout.topics.get_mut("orders").unwrap().partitions[0];
+    (partition.in_sync, partition.offline) = (vec![1], vec![1]);
+    let finding = check(&snapshot).remove(0);
+    assert!(finding.level == Level::Error && finding.sentence.ends_with("is missing on node 1"));
+    assert!(finding.advice.unwrap().ends_with("chronik leader elect orders -p 0 --unclean"));
+    snapshot.layout.nodes.remove(0);
+    assert!(
+        sentences(&snapshot).contains(&"orders-0 is offline: no in-sync replica is available".to_owned())
+    );
+}
+
+#[test]
+fn node_whose_only_directory_has_failed_is_not_ready() {
+    let mut snapshot = cluster(&[1, 2, 3], &[]);
+    let dirs = vec![crate::LogDirUsage { is_offline: true, ..crate::LogDirUsage::default() }];
+    snapshot
+        .disks
+        .insert(2, Ok(NodeDisks { failed: vec!["/data".to_owned()], dirs, ..NodeDisks::default() }));
+    assert_eq!(Overview::new(&snapshot).verdict, "2 of 3 nodes are ready: node 2 is faulty. 1 error found.");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use chronik_admin::{AdminError, Finding, NodeState, NodeSummary, Overview, Snapshot};
+use chronik_admin::{AdminError, Finding, LogDirUsage, NodeState, NodeSummary, Overview, Snapshot};
 use chronik_types::TopicPartition;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -88,6 +88,7 @@ fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
         let mut table = Table::new(&["LOG DIRECTORY", "STATE", ">REPLICAS", ">INCOMING", ">SIZE", ">FREE"]);
         for dir in &node.log_dirs {
             let states = [
+                (dir.is_removed, "removed"),
                 (dir.is_offline, "offline"),
                 (dir.disk_free_bytes == Some(0), "full"),
                 (dir.is_cordoned, "cordoned"),
@@ -107,6 +108,9 @@ fn show(session: &mut Session, id: i32) -> Result<Exit, CliError> {
             ]);
         }
         session.output.table(&table)?;
+        for remedy in node.log_dirs.iter().filter_map(LogDirUsage::remedy) {
+            session.output.line(&format!("To bring back the replicas of a removed directory, {remedy}."))?;
+        }
     }
     let mut table = Table::new(&["TOPIC", ">LEADERS", ">REPLICAS", ">IN SYNC", ">SIZE"]);
     for usage in topics {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage};
+use chronik_metadata::{
+    META_TOPIC, MetadataImage, MetadataLog as _, PartitionImage, PartitionKey, ReplicaFault,
+};
 use chronik_raft::LATENCY_BUCKETS_MS;
 use chronik_types::NodeId;
 
@@ -21,6 +23,8 @@ struct Placement {
     replica_count: usize,
     in_sync_count: usize,
     leaderless_count: usize,
+    /// The leaderless partitions whose last in-sync replica has lost its log.
+    lost_count: usize,
     not_preferred_count: usize,
     /// Counts over the partitions that this node leads.
     led: LedPartitions,
@@ -55,7 +59,7 @@ impl Placement {
         }
         for topic in image.topics() {
             let min_isr = node.broker.cluster.min_insync_replicas_of(image, topic);
-            for (_, partition) in topic.partitions() {
+            for (index, partition) in topic.partitions() {
                 found.partition_count += 1;
                 found.replica_count += partition.replicas.len();
                 found.in_sync_count += partition.isr.len();
@@ -66,6 +70,14 @@ impl Placement {
                     found.by_node.entry(*replica).or_default().in_sync += 1;
                 }
                 let Some(leader) = partition.leader else {
+                    let fault = |node: &NodeId| {
+                        image.broker(*node)?.fault(PartitionKey { topic_id: topic.id, index })
+                    };
+                    let is_lost = partition.isr.iter().any(|node| fault(node) == Some(ReplicaFault::Lost));
+                    // That topic is hidden from `status`, so the alert would name no partition.
+                    if &*topic.name != META_TOPIC {
+                        found.lost_count += usize::from(is_lost || partition.last_in_sync.is_some());
+                    }
                     found.leaderless_count += 1;
                     found.not_preferred_count += 1;
                     continue;
@@ -338,6 +350,16 @@ fn collect_replicas(into: &mut Exposition<'_>, node: &NodeSources, placement: &P
     for (name, help, value) in gauges {
         into.gauge(&format!("kafka_server_replicamanager_{name}"), help, value)?;
     }
+    into.gauge(
+        "chronik_lost_partitions",
+        "Partitions of the cluster that are offline because their last in-sync replica has lost its log.",
+        placement.lost_count,
+    )?;
+    into.gauge(
+        "chronik_recreated_logs",
+        "Logs that were missing when this node started, and started empty because they had no other replica.",
+        node.broker.controller.recreated_log_count(),
+    )?;
     into.gauge(
         "chronik_unreached_leaders",
         "Leaders that this node has been unable to fetch from for several seconds.",
