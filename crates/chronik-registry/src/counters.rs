@@ -23,6 +23,7 @@ const EXHAUSTED: i64 = i32::MAX as i64 + 1;
 pub(crate) struct CountersValue {
     next_ids: BTreeMap<String, i64>,
     first_id: i64,
+    /// The log's id, followed by `@` and the copy position unless that is 0.
     log_id: String,
     losses: u64,
 }
@@ -68,17 +69,26 @@ impl Counters {
         for (context, next_id) in &value.next_ids {
             self.raise(context, *next_id);
         }
-        self.losses = Losses { log_id: value.log_id, count: value.losses };
+        let mut log_id = value.log_id;
+        let suffix = log_id.split_off(log_id.find('@').unwrap_or(log_id.len()));
+        let copy_position = suffix.trim_start_matches('@').parse().unwrap_or(0);
+        self.losses = Losses { log_id, count: value.losses, copy_position };
     }
 
     /// The counters after skipping the ids that lost records may have had, unless that has been done.
     pub(crate) fn after(&self, losses: &Losses) -> Option<Self> {
         let known = if self.losses.log_id == losses.log_id { self.losses.count } else { 0 };
-        if known == losses.count {
+        let times = losses.count.saturating_sub(known).max((known != losses.count).into());
+        let for_losses = i64::try_from(times).unwrap_or(i64::MAX).saturating_mul(IDS_SKIPPED_PER_LOSS);
+        // A promoted mirror has its source's position, which may be the later one.
+        let advance = losses.copy_position.saturating_sub(self.losses.copy_position);
+        let is_copy = IDS_SKIPPED_PER_LOSS <= losses.copy_position.min(advance.saturating_abs());
+        let for_copies = if is_copy { advance.max(IDS_SKIPPED_PER_LOSS) } else { 0 };
+        let skipped = for_losses.saturating_add(for_copies);
+        if skipped == 0 {
             return None;
         }
-        let times = i64::try_from(losses.count.saturating_sub(known).max(1)).unwrap_or(i64::MAX);
-        let skip = |id: i64| id.saturating_add(times.saturating_mul(IDS_SKIPPED_PER_LOSS)).min(EXHAUSTED);
+        let skip = |id: i64| id.saturating_add(skipped).min(EXHAUSTED);
         Some(Self {
             next_ids: self
                 .next_ids
@@ -107,7 +117,10 @@ impl Counters {
         let value = CountersValue {
             next_ids,
             first_id,
-            log_id: self.losses.log_id.clone(),
+            log_id: match self.losses.copy_position {
+                0 => self.losses.log_id.clone(),
+                position => format!("{}@{position}", self.losses.log_id),
+            },
             losses: self.losses.count,
         };
         Record { key: Key::Noop.encode().into(), value: Some(to_json(&value)) }

@@ -126,6 +126,9 @@ pub struct Losses {
     pub log_id: String,
     /// The number of losses.
     pub count: u64,
+    /// Advances by at least [`IDS_SKIPPED_PER_LOSS`] when the cluster starts on copies of its directories, and by more
+    /// the later that happens. Otherwise it advances slowly, if at all.
+    pub copy_position: i64,
 }
 
 /// Who may append to the topic.

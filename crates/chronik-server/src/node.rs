@@ -146,7 +146,9 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let mut broker_config = config.broker(kafka_port);
     broker_config.disk_id = raft.disk_id();
     broker_config.remote.store = store;
-    broker_config.remote.directory_fingerprint = remote_storage::directory_fingerprint(&config);
+    broker_config.remote.directory_fingerprint = system::directory_fingerprint(&config.data_dir);
+    // Unlike the data directory, it is new also if a mount point is emptied and filled from a backup.
+    broker_config.metadata_fingerprint = system::directory_fingerprint(&config.data_dir.join(METADATA_DIR));
     config.apply_dynamic_configs(&broker_config.topic_values.with_image(&raft.image(), config.node_id));
 
     let recovered = env.recover_logs(&config, &broker_config, &disk, &raft)?;

@@ -1,8 +1,7 @@
 //! Opens the node's bucket, and decides at startup whether the node may run with it, or without one.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use chronik_metadata::{ConfigResource, MetadataImage, TopicImage};
 use chronik_object_store::{Caller, Opened};
@@ -37,13 +36,6 @@ pub(crate) fn open(config: &Config) -> Result<Option<Store>, RemoteStartError> {
         tracing::warn!("Remote storage ignores a setting: {warning}");
     }
     Ok(Some(store))
-}
-
-/// Combines the data directory's inode and creation time, which a copy of its files does not preserve. It is 0 if unknown.
-pub(crate) fn directory_fingerprint(config: &Config) -> u64 {
-    let Ok(metadata) = std::fs::metadata(&config.data_dir) else { return 0 };
-    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    metadata.ino().rotate_left(32) ^ created.and_then(|time| u64::try_from(time.as_nanos()).ok()).unwrap_or(0)
 }
 
 /// Tries every operation on the bucket, if there is a URL.

@@ -69,6 +69,8 @@ pub struct BrokerConfig {
     pub node_id: NodeId,
     /// The id of the disk that holds this node's metadata log, if known.
     pub disk_id: DiskId,
+    /// Distinguishes the directory of the metadata log from copies of its files. It is 0 if unknown.
+    pub metadata_fingerprint: u64,
     /// Whether this is a forced quorum recovery, in which the node applies entries that may never have been committed.
     pub recovers_quorum: bool,
     /// `vote.after.loss`: whether the cluster may have lost committed metadata with this node's disk.
@@ -201,6 +203,7 @@ impl Default for BrokerConfig {
         Self {
             node_id: NodeId(1),
             disk_id: DiskId::UNKNOWN,
+            metadata_fingerprint: 0,
             recovers_quorum: false,
             votes_after_loss: false,
             cluster_nodes: Vec::new(),

@@ -64,8 +64,9 @@ impl Controller {
     pub fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         let security = self.persist_secured_flag(now);
         let directories = self.report_directories(now);
+        let fingerprint = self.record_fingerprint(now);
         if !self.cluster.is_in_cluster() {
-            return security.into_iter().chain(directories).min();
+            return security.into_iter().chain(directories).chain(fingerprint).min();
         }
         let registration = self.check_registration(now, &self.cluster.metadata.image());
         let withdrawn = self.withdraw_if_disk_is_full(now);
@@ -86,6 +87,7 @@ impl Controller {
         [
             security,
             directories,
+            fingerprint,
             registration,
             withdrawn,
             initialized,

@@ -9,6 +9,7 @@ mod change_lines;
 mod configured_topics;
 mod controlled_shutdown;
 mod coordinator_return;
+mod copies;
 mod directories;
 mod disk_failover;
 mod fencing;
@@ -41,6 +42,8 @@ use balance::Balance;
 pub use balance::BalanceStatus;
 use change_lines::ChangeLines;
 pub use controlled_shutdown::HandoverCallback;
+use copies::Copies;
+pub(crate) use copies::copy_position;
 use directories::DirectoryReports;
 use disk_failover::DiskFailover;
 use initialization::Initialization;
@@ -70,6 +73,7 @@ pub struct Controller {
     groups: Arc<Groups>,
     fetchers: Arc<ReplicaFetchers>,
     restart_state: RestartState,
+    copies: Copies,
     disk_failover: DiskFailover,
     directory_reports: DirectoryReports,
     initialization: Initialization,
@@ -97,6 +101,7 @@ impl Controller {
             partitions: Arc::clone(partitions),
             groups,
             fetchers,
+            copies: Copies::new(&partitions.cluster, restart_state.is_first_incarnation),
             restart_state,
             disk_failover: DiskFailover::default(),
             directory_reports: DirectoryReports::default(),

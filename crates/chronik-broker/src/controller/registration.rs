@@ -135,6 +135,7 @@ impl Controller {
         commands.extend(self.format_at_registration(is_new_cluster));
         commands.push(registration.into());
         commands.extend(self.first_directory_report());
+        commands.extend(self.skip_ids_of_original());
         let restore = config.remote.restore_request().filter(|it| it.is_open(&self.cluster.metadata.image()));
         commands.extend(restore.map(|it| it.publish(config.node_id, self.cluster.incarnation)));
         if !self.cluster.is_in_cluster() {

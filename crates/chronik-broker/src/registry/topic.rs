@@ -9,6 +9,7 @@ use chronik_registry::Losses;
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
 use super::{RETRY_MS, Registry, Unavailable};
+use crate::controller::copy_position;
 
 /// The only partition that a registry uses.
 pub(super) const PARTITION: PartitionIndex = PartitionIndex(0);
@@ -118,6 +119,7 @@ impl<'a> Located<'a> {
         Losses {
             log_id: self.topic.map(|topic| format!("{}/{generation}", topic.id)).unwrap_or_default(),
             count: generation - 1 + u64::from(lacks_source_records) + u64::from(recoveries),
+            copy_position: copy_position(self.image),
         }
     }
 }

@@ -15,6 +15,7 @@ mod consumer_groups;
 mod controller;
 mod coordination;
 mod coordinator_return;
+mod copies;
 mod delegation_tokens;
 mod delete_records;
 mod disk;

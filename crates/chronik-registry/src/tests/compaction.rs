@@ -72,7 +72,11 @@ fn operate(registry: &mut Registry, (kind, subject, first, second): Step, unused
             registry.delete(&format!("/mode/{subject}"))
         }
         17 => {
-            registry.writer = Writer::Local(Losses { log_id: (second % 2).to_string(), count: first.into() });
+            registry.writer = Writer::Local(Losses {
+                log_id: (second % 2).to_string(),
+                count: first.into(),
+                copy_position: 0,
+            });
             Value::Null
         }
         _ => {

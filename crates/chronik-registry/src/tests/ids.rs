@@ -3,7 +3,7 @@
 use super::*;
 
 fn lose(registry: &mut Registry, log_id: &str, count: u64) -> Losses {
-    let losses = Losses { log_id: log_id.into(), count };
+    let losses = Losses { log_id: log_id.into(), count, copy_position: 0 };
     registry.writer = Writer::Local(losses.clone());
     losses
 }
@@ -75,6 +75,27 @@ fn a_loss_skips_ids_once_in_every_context_including_new_ones() {
     assert_eq!(registry.register("a", &numbered(6)), 600_006);
     lose(&mut registry, "mirror", 2);
     assert_eq!(registry.register("a", &numbered(7)), 700_007);
+}
+
+#[test]
+fn a_copy_skips_as_many_ids_as_its_position_has_advanced() {
+    let mut registry = Registry::new();
+    let steps = [
+        (0, 1),
+        (5_000_000, 5_000_002),
+        (5_000_000, 5_000_003),
+        // Producer ids that are issued advance it too.
+        (5_000_007, 5_000_004),
+        (5_100_007, 5_100_012),
+        // The topic was promoted in other clusters.
+        (0, 5_100_013),
+        (200_000, 5_200_014),
+    ];
+    for (number, (copy_position, id)) in steps.into_iter().enumerate() {
+        registry = registry.compacted();
+        registry.writer = Writer::Local(Losses { log_id: "log".into(), count: 0, copy_position });
+        assert_eq!(registry.register("a", &numbered(number + 1)), id);
+    }
 }
 
 #[test]

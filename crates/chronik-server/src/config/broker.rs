@@ -48,6 +48,7 @@ impl Config {
                 .collect(),
             // The real id is read when the data directory is opened.
             disk_id: DiskId::UNKNOWN,
+            metadata_fingerprint: 0,
             recovers_quorum: self.quorum_recover.is_some(),
             votes_after_loss: self.vote_after_loss,
             cluster_nodes: self.cluster_nodes(),

@@ -1,7 +1,9 @@
 //! Operating system calls other than sockets and clocks: the data directory, resource limits and usage.
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use chronik_disk::LockHolder;
 use rustix::fs::Access;
@@ -147,6 +149,13 @@ fn make_dir(path: &Path) -> io::Result<()> {
 #[expect(clippy::disallowed_methods, reason = "the data directory is created before the `Disk` is set up")]
 pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
     std::fs::File::open(path)?.sync_all()
+}
+
+/// Combines a directory's inode and creation time, which a copy of its files does not preserve. It is 0 if unknown.
+pub(crate) fn directory_fingerprint(path: &Path) -> u64 {
+    let Ok(metadata) = path.metadata() else { return 0 };
+    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    metadata.ino().rotate_left(32) ^ created.and_then(|time| u64::try_from(time.as_nanos()).ok()).unwrap_or(0)
 }
 
 /// Reads a file outside the data directory, such as a configuration file.
