@@ -43,7 +43,8 @@ use crate::remote_storage;
 use crate::replica_client::{NodeCredentials, ReplicaClient, Timeouts};
 use crate::threads::{
     DiskWatch, JobPool, MetadataThread, OnFailure, OnPanic, Waker, Worker, monitor_disk, start_cleaner,
-    start_disk_watch, start_kerberos, start_metadata, start_passwords, start_sync_pool, start_token_keys,
+    start_directory_watch, start_disk_watch, start_kerberos, start_metadata, start_passwords,
+    start_sync_pool, start_token_keys,
 };
 
 /// How often a starting node polls for readiness, in milliseconds.
@@ -143,6 +144,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let store = remote_storage::open(&config)?;
     let Metadata { raft, replayed_to, channels, worker: metadata_worker } =
         env.open_metadata(&mut config, &disk, cluster.as_ref(), store.as_ref())?;
+    let directory_watch = start_directory_watch(&config.data_dir, clock, Arc::clone(&env.on_panic))?;
     let mut broker_config = config.broker(kafka_port);
     broker_config.disk_id = raft.disk_id();
     broker_config.remote.store = store;
@@ -233,7 +235,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let removed = Box::pin(removed(network.clone()));
     let leaving = Box::pin(leave(Arc::clone(&node), clock, network, config.controlled_shutdown_timeout_ms));
 
-    let mut workers = vec![env.start_authentication(&config, &broker)?];
+    let mut workers = vec![directory_watch, env.start_authentication(&config, &broker)?];
     workers.extend(disk_workers);
     workers.push(sync_pool);
     workers.extend(env.start_tasks(&node, &wakers)?);

@@ -3,6 +3,7 @@
 //! The data directory's `raft` becomes a link to a directory there, so that everything else finds the log as usual.
 
 use std::error::Error;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use chronik_broker::node::METADATA_DIR;
@@ -15,7 +16,15 @@ const WAL_PREFIX: &str = "wal-";
 
 /// Whether `dir` holds a metadata log.
 pub(crate) fn has_log(dir: &Path) -> bool {
-    RealDisk.read_dir(dir).is_ok_and(|files| files.iter().any(|file| file.name.starts_with(WAL_PREFIX)))
+    newest_log_file(dir).is_ok()
+}
+
+/// The name of the newest file of the metadata log in `dir`. Names sort by age.
+pub(crate) fn newest_log_file(dir: &Path) -> io::Result<String> {
+    let is_log =
+        |name: &String| name.strip_prefix(WAL_PREFIX).is_some_and(|number| number.parse::<u64>().is_ok());
+    let names = RealDisk.read_dir(dir)?.into_iter().map(|file| file.name);
+    names.filter(is_log).max().ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 /// Whether `metadata_dir` is the data directory or a part of it, and so has no effect.

@@ -1,6 +1,7 @@
 //! The background threads: one per task of the node, the sync pool, the log cleaner's, and the metadata log's.
 
 mod cleaner;
+mod directory_watch;
 mod disk_health;
 pub(crate) mod initial_topics;
 mod job_pool;
@@ -12,6 +13,7 @@ mod token_keys;
 mod worker;
 
 pub use cleaner::start_cleaner;
+pub(crate) use directory_watch::start_directory_watch;
 pub(crate) use disk_health::{DiskWatch, monitor_disk, start_disk_watch};
 pub(crate) use job_pool::JobPool;
 pub(crate) use kerberos::start_kerberos;
