@@ -36,6 +36,7 @@ use crate::memory::MemoryLimits;
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
 use crate::os::directories::Directories;
+use crate::os::volumes::Volumes;
 use crate::os::{allocator, idle_cores, system};
 use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerNetwork, RaftChannels, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady};
@@ -231,7 +232,8 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         is_secured,
         Arc::clone(&env.telemetry.health),
     );
-    let ready = Box::pin(record_directories(ready, config.directories(), Arc::clone(&node)));
+    let ready =
+        Box::pin(record_directories(ready, config.directories(), config.volumes(), Arc::clone(&node)));
     let removed = Box::pin(removed(network.clone()));
     let leaving = Box::pin(leave(Arc::clone(&node), clock, network, config.controlled_shutdown_timeout_ms));
 
@@ -307,6 +309,7 @@ impl Environment {
         if let Some(cluster) = raft.cluster_id() {
             config.directories().record(&cluster)?;
         }
+        config.volumes().record();
         if directory.has_log {
             remote_storage::check_directory(config, store, &raft.image())?;
         }
@@ -701,11 +704,13 @@ async fn become_ready(
 async fn record_directories(
     ready: impl Future<Output = Result<(), NotReady>>,
     directories: Directories,
+    volumes: Volumes,
     node: Arc<Node>,
 ) -> Result<(), NotReady> {
     ready.await?;
     if let Some(cluster) = node.image().cluster_identity() {
         directories.record(cluster)?;
+        volumes.record();
     }
     Ok(())
 }

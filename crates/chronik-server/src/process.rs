@@ -169,6 +169,14 @@ pub fn run(
             }
         }
     }
+    // Kafka's volume is not empty, and has a cluster.
+    if let Ok(Command::Run(config)) = &command
+        && !import.is_due()
+        && let Err(error) = check_missing_data(config)
+    {
+        print_error(error.as_ref());
+        return ExitCode::from(EXIT_FAILURE);
+    }
     let config = match command {
         Ok(Command::Run(config)) => *config,
         Ok(Command::Print(text)) => return print(&text),
@@ -235,6 +243,15 @@ fn check_directories(config: &Config, import: &mut Import) -> Result<bool, Box<d
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Refuses to start as a new node if the node's data is only missing, or if that is forbidden.
+fn check_missing_data(config: &Config) -> Result<(), Box<dyn Error>> {
+    config.volumes().check()?;
+    if config.own_address.is_none() || config.starts_alone() {
+        config.directories().require_log_if_used()?;
+    }
+    Ok(())
 }
 
 /// Finds the node in this process's container, for the CLI.

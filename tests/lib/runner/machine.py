@@ -60,4 +60,7 @@ def data_directories(cores: int, may_use_memory: bool) -> Iterator[None]:
             cleanup.callback(os.environ.update, {variable: str(parent)})
             if not os.environ.get("KEEP_CLUSTERS"):
                 cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
+        # Nodes record their mounts there.
+        os.environ["XDG_STATE_HOME"] = os.environ["TMPDIR"]
+        cleanup.callback(os.environ.pop, "XDG_STATE_HOME")
         yield

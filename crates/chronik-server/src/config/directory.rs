@@ -14,6 +14,7 @@ use chronik_types::NodeId;
 use super::options::Config;
 use crate::os::directories::Directories;
 use crate::os::metadata_dir;
+use crate::os::volumes::Volumes;
 
 /// The file that marks a directory as created by a release that follows Kafka's cluster settings. Older builds ignore
 /// it.
@@ -86,6 +87,12 @@ impl Config {
     /// The data directory, and the place of the metadata log.
     pub(crate) fn directories(&self) -> Directories {
         Directories::new(self.node_id, &self.data_dir, self.metadata_log_dir.as_deref())
+    }
+
+    /// All directories of this node, for the check of their mounts.
+    pub(crate) fn volumes(&self) -> Volumes {
+        let others = self.log_dirs().into_iter().chain(self.metadata_log_dir.clone());
+        Volumes::new(self.directories(), others.chain([self.data_dir.clone()]))
     }
 }
 

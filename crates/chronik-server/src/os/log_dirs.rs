@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use chronik_broker::node::METADATA_DIR;
 use chronik_log::{DIR_IDENTITY, NEW_DISK};
 
 use super::foreign_data;
-use super::system::{DataDirError, read_file};
+use super::mounts::{Mounts, resolved};
+use super::system::DataDirError;
 
 /// Refuses the data of another system, and a data directory that is empty while the others are in use. A directory
 /// that is only unreadable or locked stays offline instead.
@@ -35,24 +35,19 @@ pub(crate) fn check(data_dir: &Path, log_dirs: &[PathBuf]) -> Result<(), Box<dyn
     .into())
 }
 
-/// The mount point of each directory, or of its nearest ancestor if it is missing.
+/// The mount of each directory, for the record of the node's disks: its mount point, followed by `//` and the root if
+/// it is a bind mount.
 pub(crate) fn mount_points(log_dirs: &[PathBuf]) -> BTreeMap<PathBuf, PathBuf> {
-    let mounts = read_file(Path::new("/proc/self/mountinfo")).unwrap_or_default();
-    let mounts = String::from_utf8_lossy(&mounts);
-    // Unlike the device number, the list shows bind mounts too.
-    let points: Vec<PathBuf> = mounts
-        .lines()
-        .filter_map(|line| line.split(' ').nth(4))
-        .map(|it| it.replace("\\040", " ").into())
-        .collect();
-    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
-    let mount_point = |dir: &PathBuf| {
-        let existing = dir.ancestors().find_map(|path| path.canonicalize().ok())?;
-        let is_mounted = |path: &&Path| {
-            points.iter().any(|point| point == path)
-                || path.parent().is_none_or(|parent| device(parent) != device(path))
-        };
-        Some((dir.clone(), existing.ancestors().find(is_mounted)?.to_owned()))
+    let mounts = Mounts::read();
+    let describe = |dir: &PathBuf| {
+        let mount = mounts.of(&resolved(dir));
+        if mount.is_root() {
+            PathBuf::from("/")
+        } else if mount.root.as_os_str().is_empty() {
+            mount.point
+        } else {
+            format!("{}//{}", mount.point.display(), mount.root.display()).into()
+        }
     };
-    log_dirs.iter().filter_map(mount_point).collect()
+    log_dirs.iter().map(|dir| (dir.clone(), describe(dir))).collect()
 }

@@ -9,9 +9,11 @@ pub(crate) mod log_dirs;
 #[cfg(target_os = "macos")]
 mod macos;
 pub(crate) mod metadata_dir;
+mod mounts;
 pub(crate) mod open_files;
 pub(crate) mod permissions;
 pub(crate) mod platform;
 pub(crate) mod runtime_disk;
 pub mod signals;
 pub mod system;
+pub(crate) mod volumes;

@@ -44,6 +44,13 @@ pub(crate) enum DirectoryError {
     )]
     MissingMetadata { data: PathBuf, log: PathBuf, remedy: String },
     #[error(
+        "the metadata log {} is missing, but the data directory {} has been used with one, and this node has no cluster \
+         to get it from; put the log back, or restore the whole directory. To start a new cluster without the old topics, \
+         empty the directory, or run 'touch {}'",
+        data.join(METADATA_DIR).display(), data.display(), data.join(NEW_DISK).display()
+    )]
+    LostMetadata { data: PathBuf },
+    #[error(
         "metadata.log.dir {} holds a data directory, and the data directory {} does not; check whether their paths or \
          mounts are swapped",
         metadata.display(), data.display()
@@ -120,6 +127,28 @@ impl Directories {
         Ok(false)
     }
 
+    /// Refuses a used data directory whose metadata log was deleted. Call it for a node without peers, which would
+    /// bootstrap a cluster without its topics.
+    pub(crate) fn require_log_if_used(&self) -> Result<(), DirectoryError> {
+        // Opening an unreadable log reports that.
+        let is_missing =
+            metadata_dir::newest_log_file(&self.entry).is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
+        if is_missing && self.id().is_some() && !self.is_data_disk_new() {
+            return Err(DirectoryError::LostMetadata { data: self.data.clone() });
+        }
+        Ok(())
+    }
+
+    /// Whether the data directory has a metadata log, or a link to one.
+    pub(super) fn has_log(&self) -> bool {
+        metadata_dir::has_log(&self.entry)
+    }
+
+    /// The data directory's id, once it has one.
+    pub(super) fn id(&self) -> Option<String> {
+        IdFile::read(&self.data.join(DIRECTORY_ID))?.directories.first().map(ToString::to_string)
+    }
+
     /// Records the ids, once the metadata log is locked and names its cluster. If that fails, as on a full disk, the
     /// next start records them.
     pub(crate) fn record(&self, cluster: &str) -> Result<(), DirectoryError> {
@@ -172,7 +201,11 @@ impl Directories {
         } else if marker.exists() {
             return self.unpair().map_err(|source| self.update_error(source));
         } else if is_dangling && self.metadata.is_none() {
-            format!("If that disk is lost, remove the link {entry} to start with an empty log")
+            let marker = self.data.join(NEW_DISK);
+            format!(
+                "If that disk is lost, remove the link {entry} and run 'touch {}' to start with an empty log",
+                marker.display()
+            )
         } else {
             format!("If that disk is lost, confirm its replacement with 'touch {}'", marker.display())
         };
