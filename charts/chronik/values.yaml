@@ -12,6 +12,8 @@ imagePullSecrets: []
 # Broker settings, by Chronik's or Kafka's names (docs/configuration.md). A change causes a rolling update.
 config:
   min.insync.replicas: 2
+  # Set this once the cluster runs, so that empty volumes never become a new cluster.
+  # cluster.bootstrap.enabled: false
 
 auth:
   # Require SASL authentication and enforce ACLs. Traffic between nodes is then encrypted.

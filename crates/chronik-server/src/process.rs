@@ -251,7 +251,7 @@ fn check_missing_data(config: &Config) -> Result<(), Box<dyn Error>> {
     if config.own_address.is_none() || config.starts_alone() {
         config.directories().require_log_if_used()?;
     }
-    Ok(())
+    Ok(config.check_bootstrap()?)
 }
 
 /// Finds the node in this process's container, for the CLI.

@@ -1,6 +1,7 @@
 //! Configuration: one table of settings, read from flags, environment and a file.
 
 mod advertise;
+mod bootstrap;
 mod broker;
 mod byte_order_mark;
 mod client_properties;
@@ -177,6 +178,7 @@ fn command(
     config.check_zookeeper()?;
     config.derive_timeouts()?;
     config.resolve_address(read)?;
+    config.join_instead_of_bootstrapping();
     config.check_cordons()?;
     config.check_schema_registry()?;
     config.check_secured()?;

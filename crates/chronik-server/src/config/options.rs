@@ -153,6 +153,10 @@ with_group_options! {
         /// `cluster.peers` lists this node, the others reach it at the host in `advertise`, or else at the machine's
         /// host name.
         "cluster.join" cluster_join: Option<Contacts> = "";
+        /// Whether a node with an empty data directory may bootstrap a cluster, or restore one from a bucket. Turn it off
+        /// once the cluster runs, so that a missing volume never becomes a new cluster. The node then joins the other
+        /// nodes of its peer list or quorum settings, as with `cluster.join`, and refuses to start if there are none.
+        "cluster.bootstrap.enabled" cluster_bootstrap_enabled: bool = "true";
         /// The port for traffic between nodes, including the Raft metadata quorum. With Kafka's quorum settings it is the
         /// controller listener's port, and any free port on a broker-only node.
         "raft.port" raft_port: u16 = "9093" in 1..=65_535, shown "this node's port in `cluster.peers`, otherwise 9093";

@@ -163,3 +163,35 @@ fn cluster_id_in_a_file_does_not_keep_a_node_out_of_a_peer_list_cluster_that_gen
     assert!(accepts(peers, "generated") && accepts(peers, "given+suffix") && accepts(VOTERS, "given+suffix"));
     assert!(!accepts(peers, "other+suffix") && !accepts(VOTERS, "generated"));
 }
+
+#[test]
+fn node_that_may_not_bootstrap_joins_the_others_or_is_refused() {
+    let outcome = |parts: &[&str]| {
+        let config = loaded(&[parts, &["cluster.bootstrap.enabled=false\n"]].concat()).unwrap();
+        let contacts: Vec<String> = config.contacts().iter().map(ToString::to_string).collect();
+        assert!(
+            config.kraft.as_ref().is_none_or(|kraft| kraft.servers.is_empty()),
+            "no discovery may bootstrap"
+        );
+        config.check_bootstrap().map(|()| contacts.join(","))
+    };
+    let (member, standalone) = ("node.id=1\ncluster.enabled=true\n", "initial.controllers=standalone\n");
+    let joining: [(&[&str], &str); 6] = [
+        (&[member, "cluster.peers=a:1:2,b:3:4,c:5:6\n"], "b:4,c:6"),
+        (&[member, "cluster.peers=a:1:2\ncluster.join=x:7\n"], "x:7"),
+        (&[COMBINED, VOTERS], "b:9094"),
+        (&[COMBINED, SERVERS], "a:9093,b:9093"),
+        (&[COMBINED, SERVERS, standalone], "a:9093,b:9093"),
+        (&[BROKER, ONE_VOTER], "a:9093"),
+    ];
+    for (parts, contacts) in joining {
+        assert_eq!(outcome(parts).as_deref(), Ok(contacts), "{parts:?}");
+    }
+    let alone: [&[&str]; 4] =
+        [&[], &[member, "cluster.peers=a:1:2\n"], &[COMBINED, ONE_VOTER], &[COMBINED, standalone]];
+    for parts in alone {
+        assert!(outcome(parts).unwrap_err().contains("To bootstrap a new cluster"), "{parts:?}");
+    }
+    let restore = "remote.storage.url=file:///no/bucket\nrestore=id\n";
+    assert!(outcome(&[restore]).unwrap_err().contains("To restore the cluster"));
+}
