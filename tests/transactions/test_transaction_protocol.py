@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
+from confluent_kafka.admin import AdminClient, NewPartitions
 
 import wire
 from checks import expect
@@ -23,7 +24,7 @@ TIMEOUT_MS = 60_000
 NONE, UNKNOWN_TOPIC, INVALID_REQUEST, INVALID_PRODUCER_EPOCH = 0, 3, 42, 47
 INVALID_TXN_STATE, INVALID_MAPPING, INVALID_TIMEOUT, CONCURRENT = 48, 49, 50, 51
 NOT_ATTEMPTED, UNSTABLE_OFFSETS, FENCED, ABORTABLE = 55, 88, 90, 120
-NOT_ENOUGH_REPLICAS, ILLEGAL_GENERATION, INVALID_GROUP = 19, 22, 24
+NOT_ENOUGH_REPLICAS, ILLEGAL_GENERATION, INVALID_GROUP, INVALID_PARTITIONS = 19, 22, 24, 37
 # Errors of a coordinator that is loading, has moved, or is still completing the previous transaction.
 RETRIABLE = (14, 15, 16, CONCURRENT)
 
@@ -283,3 +284,20 @@ def test_transactional_offsets_become_visible_on_commit(connection: wire.Connect
     while (found := client.committed(topic, topic))[1] == UNSTABLE_OFFSETS:
         expect("the marker arrives", time.monotonic() < deadline, True)
     expect("the offset after the abort", found, (5, NONE))
+
+
+@pytest.mark.chronik_only
+def test_open_transactions_commit_after_an_attempt_to_enlarge_their_topic(
+    bootstrap: str, connection: wire.Connection
+) -> None:
+    """Transactional ids are hashed over the partitions of `__transaction_state`. Kafka lets them grow."""
+    topic = topic_name("protocol")
+    wire.new_topic(connection, topic)
+    clients = [producer(connection) for _ in range(4)]
+    for client in clients:
+        expect("an open transaction", (client.add(topic), client.write(topic, 0)), ([NONE], NONE))
+    admin = AdminClient({"bootstrap.servers": bootstrap})
+    (result,) = admin.create_partitions([NewPartitions("__transaction_state", 61)]).values()
+    error = result.exception()
+    expect("the commits", [client.end(commits=True) for client in clients], [NONE] * 4)
+    expect("CreatePartitions", error and error.args[0].code(), INVALID_PARTITIONS)

@@ -13,11 +13,13 @@ mod quorum;
 mod reassignment;
 mod removal;
 mod requested_elections;
+mod roles;
 mod successors;
 mod topics;
 mod withdrawal;
 
 pub use api_error::ApiError;
+pub use chronik_metadata::{META_TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 pub use elections::{BrokerChanges, TopicRules, elections, preferred_elections};
 pub use fencing::fencing_commands;
 pub use placement::{Placer, Replicas};
@@ -30,8 +32,9 @@ pub use reassignment::{
 };
 pub use removal::{holds_replicas, next_removal, removal_blockers};
 pub use requested_elections::{ElectionError, ElectionType, RequestedElections};
+pub use roles::{TopicOperation, allows, check, precedes_leadership, promotion_error};
 pub use topics::{
-    META_TOPIC, NewTopic, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, PlannedTopic, SHARE_STATE_TOPIC,
-    TRANSACTIONS_TOPIC, TopicDefaults, check_configs, is_internal_topic, is_listed_topic, plan_topic,
+    NewTopic, PARTITIONS_PER_REQUEST_MAX, PlannedTopic, TopicDefaults, check_configs, is_internal_topic,
+    is_listed_topic, plan_topic,
 };
 pub use withdrawal::{Withdrawal, controller_successor};

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use chronik_metadata::{Command, CreateTopic, MetadataImage};
+use chronik_metadata::{
+    Command, CreateTopic, META_TOPIC, MetadataImage, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
+};
 use chronik_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
 use crate::api_error::ApiError;
@@ -11,18 +13,10 @@ use crate::configs::{
     check_remote_constraints, check_schema_support, check_topic_constraints,
 };
 use crate::placement::Placer;
+use crate::roles::{TopicOperation, check, required_configs};
 
 /// The maximum number of partitions that one request may add. Each needs three commands in one metadata entry.
 pub const PARTITIONS_PER_REQUEST_MAX: i32 = 30_000;
-
-/// The first topic of every cluster. Its assignment shows that partitions can be assigned.
-pub const META_TOPIC: &str = "__meta";
-/// The topic that holds groups and offsets.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// The topic of transactional ids.
-pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
-/// The topic that holds the delivery state of share partitions.
-pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// Kafka's and Chronik's internal topics.
 pub(crate) const INTERNAL_TOPICS: &[&str] =
@@ -34,7 +28,7 @@ pub fn is_listed_topic(name: &str) -> bool {
     name != META_TOPIC
 }
 
-/// Whether a topic is internal.
+/// Whether a topic is reported and placed as internal. [`check`] decides what it allows.
 pub fn is_internal_topic(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
@@ -95,7 +89,11 @@ pub fn plan_topic(
     new_id: impl FnOnce() -> TopicId,
 ) -> Result<PlannedTopic, ApiError> {
     check_name(image, &wanted.name)?;
-    let configs = check_configs(&wanted.configs)?;
+    let mut configs = check_configs(&wanted.configs)?;
+    for &(name, required) in required_configs(image, &wanted.name) {
+        let value = configs.entry(name.to_owned()).or_insert_with(|| required.to_owned());
+        check(image, &*wanted.name, TopicOperation::SetConfig(name, Some(value)))?;
+    }
     check_topic_constraints(&configs, &defaults.values)
         .and_then(|()| check_protection_support(image, &configs))
         .and_then(|()| check_schema_support(image, &configs))

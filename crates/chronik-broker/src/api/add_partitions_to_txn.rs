@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::is_internal_topic;
+use chronik_controller::{TopicOperation, allows};
 use chronik_coordinator::TransactionResponse;
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages::add_partitions_to_txn_request::{
@@ -126,7 +126,9 @@ fn reject_some(
     };
     let names = transaction.topics.iter().map(|topic| topic.name.as_str());
     let may_write = |name: &&str| {
-        !is_internal_topic(name) && permissions.authorize(Operation::Write, AclResource::topic(name))
+        // As in Kafka, a refusal is reported as a missing authorization.
+        allows(image, *name, TopicOperation::AddToTransaction)
+            && permissions.authorize(Operation::Write, AclResource::topic(name))
     };
     let allowed: BTreeSet<&str> = names.filter(may_write).collect();
     let are_known = |topic: &AddPartitionsToTxnTopic| {

@@ -137,8 +137,8 @@ fn check_policy(
     index: PartitionIndex,
     target: Option<&[i32]>,
 ) -> Result<(), ApiError> {
-    let own = image.topic(topic).filter(|found| image.read_only_mirror(found).is_none());
-    let Some((target, state)) = target.zip(own.and_then(|found| found.partition(index))) else {
+    let Some((target, state)) = target.zip(image.topic(topic).and_then(|found| found.partition(index)))
+    else {
         return Ok(());
     };
     // During a reassignment, the replicas include both the original and the target brokers.
@@ -146,7 +146,7 @@ fn check_policy(
     if count == target.len() {
         Ok(())
     } else {
-        cluster.configs.topic_policy().check_replicas(topic, target.len())
+        cluster.configs.topic_policy(image, topic).check_replicas(topic, target.len())
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{ApiError, OFFSETS_TOPIC, PARTITIONS_PER_REQUEST_MAX, Placer, SHARE_STATE_TOPIC};
+use chronik_controller::{ApiError, PARTITIONS_PER_REQUEST_MAX, Placer, TopicOperation, check};
 use chronik_metadata::{Command, MetadataImage, TopicImage};
 use chronik_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
@@ -112,7 +112,8 @@ fn create(
         let planned = if may_alter() {
             plan(image, &mut placer, topic, &mut remaining_count).and_then(|batch| {
                 let count = usize::try_from(topic.count).unwrap_or_default();
-                broker.cluster.configs.topic_policy().check_partitions(&topic.name, count).map(|()| batch)
+                let policy = broker.cluster.configs.topic_policy(image, &topic.name);
+                policy.check_partitions(&topic.name, count).map(|()| batch)
             })
         } else {
             let (error, text) = rejection(ResourceType::Topic);
@@ -170,24 +171,7 @@ fn plan(
             "This server does not host this topic-partition.",
         ));
     };
-    if image.read_only_mirror(topic).is_some() {
-        return Err(crate::link::mirror_rejection(image, topic, false));
-    }
-    if image.is_managed_schema_topic(topic) {
-        return Err(crate::config::managed_rejection("add partitions to", &topic.name));
-    }
-    if wanted.name == OFFSETS_TOPIC {
-        return Err(ApiError::new(
-            ErrorCode::InvalidPartitions,
-            "The number of partitions for the offsets topic cannot be changed: groups would lose their offsets.",
-        ));
-    }
-    if wanted.name == SHARE_STATE_TOPIC {
-        return Err(ApiError::new(
-            ErrorCode::InvalidPartitions,
-            "The number of partitions for the share state topic cannot be changed: share groups would lose their state.",
-        ));
-    }
+    check(image, topic, TopicOperation::AddPartitions)?;
     let current_count = topic.next_partition().get();
     if wanted.count == current_count {
         return Err(ApiError::new(

@@ -8,7 +8,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{ApiError, NewTopic, PARTITIONS_PER_REQUEST_MAX, Placer, PlannedTopic};
+use chronik_controller::{
+    ApiError, NewTopic, PARTITIONS_PER_REQUEST_MAX, Placer, PlannedTopic, TopicOperation, check,
+};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -27,9 +29,6 @@ use super::undelete;
 
 /// The first version that returns the partition count, replication factor and configs.
 const DETAILS_FROM: i16 = 5;
-
-/// Kafka's topic name for the metadata log.
-pub(super) const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
 
 /// The result for one topic. If it has a proposal, the result holds only once that is applied.
 struct PendingResult {
@@ -124,9 +123,8 @@ fn create(
     let may_create_all = permissions.allows(Operation::Create, AclResource::CLUSTER);
     for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str())) {
         let resource = AclResource::topic(&topic.name);
-        let planned = if topic.name == METADATA_LOG_TOPIC {
-            let message = format!("Creation of internal topic {METADATA_LOG_TOPIC} is prohibited.");
-            Err(ApiError::new(ErrorCode::InvalidRequest, message))
+        let planned = if let Err(error) = check(image, &*topic.name, TopicOperation::Create) {
+            Err(error)
         } else if !may_create_all && !permissions.authorize(Operation::Create, resource) {
             Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
         } else if let Some(deleted_id) = undelete::requested_id(topic) {

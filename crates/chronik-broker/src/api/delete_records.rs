@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::is_internal_topic;
+use chronik_controller::{TopicOperation, check, precedes_leadership};
 use chronik_protocol::messages::delete_records_request::DeleteRecordsTopic;
 use chronik_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -108,23 +108,23 @@ fn delete(
     requester: &Arc<str>,
     done: impl FnOnce(Outcome) + Send + 'static,
 ) -> Result<(), ErrorCode> {
-    let partition = match broker.partitions.partition_by_name(topic, index) {
-        // Clients may not delete from internal topics. An internal topic that does not exist is reported as unknown.
-        Ok(_) | Err(ErrorCode::NotLeaderOrFollower) if is_internal_topic(topic) => {
-            return Err(ErrorCode::InvalidTopicException);
+    let allowed = check(&broker.cluster.metadata.image(), topic, TopicOperation::DeleteRecords);
+    let partition = match (broker.partitions.partition_by_name(topic, index), &allowed) {
+        // An internal topic that does not exist is reported as unknown.
+        (Ok(_) | Err(ErrorCode::NotLeaderOrFollower), Err(error)) if precedes_leadership(error) => {
+            return Err(error.code);
         }
-        other => other?,
+        (found, _) => found?,
     };
     let stalled = broker.remote.offsets_if_stalled(&partition);
     if stalled.is_none() {
         partition.check_leader()?;
     }
+    allowed.map_err(|error| error.code)?;
     let log = partition.log();
-    // A compact-only topic always retains the last record of every key, and a mirror follows its source.
+    // A compact-only topic always retains the last record of every key.
     let policy = log.config().cleanup_policy;
-    let image = broker.cluster.metadata.image();
-    let is_managed = image.topic(topic).is_some_and(|topic| image.is_managed_schema_topic(topic));
-    if policy.compact && !policy.delete || partition.is_mirror() || is_managed {
+    if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
     let high_watermark = stalled.as_ref().map_or_else(|| partition.high_watermark(), |offsets| offsets.end);

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller::ApiError;
+use chronik_controller::{ApiError, TopicOperation, check};
 use chronik_metadata::MetadataImage;
 use chronik_protocol::messages::delete_topics_response::DeletableTopicResult;
 use chronik_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
@@ -17,7 +17,6 @@ use chronik_types::{ErrorCode, TopicId};
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::authorization::Permissions;
 use crate::broker::Broker;
-use crate::config::check_deletable;
 use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
@@ -151,11 +150,8 @@ fn delete(
     let mutations = broker.quotas.mutations(&context);
     targets.retain(|target| {
         let count = image.topic_by_id(target.topic_id).map_or(0, |topic| topic.partition_count());
-        let protected = |cause| ApiError::new(ErrorCode::PolicyViolation, format!("The {cause}."));
-        let rejection = check_deletable(image, &target.name)
-            .map_err(protected)
-            .and_then(|()| mutations.take(count))
-            .err();
+        let rejection =
+            check(image, &*target.name, TopicOperation::Delete).and_then(|()| mutations.take(count)).err();
         responses.extend(rejection.iter().map(|rejection| DeletableTopicResult {
             name: Some(target.name.clone()),
             topic_id: target.topic_id,

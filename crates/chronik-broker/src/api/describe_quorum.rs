@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use chronik_metadata::QuorumState;
+use chronik_metadata::{METADATA_LOG_TOPIC, QuorumState};
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -19,8 +19,6 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::reply::Response;
 
-/// Kafka's topic name for the metadata log.
-const METADATA_LOG_TOPIC: &str = "__cluster_metadata";
 /// The first version with error messages, directory ids and node endpoints.
 const NODES_FROM: i16 = 2;
 /// The value for an unknown offset or timestamp.

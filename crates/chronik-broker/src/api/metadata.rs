@@ -9,7 +9,7 @@ use crate::cluster::is_reachable;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{is_internal_topic, is_listed_topic};
+use chronik_controller::{TopicOperation, allows, is_internal_topic, is_listed_topic};
 use chronik_metadata::{MetadataImage, TopicImage};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::metadata_response::{
@@ -72,7 +72,7 @@ impl Api for Metadata {
                 .filter(|name| {
                     image.topic(name).is_none()
                         && validate_topic_name(name).is_ok()
-                        && !is_internal_topic(name)
+                        && allows(&image, &**name, TopicOperation::AutoCreate)
                         && permissions.is_visible(Operation::Describe, AclResource::topic(name))
                         && may_create_topic(&permissions, name)
                 })

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use chronik_controller::{ApiError, is_internal_topic};
+use chronik_controller::{ApiError, TopicOperation, allows, precedes_leadership, promotion_error};
 use chronik_log::{
     AppendError, AppendOrigin, Appended, PendingBatch, RejectedRecords, UNKNOWN_OFFSET, ValidatedBatch,
 };
@@ -31,11 +31,10 @@ use smallvec::SmallVec;
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::authorization::TopicPermissions;
 use crate::broker::Broker;
-use crate::config::{SchemaRules, managed_rejection};
+use crate::config::SchemaRules;
 use crate::context::RequestContext;
 use crate::controller::CreationTrigger;
 use crate::first_batches::Sequence;
-use crate::link::mirror_rejection;
 use crate::partition::{Confirmation, Partition};
 use crate::peer::CLIENT_ID;
 use crate::reply::Response;
@@ -226,7 +225,7 @@ fn may_auto_create(
 ) -> bool {
     image.topic(name).is_none()
         && validate_topic_name(name).is_ok()
-        && !is_internal_topic(name)
+        && allows(image, name, TopicOperation::AutoCreate)
         && topic_permissions
             .permissions_if_enabled()
             .is_none_or(|permissions| may_create_topic(permissions, name))
@@ -444,22 +443,17 @@ fn check(
         return Err(without_message(ErrorCode::InvalidRequiredAcks));
     }
     let is_admin = context.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
-    if is_internal_topic(&topic.name) && !is_admin {
-        return Err(ApiError::new(
-            ErrorCode::InvalidTopicException,
-            format!("Cannot append to internal topic {}", topic.name),
-        ));
-    }
-    if image.pending_deletion(topic.id).is_some() {
-        return Err(without_message(ErrorCode::UnknownTopicOrPartition));
-    }
+    let operation = if is_admin { TopicOperation::ProduceAsAdmin } else { TopicOperation::Produce };
+    let allowed = match chronik_controller::check(image, topic, operation) {
+        Err(error) if precedes_leadership(&error) => return Err(error),
+        allowed => allowed,
+    };
     let partition = broker.partitions.partition_of(topic, wanted.index).map_err(without_message)?;
     partition.check_leader().map_err(without_message)?;
+    allowed?;
+    // The partition becomes writable shortly after the image shows its promotion.
     if partition.is_mirror() {
-        return Err(mirror_rejection(image, topic, true));
-    }
-    if image.is_managed_schema_topic(topic) {
-        return Err(managed_rejection("produce to", &topic.name));
+        return Err(promotion_error(&topic.name));
     }
     if wanted.acks == ACKS_ALL {
         // If the topic has fewer replicas than `min.insync.replicas`, all of them are required.

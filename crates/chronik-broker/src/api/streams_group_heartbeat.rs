@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use chronik_controller::{is_internal_topic, is_listed_topic};
+use chronik_controller::{TopicOperation, allows};
 use chronik_coordinator::GroupType;
 use chronik_coordinator::StreamsStatus;
 use chronik_protocol::messages::{StreamsGroupHeartbeatRequestV1, StreamsGroupHeartbeatResponseV1};
@@ -16,7 +16,6 @@ use crate::authorization::rejection;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
-use super::create_topics::METADATA_LOG_TOPIC;
 use super::streams_internal_topics::create_missing;
 
 /// The maximum number of characters of an invalid topic name in an error message.
@@ -74,8 +73,8 @@ fn check(
         let internal = it.state_changelog_topics.iter().chain(&it.repartition_source_topics);
         it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal.map(|topic| &topic.name))
     });
-    let is_reserved =
-        |name: &str| is_internal_topic(name) || !is_listed_topic(name) || name == METADATA_LOG_TOPIC;
+    let image = broker.cluster.metadata.image();
+    let is_reserved = |name: &str| !allows(&image, name, TopicOperation::UseInTopology);
     if let Some(name) = names.clone().find(|name| is_reserved(name) || validate_topic_name(name).is_err()) {
         let message = format!(
             "The topology uses the topic '{name:.QUOTED_CHARS_MAX$}', whose name is invalid or reserved."

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use chronik_controller::{ApiError, NewTopic, Placer, PlannedTopic, is_internal_topic};
+use chronik_controller::{ApiError, NewTopic, Placer, PlannedTopic, TopicOperation, check};
 use chronik_metadata::{
     ConfigResource, DELETION_FORMAT, DeletedTopic, FINALIZE_ADVICE, MetadataImage, UndeleteTopic,
 };
@@ -145,12 +145,7 @@ pub(super) fn plan(
             return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
     };
-    if is_internal_topic(name) {
-        return Err(ApiError::new(
-            ErrorCode::InvalidTopicException,
-            format!("'{name}' is the name of an internal topic."),
-        ));
-    }
+    check(image, &**name, TopicOperation::Undelete)?;
     let expired_until_ms = broker.deletions.expired_until_ms(broker.cluster.clock.now());
     let deleted = image
         .deleted_topic(deleted_id)

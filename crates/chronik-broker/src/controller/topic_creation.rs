@@ -55,7 +55,7 @@ impl Controller {
         let planned = self.plan_exempt_topic(image, placer, wanted)?;
         crate::config::check_unmanaged(&planned.configs)?;
         self.check_registry(image, &planned.configs)?;
-        let policy = self.cluster.configs.topic_policy();
+        let policy = self.cluster.configs.topic_policy(image, &wanted.name);
         policy.check_new(&wanted.name, &planned.configs, &self.cluster.configs.values())?;
         policy.check_partitions(&wanted.name, planned.replicas.len())?;
         policy.check_replicas(&wanted.name, planned.replication_factor())?;
@@ -121,21 +121,19 @@ impl Controller {
             ..Default::default()
         };
         let config = &self.cluster.config;
-        // The last record of each key must be kept forever.
-        let compacted = ("cleanup.policy", "compact".to_owned());
+        // `plan_topic` adds the cleanup configs that the coordinators require.
         let (partition_count, replication_factor, segment_bytes, own) = match name {
             OFFSETS_TOPIC => (
                 config.offsets_topic_num_partitions,
                 config.offsets_topic_replication_factor,
                 config.offsets_topic_segment_bytes,
-                vec![compacted, ("compression.type", "producer".to_owned())],
+                vec![("compression.type", "producer".to_owned())],
             ),
             TRANSACTIONS_TOPIC => (
                 config.transaction_state_log_num_partitions,
                 config.transaction_state_log_replication_factor,
                 config.transaction_state_log_segment_bytes,
                 vec![
-                    compacted,
                     ("compression.type", "uncompressed".to_owned()),
                     ("min.insync.replicas", config.transaction_state_log_min_isr.to_string()),
                     // A stale transaction state could commit an aborted transaction.
@@ -147,10 +145,6 @@ impl Controller {
                 config.shares.state_topic_replication_factor,
                 config.shares.state_topic_segment_bytes,
                 vec![
-                    // Updates of one key build on each other. The share coordinator deletes those that are obsolete.
-                    ("cleanup.policy", "delete".to_owned()),
-                    ("retention.ms", "-1".to_owned()),
-                    ("retention.bytes", "-1".to_owned()),
                     ("compression.type", "producer".to_owned()),
                     ("min.insync.replicas", config.shares.state_topic_min_isr.to_string()),
                     ("unclean.leader.election.enable", "false".to_owned()),

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_controller::is_internal_topic;
+use chronik_controller::{TopicOperation, allows};
 use chronik_metadata::{
     BeginDeletion, Command, CommandBatch, DELETION_FORMAT, DeleteTopic, Delta, MetadataImage, PartitionKey,
     ProposeError,
@@ -139,7 +139,7 @@ impl Deletions {
         };
         DELETION_FORMAT <= image.format_version()
             && image.remote_state().is_some()
-            && !is_internal_topic(&topic.name)
+            && allows(image, topic, TopicOperation::KeepAfterDeletion)
             && (self.remote.settings(image, &topic.name).keeps_objects()
                 || topic.partitions().any(|(index, _)| has_objects(index)))
     }

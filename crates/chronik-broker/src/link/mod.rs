@@ -26,13 +26,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use chronik_controller::ApiError;
 use chronik_executor::Executor;
 use chronik_link::{LinkError, StopReason};
 use chronik_metadata::{
     Command, Delta, LinkImage, MetadataImage, MirrorImage, MirrorState, ProposeError, SetMirror, TopicImage,
 };
-use chronik_types::{ErrorCode, MonotonicMs, Now};
+use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
 use regex::{Regex, RegexBuilder};
 
@@ -141,23 +140,6 @@ pub(crate) fn bounded(mut warnings: Vec<String>) -> Vec<String> {
         warnings.push(format!("{count} more warnings are not shown"));
     }
     warnings
-}
-
-/// The error for a change of a mirror's records or partitions. During a promotion, it makes producers retry.
-pub(crate) fn mirror_rejection(image: &MetadataImage, topic: &TopicImage, is_produce: bool) -> ApiError {
-    let name = &topic.name;
-    match image.read_only_mirror(topic) {
-        Some(mirror) if !is_produce || mirror.state() != MirrorState::Promoting => ApiError::new(
-            ErrorCode::PolicyViolation,
-            format!(
-                "Topic '{name}' is a read-only mirror. Run `chronik link promote {} {name}` first.",
-                mirror.link
-            ),
-        ),
-        Some(_) | None => {
-            ApiError::new(ErrorCode::NotEnoughReplicas, format!("Topic '{name}' is being promoted."))
-        }
-    }
 }
 
 /// A link's mirrors whose topics exist.

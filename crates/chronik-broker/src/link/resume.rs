@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_controller::{TopicOperation, check};
 use chronik_link::LinkError;
 use chronik_metadata::{Command, DeleteTopic, MetadataImage, MirrorImage, MirrorState, SetMirror};
 
@@ -64,7 +65,9 @@ impl Links {
                     (MirrorState::Stopped, cause) => cause.is_some(),
                 };
                 if removes && exists(image, &mirror) {
-                    crate::config::check_deletable(image, name).map_err(LinkError::Protected)?;
+                    check(image, &**name, TopicOperation::Delete).map_err(|error| {
+                        LinkError::Protected(error.message.trim_end_matches('.').to_owned())
+                    })?;
                     commands.push(DeleteTopic::new(mirror.topic_id.get()).into());
                 }
                 mirror.set_state(MirrorState::Mirroring);

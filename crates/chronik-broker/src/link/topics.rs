@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_controller::{NewTopic, Placer, TopicDefaults, is_internal_topic, plan_topic};
+use chronik_controller::{NewTopic, Placer, TopicDefaults, TopicOperation, allows, plan_topic};
 use chronik_link::LinkError;
 use chronik_link::findings::{Finding, Findings};
 use chronik_metadata::{
@@ -19,8 +19,8 @@ use crate::config::mirrored::{Followed, TopicRules};
 
 /// A batch of commands is proposed once it has this many.
 const BATCH_COMMANDS: usize = 5_000;
-/// The topics of Kafka's brokers that they do not report as internal.
-const SYSTEM_TOPICS: [&str; 2] = ["__cluster_metadata", "__remote_log_metadata"];
+/// A topic of Kafka's brokers that they do not report as internal.
+const REMOTE_METADATA_TOPIC: &str = "__remote_log_metadata";
 
 /// Which topics' configs a refresh reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,8 +40,9 @@ pub(crate) struct TopicPlan {
 }
 
 impl Session {
-    fn selects(&self, name: &str, topic: &SourceTopic) -> bool {
-        let is_system = topic.is_internal || is_internal_topic(name) || SYSTEM_TOPICS.contains(&name);
+    fn selects(&self, image: &MetadataImage, name: &str, topic: &SourceTopic) -> bool {
+        let is_system =
+            topic.is_internal || name == REMOTE_METADATA_TOPIC || !allows(image, name, TopicOperation::Link);
         !is_system && self.topic_filter.is_match(name) && !self.excluded_filter.is_match(name)
     }
 
@@ -54,7 +55,7 @@ impl Session {
                     Some(mirror) if image.topic_by_id(mirror.topic_id.get()).is_some() => {
                         mirror.state() != MirrorState::Promoted
                     }
-                    Some(_) | None => self.selects(name, topic),
+                    Some(_) | None => self.selects(image, name, topic),
                 }
         };
         view.topics.iter().filter(is_wanted).map(|(name, _)| name.to_string()).collect()

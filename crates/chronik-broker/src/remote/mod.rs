@@ -29,7 +29,7 @@ use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
-use chronik_controller::{META_TOPIC, TRANSACTIONS_TOPIC};
+use chronik_controller::{TopicOperation, allows};
 use chronik_executor::Executor;
 use chronik_metadata::{Command, ConfigResource, MetadataImage, PartitionKey, ProposeError, RemoteHead};
 use chronik_remote::{Reader, Store};
@@ -190,8 +190,7 @@ impl Remote {
             settings.is_backed_up = others.any(|broker| image.bucket_report(broker.id).backs_up);
         }
         settings.is_backed_up |= schemas::is_uploaded_first(image, topic);
-        // A restored cluster has other nodes, and no open transactions.
-        settings.is_backed_up &= ![META_TOPIC, TRANSACTIONS_TOPIC].contains(&&**topic);
+        settings.is_backed_up &= allows(image, &**topic, TopicOperation::BackUp);
         settings
     }
 

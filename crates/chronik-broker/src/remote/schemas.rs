@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_controller::is_internal_topic;
+use chronik_controller::{TopicOperation, allows};
 use chronik_metadata::{
     CONSISTENT_RESTORE_FORMAT, ConfigResource, MetadataImage, PartitionKey, SCHEMA_REGISTRY_MANAGED,
     TopicImage,
@@ -76,7 +76,7 @@ pub(super) fn is_uploaded_first(image: &MetadataImage, topic: &Arc<str>) -> bool
         Some(value) => value == "true",
     };
     has_schemas
-        && !is_internal_topic(topic)
+        && allows(image, &**topic, TopicOperation::HoldSchemas)
         && CONSISTENT_RESTORE_FORMAT <= image.format_version()
         && config("remote.backup.enable") != Some("false")
 }

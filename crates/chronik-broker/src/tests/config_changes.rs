@@ -3,6 +3,7 @@
 mod groups;
 mod schemas;
 mod topic_policy;
+mod topic_roles;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

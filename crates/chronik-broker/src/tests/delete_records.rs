@@ -9,7 +9,13 @@ use chronik_types::ErrorCode;
 
 use super::{Fixture, code};
 
-fn delete(fixture: &Fixture, version: i16, topic: &str, index: i32, offset: i64) -> (ErrorCode, i64) {
+pub(super) fn delete(
+    fixture: &Fixture,
+    version: i16,
+    topic: &str,
+    index: i32,
+    offset: i64,
+) -> (ErrorCode, i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: index, offset }];
     let request = DeleteRecordsRequest {
         topics: vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }],

@@ -131,8 +131,8 @@ mod tests {
     use chronik_types::PartitionEpoch;
 
     use super::*;
+    use crate::OFFSETS_TOPIC;
     use crate::balance::{Cause, DiskReport, Move, Summary};
-    use crate::topics::OFFSETS_TOPIC;
 
     /// Four active nodes. The topics `turn`, `mixed` and `__consumer_offsets` are on the first three.
     fn log() -> InMemoryMetadata {

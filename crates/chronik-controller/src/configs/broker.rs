@@ -14,6 +14,7 @@ use super::{
     ReloadTls, TopicOverrides, TopicPolicy, TopicPolicySettings, effective, ignored, listener_entry,
 };
 use crate::balance::NODES_JOINING_CONFIG;
+use crate::roles::{TopicOperation, allows};
 
 /// One broker config as DescribeConfigs shows it. The server builds these from its flags, environment and config file.
 #[derive(Clone, Debug, PartialEq)]
@@ -181,9 +182,13 @@ impl BrokerConfigs {
         self.reload_tls.set(reload).is_ok()
     }
 
-    /// The topic policy in effect.
-    pub fn topic_policy(&self) -> Arc<TopicPolicy> {
-        Arc::clone(&self.topic_policy.read())
+    /// The topic policy in effect for a topic. It is empty if the topic's role is exempt.
+    pub fn topic_policy(&self, image: &MetadataImage, topic: &str) -> Arc<TopicPolicy> {
+        if allows(image, topic, TopicOperation::ApplyPolicy) {
+            Arc::clone(&self.topic_policy.read())
+        } else {
+            Arc::default()
+        }
     }
 
     /// The process's loggers, if they have been set.

@@ -336,13 +336,11 @@ impl BrokerConfigs {
         super::check_schema_support(image, &next).map_err(invalid_config)?;
         check_record_limit_support(image, &next).map_err(invalid_config)?;
         check_remote_constraints(image, name, &next, &values).map_err(invalid_config)?;
-        let Some(topic) = image.topic(name) else {
+        if image.topic(name).is_none() {
             let message = format!("The topic '{name}' does not exist.");
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
-        };
-        if image.read_only_mirror(topic).is_none() {
-            self.topic_policy().check_configs(name, Some(current), &next, &values)?;
         }
+        self.topic_policy(image, name).check_configs(name, Some(current), &next, &values)?;
         Ok(PlannedConfigs::Changes(changes(&resource, current, &next)))
     }
 

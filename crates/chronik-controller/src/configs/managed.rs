@@ -1,6 +1,6 @@
 //! Protects the topic that the schema registry owns from Kafka clients and from a link's overrides.
 
-use chronik_metadata::{ConfigResource, MetadataImage, SCHEMA_REGISTRY_MANAGED};
+use chronik_metadata::{MetadataImage, SCHEMA_REGISTRY_MANAGED};
 use chronik_types::ErrorCode;
 
 use super::remote_rules::{BACKUP_ENABLE, SKIP_LOST};
@@ -10,6 +10,7 @@ use super::{
     resource_type,
 };
 use crate::api_error::ApiError;
+use crate::roles::{TopicOperation, check};
 
 /// The configs that could lose schemas or block their writes, each with the only value that it may be changed to.
 const PROTECTED: &[(&str, Option<&str>)] = &[
@@ -23,15 +24,6 @@ const PROTECTED: &[(&str, Option<&str>)] = &[
     (UPLOAD_FIRST, Some("true")),
     ("unclean.leader.election.enable", Some("false")),
 ];
-
-/// The error for an operation on a managed topic. `operation` follows "Cannot", as in "delete".
-pub fn managed_rejection(operation: &str, topic: &str) -> ApiError {
-    let message = format!(
-        "Cannot {operation} topic '{topic}', because the schema registry manages it. To hand the topic to Kafka \
-         clients or another registry, run `chronik schema release`."
-    );
-    ApiError::new(ErrorCode::PolicyViolation, message)
-}
 
 /// Rejects the configs of a client's new topic, or of a link, if they claim a topic for the registry.
 pub fn check_unmanaged(configs: &TopicOverrides) -> Result<(), ApiError> {
@@ -51,14 +43,14 @@ pub(super) fn is_managed(configs: &TopicOverrides) -> bool {
 }
 
 /// Whether a config of a managed topic may be changed to this value. Without a value, a broker's default would apply.
-pub(super) fn is_safe_change(name: &str, value: Option<&str>) -> bool {
+pub(crate) fn is_safe_change(name: &str, value: Option<&str>) -> bool {
     name != SCHEMA_REGISTRY_MANAGED
         && PROTECTED.iter().all(|(protected, safe)| *protected != name || safe.is_some() && *safe == value)
 }
 
 impl BrokerConfigs {
-    /// Like [`Self::plan`], for a Kafka client, which may neither claim nor endanger the registry's topic. A mirror of
-    /// that topic is protected too, because its promotion makes it managed.
+    /// Like [`Self::plan`], for a Kafka client, which may neither claim a topic for the registry nor make a change
+    /// that the topic's roles refuse.
     pub fn plan_for_client(
         &self,
         image: &MetadataImage,
@@ -68,13 +60,10 @@ impl BrokerConfigs {
     ) -> Result<PlannedConfigs, ApiError> {
         let plan = self.plan(image, kind, name, wanted)?;
         if let (resource_type::TOPIC, PlannedConfigs::Changes(changes)) = (kind, &plan) {
-            let is_managed =
-                image.configs(&ConfigResource::Topic(name.into())).is_some_and(|it| is_managed(it));
             for change in changes {
                 let (key, value) = (change.key.as_str(), change.value.as_deref());
-                if is_managed && !is_safe_change(key, value) {
-                    return Err(managed_rejection(&format!("change {key} of"), name));
-                } else if (key, value) == (SCHEMA_REGISTRY_MANAGED, Some("true")) {
+                check(image, name, TopicOperation::SetConfig(key, value))?;
+                if (key, value) == (SCHEMA_REGISTRY_MANAGED, Some("true")) {
                     return Err(adoption_rejection());
                 }
             }

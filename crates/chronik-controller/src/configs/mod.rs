@@ -29,7 +29,7 @@ pub use broker::{BrokerConfigEntry, BrokerConfigs, DescribedConfig, Synonym, Val
 pub use broker_rules::BrokerRule;
 pub use change::{ConfigChange, ConfigRequest, PlannedConfigs};
 pub use chronik_config::*;
-pub use chronik_metadata::UPLOAD_FIRST;
+pub use chronik_metadata::{DELETION_PROTECTION, UPLOAD_FIRST};
 pub use client_metrics::{PUSH_INTERVAL_MS, SUBSCRIPTION_CONFIGS, Subscription};
 pub use group::{CONFIGURED_GROUPS_MAX, GroupCapacity, GroupConfigDef};
 pub use group_configs::GROUP_CONFIGS;
@@ -39,9 +39,9 @@ pub use kafka_names::{
 };
 pub use listener::{ReloadTls, listener_entry};
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
-pub use managed::{check_unmanaged, managed_rejection};
+pub use managed::check_unmanaged;
+pub(crate) use managed::is_safe_change;
 pub(crate) use protection::check_protection_support;
-pub use protection::{DELETION_PROTECTION, check_deletable};
 pub use remote::{RemoteSettings, TimeAndSize};
 pub(crate) use remote_rules::check_remote_constraints;
 pub(crate) use schemas::check_schema_support;

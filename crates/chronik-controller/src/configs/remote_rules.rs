@@ -8,7 +8,7 @@ use chronik_metadata::{
 
 use super::topic::number;
 use super::{BrokerValues, TopicOverrides, UPLOAD_FIRST};
-use crate::topics::is_internal_topic;
+use crate::roles::{TopicOperation, check};
 
 const ENABLE: &str = "remote.storage.enable";
 /// A topic config that Kafka does not have.
@@ -110,9 +110,7 @@ pub(crate) fn check_remote_constraints(
     if is_compacted(next, broker) {
         return Err(DELETE_POLICY_ONLY.to_owned());
     }
-    if is_internal_topic(topic) {
-        return Err(format!("Remote log storage does not support the internal topic {topic}."));
-    }
+    check(image, topic, TopicOperation::Tier).map_err(|error| error.message)?;
     let limits = ["bytes", "ms"].map(|unit| {
         let long = |name: &str| number(&format!("{name}.{unit}"), next, broker);
         Limits {

@@ -1,7 +1,7 @@
 //! The topic policy: rules for the names, sizes and configs of topics, in place of Kafka's policy classes.
 //!
 //! It checks effective values, so neither a default nor a manual assignment evades it. For an existing topic only
-//! changed values count. Internal topics are exempt, and links, restores and undeletions do not consult it.
+//! changed values count. Some roles are exempt, and links, restores and undeletions do not consult it.
 
 use std::fmt;
 
@@ -10,7 +10,6 @@ use regex::{Regex, RegexBuilder};
 
 use super::{BrokerValues, ConfigType, TopicConfigDef, TopicOverrides, TopicPolicySettings, effective};
 use crate::api_error::ApiError;
-use crate::topics::is_internal_topic;
 
 const NAME_PATTERN: &str = "topic.policy.name.pattern";
 const RANGES: &str = "topic.policy.ranges";
@@ -104,7 +103,7 @@ impl TopicPolicy {
     }
 
     fn applies_to(&self, topic: &str) -> bool {
-        !is_internal_topic(topic) && self.exempt.as_ref().is_none_or(|exempt| !exempt.is_match(topic))
+        self.exempt.as_ref().is_none_or(|exempt| !exempt.is_match(topic))
     }
 
     fn ranges_for(&self, topic: &str) -> &[Range] {

@@ -8,7 +8,7 @@ use chronik_metadata::{
 use chronik_types::{DiskId, TopicId};
 
 use super::*;
-use crate::topics::META_TOPIC;
+use crate::META_TOPIC;
 
 fn apply(log: &InMemoryMetadata, commands: Vec<Command>) {
     log.propose(CommandBatch::new(commands), Box::new(|outcome| assert!(outcome.is_ok(), "{outcome:?}")));

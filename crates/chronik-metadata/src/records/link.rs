@@ -265,11 +265,11 @@ impl Record for RemoveLink {
         let mirrors: Vec<_> = draft.next.mirrors_of(&self.name).cloned().collect();
         for mirror in mirrors {
             if draft.topic_id_of(&mirror.topic) != Some(mirror.topic_id.get()) {
-                draft.links_mut().mirrors.remove_mut(&mirror.topic);
+                draft.links_mut().remove_mirror(&mirror.topic);
             } else if mirror.state() == MirrorState::Promoted {
                 let kept =
                     MirrorImage { link: String::new(), version: mirror.version + 1, ..(*mirror).clone() };
-                draft.links_mut().mirrors.insert_mut(kept.topic.clone(), Arc::new(kept));
+                draft.links_mut().put_mirror(kept);
             } else {
                 return Err(changed("mirror", &mirror.topic));
             }
@@ -300,10 +300,10 @@ impl Record for SetMirror {
         }
         let links = draft.links_mut();
         if self.removes {
-            links.mirrors.remove_mut(&mirror.topic);
+            links.remove_mirror(&mirror.topic);
         } else {
             let next = MirrorImage { version: version.saturating_add(1), ..mirror.clone() };
-            links.mirrors.insert_mut(mirror.topic.clone(), Arc::new(next));
+            links.put_mirror(next);
             links.used_topic_ids.insert_mut(mirror.topic_id.get());
         }
         Ok(CommandOutput::Done)
@@ -388,10 +388,29 @@ impl Record for BeginLeaderEpoch {
 pub(crate) struct Links {
     by_name: RedBlackTreeMapSync<String, Arc<LinkImage>>,
     mirrors: RedBlackTreeMapSync<String, Arc<MirrorImage>>,
+    /// The topic ids of the `mirrors` that are not promoted. Derived, so that Produce compares no names.
+    read_only_ids: RedBlackTreeSetSync<TopicId>,
     /// The ids of all mirrors so far. Only earlier releases read them, to avoid reusing one.
     used_topic_ids: RedBlackTreeSetSync<TopicId>,
     producer_id_floor: i64,
     changed_at: LogIndex,
+}
+
+impl Links {
+    fn put_mirror(&mut self, mirror: MirrorImage) {
+        self.remove_mirror(&mirror.topic);
+        if mirror.state() != MirrorState::Promoted {
+            self.read_only_ids.insert_mut(mirror.topic_id.get());
+        }
+        self.mirrors.insert_mut(mirror.topic.clone(), Arc::new(mirror));
+    }
+
+    fn remove_mirror(&mut self, topic: &str) {
+        if let Some(mirror) = self.mirrors.get(topic) {
+            self.read_only_ids.remove_mut(&mirror.topic_id.get());
+            self.mirrors.remove_mut(topic);
+        }
+    }
 }
 
 impl Draft<'_> {
@@ -403,7 +422,7 @@ impl Draft<'_> {
     /// Records that an undeleted topic has a source's records. It replaces the mirror of a deleted topic of that name.
     pub(super) fn put_mirror_without_link(&mut self, mut mirror: MirrorImage) {
         mirror.version = self.next.mirror_named(&mirror.topic).map_or(0, |old| old.version).saturating_add(1);
-        self.links_mut().mirrors.insert_mut(mirror.topic.clone(), Arc::new(mirror));
+        self.links_mut().put_mirror(mirror);
     }
 
     /// Updates the mirror of a deleted topic, if it has one.
@@ -411,7 +430,7 @@ impl Draft<'_> {
         if let Some(is_unlinked) = self.next.mirror_named(topic).map(|mirror| mirror.link.is_empty()) {
             let links = self.links_mut();
             if is_unlinked {
-                links.mirrors.remove_mut(topic);
+                links.remove_mirror(topic);
             }
         }
     }
@@ -447,7 +466,7 @@ impl MetadataImage {
 
     /// The mirror of a topic, if it is not promoted, so that nothing else may change its records or partitions.
     pub fn read_only_mirror(&self, topic: &TopicImage) -> Option<&Arc<MirrorImage>> {
-        self.mirror(topic).filter(|mirror| mirror.state() != MirrorState::Promoted)
+        self.sections.links.read_only_ids.contains(&topic.id).then(|| self.mirror(topic)).flatten()
     }
 
     /// The mirrors of a link, by topic name. Their topics may be deleted.
@@ -506,16 +525,16 @@ impl Section for Links {
     }
 
     fn from_message(message: LinksMessage) -> Result<Self, SnapshotError> {
-        Ok(Self {
+        let mut links = Self {
             by_name: message.links.into_iter().map(|link| (link.name.clone(), Arc::new(link))).collect(),
-            mirrors: message
-                .mirrors
-                .into_iter()
-                .map(|mirror| (mirror.topic.clone(), Arc::new(mirror)))
-                .collect(),
             used_topic_ids: message.used_topic_ids.into_iter().map(TopicIdMessage::get).collect(),
             producer_id_floor: message.producer_id_floor,
             changed_at: LogIndex(message.changed_at),
-        })
+            ..Self::default()
+        };
+        for mirror in message.mirrors {
+            links.put_mirror(mirror);
+        }
+        Ok(links)
     }
 }

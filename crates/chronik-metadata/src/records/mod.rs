@@ -32,6 +32,7 @@ mod retention_settings;
 mod roles;
 mod schema_topic;
 mod topic;
+mod topic_role;
 
 use chronik_types::TopicId;
 use prost::{Message, Oneof};
@@ -79,6 +80,10 @@ pub use retention_settings::{CONSISTENT_RESTORE_FORMAT, ReportRetentionSettings}
 pub use roles::Roles;
 pub use schema_topic::{SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED, UPLOAD_FIRST};
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
+pub use topic_role::{
+    DELETION_PROTECTION, META_TOPIC, METADATA_LOG_TOPIC, NamedTopic, OFFSETS_TOPIC, SHARE_STATE_TOPIC,
+    TRANSACTIONS_TOPIC, TopicRole,
+};
 
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;

@@ -17,10 +17,12 @@ pub(super) const SCHEMA_TOPIC_MARKS: [&str; 2] = [SCHEMA_REGISTRY_MANAGED, UPLOA
 impl MetadataImage {
     /// Whether this cluster's schema registry owns a topic. It owns a mirror only after the promotion.
     pub fn is_managed_schema_topic(&self, topic: &TopicImage) -> bool {
-        self.is_config_in_use(SCHEMA_REGISTRY_MANAGED)
-            && self.config(&ConfigResource::Topic(Arc::clone(&topic.name)), SCHEMA_REGISTRY_MANAGED)
-                == Some("true")
-            && self.read_only_mirror(topic).is_none()
+        self.has_managed_config(&topic.name) && self.read_only_mirror(topic).is_none()
+    }
+
+    pub(super) fn has_managed_config(&self, topic: &Arc<str>) -> bool {
+        self.sections.configs.schema_topics.contains(topic)
+            && self.config(&ConfigResource::Topic(Arc::clone(topic)), SCHEMA_REGISTRY_MANAGED) == Some("true")
     }
 
     /// The topics whose configs say that they hold schemas, by name. No other topic is visited.

@@ -1,7 +1,8 @@
 //! Validates the settings of the schema registry.
 
 use chronik_broker::config::SchemaRegistrySettings;
-use chronik_controller::is_internal_topic;
+use chronik_controller::{TopicOperation, allows};
+use chronik_metadata::MetadataImage;
 use chronik_metadata::Roles;
 use chronik_types::validate_topic_name;
 
@@ -37,7 +38,8 @@ impl Config {
     /// Rejects an invalid topic, and a port that the node already uses.
     pub(super) fn check_schema_registry(&mut self) -> Result<(), ConfigError> {
         let SchemaRegistrySettings { port, topic } = self.schema_registry();
-        let is_internal = is_internal_topic(&topic).then(|| "it is an internal topic".to_owned());
+        let is_allowed = allows(&MetadataImage::default(), &*topic, TopicOperation::HoldSchemas);
+        let is_internal = (!is_allowed).then(|| "it is an internal topic".to_owned());
         if let Some(detail) = validate_topic_name(&topic).err().map(|error| error.to_string()).or(is_internal)
         {
             return Err(ConfigError::Value {

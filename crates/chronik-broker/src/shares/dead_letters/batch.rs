@@ -109,7 +109,7 @@ impl Source<'_> {
             usize::try_from(queue.segment_bytes).unwrap_or(usize::MAX).min(queue.max_message_bytes);
         let (mut builder, mut size_bytes) = (BatchBuilder::new(BatchOptions::default()), BATCH_HEADER_BYTES);
         let (mut letters, mut truncated_count) = (Vec::new(), 0);
-        let unencodable = DeadLetterError::Write(ErrorCode::UnknownServerError);
+        let unencodable = || DeadLetterError::Write(ErrorCode::UnknownServerError);
         for letter in each {
             let copy = contents.remove(&letter.first);
             let is_truncated = self.copies && copy.is_none();
@@ -134,11 +134,13 @@ impl Source<'_> {
             let headers = texts
                 .each_ref()
                 .map(|(name, text)| Header { key: name.as_bytes(), value: Some(text.as_bytes()) });
-            builder.append(now.wall, key.as_deref(), value.as_deref(), &headers).map_err(|_| unencodable)?;
+            builder
+                .append(now.wall, key.as_deref(), value.as_deref(), &headers)
+                .map_err(|_| unencodable())?;
             letters.push(letter);
             truncated_count += i64::from(is_truncated);
         }
-        Ok(Built { batch: builder.finish().map_err(|_| unencodable)?, letters, truncated_count })
+        Ok(Built { batch: builder.finish().map_err(|_| unencodable())?, letters, truncated_count })
     }
 
     /// Kafka's headers, with Kafka's messages.

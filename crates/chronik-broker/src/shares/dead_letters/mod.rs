@@ -9,6 +9,7 @@ mod batch;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use chronik_controller::{TopicOperation, check};
 use chronik_log::{AppendOrigin, PendingBatch};
 use chronik_metadata::{ConfigResource, MetadataImage, TopicImage};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -31,7 +32,7 @@ const PRODUCE_VERSION: i16 = 13;
 const PRODUCE_TIMEOUT_MS: u16 = 5_000;
 
 /// Why dead letters must wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DeadLetterError {
     #[error("the name is invalid; correct the group config errors.deadletterqueue.topic.name")]
     InvalidName,
@@ -43,10 +44,9 @@ pub(super) enum DeadLetterError {
     Creation(ErrorCode),
     #[error("the topic has not opted in; set {OPT_IN}=true")]
     NoOptIn,
-    #[error("the topic is a read-only mirror; promote it")]
-    Mirror,
-    #[error("the schema registry manages the topic; name another topic")]
-    Managed,
+    /// A role of the topic refuses them.
+    #[error("{0}")]
+    Refused(String),
     #[error(
         "the topic requires schemas, which dead letters may lack; disable its validation, or name another topic"
     )]
@@ -138,13 +138,14 @@ impl Shares {
         name: &str,
     ) -> Result<Option<&'a TopicImage>, DeadLetterError> {
         let config = &self.partitions.cluster.config.shares;
+        if validate_topic_name(name).is_err() || name.starts_with("__") {
+            return Err(DeadLetterError::InvalidName);
+        } else if !name.starts_with(&config.dead_letter_topic_prefix) {
+            return Err(DeadLetterError::WrongPrefix);
+        }
+        check(image, name, TopicOperation::WriteDeadLetters)
+            .map_err(|error| DeadLetterError::Refused(error.message))?;
         match image.topic(name) {
-            _ if validate_topic_name(name).is_err() || name.starts_with("__") => {
-                Err(DeadLetterError::InvalidName)
-            }
-            _ if !name.starts_with(&config.dead_letter_topic_prefix) => Err(DeadLetterError::WrongPrefix),
-            Some(topic) if image.read_only_mirror(topic).is_some() => Err(DeadLetterError::Mirror),
-            Some(topic) if image.is_managed_schema_topic(topic) => Err(DeadLetterError::Managed),
             Some(_) if requires_schemas(image, name) => Err(DeadLetterError::Validated),
             Some(topic) if accepts_dead_letters(image, name) => Ok(Some(topic)),
             Some(_) => Err(DeadLetterError::NoOptIn),

@@ -117,7 +117,7 @@ impl ShareLeader {
     pub(in crate::shares) fn dead_letters_written(self: &Arc<Self>, now: Now, outcome: Outcome) {
         let finished = match outcome {
             Ok(finished) => finished,
-            Err(error) => return self.dead_letters_failed(now, error),
+            Err(error) => return self.dead_letters_failed(now, &error),
         };
         let mut state = self.state.lock();
         state.dead_letters.end(now, false);
@@ -131,18 +131,18 @@ impl ShareLeader {
         self.advance(now);
     }
 
-    fn dead_letters_failed(self: &Arc<Self>, now: Now, error: DeadLetterError) {
+    fn dead_letters_failed(self: &Arc<Self>, now: Now, error: &DeadLetterError) {
         let Some(shares) = self.shares.upgrade() else { return };
         let mut state = self.state.lock();
-        let (previous, since) = state.dead_letter_failure.unzip();
+        let (previous, since) = state.dead_letter_failure.take().unzip();
         let since = since.unwrap_or(now.monotonic);
         let delay_ms = (now.monotonic.since_ms(since) / 4).clamp(RETRY_MS, DEAD_LETTER_RETRY_MS_MAX);
         state.dead_letters = Activity { is_running: false, retry_at: Some(now.monotonic.plus_ms(delay_ms)) };
-        state.dead_letter_failure = Some((error, since));
+        state.dead_letter_failure = Some((error.clone(), since));
         // This keeps the state verified, so that the retries end if the group is reset or deleted.
         state.used_at = now.monotonic;
         drop(state);
-        if previous != Some(error) && error != DeadLetterError::Pending {
+        if previous.as_ref() != Some(error) && *error != DeadLetterError::Pending {
             let (group, topic, partition) = (&*self.id.group, &*self.partition.topic, self.id.index);
             let queue = shares.settings(group).dead_letter_topic;
             tracing::warn!(
