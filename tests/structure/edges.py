@@ -33,6 +33,7 @@ BROKER = [
     ["controller"],
     ["link", "registry", "remote_control", "shares"],
     ["schema_validation"],
+    ["admission"],
 ]
 # These modules assemble the broker, and may use each other.
 COMPOSITION = {"assembly", "broker", "quorum_lease"}

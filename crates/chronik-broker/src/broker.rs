@@ -9,6 +9,7 @@ use chronik_metadata::{Delta, MetadataImage};
 use chronik_security::Mechanism;
 use chronik_types::{LogIndex, MonotonicMs, Now, PartitionIndex, Term, TopicId};
 
+use crate::admission::Admissions;
 use crate::authentication::{Authenticator, KerberosAcceptor, TokenCheck, Worker};
 use crate::authorization::{AccessControl, DenialCounts};
 use crate::clock::SharedClock;
@@ -32,15 +33,13 @@ use crate::remote::Remote;
 use crate::remote_control::RemoteControl;
 use crate::replication::ReplicaFetchers;
 use crate::reply::RecordMemory;
-use crate::schema_validation::SchemaValidation;
 use crate::share_state::ShareStates;
 use crate::shares::Shares;
 use crate::stats::{PartitionChangeCounters, PartitionChanges, RequestCounters, RequestCounts};
 use crate::telemetry::Telemetry;
-use crate::transactions::Transactions;
-use crate::transactions::admission::{Admissions, Coordinators};
 use crate::transactions::hanging::{ActiveProducers, HangingTransactions};
 use crate::transactions::receiver::MarkerReceiver;
+use crate::transactions::{Coordinators, Transactions};
 
 /// The delay before the apply thread retries a postponed role change, in milliseconds.
 const ROLE_CHANGE_RETRY_MS: u64 = 20;
@@ -105,10 +104,8 @@ pub struct Broker {
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) record_memory: Arc<RecordMemory>,
     pub(crate) producer_ids: Arc<ProducerIds>,
-    /// Transactional batches that wait for verification by their coordinator.
+    /// Batches that wait for their transaction coordinator or for the validation of their schemas.
     pub(crate) admissions: Arc<Admissions>,
-    /// Batches that wait for the validation of their schemas.
-    pub(crate) schema_validation: Arc<SchemaValidation>,
     /// Writes transaction markers to local partitions.
     pub(crate) marker_receiver: Arc<MarkerReceiver>,
     pub(crate) quorum_lease: QuorumLease,
@@ -153,7 +150,7 @@ impl Broker {
         let access_control = Arc::new(AccessControl::new(&cluster));
         let registry = Registry::new(&partitions, &remote, &controller, &access_control, &requests);
         Arc::new(Self {
-            schema_validation: SchemaValidation::new(&registry, &cluster),
+            admissions: Admissions::new(&partitions, &registry, coordinators),
             registry,
             deletions: Deletions::new(&partitions, &remote, &groups, &share_states),
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
@@ -173,7 +170,6 @@ impl Broker {
             authenticator: Arc::new(Authenticator::new(&cluster, &seed)),
             access_control,
             quotas: Quotas::new(&cluster),
-            admissions: Admissions::new(Arc::clone(&cluster), coordinators),
             marker_receiver,
             transactions,
             producer_ids,

@@ -6,6 +6,7 @@
 //!
 //! Start with [`node`] for startup and shutdown, and with [`Broker::handle`] for the request path.
 
+mod admission;
 mod api;
 mod assembly;
 mod audit;

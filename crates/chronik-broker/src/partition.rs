@@ -97,10 +97,6 @@ pub(crate) struct Partition {
     pub(crate) topic_id: TopicId,
     pub(crate) index: PartitionIndex,
     pub(crate) traffic: TrafficCounters,
-    /// The schemas that the topic required at the last produce.
-    pub(crate) schema_rules: arc_swap::ArcSwapOption<crate::config::SchemaRules>,
-    /// The number of its batches that wait for the validation of their schemas.
-    pub(crate) parked_batch_count: AtomicUsize,
     log: Arc<Log>,
     services: Arc<PartitionServices>,
     leader_epoch: AtomicI32,
@@ -187,8 +183,6 @@ impl Partition {
             topic_id,
             index,
             traffic: TrafficCounters::default(),
-            schema_rules: arc_swap::ArcSwapOption::empty(),
-            parked_batch_count: AtomicUsize::new(0),
             log,
             services,
             leader_epoch: AtomicI32::new(LeaderEpoch::NONE.get()),

@@ -40,6 +40,12 @@ impl ValidatedBatch {
         Ok(Self { rejection: Some(Box::new(error)), ..self })
     }
 
+    /// Sets the origin of a client's batch, once its transaction has been verified.
+    #[must_use]
+    pub fn with_origin(self, origin: AppendOrigin) -> Self {
+        Self { origin, ..self }
+    }
+
     /// Copies the batch if it would otherwise keep a much larger buffer in memory.
     #[must_use]
     pub fn with_own_buffer(self) -> Self {

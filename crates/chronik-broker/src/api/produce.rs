@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
 use chronik_controller::{ApiError, TopicOperation, allows, precedes_leadership, promotion_error};
@@ -28,6 +27,7 @@ use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
 use smallvec::SmallVec;
 
+use crate::admission::{Batch, RequestKind, Sender, Transaction, Unverified, topic_ref};
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::authorization::TopicPermissions;
 use crate::broker::Broker;
@@ -38,9 +38,8 @@ use crate::first_batches::Sequence;
 use crate::partition::{Confirmation, Partition};
 use crate::peer::CLIENT_ID;
 use crate::reply::Response;
-use crate::schema_validation::{Sender, rules_of};
+use crate::schema_validation;
 use crate::shares::{accepts_dead_letters, restamp_dead_letters};
-use crate::transactions::admission::{NotAdmitted, RequestKind, TransactionalBatch};
 
 use super::leader_hints::LeaderHints;
 use super::metadata::may_create_topic;
@@ -81,11 +80,11 @@ struct PendingAppend {
     position: usize,
     partition: Arc<Partition>,
     sequence: Option<Sequence>,
-    sender: Sender,
-    rules: Option<Arc<SchemaRules>>,
-    version: i16,
-    /// See [`PendingBatch::shares_buffer`].
-    shares_buffer: bool,
+    /// Whether the request names topics by id.
+    is_by_id: bool,
+    /// The size before any recompression.
+    received_bytes: u64,
+    confirmation: Confirmation,
 }
 
 /// The handler of this API.
@@ -117,7 +116,7 @@ impl Api for Produce {
         match authorize(broker, &context, request.transactional_id, &topics) {
             Ok((transactional_id, topic_permissions)) => {
                 let validated = validate(broker, &context, &image, topic_permissions, topics, acks);
-                append(broker, context, validated, transactional_id, acks, timeout_ms);
+                append(broker, context, validated, transactional_id.as_ref(), acks, timeout_ms);
             }
             Err(code) => reject_all(broker, context, topics, acks, code),
         }
@@ -171,9 +170,7 @@ fn validate(
         for (partition_at, wanted) in topic.partitions.into_iter().enumerate() {
             let request = PartitionRequest { topic: &topic.topic, index: wanted.index, acks };
             let sequence = wanted.records.as_ref().and_then(|records| sequence_of(records));
-            match check(broker, context, image, &request, wanted.records).and_then(|checked| {
-                in_order(broker, context.now, &request, sequence, &checked.0).map(|()| checked)
-            }) {
+            match check(broker, context, image, &request, wanted.records) {
                 Ok((partition, mut records)) => {
                     // A client that uses this id gains nothing: it can choose any timestamp itself.
                     if context.header.client_id.as_deref() == Some(CLIENT_ID)
@@ -181,7 +178,7 @@ fn validate(
                     {
                         restamp_dead_letters(context.now, &mut records);
                     }
-                    let rules = rules_of(image, &partition);
+                    let rules = broker.admissions.rules.get(image, &partition);
                     accepted.push(Accepted { partition, records, sequence, rules });
                     slots.push((topic_at, partition_at));
                     // If no outcome arrives in time, the records are in the leader's log and may still be
@@ -238,7 +235,7 @@ fn append(
     broker: &Arc<Broker>,
     context: RequestContext,
     Validated { accepted, slots, mut topics }: Validated,
-    transactional_id: Option<Arc<str>>,
+    transactional_id: Option<&Arc<str>>,
     acks: i16,
     timeout_ms: u64,
 ) {
@@ -257,40 +254,47 @@ fn append(
     let frame_bytes = context.frame_bytes;
     let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
     let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
-    let mut transactional = Vec::new();
-    // Batches that may still wait in memory: for their coordinator or their schemas, or in a partition's queue.
-    let unwritten_count = Arc::new(AtomicUsize::new(accepted.len()));
-    for (position, Accepted { partition, records, sequence, rules }) in accepted.into_iter().enumerate() {
-        let (broker, outcomes) = (Arc::clone(broker), outcomes.clone());
-        let shares_buffer = records.len() < frame_bytes / 2;
-        let sender = sequence.map_or(Sender::Connection(connection.id), |it| Sender::Producer(it.producer));
-        let batch = PendingAppend {
-            broker,
-            outcomes,
+    let (mut unverified, is_by_id) = (Unverified::default(), TOPIC_ID_VERSION <= version);
+    // Whether a batch may still wait in memory: for its admission, or in a partition's queue.
+    let mut is_waiting = false;
+    for (position, Accepted { partition, records, sequence, mut rules }) in accepted.into_iter().enumerate() {
+        let append = PendingAppend {
+            broker: Arc::clone(broker),
+            outcomes: outcomes.clone(),
             position,
-            partition,
+            partition: Arc::clone(&partition),
             sequence,
-            sender,
+            is_by_id,
+            received_bytes: records.len() as u64,
+            confirmation,
+        };
+        let transaction = transactional_id.and_then(|id| {
+            let header = transactional_header(&records)?;
+            Some(Transaction { id: Arc::clone(id), kind: RequestKind::Produce(version), header })
+        });
+        let shares_buffer = records.len() < frame_bytes / 2;
+        let pending = PendingBatch { batch: records, origin: AppendOrigin::Client, shares_buffer };
+        let batch = Batch {
+            records: Some(schema_validation::validate(
+                now,
+                &broker.registry,
+                &partition,
+                pending,
+                &mut rules,
+            )),
+            partition: Arc::clone(&partition),
+            sender: sequence.map_or(Sender::Connection(connection.id), |it| Sender::Producer(it.producer)),
+            sequence: sequence.zip(Some(is_by_id)),
+            transaction,
             rules,
-            version,
-            shares_buffer,
+            origin: Ok(AppendOrigin::Client),
         };
-        let Some(header) = transactional_id.as_ref().and_then(|_| transactional_header(&records)) else {
-            batch.append(now, records, AppendOrigin::Client, confirmation, &unwritten_count);
-            continue;
-        };
-        let partition = Arc::clone(&batch.partition);
-        let unwritten_count = Arc::clone(&unwritten_count);
-        let append = move |now: Now, admission: Result<AppendOrigin, NotAdmitted>| match admission {
-            Ok(origin) => batch.append(now, records, origin, confirmation, &unwritten_count),
-            Err(why) => batch.reject(now, why),
-        };
-        transactional.push(TransactionalBatch { partition, header, append: Box::new(append) });
+        let is_queued =
+            broker.admissions.admit(now, batch, &mut unverified, |now, batch| append.finish(now, batch));
+        is_waiting |= is_queued || partition.has_queued_appends();
     }
-    if let Some(transactional_id) = transactional_id {
-        broker.admissions.admit(now, RequestKind::Produce(version), &transactional_id, transactional);
-    }
-    if unwritten_count.load(Ordering::Relaxed) == 0 {
+    broker.admissions.verify(now, unverified);
+    if !is_waiting {
         connection.mark_frame_released();
     }
     // The client's timeout limits the wait for replicas, but not the wait for the leader's own log.
@@ -473,35 +477,6 @@ fn sequence_of(records: &[u8]) -> Option<Sequence> {
     })
 }
 
-/// Rejects a producer's later batches while its rejected first batch has not been resent.
-fn in_order(
-    broker: &Broker,
-    now: Now,
-    wanted: &PartitionRequest<'_>,
-    sequence: Option<Sequence>,
-    partition: &Partition,
-) -> Result<(), ApiError> {
-    let Some(sequence) = sequence.filter(|_| broker.partitions.first_batches.has_any()) else {
-        return Ok(());
-    };
-    let Sequence { producer, epoch, base } = sequence;
-    let is_known = || partition.log().knows_producer(producer, epoch);
-    if !broker.partitions.first_batches.is_early(
-        now.monotonic,
-        wanted.topic,
-        wanted.index,
-        sequence,
-        is_known,
-    ) {
-        return Ok(());
-    }
-    let message = format!(
-        "producer {producer} sent sequence {base} after its first batch was rejected; resend the first batch \
-         before it"
-    );
-    Err(ApiError::new(ErrorCode::LeaderNotAvailable, message))
-}
-
 fn check_in_sync(min: usize, in_sync: usize, node: NodeId) -> Result<(), ApiError> {
     if in_sync >= min {
         return Ok(());
@@ -548,40 +523,26 @@ fn fill(
 }
 
 impl PendingAppend {
-    /// Appends the batch, and decrements `unwritten_count` unless the batch may still be queued.
-    fn append(
-        mut self,
-        now: Now,
-        records: BytesMut,
-        origin: AppendOrigin,
-        confirmation: Confirmation,
-        unwritten_count: &AtomicUsize,
-    ) {
-        let partition = Arc::clone(&self.partition);
-        let (validation, sender) = (Arc::clone(&self.broker.schema_validation), self.sender);
-        let (rules, received_bytes) = (self.rules.take(), records.len() as u64);
-        let pending = PendingBatch { batch: records, origin, shares_buffer: self.shares_buffer };
-        let has_rules = rules.is_some();
-        let enqueue = move |now, validated: Result<ValidatedBatch, AppendError>| {
-            // The producer's first batch may have been parked when this one arrived, and rejected since.
-            let overtaking = has_rules.then(|| self.overtaking(now)).flatten();
-            let validated = validated.and_then(|batch| overtaking.map_or(Ok(batch), Err));
-            self.enqueue(now, (validated, received_bytes), confirmation);
-        };
-        let is_parked = validation.validate(now, (sender, &partition), pending, rules, enqueue);
-        if !is_parked && !partition.has_queued_appends() {
-            unwritten_count.fetch_sub(1, Ordering::Relaxed);
+    /// Appends a batch that has left its admission, or reports its error.
+    fn finish(self, now: Now, batch: Batch) {
+        match batch.origin {
+            Ok(origin) => {
+                if let Some(validated) = batch.records {
+                    self.enqueue(now, &batch.partition, validated.map(|records| records.with_origin(origin)));
+                }
+            }
+            Err(ApiError { code, message }) => {
+                self.record_rejection(now, code);
+                let mut outcome = ProducePartitionResponse::error(self.partition.index, code);
+                outcome.error_message = Some(message);
+                self.outcomes.set(self.position, outcome);
+            }
         }
     }
 
     /// Queues a validated batch in its partition, or reports its error.
-    fn enqueue(
-        self,
-        now: Now,
-        validated: (Result<ValidatedBatch, AppendError>, u64),
-        confirmation: Confirmation,
-    ) {
-        let partition = Arc::clone(&self.partition);
+    fn enqueue(self, now: Now, partition: &Arc<Partition>, validated: Result<ValidatedBatch, AppendError>) {
+        let (validated, confirmation) = ((validated, self.received_bytes), self.confirmation);
         let done = move |now: Now, result: Result<Appended, AppendError>| {
             if let Err(error) = &result {
                 self.record_rejection(now, error.error_code());
@@ -601,40 +562,6 @@ impl PendingAppend {
         partition.enqueue_validated(now, validated, confirmation, None, Box::new(done));
     }
 
-    /// The error if this batch would overtake its producer's rejected first batch (ADR 14).
-    fn overtaking(&self, now: Now) -> Option<AppendError> {
-        let first_batches = &self.broker.partitions.first_batches;
-        let sequence = self.sequence.filter(|it| 0 < it.base && first_batches.has_any())?;
-        let Sequence { producer, epoch, base } = sequence;
-        let is_known = || self.partition.log().knows_producer(producer, epoch);
-        first_batches
-            .is_early(now.monotonic, &self.topic(), self.partition.index, sequence, is_known)
-            .then_some(AppendError::SequenceAhead {
-                producer_id: producer,
-                sequence: base,
-                last_sequence: -1,
-            })
-    }
-
-    /// The topic as the request names it.
-    fn topic(&self) -> TopicRef {
-        if self.version < TOPIC_ID_VERSION {
-            TopicRef::Name(self.partition.topic.to_string())
-        } else {
-            TopicRef::Id(self.partition.topic_id)
-        }
-    }
-
-    /// Fails a batch that the transaction coordinator rejected.
-    fn reject(self, now: Now, NotAdmitted { code, coordinator_error }: NotAdmitted) {
-        self.record_rejection(now, code);
-        let mut outcome = ProducePartitionResponse::error(self.partition.index, code);
-        outcome.error_message = Some(format!(
-            "cannot verify that this partition belongs to the transaction: the coordinator returned {coordinator_error}"
-        ));
-        self.outcomes.set(self.position, outcome);
-    }
-
     /// Records a retriable rejection, so that the producer's later batches cannot overtake this one (ADR 14).
     fn record_rejection(&self, now: Now, code: ErrorCode) {
         if !code.is_retriable() {
@@ -642,7 +569,7 @@ impl PendingAppend {
         }
         self.broker.partitions.first_batches.rejected(
             now.monotonic,
-            &self.topic(),
+            &topic_ref(&self.partition, self.is_by_id),
             self.partition.index,
             self.sequence,
         );

@@ -10,14 +10,14 @@ use chronik_protocol::messages::txn_offset_commit_response_v6::{
 };
 use chronik_protocol::messages::{TxnOffsetCommitRequestV6, TxnOffsetCommitResponseV6};
 use chronik_security::Resource as AclResource;
-use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId};
+use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
 
+use crate::admission::{Batch, RequestKind, Sender, Transaction, Unverified, header_of_offsets};
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::api::offset_commit::record_key_bytes;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
-use crate::transactions::admission::{NotAdmitted, RequestKind, TransactionalBatch, header_of_offsets};
 
 /// The handler of this API.
 pub(super) struct TxnOffsetCommit;
@@ -62,14 +62,22 @@ impl Api for TxnOffsetCommit {
         };
         let header =
             header_of_offsets(now, ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
-        let transactional_id = Arc::from(request.transactional_id.as_str());
-        let broker_then = Arc::clone(broker);
-        let append = move |_: Now, decided: Result<AppendOrigin, NotAdmitted>| match decided {
-            Ok(origin) => commit(&broker_then, context, origin, &request),
-            Err(why) => context.reply(&rejected(&request, why.code)),
+        let (id, kind) = (request.transactional_id.as_str().into(), RequestKind::TxnOffsetCommit(version));
+        let batch = Batch {
+            partition,
+            sender: Sender::Producer(header.producer_id),
+            sequence: None,
+            transaction: Some(Transaction { id, kind, header }),
+            rules: None,
+            records: None,
+            origin: Ok(AppendOrigin::Client),
         };
-        let batch = TransactionalBatch { partition, header, append: Box::new(append) };
-        broker.admissions.admit(now, RequestKind::TxnOffsetCommit(version), &transactional_id, vec![batch]);
+        let (broker_then, mut unverified) = (Arc::clone(broker), Unverified::default());
+        broker.admissions.admit(now, batch, &mut unverified, move |_, batch| match batch.origin {
+            Ok(origin) => commit(&broker_then, context, origin, &request),
+            Err(error) => context.reply(&rejected(&request, error.code)),
+        });
+        broker.admissions.verify(now, unverified);
     }
 }
 

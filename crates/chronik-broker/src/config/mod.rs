@@ -133,7 +133,7 @@ pub struct BrokerConfig {
     pub schema_registry: SchemaRegistrySettings,
     /// The memory for parsed schemas, in bytes.
     pub schema_cache_bytes_max: usize,
-    /// The memory for batches that wait for the validation of their schemas, in bytes.
+    /// The memory for batches that wait for their admission to a partition, in bytes.
     pub parked_batch_bytes_max: usize,
     /// How the node treats its log directories.
     pub log_dirs: LogDirSettings,

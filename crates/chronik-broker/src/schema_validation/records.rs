@@ -91,7 +91,7 @@ impl<'a> IdCheck<'a> {
 }
 
 /// The result of [`check`].
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Valid,
     Invalid(AppendError),
     /// The state lacks an id, but may be outdated.
@@ -105,7 +105,7 @@ enum Fault {
 }
 
 /// Checks all records. `is_current` tells that the state has every schema that the producer can have registered.
-pub(super) fn check(
+pub(crate) fn check(
     partition: &Partition,
     rules: &SchemaRules,
     (state, cache): (&State, &SchemaCache),

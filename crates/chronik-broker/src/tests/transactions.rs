@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use chronik_metadata::{ConfigResource, SCHEMA_REGISTRY_FORMAT, SetConfig, SetFormatVersion};
 use chronik_protocol::messages::describe_producers_request::TopicRequest;
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -15,11 +16,12 @@ use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_types::{ErrorCode, Now, ProducerEpoch, ProducerId, TimestampMs};
 use parking_lot::Mutex;
 
+use super::leadership::apply;
 use super::produce::request;
 use super::{Fixture, Pending, code, take_response};
 use crate::clock::Clock as _;
-use crate::transactions::admission::{Coordinators, VerificationCallback, VerificationRequest};
 use crate::transactions::hanging::{ActiveProducers, ActiveProducersCallback, HangingTransactions};
+use crate::transactions::{Coordinators, VerificationCallback, VerificationRequest};
 
 /// Mock coordinators that hold verification requests until a test responds to them.
 #[derive(Default)]
@@ -399,4 +401,82 @@ fn a_transaction_unknown_to_all_coordinators_is_eventually_aborted() {
     fixture.advance(60_000);
     assert_eq!(open(), [8]);
     assert_eq!(partition.last_stable_offset().get(), 1);
+}
+
+/// A topic that validates payloads, so that every batch waits for the worker, which runs when the test says so.
+struct Validating {
+    fixture: Fixture,
+    coordinators: Arc<MockCoordinators>,
+    jobs: Arc<Mutex<Vec<Job>>>,
+}
+
+type Job = Box<dyn FnOnce() + Send>;
+
+impl Validating {
+    fn new() -> Self {
+        let ((fixture, coordinators), jobs) = (fixture(), Arc::<Mutex<Vec<Job>>>::default());
+        apply(&fixture, vec![SetFormatVersion::new(SCHEMA_REGISTRY_FORMAT).into()]);
+        let enable =
+            |name| SetConfig::new(&ConfigResource::Topic("a".into()), name, Some("true".to_owned())).into();
+        // The batches have no keys, which are exempt.
+        apply(&fixture, ["confluent.key.schema.validation", "schema.validation.payload"].map(enable).into());
+        let queue = Arc::clone(&jobs);
+        let payloads = move |job| {
+            queue.lock().push(job);
+            true
+        };
+        fixture.broker.registry.set_workers(Box::new(|_| false), Box::new(payloads));
+        Self { fixture, coordinators, jobs }
+    }
+
+    fn send(&self, sequence: i32) -> Pending {
+        produce(&self.fixture, 11, &[(0, batch(7, 0, sequence))])
+    }
+
+    fn only_job(&self) -> Job {
+        let mut jobs = self.jobs.lock();
+        assert_eq!(jobs.len(), 1, "only the head of the queue is checked");
+        jobs.remove(0)
+    }
+}
+
+#[test]
+fn batches_wait_for_the_coordinator_and_then_for_their_schemas_in_order() {
+    let topic = Validating::new();
+    let mut pending = vec![topic.send(0), topic.send(1)];
+    assert!(topic.jobs.lock().is_empty(), "the transaction is verified first");
+    topic.coordinators.respond(&topic.fixture, NONE);
+    // The transaction is not open yet, but will be when this batch is the head.
+    pending.push(topic.send(2));
+    for (offset, at) in (0..).zip(0..pending.len()) {
+        assert!(pending[at..].iter().all(|it| it.lock().is_none()));
+        topic.only_job()();
+        assert_eq!(outcomes(&pending[at], 11), [(NONE, offset)]);
+    }
+    assert_eq!((topic.coordinators.count(), topic.jobs.lock().len()), (0, 0));
+}
+
+#[test]
+fn a_batch_whose_transaction_ends_during_the_check_of_its_schemas_is_rejected() {
+    let topic = Validating::new();
+    let pending = topic.send(0);
+    topic.coordinators.respond(&topic.fixture, NONE);
+    assert_eq!(end(&topic.fixture, 7, 0, false, &[0]), [NONE]);
+    topic.only_job()();
+    assert_eq!(outcomes(&pending, 11), [(ErrorCode::NotEnoughReplicas, -1)]);
+    assert!(topic.fixture.partition("a", 0).log().open_transactions().is_empty());
+}
+
+#[test]
+fn an_interrupted_check_fails_the_queue_and_later_batches_wait_for_the_first() {
+    let topic = Validating::new();
+    let pending = [topic.send(0), topic.send(1)];
+    topic.coordinators.respond(&topic.fixture, NONE);
+    drop(topic.only_job());
+    assert_eq!(pending.map(|it| outcomes(&it, 11)[0].0), [ErrorCode::NotEnoughReplicas; 2]);
+    assert_eq!(outcomes(&topic.send(2), 11), [(ErrorCode::LeaderNotAvailable, -1)]);
+    let retried = topic.send(0);
+    topic.coordinators.respond(&topic.fixture, NONE);
+    topic.only_job()();
+    assert_eq!(outcomes(&retried, 11), [(NONE, 0)]);
 }

@@ -3,12 +3,11 @@
 //! [`TransactionCoordinator`] implements the protocol, and the `coordination` module runs it. This module routes
 //! requests to the right shard, and connects coordinators with partitions:
 //!
-//! - `admission` holds a batch that would open a transaction until `verification` has checked it with the coordinator.
+//! - `verification` asks the coordinator whether a batch may open its transaction in a partition.
 //! - `markers` sends a coordinator's commit and abort markers, and `receiver` writes them on each partition leader.
 //! - `hanging` aborts open transactions that no coordinator knows, using `active_producers` to query the coordinators.
 
 mod active_producers;
-pub(crate) mod admission;
 pub(crate) mod hanging;
 mod markers;
 pub(crate) mod receiver;
@@ -33,10 +32,10 @@ use crate::partitions::Partitions;
 use crate::peer::requests::Peers;
 use crate::producer_ids::ProducerIds;
 
-use admission::{Coordinators, VerificationCallback, VerificationRequest};
 use markers::MarkerSender;
 use receiver::MarkerReceiver;
 use verification::Verifier;
+pub(crate) use verification::{Coordinators, VerificationCallback, VerificationRequest};
 
 /// One partition of `__transaction_state` that this broker leads.
 pub(crate) type TransactionShard = Shard<TransactionCoordinator>;

@@ -5,24 +5,43 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_coordinator::{
-    RequestContext as CoordinatorContext, RequestId, TransactionCoordinator, TransactionResponse,
+    Producer, RequestContext as CoordinatorContext, RequestId, TransactionCoordinator, TransactionResponse,
 };
 use chronik_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use chronik_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResult;
 use chronik_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-use chronik_types::{ErrorCode, NodeId, Now};
+use chronik_types::{ErrorCode, NodeId, Now, TopicPartition};
 
 use crate::coordination::Shards;
 use crate::partitions::Partitions;
 use crate::peer::requests::{Peers, Queues};
 use crate::peer::{PeerChannel, VERIFICATION_CHANNELS};
 
-use super::admission::{VerificationCallback, VerificationRequest};
-
 /// The `AddPartitionsToTxn` version used between brokers.
 const VERSION: i16 = 5;
+
+/// Sends verification requests to transaction coordinators.
+pub(crate) trait Coordinators: Send + Sync {
+    /// Sends a request to the transaction's coordinator. Calls `done` once, from any thread, possibly before this
+    /// returns and at the latest when the client has timed out.
+    fn verify(&self, now: Now, request: VerificationRequest, done: VerificationCallback);
+}
+
+/// A request to verify or add partitions, as in `AddPartitionsToTxn` from version 4.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct VerificationRequest {
+    pub(crate) transactional_id: Arc<str>,
+    pub(crate) producer: Producer,
+    pub(crate) partitions: Vec<TopicPartition>,
+    /// Whether to add partitions that are not in the transaction. Otherwise they fail.
+    pub(crate) adds: bool,
+}
+
+/// Called with each partition's error code, in request order: the coordinator's result, or `NETWORK_EXCEPTION` if it is
+/// unreachable.
+pub(crate) type VerificationCallback = Box<dyn FnOnce(Now, Vec<ErrorCode>) + Send>;
 
 /// A verification request and its callback.
 struct QueuedRequest {

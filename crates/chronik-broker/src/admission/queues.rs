@@ -1,10 +1,16 @@
-//! The order and the memory of the batches that wait for validation.
+//! The order and the memory of the batches that wait for their admission.
 //!
 //! A parked batch keeps its request's memory, so a producer that outruns the workers is slowed down like any other. The
 //! limit on all batches matters only for those whose requests have timed out, or that recompression has enlarged. The
 //! limit on those that wait for the registry leaves request memory for other topics while the registry is unavailable.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+
+use parking_lot::MutexGuard;
+
+use crate::sharded::Sharded;
 
 /// The batches that wait for the registry get this fraction of the memory.
 const REGISTRY_DIVISOR: usize = 4;
@@ -31,73 +37,91 @@ struct Queue<T> {
 
 /// A queue exists while its first batch is being checked, and holds those behind that one.
 pub(super) struct Queues<K, T> {
-    by_key: BTreeMap<K, Queue<T>>,
+    by_key: Sharded<BTreeMap<K, Queue<T>>>,
     bytes_max: usize,
-    size_bytes: usize,
+    size_bytes: AtomicUsize,
     /// The size of the queues that wait for the registry.
-    awaiting_bytes: usize,
+    awaiting_bytes: AtomicUsize,
 }
 
-impl<K: Ord, T> Queues<K, T> {
-    pub(super) const fn new(bytes_max: usize) -> Self {
-        Self { by_key: BTreeMap::new(), bytes_max, size_bytes: 0, awaiting_bytes: 0 }
+impl<K: Copy + Ord + Into<u64>, T> Queues<K, T> {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { by_key: Sharded::default(), bytes_max, size_bytes: 0.into(), awaiting_bytes: 0.into() }
     }
 
+    fn shard(&self, key: &K) -> MutexGuard<'_, BTreeMap<K, Queue<T>>> {
+        self.by_key.lock((*key).into())
+    }
+
+    /// Takes no lock while there are no queues.
     pub(super) fn contains(&self, key: &K) -> bool {
-        self.by_key.contains_key(key)
+        0 < self.size_bytes.load(SeqCst) && self.shard(key).contains_key(key)
     }
 
-    /// Whether a queue may get another batch. The last one may exceed a limit, so that any size can pass.
+    /// Whether a queue may get another batch. The last one of each thread may exceed a limit, so that any size can pass.
     pub(super) fn check_space(&self, key: &K) -> Result<(), Full> {
-        if self.by_key.get(key).is_some_and(|queue| queue.awaits_registry) && self.is_registry_share_used() {
+        if self.is_registry_share_used()
+            && self.shard(key).get(key).is_some_and(|queue| queue.awaits_registry)
+        {
             Err(Full::Registry)
-        } else if self.bytes_max < self.size_bytes {
+        } else if self.bytes_max < self.size_bytes.load(SeqCst) {
             Err(Full::All)
         } else {
             Ok(())
         }
     }
 
-    const fn is_registry_share_used(&self) -> bool {
-        self.bytes_max / REGISTRY_DIVISOR < self.awaiting_bytes
+    fn is_registry_share_used(&self) -> bool {
+        self.bytes_max / REGISTRY_DIVISOR < self.awaiting_bytes.load(SeqCst)
     }
 
     /// Adds a batch. Returns it if it is the first, which the caller must check and then follow with [`Self::next`].
-    pub(super) fn push(&mut self, key: K, batch: T, size_bytes: usize) -> Option<T> {
-        let size_bytes = size_bytes.max(BATCH_BYTES_MIN);
-        self.size_bytes += size_bytes;
-        let Some(queue) = self.by_key.get_mut(&key) else {
+    pub(super) fn push(&self, key: K, batch: T, size_bytes: usize) -> Option<T> {
+        let (size_bytes, mut shard) = (size_bytes.max(BATCH_BYTES_MIN), self.shard(&key));
+        self.size_bytes.fetch_add(size_bytes, SeqCst);
+        let Some(queue) = shard.get_mut(&key) else {
             let behind = VecDeque::new();
-            self.by_key
-                .insert(key, Queue { first_bytes: size_bytes, behind, size_bytes, awaits_registry: false });
+            shard.insert(key, Queue { first_bytes: size_bytes, behind, size_bytes, awaits_registry: false });
             return Some(batch);
         };
         queue.behind.push_back((batch, size_bytes));
         queue.size_bytes += size_bytes;
-        self.awaiting_bytes += if queue.awaits_registry { size_bytes } else { 0 };
+        if queue.awaits_registry {
+            self.awaiting_bytes.fetch_add(size_bytes, SeqCst);
+        }
         None
     }
 
+    /// Updates the batches behind the first, in order, until `update` returns false.
+    pub(super) fn update_while(&self, key: &K, mut update: impl FnMut(&mut T) -> bool) {
+        if let Some(queue) = self.shard(key).get_mut(key) {
+            queue.behind.iter_mut().all(|(batch, _)| update(batch));
+        }
+    }
+
     /// Records that a queue waits for the registry, until its first batch is complete.
-    pub(super) fn await_registry(&mut self, key: &K) -> Result<(), Full> {
+    pub(super) fn await_registry(&self, key: &K) -> Result<(), Full> {
         if self.is_registry_share_used() {
             return Err(Full::Registry);
         }
-        if let Some(queue) = self.by_key.get_mut(key).filter(|queue| !queue.awaits_registry) {
+        if let Some(queue) = self.shard(key).get_mut(key).filter(|queue| !queue.awaits_registry) {
             queue.awaits_registry = true;
-            self.awaiting_bytes += queue.size_bytes;
+            self.awaiting_bytes.fetch_add(queue.size_bytes, SeqCst);
         }
         Ok(())
     }
 
     /// Releases the memory of a queue's first batch. Returns the next one, or removes the empty queue.
-    pub(super) fn next(&mut self, key: &K) -> Option<T> {
-        let queue = self.by_key.get_mut(key)?;
-        self.awaiting_bytes -= if std::mem::take(&mut queue.awaits_registry) { queue.size_bytes } else { 0 };
-        self.size_bytes -= queue.first_bytes;
+    pub(super) fn next(&self, key: &K) -> Option<T> {
+        let mut shard = self.shard(key);
+        let queue = shard.get_mut(key)?;
+        if std::mem::take(&mut queue.awaits_registry) {
+            self.awaiting_bytes.fetch_sub(queue.size_bytes, SeqCst);
+        }
+        self.size_bytes.fetch_sub(queue.first_bytes, SeqCst);
         queue.size_bytes -= queue.first_bytes;
         let Some((batch, size_bytes)) = queue.behind.pop_front() else {
-            self.by_key.remove(key);
+            shard.remove(key);
             return None;
         };
         queue.first_bytes = size_bytes;
@@ -111,18 +135,18 @@ mod tests {
 
     #[test]
     fn batches_keep_their_order_and_return_their_memory() {
-        let mut queues = Queues::new(10_000);
+        let queues = Queues::new(10_000);
         assert_eq!([1, 2, 3].map(|batch| queues.push('a', batch, 4_000)), [Some(1), None, None]);
         assert_eq!(queues.check_space(&'b'), Err(Full::All));
         assert_eq!(queues.next(&'a'), Some(2));
         assert_eq!(queues.check_space(&'b'), Ok(()));
         assert_eq!([queues.next(&'a'), queues.next(&'a')], [Some(3), None]);
-        assert_eq!((queues.contains(&'a'), queues.size_bytes), (false, 0));
+        assert_eq!((queues.contains(&'a'), queues.size_bytes.load(SeqCst)), (false, 0));
     }
 
     #[test]
     fn batches_that_wait_for_the_registry_leave_memory_for_others() {
-        let mut queues = Queues::new(10_000);
+        let queues = Queues::new(10_000);
         assert_eq!(queues.push('a', 1, 0), Some(1));
         assert_eq!(queues.await_registry(&'a'), Ok(()));
         assert_eq!((queues.check_space(&'a'), queues.push('a', 2, 2_000)), (Ok(()), None));
@@ -130,6 +154,6 @@ mod tests {
         assert_eq!((queues.check_space(&'b'), queues.push('b', 3, 2_000)), (Ok(()), Some(3)));
         assert_eq!(queues.await_registry(&'b'), Err(Full::Registry));
         assert_eq!(queues.next(&'a'), Some(2));
-        assert_eq!((queues.await_registry(&'b'), queues.awaiting_bytes), (Ok(()), 2_000));
+        assert_eq!((queues.await_registry(&'b'), queues.awaiting_bytes.load(SeqCst)), (Ok(()), 2_000));
     }
 }
