@@ -243,6 +243,7 @@ impl Log {
         if let Some(closing) = closing {
             // If the active segment is ahead, it is empty and the segments before it are already closed.
             if ahead.is_none() {
+                self.check_not_deleted(writer, closing)?;
                 self.write_indexes(closing)?;
                 // Earlier syncs did not cover the indexes, which recovery trusts after a power loss.
                 writer.unsynced.insert(closing);

@@ -21,9 +21,9 @@ impl ChangeListeners {
 }
 
 impl Log {
-    /// Sets the callback that runs after the log start offset has changed, the log was closed, or any directory went
-    /// offline. It replaces an earlier one, and may run with the log's locks held. If the log is already unusable, it
-    /// runs at once. Holes need no callback, because only recovery creates them.
+    /// Sets the callback that runs after the log start offset has changed, the log has lost files or was closed, or any
+    /// directory went offline. It replaces an earlier one, and may run with the log's locks held. If the log is already
+    /// unusable, it runs at once.
     pub fn set_change_listener(&self, listener: Box<dyn Fn() + Send + Sync>) {
         let earlier = self.dir.shared.change_listeners.0.write().insert(self.id, listener.into());
         drop(earlier);

@@ -53,6 +53,8 @@ pub(crate) struct Shared {
     pub(crate) flush_queue: OnceLock<Weak<FlushQueue>>,
     pub(crate) offline_listener: OnceLock<Waker>,
     pub(crate) loss_listener: OnceLock<Waker>,
+    /// See [`LogManager::logs_with_losses`](crate::LogManager::logs_with_losses).
+    pub(crate) losses: Mutex<BTreeSet<TopicPartition>>,
     /// Offsets at which readers suspect corruption, queued for the scrubber.
     corruption_reports: Mutex<VecDeque<(TopicPartition, i64)>>,
     pub(crate) scrub_waker: OnceLock<Waker>,
@@ -82,6 +84,7 @@ impl Shared {
             flush_queue: OnceLock::new(),
             offline_listener: OnceLock::new(),
             loss_listener: OnceLock::new(),
+            losses: Mutex::default(),
             corruption_reports: Mutex::default(),
             scrub_waker: OnceLock::new(),
             dir_waker: OnceLock::new(),
@@ -126,6 +129,12 @@ impl Shared {
 
     pub(crate) fn has_lost_records(&self) -> bool {
         self.has_lost_records.load(Ordering::Acquire)
+    }
+
+    /// Records that a log has a hole, and wakes the task that handles it.
+    pub(crate) fn record_loss(&self, partition: &TopicPartition) {
+        self.losses.lock().insert(partition.clone());
+        self.wake_dir_listener();
     }
 
     /// Notifies the listener that a directory is offline.
@@ -302,9 +311,23 @@ impl LogDir {
         }
     }
 
-    /// Handles a failed write. A full disk and too many open files are transient, so they are only reported. Any other
-    /// error takes the directory offline.
+    /// Whether the path still leads to the directory that was opened, which has a lock file.
+    pub(crate) fn is_in_place(&self) -> bool {
+        self.disk.exists(&self.path.join(names::LOCK)).unwrap_or(false)
+    }
+
+    /// Handles a failed write. A full disk, too many open files and a deleted file of a partition are transient, so they
+    /// are only reported. Any other error takes the directory offline.
     pub(crate) fn write_failed(&self, attempt: &'static str, path: &Path, source: io::Error) -> LogError {
+        if source.kind() == io::ErrorKind::NotFound
+            && let Some(partition) =
+                path.parent().and_then(|it| names::parse_partition_dir(it.file_name()?.to_str()?))
+            && path.parent() == Some(&self.partition_path(&partition))
+            && self.is_in_place()
+        {
+            self.shared.suspect(&partition, crate::missing_files::FILES_SUSPECTED);
+            return LogError::FileDeleted(path.to_owned());
+        }
         let is_transient = is_disk_full(&source) || is_out_of_files(&source);
         let error = LogError::io(attempt, path, source);
         if !is_transient {
@@ -592,7 +615,11 @@ impl LogDir {
         self.journal_or_defer(partition, TopicId::ZERO, JournalEntryKind::Delete, 0)?;
         let (from, to) = (self.partition_path(partition), self.path.join(name));
         self.mark_renamed();
-        self.disk.rename(&from, &to).map_err(|source| self.write_failed("rename", &from, source))?;
+        match self.disk.rename(&from, &to) {
+            // Another program has deleted the directory already.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.is_in_place() => {}
+            renamed => renamed.map_err(|source| self.write_failed("rename", &from, source))?,
+        }
         // Another thread may have synced the directory just before the rename.
         self.mark_renamed();
         Ok(to)

@@ -282,6 +282,21 @@ pub enum LogError {
         #[source]
         source: BatchError,
     },
+    /// The log has lost records that another replica may have.
+    #[error(
+        "offsets {start} to {} are missing, because a segment file was lost; they are read again once a replica \
+         that has them leads",
+        end.get() - 1
+    )]
+    Missing {
+        /// The first missing offset.
+        start: Offset,
+        /// The offset after the last.
+        end: Offset,
+    },
+    /// A write found that a file or the partition's directory was deleted. It succeeds once the log has handled that.
+    #[error("cannot write {0}: it or its directory was deleted; retry after the log has restored its files")]
+    FileDeleted(PathBuf),
     /// The log was deleted or closed.
     #[error("the log is closed")]
     Closed,
@@ -326,6 +341,8 @@ impl LogError {
             Self::DiskFull { .. }
             | Self::Offline { .. }
             | Self::Io { .. }
+            | Self::Missing { .. }
+            | Self::FileDeleted(_)
             | Self::NotAPartition(_)
             | Self::OldFormat { .. }
             | Self::Directory(_)
@@ -336,14 +353,16 @@ impl LogError {
         }
     }
 
-    /// Whether the operation may succeed later without a repair: the disk was full, or too many files were open.
+    /// Whether the operation may succeed later by itself: the disk was full, a file is being restored, or too many files
+    /// were open.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Self::DiskFull { .. } => true,
+            Self::DiskFull { .. } | Self::FileDeleted(_) => true,
             Self::Io { source, .. } => is_out_of_files(source),
             Self::OffsetOutOfRange { .. }
             | Self::Offline { .. }
             | Self::Corrupt { .. }
+            | Self::Missing { .. }
             | Self::Closed
             | Self::InconsistentTopicId { .. }
             | Self::NotAPartition(_)

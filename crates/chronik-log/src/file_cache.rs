@@ -117,6 +117,11 @@ impl FileCache {
         Ok(Arc::clone(&slot.file))
     }
 
+    /// Returns a file if it is open.
+    pub(crate) fn peek(&self, key: FileKey) -> Option<Arc<dyn DiskFile>> {
+        self.files.lock().get(&key).map(|slot| Arc::clone(&slot.file))
+    }
+
     fn get_shared(
         &self,
         key: FileKey,

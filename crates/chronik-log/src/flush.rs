@@ -213,6 +213,10 @@ impl Log {
         let path = self.file_path(base_offset, extension);
         let write = || {
             let file = self.dir.open(&path, OpenMode::Create)?;
+            // Zeros in the place of the earlier entries would pass for a complete index.
+            if 0 < position && file.len_bytes()? < position {
+                return Err(ErrorKind::NotFound.into());
+            }
             if bytes.is_empty() { Ok(()) } else { file.write_all_at(bytes, position) }
         };
         write().map_err(|source| self.dir.write_failed("write", &path, source))

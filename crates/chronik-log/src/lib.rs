@@ -13,6 +13,7 @@
 //! | Remote storage | `remote` |
 //! | Log directories | `dirs` |
 //! | Corruption | `scrub`, `repair` |
+//! | Lost files and records | `missing_files`, `gaps` |
 //!
 //! This crate does not know which broker leads a partition, and it never reads a clock.
 
@@ -45,8 +46,10 @@ mod creation;
 mod epoch_cache;
 mod file_cache;
 mod flush;
+mod gaps;
 mod log;
 mod lookup;
+mod missing_files;
 mod open_transactions;
 mod page_cache;
 mod producer_state;

@@ -87,7 +87,11 @@ pub struct Log {
     /// Whether the first segment had a future timestamp at the last retention check.
     pub(crate) is_ahead_of_clock: AtomicBool,
     /// See [`Log::hole`]; sorted. Locked after all others.
-    holes: Mutex<Vec<i64>>,
+    pub(crate) holes: Mutex<Vec<i64>>,
+    /// Reads below this offset fail if they would skip a [gap](Log::gaps).
+    pub(crate) guarded_below: AtomicI64,
+    /// See [`Log::lost_offset_count`].
+    pub(crate) lost_offset_count: AtomicU64,
     /// Held while segments are replaced or removed (by truncation, retention, compaction or closing the log), and while
     /// a checkpoint lists them. Taken before all other locks.
     pub(crate) segments_lock: Mutex<()>,
@@ -125,6 +129,8 @@ pub(crate) struct Writer {
     /// The time of the oldest unsynced append.
     pub(crate) unsynced_since: Option<MonotonicMs>,
     pub(crate) last_append: MonotonicMs,
+    /// See [`Log::check_active_file`].
+    pub(crate) next_file_check: MonotonicMs,
     /// See [`Log::record_election`].
     pub(crate) elected: Option<MonotonicMs>,
 }
@@ -227,6 +233,8 @@ impl Log {
             reads: crate::reader::ReadState::default(),
             remote: crate::remote::RemoteState::default(),
             holes: Mutex::new(parts.holes),
+            guarded_below: AtomicI64::new(crate::gaps::UNGUARDED),
+            lost_offset_count: AtomicU64::new(0),
             segments_lock: Mutex::new(()),
             sync_lock: Mutex::new(()),
             writer: Mutex::new(Writer {
@@ -250,6 +258,9 @@ impl Log {
             }),
         };
         log.reload_transactions(&log.writer.lock().producers);
+        if log.hole().is_some() {
+            log.dir.shared.record_loss(&log.partition);
+        }
         log
     }
 
@@ -431,8 +442,8 @@ impl Log {
         self.dir.mark_cleaner_offsets_changed();
     }
 
-    /// The first hole: an offset at which recovery found a segment corrupt or missing, although the log continues after
-    /// it. A follower truncates to the hole and fetches the rest again. A leader serves the data that it has left.
+    /// The first hole: an offset at which a segment was found corrupt or missing, although the log continues after it.
+    /// A follower truncates to the hole and fetches the rest again. A leader [guards it](Self::guard_gaps).
     ///
     /// A hole below the log start offset marks a former log start offset. The missing records may have been deleted on
     /// purpose, which the leader's log start offset reveals.
@@ -457,25 +468,11 @@ impl Log {
         self.retain_holes(|hole| hole < offset)
     }
 
-    /// Removes all holes, accepting the log's contents as complete.
-    pub fn clear_holes(&self) -> Result<(), LogError> {
-        self.clear_holes_except(|_| false)
-    }
-
     /// Removes the holes below the log start offset, accepting that those records were deleted.
     pub fn clear_holes_before_start(&self) -> Result<(), LogError> {
-        self.clear_holes_except(|hole| self.log_start_offset().get() <= hole)
-    }
-
-    fn clear_holes_except(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
-        // Only recovery creates holes, so this check needs no lock. It keeps a new leader from waiting for the
-        // cleaner's syncs.
-        if self.hole().is_none() {
-            return Ok(());
-        }
         let _segments_lock = self.segments_lock.lock();
         self.check_usable()?;
-        self.retain_holes(is_kept)
+        self.retain_holes(|hole| self.log_start_offset().get() <= hole)
     }
 
     /// The caller holds `segments_lock` and has checked that the log is open. Otherwise the directory name may belong
@@ -483,19 +480,22 @@ impl Log {
     fn retain_holes(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
         let mut holes = self.holes.lock();
         let kept: Vec<i64> = holes.iter().copied().filter(|&hole| is_kept(hole)).collect();
-        if kept.len() == holes.len() {
-            return Ok(());
+        if kept.len() < holes.len() {
+            self.write_hole_file(&kept)?;
+            *holes = kept;
         }
-        let path = self.path().join(names::HOLE);
-        if kept.is_empty() {
-            let removed = self.dir.disk.remove_file_if_exists(&path);
-            removed.map_err(|source| self.dir.change_failed("remove", &path, source))?;
-        } else {
-            let written = self.dir.disk.replace_file(&path, holes::format(&kept).as_bytes());
-            written.map_err(|source| self.dir.write_failed("write", &path, source))?;
-        }
-        *holes = kept;
         Ok(())
+    }
+
+    pub(crate) fn write_hole_file(&self, holes: &[i64]) -> Result<(), LogError> {
+        let path = self.path().join(names::HOLE);
+        if holes.is_empty() {
+            let removed = self.dir.disk.remove_file_if_exists(&path);
+            removed.map_err(|source| self.dir.change_failed("remove", &path, source))
+        } else {
+            let written = self.dir.disk.replace_file(&path, holes::format(holes).as_bytes());
+            written.map_err(|source| self.dir.write_failed("write", &path, source))
+        }
     }
 
     /// Records that the log is clean below `offset`, unless it was truncated since `truncation_count` was read.
@@ -688,11 +688,15 @@ impl Log {
                         opened => return opened,
                     }
                 }
-                self.dir.open(&path, OpenMode::Read).or_else(|error| {
+                let opened = self.dir.open(&path, OpenMode::Read).or_else(|error| {
                     // The log may just have moved to another directory.
                     let current = self.file_path(base_offset, extension);
                     if current == path { Err(error) } else { self.dir.open(&current, OpenMode::Read) }
-                })
+                });
+                if opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+                    self.report_missing_file();
+                }
+                opened
             },
         )
     }

@@ -79,6 +79,7 @@ impl DirSchedule {
                 self.flushes.set(&partition, None);
                 continue;
             };
+            log.check_active_file(now);
             let flush_ms = log.config().flush_ms;
             let mut writer = log.writer.lock();
             log.count_appended(&mut writer);
@@ -465,6 +466,10 @@ pub(crate) fn shut_down(manager: &LogManager, now: Now) -> Result<(), LogError> 
         manager.logs().into_iter().partition(|log| log.ensure_created().is_ok());
     for log in uncreated {
         log.close();
+    }
+    // This is the last chance to copy a deleted segment back from its descriptor.
+    for log in logs.iter().filter(|log| log.writer.lock().active_file.is_some()) {
+        log.check_files(now);
     }
     for managed_dir in &manager.dirs.managed {
         let dir = &managed_dir.dir;

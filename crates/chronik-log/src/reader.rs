@@ -217,6 +217,7 @@ impl Log {
             add(self.dir.shared.counters.read_from_memory_count.local(), 1);
             return Ok(Plan::Done(result));
         }
+        self.check_not_in_gap(&view, start_offset)?;
         Ok(match choose_segment(&view.segments, start_offset.get()) {
             None => Plan::Done(result),
             Some(segment) => Plan::File(

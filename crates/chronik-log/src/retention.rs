@@ -246,6 +246,13 @@ impl Log {
             }
             size_left = size_left.saturating_sub(segment.size_bytes);
         }
+        // The log would start after a gap whose records may not have expired, and other replicas would delete them.
+        if let Some([last, next, ..]) = reasons.count().checked_sub(1).and_then(|at| view.segments.get(at..))
+            && log_start_offset < next.base_offset
+            && self.holes().iter().any(|hole| (last.next_offset..next.base_offset).contains(hole))
+        {
+            reasons.keep_last();
+        }
         reasons
     }
 

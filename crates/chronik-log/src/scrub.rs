@@ -3,7 +3,7 @@
 //! Without scrubbing, silent corruption is noticed only when a record is read, possibly from the last replica that has
 //! it. A [`Scrubber`] periodically reads all logs at a throttled rate, and gives priority to ranges that readers
 //! report. It returns each corrupt batch to its caller, which fetches another replica's copy and calls [`Log::repair`].
-//! The scrubber rechecks the batch until it is valid.
+//! The scrubber rechecks the batch until it is valid. It also has each log [check its files](Log::check_files).
 
 use std::io;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use chronik_types::{MonotonicMs, Now, Offset, TopicPartition};
 
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::FileKind;
+use crate::missing_files::FILES_SUSPECTED;
 use crate::reader::choose_segment;
 use crate::scan::{BatchWalker, ScanError};
 use crate::stats::add;
@@ -180,14 +181,18 @@ impl Scrubber {
     }
 
     /// Verifies a small amount of data, and returns any corruption and the time of the next step.
-    pub fn step(&mut self, now: Now) -> ScrubStep {
-        let now = now.monotonic;
+    pub fn step(&mut self, time: Now) -> ScrubStep {
+        let now = time.monotonic;
         if now < self.throttled_until {
             return ScrubStep { next: self.throttled_until, corruption: None };
         }
         if self.rechecks.len() < RECHECKS_MAX
             && let Some((log, offset)) = self.manager.take_corruption_report()
         {
+            if offset == FILES_SUSPECTED {
+                log.check_files(time);
+                return ScrubStep { next: now, corruption: None };
+            }
             let scan = RangeScan::new(log, offset, i64::MAX, REPORTED_RANGE_BYTES);
             self.rechecks.push(Recheck { scan, found: None, not_before: now });
         }
@@ -198,9 +203,9 @@ impl Scrubber {
         let (read_bytes, damage) = match due {
             Some(at) if !is_turn_of_pass => {
                 let recheck = self.rechecks.swap_remove(at);
-                self.run_recheck(now, recheck)
+                self.run_recheck(time, recheck)
             }
-            Some(_) | None => self.continue_pass(now),
+            Some(_) | None => self.continue_pass(time),
         };
         let counters = &self.manager.shared.counters;
         add(&counters.scrubbed_bytes, read_bytes);
@@ -223,8 +228,9 @@ impl Scrubber {
         self.rechecks.iter().map(|recheck| recheck.not_before).fold(regular, MonotonicMs::min)
     }
 
-    fn run_recheck(&mut self, now: MonotonicMs, mut recheck: Recheck) -> (u64, Option<Corruption>) {
-        let (read_bytes, outcome) = recheck.scan.step();
+    fn run_recheck(&mut self, time: Now, mut recheck: Recheck) -> (u64, Option<Corruption>) {
+        let now = time.monotonic;
+        let (read_bytes, outcome) = recheck.scan.step(time);
         let damage = match outcome {
             Outcome::Finished => None,
             Outcome::Continue => {
@@ -251,12 +257,14 @@ impl Scrubber {
     }
 
     /// Continues the regular pass over all logs.
-    fn continue_pass(&mut self, now: MonotonicMs) -> (u64, Option<Corruption>) {
+    fn continue_pass(&mut self, time: Now) -> (u64, Option<Corruption>) {
+        let now = time.monotonic;
         if !self.is_pass_in_progress() && now < self.next_pass {
             return (0, None);
         }
         let scan = self.pass.take().or_else(|| {
             let log = self.manager.log_after(self.last.as_ref())?;
+            log.check_files(time);
             Some(RangeScan::new(log, 0, i64::MAX, u64::MAX))
         });
         let Some(mut scan) = scan else {
@@ -265,7 +273,7 @@ impl Scrubber {
             return (0, None);
         };
         self.last = Some(scan.log.topic_partition().clone());
-        let (read_bytes, outcome) = scan.step();
+        let (read_bytes, outcome) = scan.step(time);
         let damage = match outcome {
             Outcome::Finished => None,
             Outcome::Continue => {
@@ -312,7 +320,7 @@ impl RangeScan {
     }
 
     /// Verifies the next part of the range, and returns the number of bytes read.
-    fn step(&mut self) -> (u64, Outcome) {
+    fn step(&mut self, now: Now) -> (u64, Outcome) {
         let log = &self.log;
         // Only committed data is the same on all replicas.
         let end_offset = self.end_offset.min(log.high_watermark().get());
@@ -333,8 +341,10 @@ impl RangeScan {
                 self.cursor = Some(cursor);
                 (verifier.read_bytes, Outcome::Continue)
             }
-            // The segment was truncated or replaced concurrently, so the error is meaningless.
-            Err(_) if !log.is_unchanged(&snapshot.location(0)) => (verifier.read_bytes, Outcome::Continue),
+            // The segment was truncated or replaced concurrently, or its file is missing or short.
+            Err(_) if !log.is_unchanged(&snapshot.location(0)) || log.check_files(now) => {
+                (verifier.read_bytes, Outcome::Continue)
+            }
             Err(VerifyError::Io(error)) => {
                 let partition = log.topic_partition();
                 tracing::warn!(%partition, segment = snapshot.base_offset, %error, "cannot scrub the segment");

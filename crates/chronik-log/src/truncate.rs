@@ -181,6 +181,7 @@ impl Log {
         self.log_start_offset.fetch_max(offset, Ordering::AcqRel);
         self.high_watermark.fetch_max(offset, Ordering::AcqRel);
         self.recovery_point.fetch_max(offset, Ordering::AcqRel);
+        self.pass_holes();
         self.notify_change();
         let mut epochs = self.view.lock().epochs.clone();
         let epoch_count = epochs.entries().len();

@@ -130,6 +130,7 @@ impl Log {
                 return Ok((result, Vec::new()));
             }
             let found = self.aborted_between(file_generation, request.start_offset, result.next_offset);
+            self.check_no_gap_after(request.start_offset)?;
             // Concurrent compaction may have removed index entries for records that were just read.
             let is_current = self.view.lock().file_generation == file_generation;
             match found {
@@ -166,6 +167,7 @@ impl Log {
                     let end = at.saturating_add(ENTRIES_READ).min(on_disk_count);
                     let entries = read_entries(&*file, at..end)?;
                     if entries.len() < (end - at) as usize {
+                        self.report_missing_file();
                         return Err(io::Error::other("the transaction index is truncated"));
                     }
                     if !search.take(&entries) {

@@ -257,6 +257,7 @@ impl Cleaner {
         let config = log.config();
         let is_skipped = !config.cleanup_policy.compact
             || log.is_unclaimed()
+            || log.is_awaiting_repair()
             || log.check_usable().is_err()
             || state.in_progress.contains_key(partition)
             || state.deferred.contains_key(partition);
@@ -374,6 +375,8 @@ impl CleanerWorker {
                 if matches!(error, CleanError::Batch { .. }) {
                     // Ask the scrubber to get the batch repaired.
                     pass.log.report_suspected_corruption(Offset(pass.next_offset));
+                } else if !matches!(error, CleanError::Changed) {
+                    pass.log.report_missing_file();
                 }
                 self.cleaner.release(&pass.log, now, Err(&error));
                 now.monotonic

@@ -3,7 +3,7 @@
 //! The data after a missing or corrupt segment may be the only remaining copy, so it is kept if it can be trusted.
 //! Otherwise the log continues at its previous end offset, so that no offset is assigned twice.
 //!
-//! A follower truncates to the hole and fetches from there. Until the replica has done so or becomes leader, the `hole`
+//! A follower truncates to the hole and fetches from there. Until then, or until a leader accepts the loss, the `hole`
 //! file records the offset, because the next checkpoint accepts the remaining segments as complete.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,12 +32,17 @@ impl Recovery<'_> {
         let mut found = std::mem::take(&mut self.lost_from);
         let mut missing: BTreeSet<i64> = self.missing_segments(segments).into_iter().collect();
         missing.extend(self.missing_clean_segments(segments));
+        missing.extend(self.missing_new_segments(segments));
         for offset in missing {
             self.warn(offset, names::LOG, "the segment is missing, but later segments exist");
             self.dir.shared.report_data_loss();
             // Force a checkpoint without the missing segment, so that the loss is reported only once.
             self.dir.mark_changed();
             found.insert(offset);
+        }
+        if self.has_lost_newest_segment(segments, offsets.log_end) {
+            self.warn(offsets.log_end, names::LOG, "the newest segment is missing, but its index exists");
+            self.dir.shared.report_data_loss();
         }
         if let Some(offset) = self.missing_start(segments)
             && found.insert(offset)
@@ -117,11 +122,45 @@ impl Recovery<'_> {
         }
     }
 
-    /// Returns the recorded log start offset if, after a power loss, the first segment starts later. Either the first
-    /// segments were lost, or they were deleted and the journal entry was lost. The leader's log start offset shows
-    /// which. This does not apply to Kafka's directories, whose files do not always give the log start offset.
+    /// Whether the previous process has appended since the checkpoint, which may therefore not list all segments.
+    fn may_have_new_segments(&self) -> bool {
+        self.prior.last_writer == LastWriter::Chronik && self.has_journal_entry(JournalEntryKind::Append)
+    }
+
+    /// Returns the base offsets of missing segments that were created after the checkpoint. Segments are contiguous
+    /// until they are cleaned. After a power loss, [`Self::follows_lost_data`] handles such a gap.
+    fn missing_new_segments(&self, segments: &[Segment]) -> Vec<i64> {
+        let may_be_cleaned = self.prior.checkpoint.is_none() && self.may_be_compacted();
+        if self.prior.rebooted || !self.may_have_new_segments() || may_be_cleaned {
+            return Vec::new();
+        }
+        let start = self.known_start();
+        let kept_below = self.cleaned_end().max(self.cleaned_up_to().unwrap_or(i64::MIN)).max(start);
+        let is_new = |base_offset| kept_below < base_offset && self.known_segment(base_offset).is_none();
+        let pairs = segments.iter().zip(segments.iter().skip(1));
+        pairs
+            .filter(|(before, after)| before.next_offset < after.base_offset && is_new(after.base_offset))
+            .map(|(before, _)| before.next_offset.max(start))
+            .collect()
+    }
+
+    /// Whether an index shows that the log had a segment after its last one. A segment's file is created before its
+    /// indexes and removed after them. Its end is unknown, so the loss is only reported.
+    fn has_lost_newest_segment(&self, segments: &[Segment], log_end: i64) -> bool {
+        let is_later =
+            |offset: i64| log_end <= offset && segments.last().is_none_or(|last| last.base_offset < offset);
+        !self.prior.rebooted
+            && self.may_have_new_segments()
+            && !self.was_truncated()
+            && self.files.keys().any(|(offset, extension)| extension == names::INDEX && is_later(*offset))
+    }
+
+    /// Returns the recorded log start offset if the first segment starts later. Either the first segments were lost, or
+    /// they were deleted, and a power loss or a full disk has dropped the journal entry. The leader's log start offset
+    /// shows which. This does not apply to Kafka's directories, whose files do not always give the log start offset.
     fn missing_start(&self, segments: &[Segment]) -> Option<i64> {
-        if !self.prior.rebooted || self.prior.last_writer != LastWriter::Chronik {
+        let may_be_unlisted = self.may_have_new_segments() && self.deleted.is_empty();
+        if !self.prior.rebooted && !may_be_unlisted || self.prior.last_writer != LastWriter::Chronik {
             return None;
         }
         let checkpoint = self.prior.checkpoint.as_ref();

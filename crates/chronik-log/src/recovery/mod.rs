@@ -43,7 +43,7 @@ use crate::segment::Segment;
 use crate::topic_id_sync::PendingTopicIdSync;
 use crate::{LogConfig, LogError, names};
 
-pub(crate) use producers::rebuild_producers;
+pub(crate) use producers::{read_marker, rebuild_producers};
 
 /// The system that last wrote a log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -232,7 +232,7 @@ impl Recovery<'_> {
                 }
                 // A power loss has emptied a segment that is not the last. Without this flag the log would start or
                 // continue at the next segment, as if the lost records had been deleted.
-                self.found_corruption |= self.prior.rebooted;
+                self.found_corruption |= self.prior.rebooted && !self.was_shortened(base_offset, len);
             } else {
                 segments.push(segment);
             }
@@ -374,6 +374,13 @@ impl Recovery<'_> {
         self.cleaned_end() <= base_offset
             && !self.was_truncated()
             && self.known_segment(base_offset).is_some_and(|known| known.size_bytes > 0)
+    }
+
+    /// Whether another program has shortened a segment to `len` bytes. That says nothing about the later segments.
+    fn was_shortened(&self, base_offset: i64, len: u64) -> bool {
+        self.has_all_checkpointed_data()
+            && self.had_records(base_offset)
+            && self.known_segment(base_offset).is_some_and(|known| len < known.size_bytes)
     }
 
     /// The checkpoint's entry for a segment.
@@ -579,12 +586,13 @@ impl Recovery<'_> {
         if self.prior.rebooted && found_end < offsets.recovery_point {
             self.dir.shared.report_data_loss();
         }
-        if self.prior.rebooted && found_end < checkpoint_end.max(offsets.recovery_point) {
+        let certain_end = checkpoint_end.min(self.truncation_offset().unwrap_or(i64::MAX));
+        let is_shortened = found_end < certain_end && self.has_all_checkpointed_data();
+        if self.prior.rebooted && !is_shortened && found_end < checkpoint_end.max(offsets.recovery_point) {
             // New appends will differ from the data that the checkpoint describes at these offsets.
             self.dir.journal_recovery_truncation(&self.partition, self.topic_id, found_end)?;
         }
-        let certain_end = checkpoint_end.min(self.truncation_offset().unwrap_or(i64::MAX));
-        if found_end < certain_end && !self.prior.rebooted {
+        if is_shortened {
             tracing::warn!(
                 path = %self.path.display(), found_end, certain_end,
                 "data was lost: the log ends before its checkpointed end offset"
@@ -594,9 +602,9 @@ impl Recovery<'_> {
                 self.prior.checkpoint.as_ref().and_then(|c| c.segments.last()).is_some_and(|last| {
                     segments.binary_search_by_key(&last.base_offset, |segment| segment.base_offset).is_err()
                 });
-            if lost_file {
-                // Do not reuse the offsets of acknowledged records.
-                self.start_segment_at(segments, certain_end)?;
+            if lost_file || self.prior.clean {
+                // Do not reuse the offsets of acknowledged records, which other replicas may still have.
+                self.continue_after_hole(segments, found_end, certain_end)?;
                 offsets.log_end = certain_end;
             } else {
                 // Journal a truncation, so that the next process does not trust the checkpoint once the log has grown
@@ -619,14 +627,34 @@ impl Recovery<'_> {
         Ok(offsets)
     }
 
-    fn start_segment_at(&mut self, segments: &mut Vec<Segment>, base_offset: i64) -> Result<(), LogError> {
+    /// Whether no power loss can have taken data that the checkpoint lists.
+    fn has_all_checkpointed_data(&self) -> bool {
+        !self.prior.rebooted || self.prior.clean
+    }
+
+    /// Records a hole at the end of `segments`, and starts a new segment at `base_offset`.
+    fn continue_after_hole(
+        &mut self,
+        segments: &mut Vec<Segment>,
+        hole: i64,
+        base_offset: i64,
+    ) -> Result<(), LogError> {
+        self.record_hole(hole, base_offset);
+        self.persist_holes()?;
+        if let Some(empty) = segments.pop_if(|last| last.size_bytes == 0) {
+            self.remove_segments(&[empty.base_offset])?;
+        } else if let Some(last) = segments.last_mut() {
+            last.add_time_entry();
+            self.write_closed_indexes(last)?;
+        }
         let path = self.dir.file_path(&self.partition, base_offset, names::LOG);
         self.dir
             .open(&path, OpenMode::Create)
             .map_err(|source| self.dir.write_failed("create", &path, source))?;
         segments.push(Segment::new(base_offset, self.now.wall.get()));
         self.dir.mark_changed();
-        Ok(())
+        // Only this file shows where the log ends.
+        self.sync_partition_dir()
     }
 
     fn recover_producers(&mut self, segments: &[Segment], log_end: i64) -> Result<ProducerState, LogError> {

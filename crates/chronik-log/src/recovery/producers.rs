@@ -14,7 +14,7 @@ use crate::segment::Segment;
 use crate::{LogError, names};
 
 /// Reads the marker of a control batch, given its header and position.
-pub(super) fn read_marker(
+pub(crate) fn read_marker(
     file: &dyn DiskFile,
     found: &FoundBatch,
 ) -> Result<Option<EndTxnMarker>, ScanError> {

@@ -187,7 +187,7 @@ impl Recovery<'_> {
                 matches!(error, BatchError::Truncated { .. }) && next_base.is_none() && !self.prior.clean;
             if !was_being_appended {
                 self.dir.shared.report_data_loss();
-                self.found_corruption = true;
+                self.found_corruption |= !self.was_shortened(base_offset, len);
                 if let Some(next_base) = next_base {
                     self.record_hole(segment.next_offset, next_base);
                 }

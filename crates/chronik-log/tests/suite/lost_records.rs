@@ -359,7 +359,7 @@ fn a_compacted_log_without_a_checkpoint_ends_after_its_last_record() {
     drop(log);
     let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
     let log = node.log();
-    log.clear_holes().unwrap();
+    log.accept_gaps(&log.gaps(), Offset::ZERO).unwrap();
     log.begin_epoch(LeaderEpoch(1)).unwrap();
     assert_eq!(log.log_end_offset(), lost_tail.header.base_offset, "the log ends after its last record");
 }
@@ -560,10 +560,8 @@ fn a_log_with_a_missing_start_also_reports_later_holes() {
         assert_eq!((log.hole(), log.hole_within()), (Some(second), Some(second)), "{what}");
         // The log start offset passes the second hole. The third remains.
         log.delete_records(Offset(bases[3])).unwrap();
-        assert_eq!((log.hole(), log.hole_within()), (Some(second), Some(third)), "{what}");
+        assert_eq!((log.hole(), log.hole_within()), (Some(third), Some(third)), "{what}");
         log.truncate_to(now_at(30_000), third).unwrap();
-        assert_eq!((log.hole(), log.hole_within()), (Some(second), None), "{what}");
-        log.clear_holes_before_start().unwrap();
         assert_eq!(log.hole(), None, "{what}");
         assert!(!node.disk.exists(&file("hole")).unwrap(), "{what}");
     }
@@ -573,22 +571,18 @@ fn a_log_with_a_missing_start_also_reports_later_holes() {
 #[test]
 fn a_log_truncated_to_its_start_keeps_the_hole_before_it() {
     let (node, bases) = synced();
-    for lost in [bases[0], bases[2]] {
-        node.disk.remove_file(&segment(lost, "log")).unwrap();
-    }
+    node.disk.remove_file(&segment(bases[0], "log")).unwrap();
     simulate_writeback(&node.disk);
     let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
     let log = node.log();
-    let hole = Offset(bases[2]);
-    log.delete_records(hole).unwrap();
-    assert_eq!((log.hole(), log.hole_within()), (Some(Offset(0)), Some(hole)));
-    log.truncate_to(now_at(20_000), hole).unwrap();
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (hole, hole));
+    let start = Offset(bases[1]);
+    log.truncate_to(now_at(20_000), start).unwrap();
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (start, start));
     assert_eq!((log.hole(), log.hole_within()), (Some(Offset(0)), None));
     drop(log);
     let node = node.restart(Crash::Process, "boot-2");
     let log = node.log();
-    assert_eq!((log.hole(), log.log_end_offset()), (Some(Offset(0)), hole));
+    assert_eq!((log.hole(), log.log_end_offset()), (Some(Offset(0)), start));
     log.truncate_to(now_at(30_000), Offset(0)).unwrap();
     assert_eq!((log.hole(), log.log_start_offset(), log.log_end_offset()), (None, Offset(0), Offset(0)));
 }
@@ -741,7 +735,7 @@ fn with_a_gap_and_a_start() -> (SimDisk, i64, i64) {
     let node = Node::on(disk, small_segments(), "boot-1");
     let log = node.log();
     assert_eq!(log.hole(), Some(Offset(gap)));
-    log.clear_holes().unwrap();
+    log.accept_gaps(&log.gaps(), Offset::ZERO).unwrap();
     append_up_to(&log, 70, 0);
     log.sync().unwrap();
     node.manager.maintain(now_at(20_000));

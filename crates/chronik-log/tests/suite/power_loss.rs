@@ -41,7 +41,7 @@ fn a_log_that_lost_its_first_segment_reports_its_former_start() {
     // A replica that becomes leader accepts the log as complete.
     let (node, bases) = started(&lose_first);
     let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
-    node.log().clear_holes().unwrap();
+    node.log().accept_gaps(&node.log().gaps(), Offset::ZERO).unwrap();
     node.manager.maintain(now_at(20_000));
     let node = node.restart(Crash::Process, "boot-3");
     let log = node.log();

@@ -1,0 +1,161 @@
+//! The offsets that a log lacks because of its [holes](Log::hole), and whether readers may skip them (ADR 75).
+//!
+//! Other replicas or the bucket may still have these records. So a leader's log, and one that loses a file while it is
+//! open, guards its gaps: a read there fails, and the log start offset stays before them. The broker ends that with a
+//! truncation, after which it fetches the records again, or by accepting the loss.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use chronik_types::Offset;
+
+use crate::changes::Visitor;
+use crate::log::View;
+use crate::reader::choose_segment;
+use crate::{Log, LogError, LogManager};
+
+/// The value of `guarded_below` while readers skip all gaps.
+pub(crate) const UNGUARDED: i64 = i64::MIN;
+/// The value of `guarded_below` while it is unknown whether other replicas have the records.
+const AWAITING_REPAIR: i64 = i64::MAX;
+
+impl LogManager {
+    /// The logs that have or had a hole since the start. Its cost does not depend on the other logs.
+    pub fn logs_with_losses(&self) -> Vec<Arc<Log>> {
+        let partitions = self.shared.losses.lock().clone();
+        partitions.iter().filter_map(|partition| self.get(partition)).collect()
+    }
+}
+
+impl Log {
+    /// The retained offsets that are missing because of holes, in order.
+    pub fn gaps(&self) -> Vec<Range<Offset>> {
+        self.gaps_in(&self.view.lock())
+    }
+
+    fn gaps_in(&self, view: &View) -> Vec<Range<Offset>> {
+        let start = self.log_start_offset().get();
+        let holes = self.holes().into_iter().map(|hole| hole.max(start));
+        let mut gaps: Vec<_> = holes.map(|hole| Offset(hole)..self.next_stored(view, hole)).collect();
+        gaps.retain(|gap| !gap.is_empty());
+        gaps.dedup_by_key(|gap| gap.end);
+        gaps
+    }
+
+    /// The base offset of the segment in which a read from `offset` starts, or else the log end offset.
+    fn next_stored(&self, view: &View, offset: i64) -> Offset {
+        choose_segment(&view.segments, offset).map_or(self.log_end_offset(), |it| Offset(it.base_offset))
+    }
+
+    /// Whether the log has no batch from `offset` on, although it ends later.
+    pub fn ends_in_gap_from(&self, offset: Offset) -> bool {
+        let view = self.view.lock();
+        offset < self.log_end_offset() && choose_segment(&view.segments, offset.get()).is_none()
+    }
+
+    /// Whether the gaps are guarded until the broker finds a replica with their records, or accepts the loss.
+    pub fn is_awaiting_repair(&self) -> bool {
+        self.guarded_below.load(Ordering::Acquire) == AWAITING_REPAIR && self.hole().is_some()
+    }
+
+    /// The number of offsets that await their repair.
+    pub fn missing_offset_count(&self) -> u64 {
+        if self.is_awaiting_repair() { offset_count(&self.gaps(), Offset::ZERO) } else { 0 }
+    }
+
+    /// The number of offsets whose loss was accepted since the log was opened.
+    pub fn lost_offset_count(&self) -> u64 {
+        self.lost_offset_count.load(Ordering::Relaxed)
+    }
+
+    /// Guards the gaps of a new leader. A log that has lost its first segments gets its former log start offset back,
+    /// because followers and the bucket would otherwise delete those records too. Records below `deleted_below` are
+    /// known to be deleted.
+    pub fn guard_gaps(&self, deleted_below: Offset) {
+        let Some(hole) = self.hole() else { return };
+        let _writer = self.writer.lock();
+        self.await_repair();
+        let view = self.view.lock();
+        if view.segments.first().is_none_or(|first| self.log_start_offset().get() <= first.base_offset) {
+            self.log_start_offset.fetch_min(hole.max(deleted_below).get(), Ordering::AcqRel);
+        }
+        drop(view);
+        self.pass_holes();
+        self.notify_change();
+    }
+
+    /// Guards all gaps, and has the broker handle them.
+    pub(crate) fn await_repair(&self) {
+        self.guarded_below.store(AWAITING_REPAIR, Ordering::Release);
+        self.dir.shared.record_loss(&self.partition);
+    }
+
+    /// Accepts that no other replica has the records of `gaps`, unless the log has other gaps by now. Those below
+    /// `uploaded_end` are in the bucket, and stay guarded. Returns the number of offsets that are newly lost.
+    pub fn accept_gaps(&self, gaps: &[Range<Offset>], uploaded_end: Offset) -> Result<u64, LogError> {
+        let segments_lock = self.segments_lock.lock();
+        self.check_usable()?;
+        if self.gaps() != gaps {
+            return Ok(0);
+        }
+        let lost_count = if self.is_awaiting_repair() { offset_count(gaps, uploaded_end) } else { 0 };
+        let is_uploaded = gaps.first().is_some_and(|first| first.start < uploaded_end);
+        if !is_uploaded {
+            self.remove_holes_from(i64::MIN)?;
+        }
+        self.guarded_below.store(if is_uploaded { uploaded_end.get() } else { UNGUARDED }, Ordering::Release);
+        self.lost_offset_count.fetch_add(lost_count, Ordering::Relaxed);
+        drop(segments_lock);
+        self.mark_for(&[Visitor::Cleaner]);
+        if let Some(first) = gaps.first().filter(|it| !is_uploaded && it.start == self.log_start_offset()) {
+            self.delete_records(first.end.min(self.high_watermark()))?;
+        }
+        Ok(lost_count)
+    }
+
+    /// Moves the holes below the log start offset up to it, or removes them if nothing is missing there. The caller
+    /// holds `writer`, and has checked that the earlier records are deleted.
+    pub(crate) fn pass_holes(&self) {
+        let start = self.log_start_offset();
+        if self.hole().is_none_or(|hole| start <= hole) {
+            return;
+        }
+        let is_in_gap = start < self.next_stored(&self.view.lock(), start.get());
+        let mut holes = self.holes.lock();
+        holes.retain(|hole| start.get() <= *hole);
+        if is_in_gap && holes.first() != Some(&start.get()) {
+            holes.insert(0, start.get());
+        }
+        // An outdated file only makes the next process look for records that are deleted.
+        if let Err(error) = self.write_hole_file(&holes) {
+            tracing::debug!(partition = %self.partition, %error, "cannot update the hole file");
+        }
+    }
+
+    /// Fails if a read from `offset` would skip a guarded gap.
+    pub(crate) fn check_not_in_gap(&self, view: &View, offset: Offset) -> Result<(), LogError> {
+        if self.guarded_below.load(Ordering::Acquire) <= offset.get() {
+            return Ok(());
+        }
+        let next = self.next_stored(view, offset.get());
+        missing(self.gaps_in(view).into_iter().find(|gap| offset < gap.end && gap.end <= next))
+    }
+
+    /// Fails if a gap after `offset` awaits its repair. It may have had the markers of earlier transactions.
+    pub(crate) fn check_no_gap_after(&self, offset: Offset) -> Result<(), LogError> {
+        if self.guarded_below.load(Ordering::Acquire) != AWAITING_REPAIR {
+            return Ok(());
+        }
+        missing(self.gaps().into_iter().find(|gap| offset < gap.end))
+    }
+}
+
+fn missing(gap: Option<Range<Offset>>) -> Result<(), LogError> {
+    gap.map_or(Ok(()), |gap| Err(LogError::Missing { start: gap.start, end: gap.end }))
+}
+
+/// The number of offsets in `gaps` at or above `from`.
+fn offset_count(gaps: &[Range<Offset>], from: Offset) -> u64 {
+    gaps.iter().map(|gap| u64::try_from(gap.end.get() - gap.start.max(from).get()).unwrap_or(0)).sum()
+}

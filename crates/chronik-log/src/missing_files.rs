@@ -1,0 +1,344 @@
+//! Finds the files of an open log that another program has deleted or shortened, and restores what it can (ADR 75).
+//!
+//! | File | Outcome |
+//! |---|---|
+//! | A deleted segment that is still open | copied back from its descriptor |
+//! | Any other deleted or shortened segment | the lost records become a [gap](Log::gaps) |
+//! | An index | rebuilt from its segment |
+//! | The directory, the topic id, the leader epochs or the `hole` file | written again from memory |
+//! | A producer snapshot | forgotten; an earlier one and the segments replace it |
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use chronik_disk::{DiskFile, OpenMode};
+use chronik_types::{Now, TopicId};
+
+use crate::file_cache::{FileKey, FileKind};
+use crate::index::{Index, IndexEntry, encode_all};
+use crate::log::Writer;
+use crate::recovery::{read_marker, rebuild_producers};
+use crate::scan::{BatchWalker, ScanError};
+use crate::segment::{BatchSummary, Segment};
+use crate::{Log, LogError, names, partition_metadata};
+
+/// The offset of a report to the scrubber that asks for [`Log::check_files`].
+pub(crate) const FILES_SUSPECTED: i64 = -1;
+
+/// How often a log that is being written checks that its active segment exists, in milliseconds. Appends to a deleted
+/// file succeed.
+const ACTIVE_FILE_CHECK_MS: u64 = 5_000;
+
+/// The size of one read and write when a segment is copied back.
+const COPY_BYTES: u64 = 1 << 20;
+
+/// The sizes of the files in a partition's directory, by name.
+struct Listing(BTreeMap<String, u64>);
+
+impl Listing {
+    fn len_of(&self, base_offset: i64, extension: &str) -> Option<u64> {
+        self.0.get(&names::file(base_offset, extension)).copied()
+    }
+
+    fn has_index<E: IndexEntry>(&self, base_offset: i64, extension: &str, index: &Index<E>) -> bool {
+        u64::from(index.on_disk_count()) * E::BYTES as u64 <= self.len_of(base_offset, extension).unwrap_or(0)
+    }
+
+    fn has_files_of(&self, segment: &Segment) -> bool {
+        let base_offset = segment.base_offset;
+        Some(segment.size_bytes) <= self.len_of(base_offset, names::LOG)
+            && self.has_index(base_offset, names::INDEX, &segment.offset_index)
+            && self.has_index(base_offset, names::TIME_INDEX, &segment.time_index)
+            && self.has_index(base_offset, names::TXN_INDEX, &segment.txn_index)
+    }
+}
+
+impl Log {
+    /// Has the scrubber check the log's files soon.
+    pub fn report_missing_file(&self) {
+        self.dir.shared.suspect(&self.partition, FILES_SUSPECTED);
+    }
+
+    /// Checks the log's files if the active segment is open but deleted. Does nothing if it has looked recently.
+    pub(crate) fn check_active_file(&self, now: Now) {
+        let mut writer = self.writer.lock();
+        if writer.active_file.is_none() || now.monotonic < writer.next_file_check {
+            return;
+        }
+        writer.next_file_check = now.monotonic.plus_ms(ACTIVE_FILE_CHECK_MS);
+        drop(writer);
+        let active = self.view.lock().segments.last().map(|segment| segment.base_offset);
+        let is_missing =
+            |base_offset| matches!(self.dir.disk.exists(&self.file_path(base_offset, names::LOG)), Ok(false));
+        if active.is_some_and(is_missing) {
+            self.check_files(now);
+        }
+    }
+
+    /// Fails if the active segment is open but deleted, so that it is not closed before it is copied back.
+    pub(crate) fn check_not_deleted(&self, writer: &Writer, base_offset: i64) -> Result<(), LogError> {
+        let path = self.file_path(base_offset, names::LOG);
+        if writer.active_file.is_some() && matches!(self.dir.disk.exists(&path), Ok(false)) {
+            return Err(self.dir.write_failed("close", &path, io::ErrorKind::NotFound.into()));
+        }
+        Ok(())
+    }
+
+    /// Compares the files with the log's state, and handles the differences. Returns whether it has changed anything.
+    pub(crate) fn check_files(&self, now: Now) -> bool {
+        self.restore_files(now).unwrap_or_else(|error| {
+            if self.check_usable().is_ok() {
+                tracing::warn!(partition = %self.partition, %error, "cannot check or restore the log's files");
+            }
+            false
+        })
+    }
+
+    fn restore_files(&self, now: Now) -> Result<bool, LogError> {
+        // Concurrent changes can only cause a false alarm here, so appends need not wait.
+        if !self.is_created() || self.list_if_incomplete()?.is_none() {
+            return Ok(false);
+        }
+        let _segments_lock = self.segments_lock.lock();
+        let _sync_lock = self.sync_lock.lock();
+        let mut writer = self.writer.lock();
+        self.check_usable()?;
+        // Nothing may be written in the place of a log directory that was removed or unmounted.
+        let Some(mut listing) = self.list_if_incomplete()?.filter(|_| self.dir.is_in_place()) else {
+            return Ok(false);
+        };
+        writer.snapshots.retain(|offset| listing.len_of(*offset, names::SNAPSHOT).is_some());
+        self.restore_small_files(&mut writer, &listing)?;
+        let (segments, file_generation) = {
+            let view = self.view.lock();
+            (view.segments.clone(), view.file_generation)
+        };
+        let (mut kept, mut holes) = (Vec::new(), self.holes());
+        let (mut rescanned, mut emptied) = (Vec::new(), Vec::new());
+        for segment in &segments {
+            let base_offset = segment.base_offset;
+            if listing.len_of(base_offset, names::LOG).is_none() {
+                let is_active = segments.last().is_some_and(|last| last.base_offset == base_offset);
+                let active = writer.active_file.as_ref().filter(|_| is_active).map(|it| Arc::clone(&it.file));
+                let key = FileKey { log: file_generation, base_offset, kind: FileKind::Log };
+                let open = active.or_else(|| self.dir.shared.files.peek(key));
+                if self.copy_back(segment, open.as_deref()) {
+                    listing.0.insert(names::file(base_offset, names::LOG), segment.size_bytes);
+                    writer.active_file.take_if(|_| is_active);
+                }
+            }
+            if listing.has_files_of(segment) {
+                kept.push(segment.clone());
+                continue;
+            }
+            let len_bytes = listing.len_of(base_offset, names::LOG).unwrap_or(0);
+            let found = self.rescan(&writer, &kept, segment, len_bytes)?;
+            let is_short = found.size_bytes < segment.size_bytes;
+            if is_short && self.log_start_offset().get() < segment.next_offset {
+                tracing::error!(
+                    "{} has lost offsets {} to {}, because {} was deleted or shortened",
+                    self.partition,
+                    found.next_offset,
+                    segment.next_offset - 1,
+                    self.file_path(base_offset, names::LOG).display(),
+                );
+                holes.push(found.next_offset.max(self.log_start_offset().get()));
+            }
+            if found.size_bytes == 0 && is_short {
+                emptied.push(base_offset);
+            } else {
+                rescanned.push(base_offset);
+                kept.push(found);
+            }
+        }
+        holes.sort_unstable();
+        holes.dedup();
+        self.write_hole_file(&holes)?;
+        let end_offset = self.log_end_offset().get();
+        let size_of_last = |segments: &[Segment]| segments.last().map(|it| (it.base_offset, it.size_bytes));
+        if size_of_last(&kept) != size_of_last(&segments) {
+            // No offset is assigned twice, and only the new segment's file shows where the log ends.
+            self.take_snapshot(&mut writer, end_offset)?;
+            let path = self.file_path(end_offset, names::LOG);
+            self.dir
+                .open(&path, OpenMode::Create)
+                .map_err(|source| self.dir.write_failed("create", &path, source))?;
+            self.sync_partition_dir()?;
+            writer.active_file = None;
+            kept.push(Segment::new(end_offset, now.wall.get()));
+        }
+        for segment in kept.iter_mut().filter(|segment| rescanned.contains(&segment.base_offset)) {
+            self.store_segment(segment)?;
+        }
+        self.publish_segments(kept, holes);
+        for base_offset in emptied {
+            self.retire_segment(&mut writer, now, base_offset, 0)?;
+        }
+        Ok(true)
+    }
+
+    /// Lists the partition's directory. Returns `None` if it has all files that the log needs.
+    fn list_if_incomplete(&self) -> Result<Option<Listing>, LogError> {
+        // Files only grow, so the segments are read first.
+        let (segments, path) = (self.view.lock().segments.clone(), self.path());
+        let entries = match self.dir.disk.read_dir(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.map_err(|source| LogError::io("list", &path, source))?,
+        };
+        let listing = Listing(entries.into_iter().map(|entry| (entry.name, entry.len_bytes)).collect());
+        let has_records = segments.iter().any(|segment| 0 < segment.size_bytes);
+        let is_complete = segments.iter().all(|segment| listing.has_files_of(segment))
+            && (listing.0.contains_key(names::PARTITION_METADATA) || self.topic_id() == TopicId::ZERO)
+            && (listing.0.contains_key(names::LEADER_EPOCH_CHECKPOINT)
+                || !has_records
+                || self.last_record_epoch().is_none());
+        Ok((!is_complete).then_some(listing))
+    }
+
+    fn restore_small_files(&self, writer: &mut Writer, listing: &Listing) -> Result<(), LogError> {
+        let (disk, path) = (&self.dir.disk, self.path());
+        tracing::warn!(path = %path.display(), "files of the log are missing or truncated; restoring them");
+        if !listing.0.contains_key(names::PARTITION_METADATA) && self.topic_id() != TopicId::ZERO {
+            let contents = partition_metadata::format(self.topic_id());
+            disk.create_dir_all(&path)
+                .and_then(|()| disk.replace_file(&path.join(names::PARTITION_METADATA), contents.as_bytes()))
+                .and_then(|()| disk.sync_dir(&self.dir.path))
+                .map_err(|source| self.dir.write_failed("restore", &path, source))?;
+        }
+        writer.epochs_unwritten |= !listing.0.contains_key(names::LEADER_EPOCH_CHECKPOINT);
+        self.write_deferred_epochs(writer)
+    }
+
+    /// Writes a deleted segment again from its open file. Returns false if that is not possible.
+    fn copy_back(&self, segment: &Segment, open: Option<&dyn DiskFile>) -> bool {
+        if open.is_none() && 0 < segment.size_bytes {
+            return false;
+        }
+        let path = self.file_path(segment.base_offset, names::LOG);
+        let temporary = names::with_suffix(&path, names::TMP);
+        let copy = || -> io::Result<()> {
+            let (file, mut position) = (self.dir.open(&temporary, OpenMode::Create)?, 0);
+            while let Some(open) = open.filter(|_| position < segment.size_bytes) {
+                let len_bytes = COPY_BYTES.min(segment.size_bytes - position);
+                let mut bytes = vec![0; usize::try_from(len_bytes).map_err(io::Error::other)?];
+                if open.read_at(&mut bytes, position)? < bytes.len() {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+                file.write_all_at(&bytes, position)?;
+                position += len_bytes;
+            }
+            file.truncate(position)?;
+            file.sync_data()?;
+            self.dir.disk.rename(&temporary, &path)?;
+            self.dir.disk.sync_dir(&self.path())
+        };
+        let copied = copy();
+        match &copied {
+            Ok(()) => {
+                tracing::warn!(path = %path.display(), "restored the deleted segment from its open file");
+            }
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "cannot restore the deleted segment");
+                drop(self.dir.disk.remove_file(&temporary));
+            }
+        }
+        copied.is_ok()
+    }
+
+    /// Returns the part of `segment` that the first `len_bytes` of its file hold, with indexes that are not written yet.
+    fn rescan(
+        &self,
+        writer: &Writer,
+        before: &[Segment],
+        segment: &Segment,
+        len_bytes: u64,
+    ) -> Result<Segment, LogError> {
+        let (base_offset, is_short) = (segment.base_offset, len_bytes < segment.size_bytes);
+        let mut found = Segment::new(base_offset, segment.created_ms);
+        found.last_append_ms = segment.last_append_ms;
+        if len_bytes == 0 {
+            return Ok(found);
+        }
+        let mut producers = if segment.txn_index.len() == 0 {
+            None
+        } else {
+            Some(rebuild_producers(&self.dir, &self.partition, before, &writer.snapshots, base_offset)?.0)
+        };
+        let mut scan = || -> Result<(), ScanError> {
+            let file = self.dir.open(&self.file_path(base_offset, names::LOG), OpenMode::Read)?;
+            let mut walker = BatchWalker::headers(&*file, 0, len_bytes.min(segment.size_bytes));
+            while let Some(batch) = walker.next_header()? {
+                if let Some(producers) = &mut producers {
+                    let applied = producers.replay(&batch.header, read_marker(&*file, &batch)?);
+                    if let Some(aborted) = applied.and_then(|applied| applied.ended?.aborted) {
+                        found.txn_index.push(aborted);
+                    }
+                }
+                let summary = BatchSummary {
+                    base_offset: batch.header.base_offset.get(),
+                    last_offset: batch.last_offset(),
+                    max_timestamp: batch.header.max_timestamp.get(),
+                    size_bytes: batch.header.size_bytes as u64,
+                };
+                found.add(summary, self.config().index_interval_bytes);
+            }
+            Ok(())
+        };
+        match scan() {
+            Err(ScanError::Batch { .. }) if is_short => {}
+            scanned => scanned.map_err(|error| self.read_failed(base_offset, error))?,
+        }
+        found.add_time_entry();
+        Ok(found)
+    }
+
+    /// Removes a partial batch from the end of a rescanned segment, and writes its indexes.
+    fn store_segment(&self, segment: &mut Segment) -> Result<(), LogError> {
+        let base_offset = segment.base_offset;
+        let path = self.file_path(base_offset, names::LOG);
+        let truncated = self.dir.open(&path, OpenMode::Create).and_then(|it| it.truncate(segment.size_bytes));
+        truncated.map_err(|source| self.dir.write_failed("truncate", &path, source))?;
+        self.store_index(base_offset, names::INDEX, &mut segment.offset_index)?;
+        self.store_index(base_offset, names::TIME_INDEX, &mut segment.time_index)?;
+        if segment.txn_index.len() == 0 {
+            let path = self.file_path(base_offset, names::TXN_INDEX);
+            let removed = self.dir.disk.remove_file_if_exists(&path);
+            return removed.map_err(|source| self.dir.write_failed("remove", &path, source));
+        }
+        self.store_index(base_offset, names::TXN_INDEX, &mut segment.txn_index)
+    }
+
+    fn store_index<E: IndexEntry>(
+        &self,
+        base_offset: i64,
+        extension: &str,
+        index: &mut Index<E>,
+    ) -> Result<(), LogError> {
+        let path = self.file_path(base_offset, extension);
+        let written = self.dir.disk.replace_file(&path, &encode_all(index.unwritten()));
+        written.map_err(|source| self.dir.write_failed("write", &path, source))?;
+        index.mark_written(index.unwritten().len());
+        Ok(())
+    }
+
+    /// Publishes the remaining segments and the holes.
+    fn publish_segments(&self, segments: Vec<Segment>, holes: Vec<i64>) {
+        let mut view = self.view.lock();
+        self.size_bytes.store(segments.iter().map(|it| it.size_bytes).sum(), Ordering::Relaxed);
+        view.segments = segments;
+        // Stops a compaction or a move that has listed the former files.
+        view.truncation_count += 1;
+        self.invalidate_cached_files(&mut view);
+        let has_new_hole = holes != self.holes();
+        *self.holes.lock() = holes;
+        if has_new_hole {
+            self.await_repair();
+        }
+        drop(view);
+        self.mark_changed();
+        self.dir.pacing.mark_urgent();
+        self.notify_change();
+    }
+}

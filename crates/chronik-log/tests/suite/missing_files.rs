@@ -1,0 +1,307 @@
+//! Files that another program deletes or shortens, under an open log or between two processes.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::common::compaction::control_batch;
+use crate::common::scrubbing::{pass, scrubbing};
+use crate::common::*;
+use chronik_disk::{Crash, Disk, OpenMode, SimDisk};
+use chronik_log::{AppendOrigin, Log, LogConfig, LogError, ReadRequest, Scrubber};
+use chronik_protocol::records::BatchOptions;
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+
+const END: i64 = 40;
+
+/// A restarted log of several segments, none of which is open, and their base offsets followed by the log end offset.
+fn reopened() -> (Node, Vec<i64>) {
+    let node = Node::on(written(true).0, small_segments(), "boot-1");
+    let bases = bases(&node.disk).into_iter().chain([END]).collect();
+    (node, bases)
+}
+
+fn remove_segment(disk: &SimDisk, base_offset: i64) {
+    for extension in ["log", "index", "timeindex", "txnindex", "snapshot"] {
+        disk.remove_file_if_exists(&segment(base_offset, extension)).unwrap();
+    }
+}
+
+fn shorten(disk: &SimDisk, base_offset: i64) {
+    let file = disk.open(&segment(base_offset, "log"), OpenMode::ReadWrite).unwrap();
+    file.truncate(file.len_bytes().unwrap() - 5).unwrap();
+    file.sync_data().unwrap();
+}
+
+fn scrub(node: &Node) {
+    assert!(pass(&mut Scrubber::new(Arc::clone(&node.manager), scrubbing()), &mut 40_000).is_empty());
+}
+
+fn request(log: &Log, offset: i64) -> ReadRequest {
+    let upper_bound_offset = log.log_end_offset();
+    ReadRequest {
+        start_offset: Offset(offset),
+        max_bytes: 1 << 20,
+        at_least_one_batch: true,
+        upper_bound_offset,
+    }
+}
+
+fn gaps(log: &Log) -> Vec<(i64, i64)> {
+    log.gaps().into_iter().map(|gap| (gap.start.get(), gap.end.get())).collect()
+}
+
+fn offsets(log: &Log) -> Vec<i64> {
+    all_records(log, log.log_start_offset().get(), 500).into_iter().map(|(offset, _)| offset).collect()
+}
+
+/// Verifies that the log guards exactly this gap, also after a restart, and serves the rest once that is accepted.
+fn check_guarded(mut node: Node, lost: Range<i64>, what: &str) {
+    for crash in [Crash::Process, Crash::PowerLoss { seed: 1 }] {
+        let log = node.log();
+        log.guard_gaps(Offset::ZERO);
+        let state = (gaps(&log), log.log_start_offset().get(), log.log_end_offset().get());
+        assert_eq!(state, (vec![(lost.start, lost.end)], 0, END), "{what}");
+        let read = log.read(request(&log, lost.start));
+        assert!(matches!(read, Err(LogError::Missing { .. })), "{what}: {read:?}");
+        assert_eq!(node.manager.logs_with_losses().len(), 1, "{what}");
+        log.sync().unwrap();
+        node.manager.maintain(now_at(100_000));
+        drop(log);
+        node = node.restart(crash, if matches!(crash, Crash::Process) { "boot-2" } else { "boot-3" });
+    }
+    let log = node.log();
+    log.guard_gaps(Offset::ZERO);
+    log.set_high_watermark(Offset(END));
+    assert_eq!(log.accept_gaps(&log.gaps(), Offset::ZERO).unwrap(), (lost.end - lost.start).unsigned_abs());
+    assert_eq!(append(&log, batch(BASE_MS, &[b"next"])).unwrap().first_offset, Offset(END), "{what}");
+    let expected: Vec<i64> = (0..=END).filter(|offset| !lost.contains(offset)).collect();
+    assert_eq!((offsets(&log), log.hole()), (expected, None), "{what}");
+}
+
+#[test]
+fn a_segment_deleted_under_an_open_log_becomes_a_guarded_gap() {
+    for at in 0..reopened().1.len() - 1 {
+        let (node, bases) = reopened();
+        remove_segment(&node.disk, bases[at]);
+        scrub(&node);
+        assert_eq!(node.log().missing_offset_count(), (bases[at + 1] - bases[at]).unsigned_abs());
+        check_guarded(node, bases[at]..bases[at + 1], &format!("segment {at}"));
+    }
+}
+
+#[test]
+fn a_segment_shortened_under_an_open_log_keeps_its_complete_batches() {
+    for at in 0..reopened().1.len() - 1 {
+        let (node, bases) = reopened();
+        shorten(&node.disk, bases[at]);
+        scrub(&node);
+        check_guarded(node, bases[at + 1] - 1..bases[at + 1], &format!("segment {at}"));
+    }
+}
+
+#[test]
+fn a_failed_read_has_the_files_checked_before_the_next_pass() {
+    let (node, bases) = reopened();
+    let mut scrubber = Scrubber::new(Arc::clone(&node.manager), scrubbing());
+    pass(&mut scrubber, &mut 40_000);
+    let log = node.log();
+    // Closes the files that the pass has opened.
+    node.disk.remove_file(&file("partition.metadata")).unwrap();
+    log.report_missing_file();
+    scrubber.step(now_at(40_999));
+    remove_segment(&node.disk, 0);
+    assert!(log.read(request(&log, 0)).is_err());
+    scrubber.step(now_at(40_999));
+    assert_eq!(gaps(&log), [(0, bases[1])]);
+}
+
+#[test]
+fn a_deleted_directory_is_restored_from_the_files_that_are_still_open() {
+    let node = Node::new(small_segments());
+    let log = node.log();
+    append_values(&log, 38);
+    let active = *bases(&node.disk).last().unwrap();
+    node.disk.remove_dir_all(&partition_dir()).unwrap();
+    append_values(&log, 39);
+    node.manager.maintain(now_at(1_000));
+    assert_eq!((gaps(&log), bases(&node.disk)), (vec![(0, active)], vec![active]));
+    append_values(&log, 40);
+    drop(log);
+    check_guarded(node.restart(Crash::Process, "boot-1"), 0..active, "directory");
+}
+
+#[test]
+fn an_append_to_a_deleted_directory_fails_without_taking_the_disk_offline() {
+    let (node, _) = reopened();
+    let log = node.log();
+    node.disk.remove_dir_all(&partition_dir()).unwrap();
+    assert!(append(&log, batch(BASE_MS, &[b"refused"])).is_err());
+    log.check_usable().unwrap();
+    scrub(&node);
+    drop(log);
+    check_guarded(node, 0..END, "directory");
+}
+
+#[test]
+fn nothing_is_written_in_the_place_of_a_deleted_log_directory() {
+    let (node, _) = reopened();
+    let log = node.log();
+    node.disk.remove_dir_all(&dir()).unwrap();
+    scrub(&node);
+    assert!(append(&log, batch(BASE_MS, &[b"refused"])).is_err() && log.check_usable().is_err());
+    assert!(!node.disk.exists(&dir()).unwrap());
+}
+
+#[test]
+fn deleted_auxiliary_files_are_rebuilt_with_the_same_contents() {
+    let node = Node::new(small_segments());
+    for producer in (0..12).map(ProducerId) {
+        let options = BatchOptions {
+            producer_id: producer,
+            producer_epoch: ProducerEpoch(0),
+            ..BatchOptions::default()
+        };
+        let records = batch_with(BatchOptions { is_transactional: true, ..options }, BASE_MS, &[b"value"]);
+        for batch in [records, control_batch(options, BASE_MS, false)] {
+            node.log().append(now_at(0), batch, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
+        }
+    }
+    node.log().set_high_watermark(Offset(24));
+    node.manager.shutdown(now_at(1_000)).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    let names = node.disk.read_dir(&partition_dir()).unwrap().into_iter().filter(|entry| 0 < entry.len_bytes);
+    let paths = names.map(|entry| file(&entry.name));
+    let paths: Vec<_> =
+        paths.filter(|path| path.extension().is_none_or(|it| it != "log" && it != "snapshot")).collect();
+    assert!(paths.iter().any(|path| path.extension().is_some_and(|it| it == "txnindex")));
+    for path in paths {
+        let contents = node.disk.read_file(&path).unwrap();
+        node.disk.remove_file(&path).unwrap();
+        scrub(&node);
+        assert_eq!((node.disk.read_file(&path).unwrap(), node.log().hole()), (contents, None), "{path:?}");
+    }
+}
+
+#[test]
+fn a_segment_lost_after_a_clean_shutdown_becomes_a_gap_also_across_a_reboot() {
+    let bases = reopened().1;
+    for at in 0..bases.len() - 1 {
+        for is_deleted in [false, true] {
+            let (disk, _) = written(true);
+            let start = if is_deleted { bases[at] } else { bases[at + 1] - 1 };
+            if is_deleted {
+                remove_segment(&disk, bases[at]);
+            } else {
+                shorten(&disk, bases[at]);
+            }
+            let node = Node::on(disk, small_segments(), "boot-2");
+            check_guarded(node, start..bases[at + 1], &format!("segment {at}, deleted: {is_deleted}"));
+        }
+    }
+}
+
+#[test]
+fn a_segment_that_no_checkpoint_lists_is_missed_after_a_kill() {
+    for at in 0..2 {
+        let node = Node::new(small_segments());
+        let log = node.log();
+        node.manager.maintain(now_at(10_000));
+        append_values(&log, 40);
+        drop(log);
+        let bases = bases(&node.disk);
+        remove_segment(&node.disk, bases[at]);
+        check_guarded(
+            node.restart(Crash::Process, "boot-1"),
+            bases[at]..bases[at + 1],
+            &format!("segment {at}"),
+        );
+    }
+}
+
+#[test]
+fn read_committed_waits_before_a_gap_that_may_have_had_markers() {
+    let (node, bases) = reopened();
+    remove_segment(&node.disk, bases[1]);
+    scrub(&node);
+    let log = node.log();
+    assert!(log.read(request(&log, 0)).is_ok() && log.read_committed(request(&log, bases[2])).is_ok());
+    assert!(matches!(log.read_committed(request(&log, 0)), Err(LogError::Missing { .. })));
+}
+
+#[test]
+fn deleting_records_shrinks_a_gap_and_then_ends_it() {
+    let (node, bases) = reopened();
+    remove_segment(&node.disk, bases[1]);
+    scrub(&node);
+    let log = node.log();
+    log.delete_records(Offset(bases[1] + 1)).unwrap();
+    assert_eq!((gaps(&log), log.hole_within()), (vec![(bases[1] + 1, bases[2])], Some(Offset(bases[1] + 1))));
+    log.delete_records(Offset(bases[2])).unwrap();
+    assert!(log.hole().is_none() && !log.is_awaiting_repair() && !node.disk.exists(&file("hole")).unwrap());
+}
+
+#[test]
+fn retention_passes_a_gap_only_together_with_a_later_segment() {
+    let (node, bases) = reopened();
+    remove_segment(&node.disk, bases[1]);
+    scrub(&node);
+    let log = node.log();
+    for (now_ms, excess_bytes, start) in [(700_000, 1_000, 0), (1_400_000, 2_000, bases[3])] {
+        let retention_bytes = Some(log.size_bytes().saturating_sub(excess_bytes).max(1));
+        log.update_config(Arc::new(LogConfig { retention_bytes, ..small_segments() }));
+        node.manager.maintain(now_at(now_ms));
+        assert_eq!((log.log_start_offset(), log.is_awaiting_repair()), (Offset(start), start == 0));
+    }
+}
+
+#[test]
+fn a_deleted_index_of_the_active_segment_is_not_continued_after_zeros() {
+    let [intact, damaged] = [false, true].map(|is_deleted| {
+        let node = Node::new(small_segments());
+        append_values(&node.log(), 7);
+        node.manager.maintain(now_at(10_000));
+        if is_deleted {
+            node.disk.remove_file(&segment(0, "index")).unwrap();
+        }
+        append_values(&node.log(), 12);
+        node.manager.maintain(now_at(20_000));
+        scrub(&node);
+        node.disk.read_file(&segment(0, "index")).unwrap()
+    });
+    assert_eq!(damaged, intact);
+}
+
+#[test]
+fn a_deleted_active_segment_is_copied_back_before_a_roll_or_a_shutdown() {
+    for is_full in [false, true] {
+        let node = Node::new(small_segments());
+        append_values(&node.log(), 13);
+        remove_segment(&node.disk, 0);
+        if is_full {
+            assert!(append(&node.log(), batch(BASE_MS, &[b"refused"])).is_err());
+        }
+        node.manager.shutdown(now_at(1_000)).unwrap();
+        assert_eq!(offsets(&node.restart(Crash::Process, "boot-1").log()), (0..13).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_log_whose_directory_is_gone_can_be_deleted() {
+    let (node, _) = reopened();
+    node.disk.remove_dir_all(&partition_dir()).unwrap();
+    node.manager.delete(now_at(40_000), &partition()).unwrap();
+    assert!(node.manager.logs().is_empty() && !node.manager.dirs().has_failed());
+}
+
+#[test]
+fn an_index_without_the_newest_segments_is_reported_as_a_loss_after_a_kill() {
+    let node = Node::new(small_segments());
+    let log = node.log();
+    node.manager.maintain(now_at(10_000));
+    append_values(&log, 40);
+    drop(log);
+    for base_offset in bases(&node.disk).split_off(2) {
+        node.disk.remove_file(&segment(base_offset, "log")).unwrap();
+    }
+    assert!(node.restart(Crash::Process, "boot-1").manager.has_lost_records());
+}
