@@ -9,6 +9,7 @@
 mod deletion;
 mod follower;
 mod follower_sync;
+mod gaps;
 mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
@@ -86,6 +87,7 @@ pub(crate) struct PartitionServices {
 /// | `is_replicated` | a role change | any |
 /// | `is_in_sync` | a role change | on a follower, excludes `may_truncate` after a completed role change |
 /// | `may_truncate` | a change to follower | read by followers only; a leader may keep a stale value |
+/// | `fetches_from_hole` | a change to follower, the end of a hole | read by followers only |
 /// | `role_change_failed` | a role change that ran | any; the role may differ from the image |
 /// | `is_role_change_postponed` | every attempted role change | any; the role may differ from the image |
 /// | `is_identifying` | the append path | any; appends stay queued while it is set |
@@ -114,6 +116,9 @@ pub(crate) struct Partition {
     changing_role: Mutex<()>,
     /// Whether this replica is in neither the ISR nor the ELR, so that truncating its log loses nothing committed.
     may_truncate: AtomicBool,
+    /// Whether the log had its hole when the leader epoch began. Otherwise an earlier fetch may still acknowledge records
+    /// beyond the hole, and admit this replica to the ISR after it has truncated them.
+    fetches_from_hole: AtomicBool,
     /// The number of handovers that have paused appends. While it is positive and this broker leads, appends stay
     /// queued.
     holds_appends: AtomicUsize,
@@ -195,6 +200,7 @@ impl Partition {
             is_role_change_postponed: AtomicBool::new(false),
             changing_role: Mutex::new(()),
             may_truncate: AtomicBool::new(false),
+            fetches_from_hole: AtomicBool::new(false),
             holds_appends: AtomicUsize::new(0),
             is_disk_full: AtomicBool::new(false),
             is_unreadable: AtomicBool::new(false),

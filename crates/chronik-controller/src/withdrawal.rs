@@ -7,6 +7,9 @@
 //! | leads, and the ISR has shrunk so far that it would fall below `min.insync.replicas` | the same: a successor could commit nothing |
 //! | leads, and has records that a follower in the ISR lacks | the same, until that follower has them or leaves the ISR |
 //! | leads otherwise | another replica of the ISR is elected, and the broker leaves the ISR |
+//!
+//! A replica that lacks records withdraws too (ADR 75). Any other member of the ISR is then a better leader, so it does
+//! not wait. It also leaves the ELR, and begins a new leader epoch, in which none of its earlier fetches count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,12 +22,14 @@ use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId
 use crate::elections::PARTITIONS_PER_PROPOSAL_MAX;
 use crate::successors::{Failover, shortlist};
 
-/// A broker that cannot write.
+/// A broker that cannot write, or lacks records.
 pub struct Withdrawal<'a> {
     /// The broker.
     pub node: NodeId,
     /// Whether it cannot write to any partition. Otherwise it leaves only those that it has reported as full.
     pub is_total: bool,
+    /// The partitions whose logs lack records.
+    pub incomplete: &'a BTreeSet<(TopicId, PartitionIndex)>,
     /// The partitions that it leads and whose records are not all committed.
     pub uncommitted: &'a BTreeSet<(TopicId, PartitionIndex)>,
     /// The brokers that were just unfenced, and when. They are elected last.
@@ -40,11 +45,22 @@ impl Withdrawal<'_> {
             image.active_brokers().map(|broker| broker.id).filter(|node| *node != self.node).collect();
         let (mut failover, mut changed_count) = (Failover::new(image, &others), 0);
         let own = image.broker(self.node);
+        for &(topic_id, index) in self.incomplete {
+            let Some(topic) = image.topic_by_id(topic_id) else { continue };
+            let Some(state) = topic.partition(index) else { continue };
+            let min_insync = (self.min_insync)(&topic.name);
+            changed_count +=
+                usize::from(self.leave((topic_id, index), state, &others, min_insync, &mut failover));
+            if changed_count == PARTITIONS_PER_PROPOSAL_MAX {
+                return failover.into_commands();
+            }
+        }
         for topic in image.topics_sharing_isr(self.node) {
             let min_insync = (self.min_insync)(&topic.name);
             let is_full = |index| {
                 let fault = own.and_then(|own| own.fault(PartitionKey { topic_id: topic.id, index }));
-                self.is_total || fault == Some(ReplicaFault::Full)
+                (self.is_total || fault == Some(ReplicaFault::Full))
+                    && !self.incomplete.contains(&(topic.id, index))
             };
             for (index, state) in
                 topic.partitions().filter(|(index, state)| state.isr.contains(&self.node) && is_full(*index))
@@ -70,10 +86,13 @@ impl Withdrawal<'_> {
     ) -> bool {
         let remains = |node: &NodeId| state.isr.contains(node) && others.contains(node);
         let isr: Vec<NodeId> = state.replicas.iter().copied().filter(remains).collect();
-        let mut epoch = state.partition_epoch;
+        let (mut epoch, is_incomplete) =
+            (state.partition_epoch, self.incomplete.contains(&(topic_id, index)));
         if state.leader == Some(self.node) {
             let has_shrunk = isr.len().saturating_add(1) < state.settled_count();
-            if has_shrunk && isr.len() < min_insync || self.uncommitted.contains(&(topic_id, index)) {
+            let must_stay =
+                has_shrunk && isr.len() < min_insync || self.uncommitted.contains(&(topic_id, index));
+            if must_stay && !is_incomplete {
                 return false;
             }
             let successors = shortlist(state, isr.iter().copied(), self.returned);
@@ -85,9 +104,15 @@ impl Withdrawal<'_> {
         } else if state.leader.is_none_or(|leader| !isr.contains(&leader)) {
             // The controller's election comes first.
             return false;
+        } else if is_incomplete {
+            let mut renewal = SetPartitionLeader::new(topic_id, index, state.leader);
+            (renewal.partition_epoch, renewal.always_new_epoch) = (Some(epoch.get()), true);
+            failover.push(renewal.into());
+            epoch = PartitionEpoch(epoch.get().saturating_add(1));
         }
-        let update =
-            UpdateIsr::new(topic_id, index, &isr, Some(epoch)).with_elr(&state.elr_after(&isr, min_insync));
+        let mut elr = state.elr_after(&isr, min_insync);
+        elr.retain(|node| !is_incomplete || *node != self.node);
+        let update = UpdateIsr::new(topic_id, index, &isr, Some(epoch)).with_elr(&elr);
         failover.push(update.with_broker_epochs(isr.iter().map(|_| None)).into());
         true
     }
@@ -151,6 +176,7 @@ mod tests {
         fn withdraw(&self, node: i32, min_insync: usize, uncommitted: &[i32]) -> Vec<Vec<i32>> {
             let withdrawal = Withdrawal {
                 is_total: true,
+                incomplete: &BTreeSet::new(),
                 node: NodeId(node),
                 uncommitted: &uncommitted.iter().map(|index| (TOPIC, PartitionIndex(*index))).collect(),
                 returned: &BTreeMap::new(),

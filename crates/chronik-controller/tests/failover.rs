@@ -70,6 +70,7 @@ fn gains(image: &MetadataImage, node: NodeId) -> [Vec<usize>; 3] {
         Withdrawal {
             node,
             is_total: true,
+            incomplete: &BTreeSet::new(),
             uncommitted: &BTreeSet::new(),
             returned: &BTreeMap::new(),
             min_insync: &|_| 1,
@@ -217,6 +218,7 @@ mod directories {
             let withdrawal = Withdrawal {
                 node: NodeId(1),
                 is_total: false,
+                incomplete: &BTreeSet::new(),
                 uncommitted: &none,
                 returned: &returned,
                 min_insync: &|_| 1,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use chronik_controller::is_listed_topic;
 use chronik_disk::DiskState;
-use chronik_log::LogDirDescription;
+use chronik_log::{Log, LogDirDescription};
 use chronik_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -64,6 +64,11 @@ impl Api for DescribeLogDirs {
             }
             logs.describe_dirs()
         };
+        // A current log lags behind the high watermark only by the records that it has lost and waits for.
+        let missing_count = |log: Arc<Log>| {
+            (log.topic_partition().clone(), i64::try_from(log.missing_offset_count()).unwrap_or(i64::MAX))
+        };
+        let missing: BTreeMap<_, _> = logs.logs_with_losses().into_iter().map(missing_count).collect();
         let describe = |dir: LogDirDescription| {
             if dir.offline_reason.is_some() {
                 return failed(&dir.path, ErrorCode::KafkaStorageError);
@@ -71,7 +76,6 @@ impl Api for DescribeLogDirs {
             let mut by_topic =
                 BTreeMap::<Arc<str>, BTreeMap<PartitionIndex, DescribeLogDirsPartition>>::new();
             let empty = std::mem::take(&mut without_files).into_iter().map(|name| (name, 0));
-            // The lag of a current log behind the high watermark is always 0 on a leader.
             let current = empty.chain(dir.partitions).map(|(name, size_bytes)| (name, size_bytes, None));
             let futures =
                 dir.futures.into_iter().map(|it| (it.partition, it.size_bytes, Some(it.offset_lag)));
@@ -81,7 +85,7 @@ impl Api for DescribeLogDirs {
                 let described = DescribeLogDirsPartition {
                     partition_index: name.partition.get(),
                     partition_size: i64::try_from(size_bytes).unwrap_or(i64::MAX),
-                    offset_lag: lag.unwrap_or(0),
+                    offset_lag: lag.or_else(|| missing.get(&name).copied()).unwrap_or(0),
                     is_future_key: lag.is_some(),
                 };
                 by_topic.entry(name.topic).or_default().insert(name.partition, described);

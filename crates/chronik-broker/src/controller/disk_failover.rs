@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | full | stays active, withdraws from its partitions, and fetches as ineligible for the ISR | fetching with its broker epoch again |
 //! | one of several is full | reports its replicas, which may then join no ISR, and withdraws from them | reporting again |
+//! | has lost records of a log | withdraws from that partition (ADR 75) | fetching them again |
 //! | stalled | stops its heartbeats and fences itself | resuming heartbeats |
 //!
 //! If a stalled disk also blocks the metadata thread, heartbeats stop and the controller fences the broker.
@@ -17,7 +18,7 @@ use chronik_disk::DiskState;
 use chronik_metadata::{
     Command, CommandBatch, FenceBroker, MetadataImage, PartitionKey, ProposeError, ReplicaFault,
 };
-use chronik_types::{MonotonicMs, NodeId, Now};
+use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -37,6 +38,8 @@ pub(super) struct DiskFailover {
     next_withdrawal_at: Mutex<MonotonicMs>,
     /// Whether the last plan was empty, and neither the metadata nor the disk has changed since.
     is_withdrawn: AtomicBool,
+    /// The partitions from which this broker withdraws because their logs lack records.
+    incomplete: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
     next_fencing_at: Mutex<MonotonicMs>,
     /// Set from when heartbeats stop until the broker is unfenced again.
     is_silenced: AtomicBool,
@@ -127,10 +130,37 @@ impl Controller {
         cluster.metadata.propose(CommandBatch::new(commands), done);
     }
 
-    /// While the disk is full, withdraws from all partitions, including newly assigned ones. Returns when to run again
-    /// unless the metadata changes first.
-    pub(super) fn withdraw_if_disk_is_full(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        if !self.has_full_replicas(&self.cluster.metadata.image()) {
+    /// Settles the gaps in the logs that this broker leads, and finds the partitions from which it has to withdraw. Returns
+    /// when to run again, because a follower's fetch does not wake this task.
+    pub(super) fn check_gaps(&self, now: Now) -> Option<MonotonicMs> {
+        let (image, mut incomplete, mut is_waiting) = (self.cluster.metadata.image(), BTreeSet::new(), false);
+        // Until the registration, the image may be outdated.
+        self.cluster.epoch_in(&image)?;
+        for log in self.partitions.logs.logs_with_losses().iter().filter(|log| log.hole().is_some()) {
+            let index = log.topic_partition().partition;
+            let Ok(partition) = self.partitions.partition_by_id(log.topic_id(), index.get()) else {
+                continue;
+            };
+            if let Err(error) = partition.settle_gaps(&image) {
+                tracing::debug!("Cannot settle the gaps of {}; will retry: {error}", log.topic_partition());
+            }
+            is_waiting |= log.is_awaiting_repair();
+            if partition.must_withdraw(&image) {
+                incomplete.insert((partition.topic_id, index));
+            }
+        }
+        let mut known = self.disk_failover.incomplete.lock();
+        if *known != incomplete {
+            *known = incomplete;
+            self.disk_failover.invalidate();
+        }
+        is_waiting.then(|| now.monotonic.plus_ms(WITHDRAWAL_RETRY_MS))
+    }
+
+    /// Withdraws from the partitions whose disk is full, including newly assigned ones, and from those whose logs lack
+    /// records. Returns when to run again unless the metadata changes first.
+    pub(super) fn withdraw(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        if !self.must_withdraw(&self.cluster.metadata.image()) {
             return None;
         }
         let failover = &self.disk_failover;
@@ -152,11 +182,17 @@ impl Controller {
         let (image, mut led) = (self.cluster.metadata.image(), self.led_with_others());
         let own =
             image.broker(self.cluster.node_id()).filter(|_| self.cluster.disk_state() != DiskState::Full);
+        let incomplete = failover.incomplete.lock().clone();
         led.retain(|it| {
             own.is_none_or(|own| own.fault(PartitionKey { topic_id: it.topic_id, index: it.index }).is_some())
+                || incomplete.contains(&(it.topic_id, it.index))
         });
         append_pause::pause(&self.cluster, led, Box::new(propose));
         Some(again)
+    }
+
+    fn must_withdraw(&self, image: &MetadataImage) -> bool {
+        self.has_full_replicas(image) || !self.disk_failover.incomplete.lock().is_empty()
     }
 
     fn has_full_replicas(&self, image: &MetadataImage) -> bool {
@@ -178,11 +214,14 @@ impl Controller {
             paused.release();
             match outcome {
                 Ok((_, 0)) => {}
+                Ok((_, count)) if !self.has_full_replicas(&self.cluster.metadata.image()) => tracing::warn!(
+                    "This node has withdrawn from {count} partitions whose logs lack records, to fetch them from the leaders"
+                ),
                 Ok((leadership_count, isr_count)) => tracing::warn!(
                     "The disk is full: this node has handed over {leadership_count} leaderships and left {isr_count} ISRs"
                 ),
                 Err(error) => {
-                    tracing::debug!("Cannot withdraw from partitions for the full disk; will retry: {error}");
+                    tracing::debug!("Cannot withdraw from partitions; will retry: {error}");
                 }
             }
             self.disk_failover.is_withdrawing.store(false, Ordering::Release);
@@ -193,11 +232,16 @@ impl Controller {
     /// Plans the withdrawal. Keeps the `led` partitions that have uncommitted records, because followers may lack
     /// records acknowledged with `acks=1`.
     fn plan_withdrawal(&self, image: &MetadataImage, led: &[Arc<Partition>]) -> Vec<Command> {
-        if !self.has_full_replicas(image) || self.cluster.epoch_in(image).is_none() {
+        if !self.must_withdraw(image) || self.cluster.epoch_in(image).is_none() {
             return Vec::new();
         }
         let uncommitted = led.iter().filter(|partition| !partition.is_all_committed());
+        // The plan is repeated if the image is outdated, and the replica may have withdrawn by then.
+        let mut incomplete = self.disk_failover.incomplete.lock().clone();
+        incomplete
+            .retain(|&(id, index)| self.partitions.get(id, index).is_some_and(|it| it.must_withdraw(image)));
         let withdrawal = Withdrawal {
+            incomplete: &incomplete,
             node: self.cluster.node_id(),
             is_total: self.cluster.disk_state() == DiskState::Full,
             uncommitted: &uncommitted.map(|partition| (partition.topic_id, partition.index)).collect(),

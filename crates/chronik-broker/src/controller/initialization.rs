@@ -65,11 +65,12 @@ impl Controller {
         let security = self.persist_secured_flag(now);
         let directories = self.report_directories(now);
         let fingerprint = self.record_fingerprint(now);
+        let gaps = self.check_gaps(now);
         if !self.cluster.is_in_cluster() {
-            return security.into_iter().chain(directories).chain(fingerprint).min();
+            return [security, directories, fingerprint, gaps].into_iter().flatten().min();
         }
         let registration = self.check_registration(now, &self.cluster.metadata.image());
-        let withdrawn = self.withdraw_if_disk_is_full(now);
+        let withdrawn = self.withdraw(now);
         let initialized = self.initialize(now);
         // After a full outage, only a broker that has not returned still looks active. Elections wait until it sends a
         // heartbeat or is fenced; otherwise it would be left as the only member of every ISR.
@@ -89,6 +90,7 @@ impl Controller {
             directories,
             fingerprint,
             registration,
+            gaps,
             withdrawn,
             initialized,
             elections,

@@ -89,7 +89,13 @@ impl Partition {
             self.index,
             self.log.log_end_offset(),
         );
-        self.truncate_to(now, hole)
+        self.truncate_to(now, hole)?;
+        self.fetches_from_hole.fetch_and(self.log.hole().is_some(), Ordering::AcqRel);
+        Ok(())
+    }
+
+    pub(super) fn may_truncate_at_hole(&self) -> bool {
+        self.may_truncate.load(Ordering::Acquire) && self.fetches_from_hole.load(Ordering::Acquire)
     }
 
     /// Truncates the log. A compacted log that would be truncated below its high watermark is emptied instead. Its
@@ -104,7 +110,8 @@ impl Partition {
                 self.index
             );
         }
-        self.log.truncate_to(now, if restarts { Offset::ZERO } else { offset })?;
+        let truncated = self.log.truncate_to(now, if restarts { Offset::ZERO } else { offset });
+        truncated.inspect_err(|_| self.log.report_missing_file())?;
         self.initial_sync.begin_if(restarts);
         self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
         Ok(())
@@ -199,6 +206,16 @@ impl Partition {
         match follower::next_step(&LogView(&self.log), response.fetched_from, &summary) {
             Step::Wait { delay_ms } => Ok(delay_ms),
             Step::Append if self.skip_tiered_records(now, response.high_watermark)? => Ok(0),
+            Step::Append if self.may_lack_marker(response.log_start_offset, &response.records) => {
+                tracing::info!(
+                    "Resetting {}-{} to start at offset {}: the leader's log may lack the marker of an uploaded transaction",
+                    self.topic,
+                    self.index,
+                    response.log_start_offset,
+                );
+                self.restart_at(now, response.log_start_offset)?;
+                Ok(0)
+            }
             Step::Append => {
                 if !response.records.is_empty() {
                     self.begin_with_batch(now, response.log_start_offset, &response.records)?;
@@ -277,9 +294,10 @@ impl Partition {
         }
         if self.log.log_start_offset() <= response.log_start_offset {
             self.log.clear_holes_before_start()?;
+            self.fetches_from_hole.fetch_and(self.log.hole().is_some(), Ordering::AcqRel);
         }
         match self.log.hole() {
-            Some(hole) if self.may_truncate.load(Ordering::Acquire) => self.truncate_at_hole(now, hole),
+            Some(hole) if self.may_truncate_at_hole() => self.truncate_at_hole(now, hole),
             Some(_) | None => Ok(()),
         }
     }

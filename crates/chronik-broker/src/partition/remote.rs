@@ -12,7 +12,7 @@ use chronik_log::{
     AppendError, AppendOrigin, LogError, ProducerSummary, ReadRequest, RemoteBounds, TransactionNumber,
 };
 use chronik_metadata::{MetadataImage, PartitionKey, RemoteContents, RemoteHead};
-use chronik_protocol::records::{BatchHeader, BuildError, ControlType, EndTxnMarker};
+use chronik_protocol::records::{BatchHeader, BatchIter, BuildError, ControlType, EndTxnMarker};
 use chronik_types::{LeaderEpoch, Now, Offset};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -27,7 +27,7 @@ pub(super) struct RemoteFlags {
     adopts_in: Mutex<Option<LeaderEpoch>>,
     /// Whether the log may lack the state of producers whose batches are all evicted.
     lacks_producers: AtomicBool,
-    /// Whether this replica has become the leader with records missing inside its log.
+    /// Whether this replica has accepted, as the leader, that records are missing inside its log.
     has_led_with_holes: AtomicBool,
     /// On a follower, the local start in its leader's latest response.
     leader_start: AtomicI64,
@@ -79,7 +79,6 @@ impl Partition {
             });
         *self.remote.adopts_in.lock() = is_behind.then_some(epoch);
         if !is_behind {
-            self.remote.has_led_with_holes.fetch_or(self.log.hole().is_some(), Ordering::AcqRel);
             self.request_idle_producers();
         }
         is_behind
@@ -257,6 +256,26 @@ impl Partition {
         Ok(())
     }
 
+    /// Whether this follower has an open transaction that its leader may not know, and would then never end.
+    ///
+    /// A transaction in evicted records has ended before their upload. But a leader that adopts uploaded records skips the
+    /// evictable ones, and so writes no marker for it. The producer's next marker would give it another outcome here than
+    /// in the bucket. `records` are the leader's next batches: those of this log's last epoch may still have the marker.
+    pub(super) fn may_lack_marker(&self, leader_start: Offset, records: &[u8]) -> bool {
+        if self.log.first_unstable_offset().is_none_or(|first| leader_start <= first) {
+            return false;
+        }
+        let evicted = self.log.retained_start_offset()..leader_start;
+        let is_evicted =
+            |open: &ProducerSummary| open.current_txn_start_offset.is_some_and(|it| evicted.contains(&it));
+        let last_epoch =
+            BatchIter::new(records).map_while(Result::ok).last().map(|it| it.header.partition_leader_epoch);
+        self.log.config().is_tiered
+            && Some(self.log.log_end_offset()) <= self.log.remote_bounds().uploaded_end
+            && last_epoch.is_none_or(|epoch| self.log.last_record_epoch() < Some(epoch))
+            && self.log.open_transactions().iter().any(is_evicted)
+    }
+
     /// On an empty follower, skips the records that may be evicted if the broker is configured to (KIP-1023). Returns
     /// whether it did.
     pub(super) fn skip_tiered_records(
@@ -289,6 +308,10 @@ impl Partition {
 
     /// Whether the bucket may have records that are missing inside this log.
     pub(crate) fn has_led_with_holes(&self) -> bool {
-        self.remote.has_led_with_holes.load(Ordering::Acquire)
+        self.log.hole().is_some() || self.remote.has_led_with_holes.load(Ordering::Acquire)
+    }
+
+    pub(super) fn record_leading_with_holes(&self) {
+        self.remote.has_led_with_holes.store(true, Ordering::Release);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_log::LogError;
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_replication::{Effects, Leader, LeaderPartitionState};
-use chronik_types::{LeaderEpoch, NodeId, Now};
+use chronik_types::{LeaderEpoch, NodeId, Now, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::replicas::{Committing, Role, Trimming, fail};
@@ -103,7 +103,7 @@ impl Partition {
         outcome
     }
 
-    fn state_in<'a>(&self, image: &'a MetadataImage) -> Option<&'a Arc<PartitionImage>> {
+    pub(super) fn state_in<'a>(&self, image: &'a MetadataImage) -> Option<&'a Arc<PartitionImage>> {
         image.topic_by_id(self.topic_id)?.partition(self.index)
     }
 
@@ -196,8 +196,8 @@ impl Partition {
             drop(appending);
             return self.follow(now, None, state.leader_epoch, false, completions);
         }
-        // This log is now authoritative, so any records missing from it are lost.
-        self.log.clear_holes()?;
+        let head = leader_context.image.remote_head(self.key());
+        self.log.guard_gaps(Offset(head.map_or(0, |head| head.start_offset)));
         self.log.begin_epoch(state.leader_epoch)?;
         self.follow_mirror_state(now, leader_context.image, state.leader_epoch)?;
         if LeaderEpoch(0) < state.leader_epoch && state.replicas.len() > 1 {
@@ -225,6 +225,9 @@ impl Partition {
         self.leader_epoch.store(state.leader_epoch.get(), Ordering::Release);
         self.lifecycle.set_leading(true);
         completions.deferred = self.follow_up(&mut replicas, effects);
+        drop(replicas);
+        // The controller task repeats this after a failure.
+        drop(self.settle_gaps(leader_context.image));
         Ok(())
     }
 
@@ -267,7 +270,10 @@ impl Partition {
             return Ok(());
         }
         self.may_truncate.store(may_truncate, Ordering::Release);
-        let hole = self.log.hole_within().filter(|_| may_truncate && leader.is_some());
+        if self.leader_epoch() < leader_epoch {
+            self.fetches_from_hole.store(self.log.hole().is_some(), Ordering::Release);
+        }
+        let hole = self.log.hole_within().filter(|_| self.may_truncate_at_hole() && leader.is_some());
         let outcome = hole.map_or(Ok(()), |hole| self.truncate_at_hole(now, hole));
         // If the truncation failed, do not follow. The role change is retried.
         let leader = leader.filter(|_| outcome.is_ok());
@@ -287,7 +293,9 @@ impl Partition {
     /// Returns whether the role is unchanged and no truncation is needed. This avoids the append lock, so that a
     /// replicated write cannot delay the metadata.
     fn already_follows(&self, leader: Option<NodeId>, leader_epoch: LeaderEpoch, may_truncate: bool) -> bool {
-        let must_truncate = may_truncate && self.log.hole_within().is_some();
+        let must_truncate = may_truncate
+            && self.fetches_from_hole.load(Ordering::Acquire)
+            && self.log.hole_within().is_some();
         let is_unchanged = !must_truncate && self.replicas.lock().follows(leader, leader_epoch);
         if is_unchanged {
             self.may_truncate.store(may_truncate, Ordering::Release);

@@ -6,6 +6,7 @@
 //! A leader that is deposed during a read may truncate its log, so the caller must check its role afterwards.
 
 mod batches;
+mod gaps;
 
 use std::sync::Arc;
 
@@ -65,29 +66,42 @@ impl PartitionReader<'_> {
         }
         loop {
             let start_offset = request.start_offset;
-            let local_start = match self.read_log(request) {
-                Ok(records) => return Ok(Some(records)),
-                Err(LogError::OffsetOutOfRange { log_start_offset, .. }) => log_start_offset,
-                Err(error) => return Err(self.report(start_offset, &error)),
+            let local_start = match (self.read_log(request), self.remote) {
+                (Ok(records), _) => return Ok(Some(records)),
+                (Err(LogError::OffsetOutOfRange { log_start_offset, .. }), _) => log_start_offset,
+                (Err(LogError::Missing { .. }), Some(remote))
+                    if start_offset < self.partition.uploaded_end() =>
+                {
+                    return self.read_uploaded(remote, request);
+                }
+                (Err(error), _) => return Err(self.report(start_offset, &error)),
             };
             let is_evicted = (self.start_offset()..local_start).contains(&start_offset);
             let remote = self.remote.filter(|_| is_evicted).ok_or(ErrorCode::OffsetOutOfRange)?;
-            match remote.read(
-                self.partition,
-                request,
-                (self.memory, self.preceding_bytes),
-                self.download_waker,
-            )? {
-                EvictedRead::Pending => return Ok(None),
-                EvictedRead::Gap(end) => request.start_offset = end,
-                EvictedRead::Found { read, mut aborted, lease } => {
-                    if self.isolation == Isolation::ReadUncommitted {
-                        aborted.clear();
-                    }
-                    return Ok(Some(Records { start_offset, read, aborted, lease }));
-                }
+            match self.read_remote(remote, request)? {
+                Ok(records) => return Ok(records),
+                Err(gap_end) => request.start_offset = gap_end,
             }
         }
+    }
+
+    /// Reads from the bucket. The inner error is the end of a gap that it has at the offset.
+    fn read_remote(
+        &self,
+        remote: &Remote,
+        request: ReadRequest,
+    ) -> Result<Result<Option<Records>, Offset>, ErrorCode> {
+        let memory = (self.memory, self.preceding_bytes);
+        Ok(match remote.read(self.partition, request, memory, self.download_waker)? {
+            EvictedRead::Pending => Ok(None),
+            EvictedRead::Gap(end) => Err(end),
+            EvictedRead::Found { read, mut aborted, lease } => {
+                if self.isolation == Isolation::ReadUncommitted {
+                    aborted.clear();
+                }
+                Ok(Some(Records { start_offset: request.start_offset, read, aborted, lease }))
+            }
+        })
     }
 
     /// Reads from the tail ring if the batches are there and can be reserved, and otherwise locates them in a file.

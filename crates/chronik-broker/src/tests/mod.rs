@@ -28,6 +28,7 @@ mod fetchers;
 mod first_batches;
 mod followers;
 mod full_disk;
+mod gaps;
 mod group_concurrency;
 mod group_shards;
 mod groups;

@@ -342,7 +342,11 @@ fn try_read(
             None => high_watermark,
         },
     };
-    let read = match reader.read(request) {
+    let read = match limits.replica {
+        Some(_) => reader.read_for_follower(request, &limits.remote, LeaderEpoch(fetch.last_fetched_epoch)),
+        None => reader.read(request),
+    };
+    let read = match read {
         // The follower still needs the high watermark: it serves the repair of a batch only if that is below it.
         Err(ErrorCode::KafkaStorageError) if limits.replica.is_some() && log.check_usable().is_ok() => {
             Ok(None)

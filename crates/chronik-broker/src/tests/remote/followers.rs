@@ -1,11 +1,13 @@
 //! A follower of a tiered partition follows its leader's deletions, but not its evictions.
 
-use chronik_metadata::{ConfigResource, SetConfig, SetLogStart};
-use chronik_types::Offset;
+use chronik_coordinator::Producer;
+use chronik_metadata::{CommitRemote, ConfigResource, RemoteContents, SetConfig, SetLogStart};
+use chronik_protocol::records::{BatchOptions, ControlType, EndTxnMarker};
+use chronik_types::{Offset, ProducerEpoch, ProducerId};
 
 use super::Setup;
 use crate::clock::Clock as _;
-use crate::partition::{Applied, LeaderResponse};
+use crate::partition::{Applied, LeaderResponse, marker_batch};
 use crate::tests::followers::{apply_response, as_stored, batch, empty_response};
 use crate::tests::leadership::{TOPIC, apply, create_shared, elect_leader};
 
@@ -75,4 +77,43 @@ fn follower_confirms_its_leaders_start_before_the_head_arrives() {
         "{applied:?}"
     );
     assert_eq!(local_start(&setup), 0);
+}
+
+/// The upload ends between a transaction's record and its marker, and a leader that has lost both starts after it.
+#[test]
+fn follower_does_not_give_an_uploaded_transaction_the_outcome_of_a_later_marker() {
+    for (marker_epoch, expected) in [(1, (0, 7)), (2, (6, 6))] {
+        let setup = follower();
+        let (fixture, partition) = (&setup.fixture, setup.fixture.partition("shared", 0));
+        let producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
+        let (producer_id, producer_epoch) = (producer.id, producer.epoch);
+        let options =
+            BatchOptions { producer_id, producer_epoch, is_transactional: true, ..BatchOptions::default() };
+        let records = as_stored(crate::tests::leadership::batch(options).into(), 5, 1);
+        apply_response(fixture, LeaderResponse { records, ..empty_response(1, 5, 6) });
+        let epochs = vec![chronik_metadata::EpochStart { epoch: 1, start_offset: 0 }];
+        let commit = CommitRemote {
+            partition: partition.key().into(),
+            leader_epoch: 1,
+            generation: fixture.image().remote_generation(),
+            version: fixture.image().remote_head(partition.key()).unwrap().version + 1,
+            start_offset: 0,
+            contents: Some(RemoteContents {
+                manifest: "m".to_owned(),
+                end_offset: 6,
+                epochs,
+                ..Default::default()
+            }),
+        };
+        apply(fixture, vec![commit.into()]);
+        elect_leader(fixture, 3);
+        let abort = EndTxnMarker { control_type: ControlType::Abort, coordinator_epoch: 0 };
+        let records = as_stored(marker_batch(fixture.clock.now(), producer, abort).unwrap(), 6, marker_epoch);
+        apply_response(
+            fixture,
+            LeaderResponse { records, log_start_offset: Offset(6), ..empty_response(2, 6, 7) },
+        );
+        assert_eq!((local_start(&setup), partition.log().log_end_offset().get()), expected);
+        assert_eq!(partition.log().open_transactions().len(), 0);
+    }
 }

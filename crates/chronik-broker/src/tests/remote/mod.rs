@@ -2,6 +2,7 @@
 
 mod adoption;
 mod followers;
+mod gaps;
 mod lost_objects;
 mod proof;
 mod reads;

@@ -1,0 +1,97 @@
+//! What a replica does about records that are missing inside its log (ADR 75).
+//!
+//! A leader serves nothing across such a gap, so only a follower that has the records can join its ISR. The leader then
+//! hands the partition over, and fetches them as a follower.
+//!
+//! | The records are | The leader |
+//! |---|---|
+//! | all on a follower | hands over once that follower is in the ISR |
+//! | in the bucket | serves them from there, also to its followers, and hands over likewise |
+//! | partly on followers | lets the follower with the most skip the rest, and hands over to it |
+//! | on no replica | accepts the loss, and readers skip the gap |
+//!
+//! The last two need the log end offsets of all replicas, so they wait for a broker that is offline.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use chronik_log::LogError;
+use chronik_metadata::MetadataImage;
+use chronik_types::Offset;
+
+use super::Partition;
+
+impl Partition {
+    /// The offset below which the bucket can stand in for the log. Older values of a compacted log would revive keys
+    /// whose tombstones are gone.
+    pub(crate) fn uploaded_end(&self) -> Offset {
+        let uploaded_end = self.log.remote_bounds().uploaded_end;
+        uploaded_end.filter(|_| !self.log.config().cleanup_policy.compact).unwrap_or(Offset::ZERO)
+    }
+
+    /// The first offset of the gaps that the bucket lacks too.
+    fn first_unavailable(&self, gaps: &[Range<Offset>]) -> Option<Offset> {
+        let uploaded_end = self.uploaded_end();
+        gaps.iter().find(|gap| uploaded_end < gap.end).map(|gap| gap.start.max(uploaded_end))
+    }
+
+    /// On a leader that is alone in the ISR, returns the largest log end offset of its followers once all have fetched.
+    /// It does not wait for a new replica, nor for an offline one that a reassignment removes.
+    fn furthest_follower_end(&self, image: &MetadataImage) -> Option<Offset> {
+        let state = self.state_in(image)?;
+        let mut replicas = self.replicas.lock();
+        let leader = replicas.leader().filter(|it| it.isr().len() == 1 && !it.has_pending_proposal())?;
+        let mut furthest = Offset::ZERO;
+        for &node in state.replicas.iter().filter(|node| **node != self.services.node_id) {
+            let is_active = image.broker(node).is_some_and(|broker| broker.is_active());
+            let is_awaited = !state.is_copying(node) && (is_active || state.target().contains(&node));
+            let end = leader.replica(node).and_then(|replica| replica.log_end_offset);
+            furthest = furthest.max(end.or((!is_awaited).then_some(Offset::ZERO))?);
+        }
+        Some(furthest)
+    }
+
+    /// Whether a follower may skip the gap at its log end, because it has records that this leader lacks, and no replica
+    /// has more.
+    pub(crate) fn may_skip_gap(&self, fetch_offset: Offset) -> bool {
+        self.first_unavailable(&self.log.gaps()).is_some_and(|first| first < fetch_offset)
+            && self.furthest_follower_end(&self.services.metadata.image()) == Some(fetch_offset)
+    }
+
+    /// On the leader, accepts the gaps once no follower can have more of their records than the bucket.
+    pub(crate) fn settle_gaps(&self, image: &MetadataImage) -> Result<(), LogError> {
+        if self.log.hole().is_none() || self.check_role().is_err() {
+            return Ok(());
+        }
+        let gaps = self.log.gaps();
+        let first = self.first_unavailable(&gaps);
+        let may_be_elsewhere = |first| self.furthest_follower_end(image).is_none_or(|end| first < end);
+        if self.log.is_awaiting_repair() && first.is_some_and(may_be_elsewhere) {
+            return Ok(());
+        }
+        self.record_leading_with_holes();
+        let lost_count = self.log.accept_gaps(&gaps, self.uploaded_end())?;
+        if let Some((first, last)) = first.zip(gaps.last()).filter(|_| 0 < lost_count) {
+            tracing::error!(
+                "{}-{} has lost {lost_count} offsets between {first} and {}, and no other replica has them. Consumers \
+                 skip them",
+                self.topic,
+                self.index,
+                last.end.get() - 1,
+            );
+            self.subscribers.mark_changed();
+        }
+        Ok(())
+    }
+
+    /// Whether this replica has to withdraw from the partition before it can fetch the records that it lacks.
+    pub(crate) fn must_withdraw(&self, image: &MetadataImage) -> bool {
+        let node = self.services.node_id;
+        self.log.hole_within().is_some()
+            && self.state_in(image).is_some_and(|state| {
+                let has_fetched_past_hole = state.leader_epoch == self.leader_epoch()
+                    && !self.fetches_from_hole.load(Ordering::Acquire);
+                state.isr.contains(&node) || state.elr.contains(&node) || has_fetched_past_hole
+            })
+    }
+}

@@ -1,0 +1,202 @@
+//! A replica whose log has lost a segment, while its broker ran or was stopped.
+
+use std::path::Path;
+
+use chronik_metadata::{FenceBroker, SetPartitionLeader, UpdateIsr};
+use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use chronik_protocol::messages::fetch_response::PartitionData;
+use chronik_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, FetchRequest};
+use chronik_protocol::records::{BatchIter, BatchOptions};
+use chronik_types::{ErrorCode, NodeId, Offset};
+
+use super::followers::{
+    apply_response, batch, empty_response, follower_request, only_partition, update_isr, write,
+};
+use super::leadership::{INDEX, TOPIC, apply, elect_leader, replica_fetch, three_brokers};
+use super::{Fixture, LOG_DIR, NODE, Task, code};
+use crate::partition::Partition;
+
+/// Makes the next appends to a log fill segments of two records each, until its settings change.
+pub(super) fn use_small_segments(partition: &Partition) {
+    let mut config = chronik_log::LogConfig::clone(&partition.log().config());
+    config.segment_bytes = 2 * batch("value").len() as u64;
+    partition.log().update_config(config.into());
+}
+
+pub(super) fn remove_segment(disk: &dyn chronik_disk::Disk, topic: &str, base_offset: i64) {
+    disk.remove_file(&Path::new(LOG_DIR).join(format!("{topic}-0/{base_offset:020}.log"))).unwrap();
+}
+
+/// This broker leads `shared-0`, whose six committed records are in the segments 0, 2 and 4.
+fn leader() -> Fixture {
+    let fixture = three_brokers();
+    use_small_segments(&fixture.partition("shared", 0));
+    (0..6).for_each(|_| _ = write(&fixture, batch("value")).unwrap());
+    for node in [2, 3] {
+        replica_fetch(&fixture, node, 6, 0);
+    }
+    fixture
+}
+
+/// The broker loses a segment while it is stopped, and an unclean election makes it the only in-sync replica.
+fn elected_without(base_offset: i64) -> Fixture {
+    let fixture = leader();
+    // A follower would truncate its log at once.
+    apply(&fixture, vec![SetPartitionLeader::new(TOPIC, INDEX, None).into()]);
+    let stopped = fixture.shut_down();
+    remove_segment(&stopped.disk, "shared", base_offset);
+    let fixture = stopped.start();
+    // The fixture applies the leader's first ISR change at once, which only an open partition sees.
+    assert!(fixture.partition("shared", 0).log().hole().is_some());
+    let none = SetPartitionLeader::new(TOPIC, INDEX, None);
+    let isr = UpdateIsr::new(TOPIC, INDEX, &[NodeId(2)], None);
+    let election = SetPartitionLeader { unclean: true, ..SetPartitionLeader::new(TOPIC, INDEX, Some(NODE)) };
+    apply(&fixture, vec![none.into(), isr.into(), election.into()]);
+    assert_eq!(settle(&fixture), (1, vec![1]));
+    fixture
+}
+
+/// The leader and the ISR after the broker has had time to act.
+fn settle(fixture: &Fixture) -> (i32, Vec<i32>) {
+    for _ in 0..5 {
+        fixture.run(Task::Apply);
+        fixture.run(Task::Scrub);
+        fixture.run(Task::Controller);
+        fixture.advance(100);
+    }
+    let image = fixture.image();
+    let state = image.topic("shared").unwrap().partition(INDEX).unwrap();
+    assert!(!state.elr.contains(&NODE));
+    (state.leader.unwrap().get(), state.isr.iter().map(|node| node.get()).collect())
+}
+
+/// The base offset and the number of records of each batch.
+fn batches(data: &PartitionData) -> Vec<(i64, i32)> {
+    let headers = BatchIter::new(data.records.as_deref().unwrap_or_default()).map(|it| it.unwrap().header);
+    headers.map(|header| (header.base_offset.get(), header.record_count)).collect()
+}
+
+fn consume(fixture: &Fixture, fetch_offset: i64) -> Result<Vec<(i64, i32)>, ErrorCode> {
+    let partitions =
+        vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "shared".to_owned(), partitions, ..Default::default() }];
+    let data =
+        only_partition(fixture.call(12, &FetchRequest { replica_id: -1, topics, ..Default::default() }));
+    if data.error_code == 0 { Ok(batches(&data)) } else { Err(code(data.error_code)) }
+}
+
+/// A follower fetches at its log end offset. Returns the leader's log start offset and the batches.
+fn follow(fixture: &Fixture, node: i32, end: i64) -> (i64, Vec<(i64, i32)>) {
+    let epoch = fixture.partition("shared", 0).leader_epoch().get();
+    let mut request = follower_request(epoch, (end, if end == 0 { -1 } else { 0 }));
+    request.replica_state.replica_id = node;
+    let data = only_partition(fixture.call(16, &request));
+    (data.log_start_offset, batches(&data))
+}
+
+fn reported_lag(fixture: &Fixture) -> i64 {
+    let response: DescribeLogDirsResponse = fixture.call(4, &DescribeLogDirsRequest { topics: None });
+    response.results[0].topics.iter().find(|topic| topic.name == "shared").unwrap().partitions[0].offset_lag
+}
+
+fn offsets(fixture: &Fixture) -> (i64, i64) {
+    let partition = fixture.partition("shared", 0);
+    (partition.log().log_start_offset().get(), partition.log().log_end_offset().get())
+}
+
+#[test]
+fn a_running_leader_that_loses_a_segment_hands_over_and_fetches_it_again() {
+    for base_offset in [0, 2, 4] {
+        let fixture = leader().restart();
+        update_isr(&fixture, &[1, 2]);
+        elect_leader(&fixture, 1);
+        remove_segment(&fixture.disk, "shared", base_offset);
+        assert_eq!(consume(&fixture, base_offset), Err(ErrorCode::KafkaStorageError));
+        assert_eq!(settle(&fixture), (2, vec![2]), "although the ISR falls below its minimum");
+        assert_eq!(offsets(&fixture), (0, base_offset));
+    }
+}
+
+#[test]
+fn a_running_follower_that_loses_a_segment_truncates_only_in_a_new_leader_epoch() {
+    for isr in [vec![1, 2, 3], vec![2, 3]] {
+        let fixture = leader();
+        elect_leader(&fixture, 2);
+        let fixture = fixture.restart();
+        update_isr(&fixture, &isr);
+        let partition = fixture.partition("shared", 0);
+        let epoch = partition.leader_epoch();
+        remove_segment(&fixture.disk, "shared", 2);
+        (0..5).for_each(|_| _ = fixture.run(Task::Scrub));
+        assert_eq!(apply_response(&fixture, empty_response(epoch.get(), 6, 6)).0, 2);
+        assert_eq!(offsets(&fixture), (0, 6), "an earlier fetch may still admit it to the ISR");
+        assert_eq!(settle(&fixture), (2, vec![2, 3]));
+        assert_eq!((offsets(&fixture), partition.leader_epoch().get()), ((0, 2), epoch.get() + 1));
+    }
+}
+
+#[test]
+fn an_elected_replica_without_a_segment_hands_over_to_a_follower_that_has_it() {
+    for base_offset in [0, 2, 4] {
+        let fixture = elected_without(base_offset);
+        assert_eq!(follow(&fixture, 3, base_offset), (0, vec![]), "it neither deletes nor skips the records");
+        assert_eq!(settle(&fixture), (1, vec![1]));
+        assert_eq!(consume(&fixture, base_offset), Err(ErrorCode::KafkaStorageError));
+        assert_eq!(reported_lag(&fixture), 2);
+        assert_eq!(follow(&fixture, 2, 6).0, 0);
+        assert_eq!(settle(&fixture), (2, vec![2]));
+        assert_eq!((offsets(&fixture), reported_lag(&fixture)), ((0, base_offset), 0));
+    }
+}
+
+#[test]
+fn the_follower_with_most_of_a_lost_segment_skips_the_rest_and_leads() {
+    for base_offset in [0, 2, 4] {
+        let fixture = elected_without(base_offset);
+        assert_eq!(follow(&fixture, 3, base_offset + 1).1, [], "broker 2 may have more");
+        assert_eq!(follow(&fixture, 2, base_offset).1, []);
+        assert_eq!(follow(&fixture, 3, base_offset + 1).1, [(base_offset + 1, 0)]);
+        follow(&fixture, 3, 6);
+        assert_eq!(settle(&fixture), (3, vec![3]));
+    }
+}
+
+#[test]
+fn a_loss_is_accepted_once_every_replica_has_shown_that_it_lacks_the_records() {
+    let fixture = elected_without(0);
+    apply(&fixture, vec![FenceBroker::new(NodeId(3), None).into()]);
+    follow(&fixture, 2, 0);
+    settle(&fixture);
+    assert_eq!((offsets(&fixture), reported_lag(&fixture)), ((0, 6), 2), "broker 3 may have them");
+    follow(&fixture, 3, 0);
+    settle(&fixture);
+    assert_eq!((offsets(&fixture), reported_lag(&fixture)), ((2, 6), 0));
+    assert_eq!(fixture.partition("shared", 0).log().lost_offset_count(), 2);
+}
+
+#[test]
+fn followers_reach_the_end_of_a_log_whose_last_segment_is_lost_everywhere() {
+    let fixture = elected_without(4);
+    for node in [2, 3] {
+        follow(&fixture, node, 4);
+    }
+    settle(&fixture);
+    assert_eq!(follow(&fixture, 2, 4).1, [(4, 0)]);
+    follow(&fixture, 2, 6);
+    assert_eq!(settle(&fixture), (1, vec![1, 2]));
+}
+
+#[test]
+fn the_only_replica_serves_the_records_after_a_lost_segment() {
+    let fixture = Fixture::new();
+    fixture.create_topic("shared", 1, &[]);
+    use_small_segments(&fixture.partition("shared", 0));
+    (0..6).for_each(|_| _ = fixture.append("shared", 0, &[1_000_000], BatchOptions::default()));
+    let fixture = fixture.restart();
+    remove_segment(&fixture.disk, "shared", 2);
+    assert_eq!(consume(&fixture, 2), Err(ErrorCode::KafkaStorageError));
+    settle(&fixture);
+    assert_eq!(consume(&fixture, 2), Ok(vec![(4, 1), (5, 1)]));
+    let partition = fixture.partition("shared", 0);
+    assert_eq!((partition.log().lost_offset_count(), partition.log().log_end_offset()), (2, Offset(6)));
+}

@@ -1,0 +1,29 @@
+//! The only replica loses a segment whose records are in the bucket.
+
+use super::{Setup, TOPIC, UPLOAD_INTERVAL_MS};
+use crate::node::Task;
+use crate::tests::gaps::{remove_segment, use_small_segments};
+
+#[test]
+fn the_bucket_keeps_and_serves_the_records_of_a_lost_segment() {
+    let tiered = [("remote.storage.enable", "true")];
+    for (configs, base_offset) in [(&[][..], 0), (&[], 2), (&[], 4), (&tiered, 0), (&tiered, 2)] {
+        let setup = Setup::new(configs);
+        use_small_segments(&setup.fixture.partition(TOPIC, 0));
+        setup.append(6);
+        setup.pass(2 * UPLOAD_INTERVAL_MS);
+        let mut setup = setup.restart_with(|_| ());
+        remove_segment(&setup.fixture.disk, TOPIC, base_offset);
+        for end in [7, 8] {
+            for task in [Task::Scrub, Task::Scrub, Task::Controller] {
+                setup.fixture.run(task);
+            }
+            setup.append(1);
+            setup.pass(2 * UPLOAD_INTERVAL_MS);
+            assert_eq!((setup.head().start_offset, setup.head().end_offset()), (0, end));
+            assert_eq!(setup.consume(0), (0..end).collect::<Vec<_>>(), "{configs:?}, segment {base_offset}");
+            assert_eq!(setup.fixture.partition(TOPIC, 0).log().lost_offset_count(), 0);
+            setup = setup.restart_with(|_| ());
+        }
+    }
+}
