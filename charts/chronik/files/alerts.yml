@@ -111,6 +111,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has taken logs offline after a disk error"
           runbook: docs/troubleshooting.md#disk-failed
+      - alert: SegmentsMissing
+        expr: chronik_log_missing_offsets > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has lost {{ $value }} offsets of {{ $labels.topic }}, and waits for a replica that has them"
+          runbook: docs/troubleshooting.md#missing-records
+      - alert: SegmentsLost
+        expr: chronik_log_lost_offsets > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has lost {{ $value }} offsets of {{ $labels.topic }} that no other replica had"
+          runbook: docs/troubleshooting.md#missing-records
       - alert: DeadLettersWaiting
         expr: chronik_sharegroup_waiting_dead_letters > 0
         for: 2m

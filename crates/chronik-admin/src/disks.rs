@@ -24,6 +24,8 @@ pub struct NodeDisks {
     pub failed: Vec<String>,
     /// The size of each partition.
     pub partitions: BTreeMap<TopicPartition, u64>,
+    /// The number of committed offsets that a partition's log lacks, if there are any.
+    pub missing_offsets: BTreeMap<TopicPartition, u64>,
     /// Each log directory, sorted by path.
     pub dirs: Vec<LogDirUsage>,
 }
@@ -135,6 +137,9 @@ fn read(
                 if !partition.is_future_key {
                     let id = TopicPartition::new(std::sync::Arc::clone(&name), partition.partition_index);
                     dir.partitions.insert(id.clone());
+                    if let Ok(count @ 1..) = u64::try_from(partition.offset_lag) {
+                        disks.missing_offsets.insert(id.clone(), count);
+                    }
                     partitions.push((id, bytes));
                 }
             }

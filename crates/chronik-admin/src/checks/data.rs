@@ -1,7 +1,10 @@
-//! The `data` check: the data directory must be on a durable, local file system.
+//! The `data` check: finds logs that have lost records, and data directories that are not on a durable, local file
+//! system.
 
 use super::scrape::labelled;
 use super::{Finding, Subject};
+use crate::snapshot::Snapshot;
+use crate::text::abbreviated_list;
 
 const CHECK: &str = "data";
 
@@ -23,6 +26,43 @@ pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
             format!("the data directory of node {node} is {location} ({file_system})"),
         );
         Some(finding.advise("put CHRONIK_DATA_DIR on a volume or a local disk").about(Subject::Node(*node)))
+    });
+    findings.collect()
+}
+
+/// Reports the leaders that have lost records, and wait for a replica that has them.
+pub(super) fn check_missing(snapshot: &Snapshot) -> Vec<Finding> {
+    let findings = snapshot.disks.iter().filter_map(|(node, disks)| {
+        let leads = |id| snapshot.layout.partition(id).is_some_and(|it| it.leader == Some(*node));
+        let missing = disks.as_ref().ok()?.missing_offsets.iter().filter(|(id, _)| leads(id));
+        let (ids, counts): (Vec<_>, Vec<u64>) = missing.unzip();
+        let (first, count) = (ids.first()?, counts.into_iter().fold(0, u64::saturating_add));
+        let sentence = format!(
+            "node {node} has lost {count} offsets of {}, which it leads: reads of them wait for a replica that has them",
+            abbreviated_list(&ids)
+        );
+        let advice = "start the nodes of the other replicas; if one is lost too, reassign the partition without it";
+        Some(Finding::error(CHECK, sentence).advise(advice).about(Subject::Topic(first.topic.to_string())))
+    });
+    findings.collect()
+}
+
+/// Reports the records that a node has lost since its start, and that no other replica had.
+pub(super) fn check_lost(scrapes: &[(i32, &str)]) -> Vec<Finding> {
+    let findings = scrapes.iter().filter_map(|(node, text)| {
+        let lost = labelled(text, "chronik_log_lost_offsets").filter_map(|(labels, count)| {
+            let (topic, partition) = labels.split_once("\",partition=\"")?;
+            Some((format!("{topic}-{partition}"), count.trim().parse::<u64>().ok()?))
+        });
+        let (names, counts): (Vec<String>, Vec<u64>) = lost.unzip();
+        let count = counts.into_iter().reduce(u64::saturating_add)?;
+        let sentence = format!(
+            "node {node} has lost {count} offsets of {} with their segment files, and no other replica had them: \
+             consumers skip them",
+            abbreviated_list(&names)
+        );
+        let advice = "find the offsets in the node's log, and produce them again; a restart clears this warning";
+        Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Node(*node)))
     });
     findings.collect()
 }

@@ -106,6 +106,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         nodes::check,
         quorum::check,
         partitions::check_online,
+        data::check_missing,
         partitions::check_writable,
         partitions::check_under_replicated,
         disks::check,
@@ -173,7 +174,8 @@ pub(crate) fn run_http_checks(
     let scrapes =
         responses.iter().filter_map(|(node, response)| Some((*node, response.as_ref().ok()?.body.as_str())));
     let scrapes: Vec<(i32, &str)> = scrapes.collect();
-    for check in [client_limits::check, data::check, disks::check_recreated, exposed::check] {
+    for check in [client_limits::check, data::check, data::check_lost, disks::check_recreated, exposed::check]
+    {
         findings.extend(check(&scrapes));
     }
     (findings, responses.into_values().find_map(Result::err))

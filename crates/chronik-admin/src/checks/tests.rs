@@ -442,6 +442,22 @@ fn problems_in_node_metrics_are_reported() {
 }
 
 #[test]
+fn records_that_a_leader_lacks_are_reported() {
+    let mut snapshot = cluster(&[1, 2, 3], &["orders 1 1,2,3/1 2,1,3/2"]);
+    let missing_offsets =
+        [(TopicPartition::new("orders", 0), 20), (TopicPartition::new("orders", 1), 5)].into();
+    snapshot.disks.insert(1, Ok(NodeDisks { missing_offsets, ..NodeDisks::default() }));
+    let waiting = "node 1 has lost 20 offsets of orders-0, which it leads: reads of them wait for a replica that has them";
+    assert_eq!(messages(data::check_missing(&snapshot)), [waiting]);
+    let scrapes = [
+        (1, "# TYPE chronik_log_lost_offsets gauge\n"),
+        (2, "chronik_log_lost_offsets{topic=\"a\",partition=\"3\"} 7\n"),
+    ];
+    let lost = "node 2 has lost 7 offsets of a-3 with their segment files, and no other replica had them: consumers skip them";
+    assert_eq!(messages(data::check_lost(&scrapes)), [lost]);
+}
+
+#[test]
 fn partitions_in_too_few_racks_are_reported() {
     let check = |racks: [Option<&str>; 4], topics: &[&str], wanted: &[&str]| {
         let mut snapshot = cluster(&[1, 2, 3, 4], topics);

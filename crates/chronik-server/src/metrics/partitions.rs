@@ -126,6 +126,22 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
     rows
 }
 
+/// Name, help and value of a family of the logs that have lost records.
+type LossFamily = (&'static str, &'static str, fn(&Log) -> u64);
+
+const LOSS_FAMILIES: [LossFamily; 2] = [
+    (
+        "chronik_log_missing_offsets",
+        "Offsets that a log has lost, and that another replica may have.",
+        Log::missing_offset_count,
+    ),
+    (
+        "chronik_log_lost_offsets",
+        "Offsets that a log has lost since the start, and that no other replica had.",
+        Log::lost_offset_count,
+    ),
+];
+
 fn collect_logs(
     into: &mut Exposition<'_>,
     node: &NodeSources,
@@ -141,6 +157,15 @@ fn collect_logs(
         }
         Ok(())
     })?;
+    let with_losses = node.logs.logs_with_losses();
+    for (name, help, count) in LOSS_FAMILIES {
+        into.gauges(name, help, |sample| {
+            with_losses.iter().filter(|log| 0 < count(log)).take(limits.partitions_max).try_for_each(|log| {
+                let name = log.topic_partition();
+                sample(&[("topic", &name.topic), ("partition", &name.partition.to_string())], count(log))
+            })
+        })?;
+    }
     into.gauge("chronik_logs", "Partitions with a log on this node.", logs.len())?;
     into.gauge("chronik_log_count", "As chronik_logs.", logs.len())?;
     into.gauge(
