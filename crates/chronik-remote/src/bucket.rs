@@ -6,7 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_channel::oneshot;
+use futures_util::future::BoxFuture;
 use thiserror::Error;
+
+/// How often a [retrying](Store::retrying) store tries a read.
+const READ_ATTEMPTS_MAX: u32 = 6;
 
 /// Called once with the result of an operation, on any thread and possibly before the operation's method returns.
 pub type BucketDone<T> = Box<dyn FnOnce(Result<T, BucketError>) + Send>;
@@ -80,9 +84,15 @@ pub trait Bucket: Send + Sync {
     fn delete(&self, keys: Vec<String>, done: BucketDone<()>);
 }
 
+/// Receives the error of a read, and completes when the read should be repeated.
+type Backoff = Arc<dyn Fn(BucketError) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// A [`Bucket`] whose operations are futures. Each operation starts at once, and continues if its future is dropped.
 #[derive(Clone)]
-pub struct Store(Arc<dyn Bucket>);
+pub struct Store {
+    bucket: Arc<dyn Bucket>,
+    backoff: Option<Backoff>,
+}
 
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -93,17 +103,51 @@ impl fmt::Debug for Store {
 impl Store {
     /// Wraps a bucket.
     pub fn new(bucket: Arc<dyn Bucket>) -> Self {
-        Self(bucket)
+        Self { bucket, backoff: None }
+    }
+
+    /// The same bucket, for work that needs many reads in a row. A read that fails is repeated after `backoff`, so that
+    /// an occasional failure does not restart that work.
+    #[must_use]
+    pub fn retrying(
+        &self,
+        backoff: impl Fn(BucketError) -> BoxFuture<'static, ()> + Send + Sync + 'static,
+    ) -> Self {
+        Self { bucket: Arc::clone(&self.bucket), backoff: Some(Arc::new(backoff)) }
+    }
+
+    fn read<T, F>(&self, start: F) -> impl Future<Output = Result<T, BucketError>> + use<T, F>
+    where
+        T: Send + 'static,
+        F: Fn(&dyn Bucket, BucketDone<T>),
+    {
+        let (done, first) = completion();
+        start(&*self.bucket, done);
+        let retry = self.backoff.clone().map(|backoff| (backoff, Arc::clone(&self.bucket)));
+        async move {
+            let mut result = first.await;
+            let Some((backoff, bucket)) = retry else { return result };
+            for _ in 1..READ_ATTEMPTS_MAX {
+                match result {
+                    Err(error) if error.kind == BucketErrorKind::Failed => backoff(error).await,
+                    Ok(_) | Err(_) => break,
+                }
+                let (done, next) = completion();
+                start(&*bucket, done);
+                result = next.await;
+            }
+            result
+        }
     }
 
     /// The bucket.
     pub fn bucket(&self) -> &Arc<dyn Bucket> {
-        &self.0
+        &self.bucket
     }
 
     /// See [`Bucket::location`].
     pub fn location(&self) -> &str {
-        self.0.location()
+        self.bucket.location()
     }
 
     /// See [`Bucket::put`].
@@ -114,7 +158,7 @@ impl Store {
         mode: PutMode,
     ) -> impl Future<Output = Result<(), BucketError>> + use<> {
         let (done, result) = completion();
-        self.0.put(key, bytes, mode, done);
+        self.bucket.put(key, bytes, mode, done);
         result
     }
 
@@ -124,16 +168,14 @@ impl Store {
         key: &str,
         range: Option<Range<u64>>,
     ) -> impl Future<Output = Result<Bytes, BucketError>> + use<> {
-        let (done, result) = completion();
-        self.0.get(key, range, done);
-        result
+        let key = key.to_owned();
+        self.read(move |bucket, done| bucket.get(&key, range.clone(), done))
     }
 
     /// See [`Bucket::list`].
     pub fn list(&self, prefix: &str) -> impl Future<Output = Result<Vec<Listed>, BucketError>> + use<> {
-        let (done, result) = completion();
-        self.0.list(prefix, done);
-        result
+        let prefix = prefix.to_owned();
+        self.read(move |bucket, done| bucket.list(&prefix, done))
     }
 
     /// See [`Bucket::list_prefixes`].
@@ -141,15 +183,14 @@ impl Store {
         &self,
         prefix: &str,
     ) -> impl Future<Output = Result<Vec<String>, BucketError>> + use<> {
-        let (done, result) = completion();
-        self.0.list_prefixes(prefix, done);
-        result
+        let prefix = prefix.to_owned();
+        self.read(move |bucket, done| bucket.list_prefixes(&prefix, done))
     }
 
     /// See [`Bucket::delete`].
     pub fn delete(&self, keys: Vec<String>) -> impl Future<Output = Result<(), BucketError>> + use<> {
         let (done, result) = completion();
-        self.0.delete(keys, done);
+        self.bucket.delete(keys, done);
         result
     }
 }

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use chronik_metadata::{
     Command, CommandBatch, MetadataImage, ProposeError, REMOTE_FORMAT, RemoteState, SetRemoteState,
 };
+use chronik_remote::Store;
 use chronik_remote::evidence::Examiner;
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use futures_channel::oneshot;
@@ -188,8 +189,22 @@ impl RemoteControl {
     }
 
     /// The delay before failed work is repeated.
+    fn retry_ms(&self) -> u64 {
+        self.interval_ms().min(RETRY_MS_MAX)
+    }
+
     async fn pause(&self) {
-        self.remote.sleep_ms(self.interval_ms().min(RETRY_MS_MAX)).await;
+        self.remote.sleep_ms(self.retry_ms()).await;
+    }
+
+    /// A store that reports each failed read of `work`, and repeats only that read.
+    fn retrying(&self, store: &Store, work: &'static str) -> Store {
+        let (remote, delay_ms) = (Arc::clone(&self.remote), self.retry_ms());
+        store.retrying(move |error| {
+            let remote = Arc::clone(&remote);
+            remote.report_failure(work, error);
+            Box::pin(async move { remote.sleep_ms(delay_ms).await })
+        })
     }
 
     /// Proposes commands as the controller of `term`, and completes once this node has applied them.

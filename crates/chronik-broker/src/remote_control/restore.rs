@@ -101,9 +101,13 @@ impl RemoteControl {
     /// Checks whether the bucket can be restored from. It retries while the bucket fails.
     pub(super) async fn survey(&self, store: &Store) -> Admission {
         let id = self.cluster.config.remote.restore.as_deref().unwrap_or_default();
+        let work = "read the cluster to restore";
+        let store = &self.retrying(store, work);
         loop {
-            let intact =
-                async { check_cluster_id(store, id).await.and(self.choose_source(store).await.map(drop)) };
+            let intact = async {
+                check_cluster_id(store, id).await?;
+                self.choose_source(store).await.map(drop)
+            };
             let error = match intact.await {
                 Ok(()) => match self.wait_for_silence(store, None).await {
                     Ok(activity) => return Admission::Restorable(activity),
@@ -116,7 +120,7 @@ impl RemoteControl {
             if matches!(error, RemoteError::UnknownVersion { .. }) {
                 return self.refuse_restore(store, &error);
             }
-            self.remote.report_failure("read the cluster to restore", error);
+            self.remote.report_failure(work, error);
             self.pause().await;
         }
     }
@@ -133,6 +137,7 @@ impl RemoteControl {
         store: &Store,
         silent: &Activity,
     ) -> Result<(), Failure> {
+        let store = &self.retrying(store, "restore");
         self.wait_for_nodes(store).await;
         check_agreement(&self.image())?;
         let identity = Owner::of(&self.image()).identity;
@@ -238,7 +243,7 @@ impl RemoteControl {
 
     /// Imports what the image lacks of the checkpoints, and ends the restore.
     pub(super) async fn import(&self, term: Term, store: &Store, ids: RestoreSource) -> Result<(), Failure> {
-        let source = Source::read(store, ids).await?;
+        let source = Source::read(&self.retrying(store, "restore"), ids).await?;
         let (old, info) = (&source.newest.image, source.newest.info);
         let old_id = old.cluster_id().unwrap_or_default();
         let seconds_before = |later_ms: i64, earlier_ms| later_ms.saturating_sub(earlier_ms).max(0) / 1_000;

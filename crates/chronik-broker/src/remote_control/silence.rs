@@ -19,6 +19,7 @@ impl RemoteControl {
         silent: Option<&Activity>,
     ) -> Result<Activity, TakeoverError> {
         let mut current = Activity::read(store).await?;
+        let store = &self.retrying(store, "check that the bucket's owner has stopped");
         let (mut known, mut arrival_count) = (silent.unwrap_or(&current).clone(), 0);
         let mut has_lasted = silent.is_some();
         let mut deadline = None;

@@ -51,13 +51,19 @@ struct TestBucket {
     inner: MemoryBucket,
     location: Option<&'static str>,
     is_down: AtomicBool,
+    /// If this is set, the number of operations so far. Every fourth one fails.
+    flaky_count: parking_lot::Mutex<Option<u32>>,
     /// While this is set, each write of a partition's object completes only when a test takes it from here.
     held_puts: parking_lot::Mutex<Option<Vec<BucketDone<()>>>>,
 }
 
 impl TestBucket {
     fn unless_down<T>(&self, done: BucketDone<T>, operation: impl FnOnce(BucketDone<T>)) {
-        if self.is_down.load(Ordering::Relaxed) {
+        let fails = self.flaky_count.lock().as_mut().is_some_and(|count| {
+            *count += 1;
+            count.is_multiple_of(4)
+        });
+        if fails || self.is_down.load(Ordering::Relaxed) {
             done(Err(BucketError::new(BucketErrorKind::Failed, "the bucket is down")));
         } else {
             operation(done);

@@ -50,12 +50,16 @@ fn replace(mut setup: Setup, time_ms: Option<i64>) -> Setup {
     new.config.cluster_id.clone_from(&id);
     (new.config.remote.restore, new.config.remote.restore_time_ms) = (id, time_ms);
     setup.fixture = new.start_unregistered(None);
-    let mut startup = Startup::default();
-    for _ in 0..4 {
+    let (mut startup, mut admitted_count) = (Startup::default(), 0);
+    for _ in 0..200 {
         assert!(!setup.fixture.node.advance_startup(&mut startup, setup.fixture.clock.now()).unwrap());
         setup.pass(500);
+        admitted_count += u32::from(setup.fixture.broker.remote_control.admits_registration());
+        if admitted_count == 4 {
+            return setup;
+        }
     }
-    setup
+    panic!("the node has not finished its check of the bucket");
 }
 
 #[test]
@@ -102,6 +106,21 @@ fn old_checkpoints_are_kept_until_the_operator_removes_the_carried_config() {
     );
     setup.pass(10_000);
     assert!(!has_old());
+}
+
+#[test]
+fn restore_completes_while_every_fourth_request_fails() {
+    let old = old_node(true);
+    *old.bucket.flaky_count.lock() = Some(0);
+    let setup = replace(old, None);
+    raise_format(&setup);
+    setup.pass(60_000);
+    assert!(
+        setup.fixture.image().topic(TOPIC).is_some() && !setup.fixture.broker.remote_control.is_restoring()
+    );
+    *setup.bucket.flaky_count.lock() = None;
+    setup.pass(20_000);
+    assert_eq!(setup.consume(0), [0, 1, 2]);
 }
 
 #[test]
