@@ -97,6 +97,17 @@ impl Audit {
         Ok(salvaged)
     }
 
+    /// Forgets the offsets that the salvages have not found, if the objects add up to the size in the head without them.
+    /// Compaction had then removed their records before the upload.
+    pub fn forget_empty_gaps(&mut self, head: &RemoteHead, salvaged: &[ObjectEntry]) {
+        let lost = self.lost.iter().filter_map(|it| it.entry.as_ref());
+        let size_bytes: u64 =
+            self.found.iter().chain(salvaged).chain(lost).map(|it| it.span.size_bytes).sum();
+        if head.contents.as_ref().is_some_and(|contents| contents.size.bytes == size_bytes) {
+            self.lost.retain(|it| it.entry.is_some());
+        }
+    }
+
     /// A digest of the objects that a salvage depends on, or `None` if no manifest or page is lost.
     pub fn salvage_digest(&self) -> Option<u32> {
         let last = self.lost.iter().filter(|it| it.entry.is_none()).map(|it| commit_of(&it.name)).max()?;

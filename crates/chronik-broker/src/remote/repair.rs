@@ -191,6 +191,7 @@ impl Remote {
                 salvaged.extend(audit.salvage(store, (key, head), index, is_compacted, now_ms).await?);
             }
         }
+        audit.forget_empty_gaps(head, &salvaged);
         let local_start = if has_log { log.log_start_offset().get() } else { i64::MAX };
         let plan = Plan::new(audit, salvaged, local_start, may_skip);
         let damage = plan.damage(partition, head, digest);

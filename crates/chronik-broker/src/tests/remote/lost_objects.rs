@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 
 use super::adoption::lose_from;
 use super::retention::{delete_records, set_config};
-use super::uploads::put;
+use super::uploads::{COMPACTED, put};
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, code};
 
 /// Long enough for a routine check and for the retries of an adoption.
@@ -204,6 +204,31 @@ fn empty_leader_rebuilds_a_lost_manifest() {
     lose_from(&setup, 0);
     setup.pass(15_000);
     assert_eq!(setup.consume(0), (0..10).collect::<Vec<_>>());
+}
+
+#[test]
+fn empty_leader_tells_compacted_offsets_from_lost_ones_when_it_rebuilds_a_manifest() {
+    for is_object_lost in [false, true] {
+        let setup = Setup::new(&COMPACTED);
+        for _ in 0..40 {
+            put(&setup, "key", Some(b"value"));
+        }
+        setup.fixture.clean_logs();
+        setup.pass(20_000);
+        put(&setup, "other", Some(b"value"));
+        setup.pass(20_000);
+        let (setup, last) = (setup.restart_with(|_| ()), |setup: &Setup, kind| setup.keys(kind).len() - 1);
+        let offsets = setup.consume(0);
+        assert!(offsets.len() < 5, "{offsets:?}");
+        lose(&setup, ".manifest", last(&setup, ".manifest"));
+        if is_object_lost {
+            lose(&setup, ".data", last(&setup, ".data"));
+        }
+        lose_from(&setup, 0);
+        setup.pass(REPAIR_MS);
+        assert_eq!(setup.stats().damaged_count, usize::from(is_object_lost));
+        assert!(is_object_lost || setup.consume(0) == offsets);
+    }
 }
 
 #[test]

@@ -140,7 +140,7 @@ pub(super) fn put(setup: &Setup, key: &str, value: Option<&[u8]>) {
     );
 }
 
-const COMPACTED: [(&str, &str); 4] = [
+pub(super) const COMPACTED: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("segment.ms", "1"),
     ("delete.retention.ms", "1"),
