@@ -105,6 +105,12 @@ struct Arguments {
     /// Give each node several disks, move logs between them, and fill, fail or replace one.
     #[arg(long)]
     disks: bool,
+    /// Start each cluster old, with counters just below their limits and clocks years ahead.
+    #[arg(long)]
+    old: bool,
+    /// Delete segments, other files and directories of logs, on stopped and running nodes.
+    #[arg(long, conflicts_with = "truncation")]
+    missing_files: bool,
     /// Continue after a violation, and print each failing seed.
     #[arg(long)]
     keep_going: bool,
@@ -198,6 +204,8 @@ impl Arguments {
                     new_addresses: self.new_addresses,
                     cancels: self.cancels,
                     disks: self.disks,
+                    old: self.old,
+                    missing_files: self.missing_files,
                     is_traced,
                     ..Default::default()
                 };
@@ -392,6 +400,16 @@ mod progress {
             } else {
                 format!("{report}\ndisks: {}", counts.disks)
             };
+            let report = if counts.missing_files == chronik_sim::cluster::MissingFileCounts::default() {
+                report
+            } else {
+                format!("{report}\ndeleted: {}", counts.missing_files)
+            };
+            let report = if counts.rotations == 0 {
+                report
+            } else {
+                format!("{report}\nproducer ids that ran out of epochs: {}", counts.rotations)
+            };
             let report = if counts.promoted == 0 {
                 report
             } else {
@@ -408,7 +426,10 @@ mod progress {
             let report = if counts.events == 0 {
                 report
             } else {
-                format!("{report}\nseeds per feature: {}", counts.features)
+                format!(
+                    "{report}\nseeds per feature: {}\nrecognized double faults: {}",
+                    counts.features, counts.double_faults
+                )
             };
             let idle = &state.idle_seeds;
             if idle.is_empty() {

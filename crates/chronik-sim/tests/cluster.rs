@@ -16,6 +16,8 @@ const SHARE_SEEDS: u64 = 8;
 const REMOTE_SEEDS: u64 = 8;
 /// The number of seeds that also run with a link.
 const LINK_SEEDS: u64 = 6;
+/// The number of seeds that also start old.
+const OLD_SEEDS: u64 = 6;
 /// The number of seeds that also run with the features that they choose.
 const MIXED_SEEDS: u64 = 20;
 
@@ -237,4 +239,34 @@ fn invariants_hold_with_several_disks() {
         50 <= seen.moves && 2 <= seen.filled.min(seen.replaced) && seen.replaced < seen.failed
     };
     assert!((0..50).any(are_enough));
+}
+
+#[test]
+fn old_clusters_cross_the_limits_of_their_counters() {
+    let mut rotations = 0;
+    for seed in 0..OLD_SEEDS {
+        let outcome = run(seed, Options { old: true, transactions: true, ..Options::default() });
+        assert_eq!(
+            outcome.finding, None,
+            "chronik-sim cluster --plain --old --transactions --seeds {seed} --trace"
+        );
+        rotations += outcome.counts.rotations;
+    }
+    assert!(OLD_SEEDS / 2 <= rotations, "{rotations}");
+}
+
+/// Checks LOG-4.
+#[test]
+fn deleted_files_cost_no_record() {
+    let mut seen = chronik_sim::cluster::MissingFileCounts::default();
+    let are_enough = |seed| {
+        let outcome = run(seed, Options { missing_files: true, ..Options::default() });
+        assert_eq!(
+            outcome.finding, None,
+            "chronik-sim cluster --plain --missing-files --seeds {seed} --trace"
+        );
+        seen += outcome.counts.missing_files;
+        !seen.targets.contains(&0) && 5 <= seen.running.min(seen.last_in_sync)
+    };
+    assert!((0..SEEDS).any(are_enough), "{seen}");
 }

@@ -166,6 +166,9 @@ planted_bug_tests! {
         detects_skipped_records_in_compacted_logs: SkipRecords breaks Skips "is the latest record of its key, but was skipped";
         detects_diverging_compacted_replicas: StoreOtherBytes breaks SameBytes "holds";
     }
+    with [missing_files] {
+        detects_empty_logs_that_replace_complete_ones: HideMissingFiles breaks MissingFiles "no replica reaches";
+    }
     with [new_addresses] {
         detects_stale_addresses: KeepOldAddresses breaks Convergence "the metadata lists it at";
     }

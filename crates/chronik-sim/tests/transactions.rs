@@ -44,6 +44,7 @@ fn every_planted_bug_is_detected() {
         (PlantedBug::SkipVerification, &["ATOMIC", "LIVENESS", "ZOMBIE"]),
         (PlantedBug::MixConnections, &["ATOMIC"]),
         (PlantedBug::ReuseProducerId, &["TRANSITION", "UNIQUE"]),
+        (PlantedBug::RejectNextProducerId, &["CURRENT"]),
         (PlantedBug::SkipReplayedRecord, &["REPLAY"]),
         (PlantedBug::RespondTwice, &["RESPONSES"]),
     ] {

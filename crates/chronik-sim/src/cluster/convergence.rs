@@ -9,7 +9,8 @@ use chronik_types::{TopicId, TopicPartition};
 
 use super::broken_disk;
 use super::checkers::{PartitionKey, Rule, stored};
-use super::clients::{Client, GROUP, OUTPUT_TOPIC, OWNED_PARTITIONS, Producer};
+use super::clients::{Client, GROUP, OUTPUT_TOPIC, OWNED_PARTITIONS, POLITE_TIMEOUT_MS, Producer};
+use super::double_faults::DoubleFault;
 use super::effects::position;
 use super::node::Node;
 use super::planted_bugs::PlantedBug;
@@ -18,7 +19,7 @@ use super::world::World;
 
 /// The time limit for the cluster to start and create its topics.
 pub(super) const SET_UP_MS_MAX: u64 = 15_000;
-/// The time limit for a restore, during which the bucket has faults. One failed operation restarts its survey.
+/// The time limit for a restore, during which the bucket has faults.
 const RESTORE_MS_MAX: u64 = 600_000;
 /// The time limit for convergence after the faults end. A broker that was offline for long regains its leaderships ten
 /// seconds after it returns.
@@ -46,8 +47,10 @@ const PINNED_PROGRESS_MS: u64 = 15_000;
 impl World {
     /// Runs the whole history.
     pub(super) fn run(&mut self) {
-        let set_up_ms = if self.plan.start_ms() == 0 { SET_UP_MS_MAX } else { RESTORE_MS_MAX };
-        if !self.wait_until(set_up_ms, "the cluster did not start", Self::not_started) {
+        let set_up_ms = if self.plan.is_restored() { RESTORE_MS_MAX } else { SET_UP_MS_MAX };
+        if !self.wait_until(set_up_ms, "the cluster did not start", Self::not_started)
+            || self.plan.is_old && !self.grow_old()
+        {
             return;
         }
         self.checkers.check_restored();
@@ -65,29 +68,10 @@ impl World {
         if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
             return;
         }
-        if !self.run_while_share_group_advances() || !self.run_while_consumers_advance() {
+        if !self.converge()
+            || self.plan.deletes_files && !(self.delete_from_last_in_sync_replica() && self.converge())
+        {
             return;
-        }
-        let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
-        if !self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked) {
-            return;
-        }
-        if !self.wait_until(QUORUM_MS_MAX, "after the faults ended", Self::quorum_mismatch) {
-            return;
-        }
-        let all = |world: &Self| world.not_converged(Producer::is_idle);
-        if !self.wait_until(EARLIER_BATCHES_MS_MAX, "after producers waited for earlier batches", all) {
-            return;
-        }
-        if self.plan.shares.is_some() {
-            if let Some(text) = self.run_while(CONVERGENCE_MS_MAX, Self::share_backlog) {
-                self.checkers.report(Rule::ShareProgress, text);
-            }
-            if !self.checkers.is_ok()
-                || !self.wait_until(CONVERGENCE_MS_MAX, "after the share group finished", all)
-            {
-                return;
-            }
         }
         if let Some(bug) = self.bug {
             broken_disk::corrupt_logs(&self.nodes[0].disk, bug);
@@ -123,6 +107,24 @@ impl World {
         self.wait_for_remote_storage();
     }
 
+    /// Waits until the nodes and the clients have caught up. Returns whether the history should continue.
+    fn converge(&mut self) -> bool {
+        let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
+        let all = |world: &Self| world.not_converged(Producer::is_idle);
+        let has_converged = self.run_while_share_group_advances()
+            && self.run_while_consumers_advance()
+            && self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked)
+            && self.wait_until(QUORUM_MS_MAX, "after the faults ended", Self::quorum_mismatch)
+            && self.wait_until(EARLIER_BATCHES_MS_MAX, "after producers waited for earlier batches", all);
+        if !has_converged || self.plan.shares.is_none() {
+            return has_converged;
+        }
+        if let Some(text) = self.run_while(CONVERGENCE_MS_MAX, Self::share_backlog) {
+            self.checkers.report(Rule::ShareProgress, text);
+        }
+        self.checkers.is_ok() && self.wait_until(CONVERGENCE_MS_MAX, "after the share group finished", all)
+    }
+
     /// Runs until `missing` returns `None`, and reports a convergence violation if that takes too long. Returns whether
     /// the history should continue.
     pub(super) fn wait_until(
@@ -131,7 +133,12 @@ impl World {
         context: &str,
         missing: impl Fn(&Self) -> Option<String>,
     ) -> bool {
-        let Some(text) = self.run_while(within_ms, missing) else { return true };
+        let mut text = self.run_while(within_ms, &missing);
+        if text.is_some() && self.checkers.is_ok() && self.has_unwritten_departure() {
+            self.checkers.double_faults.recognize(DoubleFault::UnwrittenDeparture);
+            text = self.run_while(POLITE_TIMEOUT_MS.unsigned_abs().into(), missing);
+        }
+        let Some(text) = text else { return true };
         self.checkers.report(Rule::Convergence, format!("{context}: {text} after {within_ms} ms"));
         // If only another rule is being checked, the history continues.
         self.checkers.is_ok()
@@ -316,7 +323,7 @@ impl World {
                     ));
                 }
                 // A restored group rebalances until its old members expire, and keeps its coordinator meanwhile.
-                let may_stay = 0 < self.plan.start_ms() && &*topic.name == "__consumer_offsets";
+                let may_stay = self.plan.is_restored() && &*topic.name == "__consumer_offsets";
                 if state.leader != state.replicas.first().copied() && !may_stay {
                     return Some(format!(
                         "{name} with the replicas {:?} is led by {:?}",
@@ -362,6 +369,9 @@ impl World {
             {
                 return Some(format!("node {} has not repaired its disk: {text}", node.id));
             }
+        }
+        if let Some(text) = self.missing.not_repaired(&self.nodes) {
+            return Some(text);
         }
         for client in &self.clients {
             let Client::Consumer(consumer) = client else { continue };

@@ -4,7 +4,9 @@ use std::fmt;
 use std::ops::AddAssign;
 
 use super::disks::DiskCounts;
+use super::double_faults::DoubleFaultCounts;
 use super::features::FeatureCounts;
+use super::missing_files::MissingFileCounts;
 use super::plan::Fault;
 use super::registry::RegistryCounts;
 use super::remote::OperatorCounts;
@@ -52,6 +54,12 @@ pub struct Counts {
     pub operator: OperatorCounts,
     /// The events of nodes with several disks.
     pub disks: DiskCounts,
+    /// The deletions of files and directories.
+    pub missing_files: MissingFileCounts,
+    /// Transactional producers that received a new producer id, because the old one had no epoch left.
+    pub rotations: u64,
+    /// The histories with a documented double fault.
+    pub double_faults: DoubleFaultCounts,
     /// The use of the schema registry.
     pub registry: RegistryCounts,
 }
@@ -78,6 +86,9 @@ impl AddAssign for Counts {
         self.remote += other.remote;
         self.operator += other.operator;
         self.disks += other.disks;
+        self.missing_files += other.missing_files;
+        self.rotations += other.rotations;
+        self.double_faults += other.double_faults;
         self.registry += other.registry;
     }
 }

@@ -8,12 +8,13 @@ use bytes::{Bytes, BytesMut};
 use chronik_broker::{Clock as _, Connection, ConnectionId, Reply};
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_protocol::frame::{decode_response, encode_request};
+use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use chronik_protocol::messages::{
-    FindCoordinatorRequest, FindCoordinatorResponse, Message, OffsetCommitRequest, OffsetFetchRequest,
-    OffsetFetchResponse,
+    FindCoordinatorRequest, FindCoordinatorResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, Message, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse,
 };
 use chronik_types::TopicPartition;
 use parking_lot::Mutex;
@@ -27,6 +28,9 @@ pub(super) const VERSION: i16 = 7;
 /// The time limit for a step with its retries. A promotion whose broker has died is ended after 12 seconds.
 const STEP_MS_MAX: u64 = 90_000;
 const RETRY_MS: u64 = 300;
+/// Kafka's codes for the resource types.
+const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
 
 /// Committed offsets, by topic and partition.
 pub(super) type Offsets = BTreeMap<(String, i32), i64>;
@@ -120,6 +124,23 @@ impl World {
             (1 < Arc::strong_count(&slot) && incarnation(world) == receiver).then(String::new)
         });
         read(&slot, version)
+    }
+
+    /// Sets a config of a topic, or with `None` of all brokers. Returns whether that is confirmed.
+    pub(super) fn set_dynamic_config(&mut self, topic: Option<&str>, name: &str, value: String) -> bool {
+        self.trace.record(format_args!("{} OPERATOR sets {name}={value} on {topic:?}", self.now_ms));
+        let resource = AlterConfigsResource {
+            resource_type: topic.map_or(BROKER_RESOURCE, |_| TOPIC_RESOURCE),
+            resource_name: topic.unwrap_or_default().to_owned(),
+            configs: vec![AlterableConfig {
+                name: name.to_owned(),
+                value: Some(value),
+                ..Default::default()
+            }],
+        };
+        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let response = self.call_any::<_, IncrementalAlterConfigsResponse>(1, &request);
+        response.is_some_and(|it| it.responses.iter().all(|it| it.error_code == 0))
     }
 
     /// Repeats a step until it succeeds.

@@ -75,7 +75,7 @@ impl Plan {
     }
 
     /// Whether the other replicas have all acknowledged records when one disk is lost.
-    fn survives_a_lost_disk(&self) -> bool {
+    pub(super) fn survives_a_lost_disk(&self) -> bool {
         !self.is_flushed
             && !self.admin.alters_min_insync
             && self.removal.is_none_or(|removal| !removal.may_die)

@@ -52,6 +52,9 @@ enum Loss {
 fn quiet() -> Plan {
     Plan {
         disk_count: 1,
+        age_ms: 0,
+        is_old: false,
+        deletes_files: false,
         node_count: 3,
         bootstrap_count: 3,
         removal: None,

@@ -283,6 +283,7 @@ impl World {
         // Respond to pending requests before the connections close.
         self.settle();
         let Some(mut process) = self.nodes[position].process.take() else { return };
+        self.nodes[position].was_killed = false;
         process.cleaner.abandon(now);
         let (incarnation, node) = (process.incarnation, Arc::clone(&process.node));
         drop(process);
@@ -333,8 +334,9 @@ impl World {
             .filter_map(|node| Some(node.process.as_ref()?.handle.image()))
             .max_by_key(|image| image.applied_index());
         let Some(image) = newest else { return };
-        for node in &mut self.nodes {
+        for (position, node) in self.nodes.iter_mut().enumerate() {
             if !node.has_lost
+                || self.missing.concerns(position)
                 || node.sync_failed
                 || node.outage.is_some()
                 || node.disk.has_reversible_corruption()

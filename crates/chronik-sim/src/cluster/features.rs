@@ -43,6 +43,10 @@ impl Options {
         self.registry |= Rng::new(seed ^ 0x7e61_5751).chance(if is_dense { 85 } else { 20 })
             && self.mixed
             && !self.schemas;
+        let mut rng = Rng::new(seed ^ 0x01d_d18d);
+        for (is_on, percent) in [(&mut self.disks, 20), (&mut self.old, 20), (&mut self.missing_files, 25)] {
+            *is_on |= rng.chance(if is_dense { 60 } else { percent }) && self.mixed;
+        }
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
         self.remote |= self.restore || self.mistakes || self.undelete || self.schemas;
@@ -52,7 +56,7 @@ impl Options {
 /// A feature's name, and whether a plan has it.
 type Feature = (&'static str, fn(&Plan) -> bool);
 
-const FEATURES: [Feature; 18] = [
+const FEATURES: [Feature; 20] = [
     ("transactions", |plan| 0 < plan.transactor_count),
     ("compaction", |plan| plan.is_compacted),
     ("classic group", |plan| 0 < plan.member_count),
@@ -71,6 +75,8 @@ const FEATURES: [Feature; 18] = [
     ("reassignment", |plan| plan.admin.reassigns),
     ("new addresses", |plan| plan.changes_addresses),
     ("several disks", |plan| 1 < plan.disk_count),
+    ("old", |plan| plan.is_old),
+    ("missing files", |plan| plan.deletes_files),
 ];
 
 /// The number of histories with each feature.
@@ -104,10 +110,8 @@ mod tests {
 
     #[test]
     fn seeds_combine_all_features_that_do_not_exclude_each_other() {
-        // No seed chooses several disks, so half of them get the flag.
-        let options =
-            |seed: u64| Options { mixed: true, disks: seed.is_multiple_of(2), ..Options::default() };
-        let plans: Vec<_> = (0..5_000).map(|seed| Plan::of_seed(seed, options(seed)).0).collect();
+        let options = Options { mixed: true, ..Options::default() };
+        let plans: Vec<_> = (0..5_000).map(|seed| Plan::of_seed(seed, options.clone()).0).collect();
         let mut missing = Vec::new();
         for (at, (one, has_one)) in FEATURES.iter().enumerate() {
             for (other, has_other) in &FEATURES[at..] {
@@ -125,6 +129,7 @@ mod tests {
             ("source with a bucket", "new addresses"),
             ("destination with a bucket", "new addresses"),
             ("source truncation", "new addresses"),
+            ("source truncation", "missing files"),
         ];
         assert_eq!(missing, excluded);
     }

@@ -28,6 +28,7 @@ mod corruption;
 mod counts;
 mod direct;
 mod disks;
+mod double_faults;
 mod effects;
 mod event;
 #[cfg(test)]
@@ -36,9 +37,11 @@ mod faults;
 mod features;
 mod link;
 mod messages;
+mod missing_files;
 mod network;
 mod network_partitions;
 mod node;
+mod old;
 mod plan;
 mod planted_bugs;
 mod quorum;
@@ -54,7 +57,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub use checkers::{Finding, Rule};
 pub use counts::{Counts, FaultCounts, MessageCounts, RemoteCounts, ShareCounts};
 pub use disks::DiskCounts;
+pub use double_faults::{DoubleFault, DoubleFaultCounts};
 pub use features::FeatureCounts;
+pub use missing_files::MissingFileCounts;
 pub use plan::Fault;
 pub use planted_bugs::PlantedBug;
 pub use registry::RegistryCounts;
@@ -107,6 +112,10 @@ pub struct Options {
     pub cancels: bool,
     /// Whether nodes have several disks.
     pub disks: bool,
+    /// Whether the cluster starts old.
+    pub old: bool,
+    /// Whether to delete files and directories of logs.
+    pub missing_files: bool,
     /// The bug to plant.
     pub bug: Option<PlantedBug>,
     /// If set, only violations of this rule are reported, and the history continues after any others.

@@ -97,6 +97,10 @@ pub(super) struct Node {
     pub(super) moved_away: BTreeSet<TopicPartition>,
     /// Whether the machine is powered off.
     pub(super) is_off: bool,
+    /// Whether the last process was killed, and the machine has kept running since.
+    pub(super) was_killed: bool,
+    /// Whether the operator keeps the node stopped.
+    pub(super) is_held: bool,
     /// The process is paused until this time.
     pub(super) paused_until_ms: u64,
     /// The disk is full until this time.
@@ -150,6 +154,8 @@ impl Node {
             membership: Membership::default(),
             moved_away: BTreeSet::new(),
             is_off: false,
+            was_killed: false,
+            is_held: false,
             paused_until_ms: 0,
             full_until_ms: 0,
             rejected_before: 0,

@@ -4,6 +4,7 @@
 
 use super::Options;
 use super::link::LinkPlan;
+use super::old::draw_age_ms;
 use super::registry::RegistryPlan;
 use super::remote::{Disaster, KEYS_TOPIC, OperatorPlan, RemotePlan, SCHEMAS_TOPIC, TopicConfigs};
 use super::removal::Removal;
@@ -129,6 +130,12 @@ pub(super) struct Plan {
     pub(super) node_count: usize,
     /// The number of disks of each node.
     pub(super) disk_count: usize,
+    /// The monotonic time at which the first cluster of the history starts.
+    pub(super) age_ms: u64,
+    /// Whether offsets, sequence numbers, producer ids and producer epochs start near their limits.
+    pub(super) is_old: bool,
+    /// Whether files and directories of logs are deleted.
+    pub(super) deletes_files: bool,
     /// The number of nodes that bootstrap the cluster. The others join once the faults start.
     pub(super) bootstrap_count: usize,
     /// The node to decommission once the faults start.
@@ -230,6 +237,9 @@ impl Plan {
         if let Some(link) = plan.link {
             link.adapt_source(&mut plan, options.faults.is_empty());
         }
+        (plan.is_old, plan.age_ms) = (options.old, if options.old { draw_age_ms(seed) } else { 0 });
+        // An automatic unclean election accepts the loss of records.
+        plan.deletes_files = options.missing_files && !plan.is_lossy();
         (plan, rng)
     }
 
@@ -323,6 +333,9 @@ impl Plan {
             is_compacted,
             node_count: all_count,
             disk_count: 1,
+            age_ms: 0,
+            is_old: false,
+            deletes_files: false,
             bootstrap_count: node_count,
             removal,
             changes_addresses: aside.chance(NEW_ADDRESSES_PERCENT),
@@ -362,7 +375,15 @@ impl Plan {
 
     /// When the history starts. That of a restored cluster continues the time of the lost one.
     pub(super) fn start_ms(&self) -> u64 {
-        self.remote.as_ref().and_then(|remote| remote.origin.as_ref()).map_or(0, |origin| origin.lost_at_ms)
+        self.remote
+            .as_ref()
+            .and_then(|remote| remote.origin.as_ref())
+            .map_or(self.age_ms, |origin| origin.lost_at_ms)
+    }
+
+    /// Whether the cluster is restored from the bucket of a lost one.
+    pub(super) fn is_restored(&self) -> bool {
+        self.remote.as_ref().is_some_and(|remote| remote.origin.is_some())
     }
 
     /// Whether the cluster has the topic that transactions write to. A restored one has it without their producers.

@@ -54,6 +54,8 @@ pub enum PlantedBug {
     IgnoreFailedSyncs,
     /// After a power loss, a broker does not report that it may have lost records (KIP-966).
     HideUncleanShutdowns,
+    /// A log that loses its files leaves no evidence that it had records.
+    HideMissingFiles,
     /// One sync of each log segment fails, although no fault was injected.
     FailLogSyncs,
     /// One sync of each metadata log segment fails, although no fault was injected.
@@ -293,10 +295,11 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 119] = [
+    pub const ALL: [Self; 120] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
+        Self::HideMissingFiles,
         Self::FailLogSyncs,
         Self::FailMetadataSyncs,
         Self::RefuseLocks,

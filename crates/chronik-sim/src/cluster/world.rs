@@ -15,13 +15,16 @@ use chronik_types::{MonotonicMs, Now, TimestampMs, TopicPartition};
 use super::checkers::{Checkers, Rule, has_compacted_schemas};
 use super::clients::{Action, Client, Context};
 use super::counts::Counts;
+use super::double_faults::Departures;
 use super::effects::{Effect, Effects, Incarnation, PartitionUpdate, PeersUp, Task, node_id, position};
 use super::event::{Event, Scheduled};
 use super::faults::HOUR_MS;
 use super::link::{Link, SourceCall};
 use super::messages::{LENGTH_BYTES, RECONNECT_MS};
+use super::missing_files::MissingFiles;
 use super::network::{Endpoint, Network, Port, Requester};
 use super::node::{self, Node, Start};
+use super::old::FIRST_OLD_CORRELATION_ID;
 use super::plan::{Fault, Plan};
 use super::planted_bugs::{PlantedBug, strip_marker_numbers};
 use super::remote::{Operator, SharedBucket};
@@ -69,6 +72,8 @@ pub(super) struct World {
     pub(super) are_clients_stopped: bool,
     pub(super) bucket: SharedBucket,
     pub(super) operator: Operator,
+    pub(super) missing: MissingFiles,
+    pub(super) departures: Departures,
     /// The link from this cluster, if the history has one.
     pub(super) link: Option<Box<Link>>,
     /// The requests to the source of a link that are not sent yet.
@@ -138,6 +143,8 @@ impl World {
             are_clients_stopped: false,
             bucket: SharedBucket::new(seed),
             operator: Operator::default(),
+            missing: MissingFiles::new(seed),
+            departures: Departures::new(),
             link: None,
             source_calls: Vec::new(),
             bug,
@@ -152,7 +159,8 @@ impl World {
         if bug == Some(PlantedBug::StartIsolated) {
             world.isolate_forever(0);
         }
-        for client in 0..world.clients.len() {
+        // In an old cluster, only the admin client runs until the logs are aged.
+        for client in 0..if world.plan.is_old { 1 } else { world.clients.len() } {
             world.at(now_ms + 100, Event::Wake { client });
         }
         world
@@ -179,6 +187,7 @@ impl World {
         let flip_count = self.flip_count();
         self.counts.faults.add_many(Fault::SyncError, failed_sync_count);
         self.counts.faults.add_many(Fault::FlipRead, flip_count);
+        self.counts.double_faults.merge(self.checkers.double_faults);
         self.counts.shares.dead_letters += self.checkers.shares.dead_letter_count();
     }
 
@@ -286,6 +295,7 @@ impl World {
                 self.admit_joiners();
                 self.advance_removal();
                 self.advance_disks();
+                self.advance_missing_files();
                 self.checkers.check_nodes(&self.nodes);
                 self.check_remote();
                 self.commit_positions();
@@ -514,7 +524,8 @@ impl World {
     }
 
     fn start(&mut self, position: usize) {
-        if self.nodes[position].process.is_some() || self.nodes[position].membership.is_gone() {
+        let node = &self.nodes[position];
+        if node.process.is_some() || node.membership.is_gone() || node.is_held {
             return;
         }
         self.readdress(position);
@@ -540,6 +551,7 @@ impl World {
                 node.process = Some(process);
                 self.counts.registry.compacted_starts +=
                     u64::from(self.plan.registry.is_some() && has_compacted_schemas(node));
+                self.check_recovered_log(position);
                 for peer in (0..self.plan.node_count).filter(|peer| *peer != position) {
                     // The node connects to its peers at once, and they reconnect to it shortly afterwards.
                     self.at(now_ms + 1, Event::PeerTried { at: position, peer });
@@ -559,6 +571,7 @@ impl World {
         let now_ms = self.now_ms;
         let node = &mut self.nodes[position];
         node.is_stopping = false;
+        node.was_killed = matches!(crash, Crash::Process) && (node.was_killed || node.process.is_some());
         // Faults armed for this process must not hit the next one.
         node.clear_faults();
         let Some(process) = node.process.take() else {
@@ -631,6 +644,7 @@ impl World {
             let mut context = Context {
                 now_ms: self.now_ms,
                 node_count: self.plan.node_count,
+                first_correlation_id: if self.plan.is_old { FIRST_OLD_CORRELATION_ID } else { 0 },
                 rng: &mut self.rng,
                 checkers: &mut self.checkers,
                 trace: &mut self.trace,

@@ -32,6 +32,14 @@ impl CommittedLog {
         self.values.get(id)
     }
 
+    /// The producer id and epoch of a transactional id's next transaction.
+    pub(super) fn producer(&self, id: &str) -> Option<Producer> {
+        self.get(id).map(|value| match value.next_producer_id {
+            -1 => (value.producer_id, value.producer_epoch),
+            next => (next, 0),
+        })
+    }
+
     pub(super) fn ids(&self) -> impl Iterator<Item = (&String, &TransactionLogValue)> {
         self.values.iter()
     }

@@ -46,8 +46,9 @@ impl World {
                 Err(ErrorCode::NetworkException)
             }
         };
-        if let Ok(producer) = outcome {
-            self.check_success(&sent, producer)?;
+        match outcome {
+            Ok(producer) => self.check_success(&sent, producer)?,
+            Err(error) => self.check_rejection(&sent, error)?,
         }
         let outcome = self.write(&sent, outcome)?;
         let times = if self.bug == Some(PlantedBug::RespondTwice) { 2 } else { 1 };
@@ -74,15 +75,37 @@ impl World {
         Ok(Ok(producer))
     }
 
+    /// Checks that the producer in the committed log gets no error that a client treats as fatal.
+    fn check_rejection(&self, sent: &SentRequest, mut error: ErrorCode) -> Result<(), String> {
+        let id = &self.clients[sent.client].id;
+        let is_rotating = self.committed.get(id).is_some_and(|value| value.next_producer_id != -1);
+        if is_rotating && self.bug == Some(PlantedBug::RejectNextProducerId) {
+            error = ErrorCode::InvalidProducerIdMapping;
+        }
+        let producer = match sent.kind {
+            RequestKind::Init { expected } => expected,
+            RequestKind::Add { producer, .. }
+            | RequestKind::Write { producer, .. }
+            | RequestKind::End { producer, .. } => Some(producer),
+        };
+        if matches!(error, ErrorCode::InvalidProducerIdMapping | ErrorCode::ProducerFenced)
+            && producer.is_some()
+            && producer == self.committed.producer(id)
+        {
+            return Err(format!(
+                "CURRENT: {sent:?} got {error}, but the log has {:?}",
+                self.committed.get(id)
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks that a successful response matches the log, and does not contradict earlier responses.
     fn check_success(&mut self, sent: &SentRequest, producer: Producer) -> Result<(), String> {
         let id = self.clients[sent.client].id.clone();
         let value = self.committed.get(&id);
         let status = value.map(|value| value.transaction_status);
-        let current = value.map(|value| match value.next_producer_id {
-            -1 => (value.producer_id, value.producer_epoch),
-            next => (next, 0),
-        });
+        let current = self.committed.producer(&id);
         let is_written = match sent.kind {
             RequestKind::Init { .. } => status == Some(0) && current == Some(producer),
             RequestKind::Add { partition, .. } | RequestKind::Write { partition, .. } => {

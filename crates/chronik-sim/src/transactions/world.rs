@@ -1,6 +1,6 @@
 //! The state of one history, and its random steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_coordinator::{
     Completion, Coordinator as _, Record, RequestId, TransactionConfig, TransactionCoordinator,
@@ -10,11 +10,15 @@ use chronik_coordinator::{
 use super::broker::PendingAction;
 use super::checkers::{AssignedEpochs, CommittedLog, TransactionOutcomes};
 use super::client::Client;
+use super::old::old_transactional_id;
 use super::partitions::Partition;
-use super::requests::SentRequest;
+use super::requests::{SentRequest, TIMEOUT_MS};
 use super::responses::Outcome;
 use crate::harness::{Harness, Simulation};
 use crate::rng::Rng;
+
+/// The percentage of histories whose epochs start near their limit.
+const OLD_PERCENT: u64 = 33;
 
 /// A bug that a test can plant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +35,8 @@ pub enum PlantedBug {
     MixConnections,
     /// A producer id is assigned twice.
     ReuseProducerId,
+    /// A new producer id is unknown until the markers of the previous one are written.
+    RejectNextProducerId,
     /// A record is omitted when the log is replayed for comparison.
     SkipReplayedRecord,
     /// A response is sent twice.
@@ -99,8 +105,31 @@ impl World {
         for index in 0..world.clients.len() {
             world.connect(index);
         }
-        world.finish_loading().expect("loading an empty log has no effects");
+        let mut rng = Rng::new(seed ^ 0x01d_e90c);
+        if rng.chance(OLD_PERCENT) {
+            world.grow_old(&mut rng).expect("the old records are valid");
+        }
+        world.finish_loading().expect("loading idle transactional ids has no effects");
         world
+    }
+
+    /// Gives the coordinator a log in which the transactional ids have almost used up their epochs.
+    fn grow_old(&mut self, rng: &mut Rng) -> Result<(), String> {
+        let ids: BTreeSet<_> = self.clients.iter().map(|client| client.id.clone()).collect();
+        for id in ids {
+            self.next_producer_id += 1;
+            let record = old_transactional_id(
+                &id,
+                self.next_producer_id,
+                TIMEOUT_MS,
+                self.harness.clock.now().wall,
+                rng,
+            );
+            self.on_record(&record)?;
+            self.harness.log.push(record);
+        }
+        self.harness.coordinator = self.harness.replay(&self.harness.log, 0)?;
+        Ok(())
     }
 }
 

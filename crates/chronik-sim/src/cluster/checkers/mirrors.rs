@@ -57,7 +57,7 @@ fn replicas(checkers: &mut Checkers, nodes: &[Node], name: &TopicPartition) -> R
 impl Checkers {
     /// Lets the mirrors of this destination start wherever their source may.
     pub(in crate::cluster) fn follow_deletions(&mut self, source: &Self) {
-        for key in source.known.keys() {
+        for key in source.known.keys().chain(source.first_offsets.keys()) {
             if let Some(name) = source.names.get(&key.topic) {
                 self.deletes_before(name, key.partition, source.deleted_before(*key));
             }

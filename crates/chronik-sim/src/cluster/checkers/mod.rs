@@ -24,6 +24,7 @@ use std::sync::Arc;
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 
+use super::double_faults::DoubleFaultCounts;
 use super::effects::{Incarnation, node_id};
 pub(super) use heartbeat_groups::Owner;
 pub(super) use reassignments::Target;
@@ -59,6 +60,8 @@ pub enum Rule {
     Logs,
     /// LOG-3: a log directory is offline after a failed sync.
     FailedSync,
+    /// LOG-4: a log that has lost files never replaces the records of the other replicas.
+    MissingFiles,
     /// C4, C5: `read_committed` consumers see all of a transaction or none of it.
     Transactions,
     /// C10, GROUP-1, GROUP-2: a group's committed offsets are not lost.
@@ -123,7 +126,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 43] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -136,6 +139,7 @@ impl Rule {
         Self::SameBytes,
         Self::Logs,
         Self::FailedSync,
+        Self::MissingFiles,
         Self::Transactions,
         Self::Commits,
         Self::Groups,
@@ -182,6 +186,7 @@ impl Rule {
             Self::SameBytes => "C9 REPL-3",
             Self::Logs => "LOG-1 LOG-2",
             Self::FailedSync => "LOG-3",
+            Self::MissingFiles => "LOG-4",
             Self::Transactions => "C4 C5",
             Self::Commits => "C10 GROUP",
             Self::Groups => "C10 GROUP members",
@@ -290,6 +295,8 @@ impl Value {
 #[derive(Default)]
 pub(super) struct Checkers {
     finding: Option<Finding>,
+    /// Whether a double fault has ended the history, because it may have cost any record.
+    pub(super) is_abandoned: bool,
     /// If set, violations of all other rules are ignored.
     pub(super) only: Option<Rule>,
     /// The values that were read or acknowledged, by partition and offset.
@@ -302,6 +309,12 @@ pub(super) struct Checkers {
     /// The highest offset in a `DeleteRecords` request, by topic name and partition. A delayed request can hit a later
     /// topic with the same name.
     deleted_before: BTreeMap<(String, i32), i64>,
+    /// The offsets at which the partitions of an old cluster start.
+    pub(super) first_offsets: BTreeMap<PartitionKey, i64>,
+    /// The highest end offset of each replica of a compacted mirror, and its leader at that time.
+    mirror_copies: BTreeMap<(TopicId, PartitionIndex, NodeId), (i64, NodeId)>,
+    /// The double faults that were recognized.
+    pub(super) double_faults: DoubleFaultCounts,
     watermarks: BTreeMap<(u64, PartitionKey, LeaderEpoch), (i64, i64)>,
     leaders: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), NodeId>,
     partitions: BTreeMap<(TopicId, PartitionIndex, i32), Arc<PartitionImage>>,
@@ -347,9 +360,9 @@ pub(super) struct Checkers {
 }
 
 impl Checkers {
-    /// Whether no violation has been found.
+    /// Whether the history continues: no violation has been found, and it is not abandoned.
     pub(super) fn is_ok(&self) -> bool {
-        self.finding.is_none()
+        self.finding.is_none() && !self.is_abandoned
     }
 
     /// The first violation.
@@ -359,8 +372,7 @@ impl Checkers {
 
     /// Reports a violation. Only the first is kept, because later ones may be its consequences.
     pub(super) fn report(&mut self, rule: Rule, text: String) {
-        if self.finding.is_none() && self.only.is_none_or(|only| only == rule) && !self.remote.suspends(rule)
-        {
+        if self.is_ok() && self.only.is_none_or(|only| only == rule) && !self.remote.suspends(rule) {
             self.finding = Some(Finding { rule, text });
         }
     }

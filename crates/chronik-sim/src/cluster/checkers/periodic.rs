@@ -5,6 +5,7 @@ use std::sync::Arc;
 use chronik_metadata::{MetadataLog as _, PartitionKey};
 use chronik_types::TopicPartition;
 
+use super::super::double_faults::DoubleFault;
 use super::super::effects::position;
 use super::super::node::Node;
 use super::{Checkers, Rule};
@@ -72,6 +73,19 @@ impl Checkers {
                         }
                         let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
                         let end = log.map_or(0, |log| log.log_end_offset().get());
+                        if self.is_compacted && image.read_only_mirror(topic).is_some() {
+                            let copy = self
+                                .mirror_copies
+                                .entry((topic.id, index, *member))
+                                .or_insert((end, node.id));
+                            if copy.0 <= end {
+                                *copy = (end, node.id);
+                            } else if end < high_watermark && high_watermark <= copy.0 && copy.1 != node.id {
+                                // It had these records, and an earlier leader has begun to copy them again.
+                                self.double_faults.recognize(DoubleFault::EarlierCopyLeads);
+                                return None;
+                            }
+                        }
                         (end < high_watermark).then_some((*member, end))
                     });
                     if let Some((member, end)) = missing {

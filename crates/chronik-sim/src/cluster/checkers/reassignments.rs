@@ -85,6 +85,11 @@ impl Checkers {
         }
     }
 
+    /// Exempts the current copies on a node, because a fault has deleted synced records there.
+    pub(in crate::cluster) fn forget_new_replicas(&mut self, node: NodeId) {
+        self.reassignments.before_copy.retain(|(_, _, of), _| *of != node);
+    }
+
     /// Checks that a node that joined the ISR has synced every record committed before it became a replica.
     /// `high_watermark` is the leader's, which never decreases within its epoch.
     pub(super) fn check_new_replicas(

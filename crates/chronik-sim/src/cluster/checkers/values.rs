@@ -114,6 +114,12 @@ impl Checkers {
             .get(&key.topic)
             .map_or(0, |name| self.removed_before(name, key.partition))
             .max(self.remote.expired_before(key))
+            .max(self.first_offset(key))
+    }
+
+    /// The offset of a partition's first record.
+    pub(in crate::cluster) fn first_offset(&self, key: PartitionKey) -> i64 {
+        self.first_offsets.get(&key).copied().unwrap_or(0)
     }
 
     /// Whether a value is known to have been deleted. A log that was reset to a later start offset has no state for it.
@@ -223,7 +229,8 @@ impl Checkers {
             return true;
         }
         let is_known = self.known.get(&key).into_iter().flatten().any(|(_, known)| *known == value);
-        let is_later = 0 < log_start_offset && !is_known && !found.values().any(is_before);
+        let is_later =
+            self.first_offset(key) < log_start_offset && !is_known && !found.values().any(is_before);
         is_later || self.is_deleted_value(key, value)
     }
 }

@@ -80,6 +80,8 @@ pub(in crate::cluster) struct Admin {
     was_member: bool,
     /// The node to add to `cluster.nodes.joining`.
     pub(super) joining: Option<NodeId>,
+    /// Whether it only creates the topics for now.
+    pub(in crate::cluster) is_waiting: bool,
     is_finishing: bool,
 }
 
@@ -116,6 +118,7 @@ impl Admin {
             leaving: None,
             was_member: false,
             joining: None,
+            is_waiting: plan.is_old,
             is_finishing: false,
         }
     }
@@ -150,7 +153,7 @@ impl Admin {
                 self.set_node_config(context, NODES_LEAVING_CONFIG, node, RequestKind::Leave(node));
             } else if let Some(node) = self.joining.take() {
                 self.set_node_config(context, NODES_JOINING_CONFIG, node, RequestKind::Alter);
-            } else if !self.is_finishing && !context.checkers.awaits_restore() {
+            } else if !self.is_waiting && !self.is_finishing && !context.checkers.awaits_restore() {
                 self.routing.refresh(context, ROUTING);
                 self.random_operation(context);
             }
@@ -358,7 +361,8 @@ impl Admin {
         let Some(leader) = topic.leaders.get(index).and_then(|leader| leader.node) else { return };
         let key = PartitionKey { topic: topic.id, partition: i32::try_from(index).unwrap_or(0) };
         let Some(end) = context.checkers.known_end(key) else { return };
-        let offset = i64::try_from(context.rng.below(end.unsigned_abs())).unwrap_or(0);
+        let first = context.checkers.first_offset(key).min(end);
+        let offset = first + context.rng.below(end.abs_diff(first)).cast_signed();
         match context.bug {
             Some(PlantedBug::DeleteUnrequested) => {}
             Some(PlantedBug::DeleteElsewhere) => {

@@ -41,7 +41,7 @@ pub(in crate::cluster) const OWNED_PARTITIONS: u8 = 3;
 pub(in crate::cluster) const SESSION_TIMEOUT_MS: i32 = 1_500;
 const REBALANCE_TIMEOUT_MS: i32 = 1_500;
 /// The session and rebalance timeout of a polite member, which is longer than a history.
-const POLITE_TIMEOUT_MS: i32 = 60_000;
+pub(in crate::cluster) const POLITE_TIMEOUT_MS: i32 = 60_000;
 /// The request timeout for `JoinGroup` and `SyncGroup`.
 const JOIN_TIMEOUT_MS: u64 = 3_500;
 /// Coordinators hold a commit for up to five seconds.

@@ -30,7 +30,7 @@ use heartbeat::{HeartbeatMember, Protocol};
 pub(super) use admin::Admin;
 pub(super) use committer::Committer;
 pub(super) use consumer::Consumer;
-pub(super) use member::{GROUP, Member, OWNED_PARTITIONS, SESSION_TIMEOUT_MS};
+pub(super) use member::{GROUP, Member, OWNED_PARTITIONS, POLITE_TIMEOUT_MS, SESSION_TIMEOUT_MS};
 pub(super) use producer::Producer;
 pub(super) use read_committed::ReadCommittedConsumer;
 pub(super) use registry::RegistryClient;
@@ -59,6 +59,7 @@ pub(super) enum Action {
 pub(super) struct Context<'a> {
     pub(super) now_ms: u64,
     pub(super) node_count: usize,
+    pub(super) first_correlation_id: i32,
     pub(super) rng: &'a mut Rng,
     pub(super) checkers: &'a mut Checkers,
     pub(super) trace: &'a mut Trace,
@@ -81,7 +82,8 @@ impl Context<'_> {
         token: u64,
         timeout_ms: u64,
     ) {
-        let correlation_id = i32::try_from(token & 0x7fff_ffff).unwrap_or(0);
+        let correlation_id =
+            self.first_correlation_id.wrapping_add(i32::try_from(token & 0x7fff_ffff).unwrap_or(0));
         match encode_request(correlation_id, Some("simulated"), request, version) {
             Ok(frame) => self.actions.push(Action::Call { node, frame, token, timeout_ms }),
             Err(error) => self.checkers.defect(&format!("{} v{version} cannot be encoded: {error}", M::NAME)),
@@ -167,9 +169,7 @@ impl Client {
         for number in 0..plan.group_count {
             clients.push(Self::Committer(Committer::new(number, plan)));
         }
-        // As in Kafka, a member may leave while its coordinator cannot write. A full log directory then moves the
-        // coordinator, and the next one waits for the member's session to expire.
-        let is_polite = seed.is_multiple_of(2) && plan.disk_count == 1;
+        let is_polite = seed.is_multiple_of(2);
         for _ in 0..plan.member_count {
             clients.push(Self::Member(Member::new(plan.produce_pause_ms, is_polite)));
         }

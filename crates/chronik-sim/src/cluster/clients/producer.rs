@@ -15,6 +15,7 @@ use super::Context;
 use super::routing::Routing;
 use crate::cluster::checkers::{PartitionKey, Rule, Value};
 use crate::cluster::network::Response;
+use crate::cluster::node::START_MS;
 use crate::cluster::plan::Plan;
 use crate::cluster::planted_bugs::PlantedBug;
 use crate::cluster::remote::{KEYS_TOPIC, key_of};
@@ -26,8 +27,6 @@ const INIT_VERSION: i16 = 4;
 const ROUTING: u64 = 0;
 const INIT: u64 = 1;
 const FIRST_BATCH: u64 = 2;
-/// The wall clock time at the start of a history.
-const START_MS: i64 = 1_700_000_000_000;
 
 struct Batch {
     values: Vec<Value>,
@@ -51,7 +50,7 @@ struct PartitionQueue {
 }
 
 pub(in crate::cluster) struct Producer {
-    number: u32,
+    pub(in crate::cluster) number: u32,
     is_idempotent: bool,
     /// Whether the producer uses `acks=all` and retries until each record is acknowledged.
     is_strict: bool,
@@ -95,7 +94,7 @@ impl Producer {
             sent: BTreeMap::new(),
             next_token: FIRST_BATCH,
             // The values of a restored cluster follow those of the lost one.
-            next_value: plan.start_ms() * 1_000,
+            next_value: (plan.start_ms() - plan.age_ms) * 1_000,
             next_at_ms: 0,
             retry_at_ms: 0,
             wakes_at_ms: 0,
@@ -112,6 +111,19 @@ impl Producer {
             partition_count: 1,
             ..Self::new(0, plan, true, None)
         }
+    }
+
+    /// Whether the checkers expect its records in a topic once and in order.
+    pub(in crate::cluster) fn writes_in_order_to(&self, topic: &str) -> bool {
+        self.is_strict && topic != KEYS_TOPIC && self.names.iter().any(|name| name == topic)
+    }
+
+    /// Continues as the producer of a partition's last batch, which has one record.
+    pub(in crate::cluster) fn continue_after(&mut self, key: PartitionKey, last: &BatchOptions) {
+        self.id = Some((last.producer_id.get(), last.producer_epoch.get()));
+        let next_sequence = sequence_after(last.base_sequence, 1);
+        let queue = PartitionQueue { next_sequence, is_known: true, ..PartitionQueue::default() };
+        self.queues.insert((key.topic, key.partition), queue);
     }
 
     /// When the oldest batch that is not acknowledged was created.
@@ -190,7 +202,7 @@ impl Producer {
             })
             .collect();
         let base_sequence = queue.next_sequence;
-        queue.next_sequence += i32::try_from(count).unwrap_or(0);
+        queue.next_sequence = sequence_after(base_sequence, i32::try_from(count).unwrap_or(0));
         queue.batches.push_back(Batch { values, base_sequence, created_at_ms: context.now_ms, sent: None });
     }
 
@@ -383,6 +395,11 @@ impl Producer {
         self.routing.invalidate();
         self.retry_at_ms = context.now_ms + 10 + context.rng.below(60);
     }
+}
+
+/// Sequence numbers wrap from `i32::MAX` to 0.
+fn sequence_after(sequence: i32, count: i32) -> i32 {
+    sequence.wrapping_add(count) & i32::MAX
 }
 
 fn encode(

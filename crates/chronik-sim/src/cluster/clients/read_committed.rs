@@ -54,6 +54,10 @@ impl ReadCommittedConsumer {
         self.positions.get(&partition).copied().unwrap_or(0)
     }
 
+    pub(in crate::cluster) fn seek(&mut self, partition: i32, offset: i64) {
+        self.positions.insert(partition, offset);
+    }
+
     pub(super) fn wake(&mut self, context: &mut Context<'_>) {
         self.routing.refresh(context, ROUTING);
         if self.in_flight.is_none() {

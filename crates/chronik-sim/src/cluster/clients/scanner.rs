@@ -48,6 +48,8 @@ pub(in crate::cluster) struct Scanner {
     names: Vec<String>,
     routing: Routing,
     is_compacted: bool,
+    /// No record is older than this monotonic time.
+    age_ms: u64,
     scan: Option<Scan>,
     is_in_flight: bool,
     /// After the faults, the number of partitions that it has not read to their end.
@@ -62,6 +64,7 @@ impl Scanner {
             routing: Routing::new(names.clone()),
             names,
             is_compacted: plan.is_compacted,
+            age_ms: plan.age_ms,
             scan: None,
             is_in_flight: false,
             final_count: None,
@@ -101,7 +104,7 @@ impl Scanner {
         let topic = self.routing.topics.get(name)?;
         let (is_final, random) =
             (self.final_count.is_some(), i32::try_from(rng.index(topic.leaders.len())).ok()?);
-        let time = START_MS.saturating_add_unsigned(rng.below(context.now_ms));
+        let time = START_MS.saturating_add_unsigned(self.age_ms + rng.below(context.now_ms - self.age_ms));
         Some(Scan {
             name: name.to_owned(),
             key: PartitionKey {

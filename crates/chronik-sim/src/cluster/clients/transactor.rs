@@ -27,6 +27,7 @@ use super::Context;
 use super::routing::Routing;
 use crate::cluster::checkers::{Rule, Value};
 use crate::cluster::network::Response;
+use crate::cluster::node::START_MS;
 use crate::cluster::plan::Plan;
 use crate::cluster::planted_bugs::PlantedBug;
 
@@ -39,8 +40,6 @@ const SOURCE: &str = "kept";
 const ROUTING: u64 = 0;
 /// The transaction timeout. It is short enough for a long delay to exceed it.
 pub(in crate::cluster) const TIMEOUT_MS: i32 = 2_000;
-/// The wall clock time at the start of a history.
-const START_MS: i64 = 1_700_000_000_000;
 /// The range of attempt serials within a value's number.
 const ATTEMPTS_MAX: u64 = 1 << 20;
 
@@ -101,7 +100,9 @@ impl Attempt {
 pub(in crate::cluster) struct Transactor {
     /// Distinguishes this producer from others with the same transactional id.
     index: u64,
-    id: u32,
+    pub(in crate::cluster) id: u32,
+    /// In an old cluster, the producer id whose epochs run out, until this producer receives the next one.
+    pub(in crate::cluster) old_producer_id: Option<i64>,
     /// Whether each `EndTxn` bumps the epoch (`transaction.version` 2).
     bumps_epoch: bool,
     pause_ms: u64,
@@ -129,6 +130,7 @@ impl Transactor {
             index: index as u64,
             // The first two producers share a transactional id.
             id: u32::try_from(index.saturating_sub(1)).unwrap_or(0),
+            old_producer_id: None,
             bumps_epoch: !(seed + index as u64).is_multiple_of(2),
             pause_ms: plan.produce_pause_ms,
             routing: Routing::new(vec![OUTPUT_TOPIC.to_owned()]),
@@ -152,7 +154,7 @@ impl Transactor {
         if self.bumps_epoch { TRANSACTION_V2 } else { TRANSACTION_V1 }
     }
 
-    fn name(&self) -> String {
+    pub(in crate::cluster) fn name(&self) -> String {
         format!("copier-{}", self.id)
     }
 
@@ -383,6 +385,8 @@ impl Transactor {
         let Some((_, step)) = self.in_flight.take_if(|(in_flight, _)| *in_flight == token) else { return };
         let error = self.apply_response(context, step, received);
         if error == ErrorCode::None {
+            let is_replaced = |old: &mut i64| self.producer.is_some_and(|(id, _)| id != *old);
+            context.counts.rotations += u64::from(self.old_producer_id.take_if(is_replaced).is_some());
             self.failures = 0;
             self.steps.pop_front();
             if self.steps.is_empty() {
@@ -510,7 +514,9 @@ impl Transactor {
         self.retry_at_ms = context.now_ms + 10 + context.rng.below(60);
         self.failures += 1;
         self.routing.invalidate();
-        match error {
+        // As in Kafka, this is the error of a fenced producer if the fencing has used up the epochs.
+        let is_replaced = error == ErrorCode::InvalidProducerIdMapping && self.old_producer_id.is_some();
+        match if is_replaced { ErrorCode::ProducerFenced } else { error } {
             // Retriable errors.
             ErrorCode::NetworkException
             | ErrorCode::NotCoordinator

@@ -72,7 +72,8 @@ fn destination_plan(source: &Plan, link: LinkPlan, rng: &mut Rng) -> Plan {
     let mut plan = Plan::draw(rng, Some(3), &[], false);
     restrict(&mut plan);
     plan.is_link_destination = true;
-    plan.disk_count = source.disk_count;
+    (plan.disk_count, plan.age_ms, plan.deletes_files) =
+        (source.disk_count, source.age_ms, source.deletes_files);
     if link.has_bucket {
         let mut remote = RemotePlan::draw(rng.next_u64(), &mut plan, false);
         (remote.retention_ms, remote.retention_bytes, remote.disaster) = (None, None, None);
@@ -144,6 +145,8 @@ impl World {
             self.trace.record(format_args!("DESTINATION {line}"));
         }
         *traced_count = destination.trace.lines().len();
+        self.checkers.double_faults.merge(destination.checkers.double_faults);
+        self.checkers.is_abandoned |= destination.checkers.is_abandoned;
         if let Some(finding) = destination.checkers.finding() {
             self.checkers.report(finding.rule, format!("at the destination: {}", finding.text));
         }

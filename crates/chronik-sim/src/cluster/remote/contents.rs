@@ -92,7 +92,7 @@ impl Contents {
 #[derive(Default)]
 pub(in crate::cluster) struct Catalog {
     manifests: BTreeMap<String, Arc<Contents>>,
-    objects: BTreeMap<String, Arc<Object>>,
+    pub(in crate::cluster) objects: BTreeMap<String, Arc<Object>>,
     /// The objects that a mistake has taken from the bucket.
     pub(in crate::cluster) lost: BTreeMap<String, Bytes>,
 }

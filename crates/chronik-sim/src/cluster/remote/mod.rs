@@ -21,7 +21,7 @@ use crate::rng::Rng;
 pub(super) use bucket::{Call, NodeBucket};
 pub(super) use calls::{BucketEvent, SharedBucket};
 pub use operator::OperatorCounts;
-pub(super) use operator::{Operator, OperatorPlan, SCHEMAS_TOPIC, UNDELETED_TOPIC};
+pub(super) use operator::{Mistake, Operator, OperatorPlan, SCHEMAS_TOPIC, UNDELETED_TOPIC};
 
 /// The size of the smallest read cache.
 const CACHE_BYTES_MIN: u64 = 8 << 10;

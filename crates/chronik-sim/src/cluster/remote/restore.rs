@@ -92,6 +92,7 @@ fn restored_plan(lost: &Plan, remote: RemotePlan, is_single: bool) -> Plan {
     Plan {
         node_count,
         bootstrap_count: node_count,
+        is_old: false,
         removal: None,
         balances_soon: false,
         changes_addresses: false,

@@ -11,6 +11,7 @@ use chronik_types::TopicPartition;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
 use crate::cluster::effects::position;
 use crate::cluster::node::Node;
+use crate::cluster::remote::UNDELETED_TOPIC;
 use crate::cluster::remote::contents::Contents;
 
 /// The lost objects that a current head refers to.
@@ -19,6 +20,8 @@ pub(in crate::cluster) struct Loss {
     pub(in crate::cluster) keys: Vec<String>,
     /// Whether one has records that the leader's log lacks.
     pub(in crate::cluster) is_irreparable: bool,
+    /// Whether the topic is undeleted, so that no log is left, and compaction has left gaps between its objects.
+    pub(in crate::cluster) has_only_objects_with_gaps: bool,
     /// Whether the leader reports damage.
     pub(in crate::cluster) is_reported: bool,
 }
@@ -65,7 +68,19 @@ impl Checkers {
                 .objects(start)
                 .any(|it| lost.contains_key(&it.key) && it.span.base_offset.max(start) < local_start);
             let is_reported = stats.is_some_and(|it| 0 < it.damaged_count);
-            (!keys.is_empty()).then_some(Loss { topic: name.topic, keys, is_irreparable, is_reported })
+            let mut next = start;
+            let has_only_objects_with_gaps = &*topic.name == UNDELETED_TOPIC
+                && local_start == i64::MAX
+                && contents
+                    .objects(start)
+                    .any(|it| std::mem::replace(&mut next, it.span.end_offset) < it.span.base_offset);
+            (!keys.is_empty()).then_some(Loss {
+                topic: name.topic,
+                keys,
+                is_irreparable,
+                has_only_objects_with_gaps,
+                is_reported,
+            })
         });
         losses.collect()
     }

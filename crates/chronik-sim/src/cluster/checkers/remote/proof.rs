@@ -6,12 +6,16 @@ use std::ops::Range;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_remote::evidence::Doubt;
 use chronik_remote::hold::Hold;
+use chronik_remote::keys::split_key;
 use chronik_remote::{MemoryBucket, owner};
 use chronik_types::NodeId;
 
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
+use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::effects::Incarnation;
 use crate::cluster::node::Node;
+use crate::cluster::remote::Mistake;
+use crate::cluster::remote::contents::Object;
 
 /// What evictions are compared with.
 #[derive(Default)]
@@ -80,7 +84,9 @@ impl Checkers {
                         (is_replaced || self.remote.catalog.lost.contains_key(&it.key))
                             && !self.remote.proofs.read.contains(&it.key)
                     });
-                if let Some(object) = unproven {
+                if unproven.is_some_and(|object| self.is_repair_in_older_copy(store, object)) {
+                    self.double_faults.recognize(DoubleFault::RepairInOlderCopy);
+                } else if let Some(object) = unproven {
                     let text = format!(
                         "node {} has evicted {evicted:?}, but the cluster's bucket lacks {}",
                         node.id, object.key
@@ -89,6 +95,20 @@ impl Checkers {
                 }
             }
         }
+    }
+
+    /// Whether an object is only in an older copy of the bucket, and replaces one that a node has seen in the right bucket.
+    fn is_repair_in_older_copy(&self, store: &MemoryBucket, object: &Object) -> bool {
+        let partition = |object: &Object| split_key(&object.key).map(|(partition, _)| partition);
+        let is_replaced = |other: &Object| {
+            partition(other) == partition(object)
+                && other.span.base_offset < object.span.end_offset
+                && object.span.base_offset < other.span.end_offset
+                && self.remote.proofs.read.contains(&other.key)
+                && store.objects().contains_key(&other.key)
+        };
+        self.remote.plan.as_ref().is_some_and(|plan| plan.operator.mistake == Some(Mistake::OlderCopyMounted))
+            && self.remote.catalog.objects.values().any(|other| is_replaced(other))
     }
 
     /// Checks a deletion that a node with this image sends.

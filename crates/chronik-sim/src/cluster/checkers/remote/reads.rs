@@ -10,6 +10,7 @@ use chronik_types::Offset;
 use crate::cluster::checkers::replicas::Stored;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
 use crate::cluster::clients::is_abort_marker;
+use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::node::Node;
 use crate::cluster::remote::UNDELETED_TOPIC;
 use crate::cluster::remote::contents::{Record, records_of};
@@ -98,14 +99,27 @@ impl Checkers {
                 record.is_aborted = uploads.records.get(offset).map_or(record.is_aborted, |it| it.is_aborted);
             }
         }
+        // A leader that has lost a marker and skipped its transaction cannot end it for its followers (ADR 61).
+        let (is_lossy, mut double_faults) = (self.is_lossy(), self.double_faults);
+        let mut lacks_marker = |offset: Offset| {
+            let is_lost = is_lossy && follows_leader_without(nodes, log, offset);
+            if is_lost {
+                double_faults.recognize(DoubleFault::LostMarker);
+            }
+            is_lost
+        };
         let differs = records.iter().find_map(|(offset, record)| {
             let uploaded = uploads.records.get(offset).filter(|uploaded| *uploaded != record)?;
+            if (Record { is_aborted: record.is_aborted, ..uploaded.clone() }) == *record
+                && lacks_marker(Offset(*offset))
+            {
+                return None;
+            }
             Some(format!("offset {offset} was uploaded as {uploaded:?}, but the log has {record:?}"))
         });
         let end = uploads.contents.objects(start).last().map_or(0, |last| last.span.end_offset);
-        let open = log.first_unstable_offset().filter(|first| first.get() < end);
-        // A leader that has lost a marker and skipped its transaction cannot end it for its followers (ADR 61).
-        let open = open.filter(|first| !(self.is_lossy() && follows_leader_without(nodes, log, *first)));
+        let open = log.first_unstable_offset().filter(|first| first.get() < end && !lacks_marker(*first));
+        self.double_faults = double_faults;
         let open =
             open.map(|first| format!("is uploaded up to {end}, but has an open transaction at {first}"));
         if let Some(text) = differs.or(open) {

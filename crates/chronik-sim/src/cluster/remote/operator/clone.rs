@@ -44,6 +44,7 @@ impl World {
     fn copy_disks(&self) -> Self {
         let mut plan = Plan {
             is_link_destination: true,
+            is_old: false,
             link: None,
             registry: None,
             removal: None,

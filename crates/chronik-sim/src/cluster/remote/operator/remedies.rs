@@ -7,6 +7,7 @@ use chronik_remote::hold::Hold;
 use super::Mistake;
 use super::mistakes::Stage;
 use crate::cluster::checkers::Rule;
+use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::node::Node;
 use crate::cluster::planted_bugs::PlantedBug;
 use crate::cluster::world::World;
@@ -102,7 +103,11 @@ impl World {
         let mut outcome = self.any_hold().map_or(Ok(()), Err);
         for loss in self.checkers.losses(&self.nodes) {
             let is_reported = loss.is_reported && self.bug != Some(PlantedBug::HideLosses);
-            let state = match (loss.is_irreparable, is_reported) {
+            let is_unprovable = !loss.is_irreparable && loss.has_only_objects_with_gaps && is_reported;
+            if is_unprovable {
+                self.checkers.double_faults.recognize(DoubleFault::UnrepairedManifest);
+            }
+            let state = match (loss.is_irreparable || is_unprovable, is_reported) {
                 (false, _) => "not repaired from the log",
                 (true, false) => "not reported",
                 (true, true) if mistake == Mistake::GivenUp => {

@@ -1,11 +1,8 @@
 //! The operator's requests.
 
 use chronik_metadata::ConfigResource;
-use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use chronik_protocol::messages::ProduceRequest;
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use chronik_protocol::messages::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ProduceRequest,
-};
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
 use chronik_remote::flush::{FlushRequest, FlushResult, RECLAIM_CONFIG, REQUEST_CONFIG, RESULT_CONFIG};
 use chronik_types::TimestampMs;
@@ -15,9 +12,6 @@ use crate::cluster::effects::position;
 use crate::cluster::node::START_MS;
 use crate::cluster::world::World;
 
-/// Kafka's codes for the resource types.
-const TOPIC_RESOURCE: i8 = 2;
-const BROKER_RESOURCE: i8 = 4;
 /// How long the uploads of a flush may take.
 const FLUSH_MS: u64 = 500;
 /// The time limit for a reclaim, which waits longest if the bucket has no checkpoint.
@@ -36,23 +30,6 @@ impl World {
             vec![TopicProduceData { name: name.to_owned(), partition_data, ..Default::default() }];
         let request = ProduceRequest { acks: 1, timeout_ms: 1_000, topic_data, ..Default::default() };
         Some(self.submit(Some(position(leader)), VERSION, &request))
-    }
-
-    /// Sets a config of a topic, or with `None` of all brokers. Returns whether that is confirmed.
-    pub(super) fn set_dynamic_config(&mut self, topic: Option<&str>, name: &str, value: String) -> bool {
-        self.trace.record(format_args!("{} OPERATOR sets {name}={value} on {topic:?}", self.now_ms));
-        let resource = AlterConfigsResource {
-            resource_type: topic.map_or(BROKER_RESOURCE, |_| TOPIC_RESOURCE),
-            resource_name: topic.unwrap_or_default().to_owned(),
-            configs: vec![AlterableConfig {
-                name: name.to_owned(),
-                value: Some(value),
-                ..Default::default()
-            }],
-        };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let response = self.call_any::<_, IncrementalAlterConfigsResponse>(1, &request);
-        response.is_some_and(|it| it.responses.iter().all(|it| it.error_code == 0))
     }
 
     /// Runs `chronik remote flush`. Returns whether it has written a checkpoint.
