@@ -229,9 +229,18 @@ impl Log {
             replace_unsynced(&self.dir, &path, &writer.producers.to_snapshot())?;
             writer.dir_unsynced = true;
             // As in Kafka, keep the snapshot at each segment's base offset. The new snapshot replaces all others.
-            let bases: Vec<i64> = self.view.lock().segments.iter().map(|s| s.base_offset).collect();
-            self.remove_snapshots(writer, |snapshot| bases.binary_search(&snapshot).is_err())?;
+            let unchecked = writer.snapshots.range(writer.last_snapshot.unwrap_or(i64::MIN)..).copied();
+            let replaced = {
+                let view = self.view.lock();
+                let is_replaced = |snapshot: &i64| {
+                    add(&self.dir.shared.counters.examined_file_count, 1);
+                    view.segments.binary_search_by_key(snapshot, |segment| segment.base_offset).is_err()
+                };
+                unchecked.filter(is_replaced).collect()
+            };
+            self.remove_snapshots(writer, &replaced)?;
             writer.snapshots.insert(offset);
+            writer.last_snapshot = Some(offset);
         }
         Ok(())
     }

@@ -110,6 +110,8 @@ pub(crate) struct Writer {
     pub(crate) producers: ProducerState,
     /// Offsets of the producer snapshots on disk.
     pub(crate) snapshots: BTreeSet<i64>,
+    /// The offset of the last snapshot that this process took. All others are at the base offset of a segment.
+    pub(crate) last_snapshot: Option<i64>,
     /// The generation of the last journal in which this log has an entry.
     pub(crate) journal_generation: Option<u64>,
     pub(crate) checkpointed: Checkpointed,

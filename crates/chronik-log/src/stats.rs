@@ -42,6 +42,8 @@ counters! {
     read_from_file_count: ShardedCounter,
     /// Segments rolled.
     rolled_segment_count: AtomicU64,
+    /// Snapshots that rolls have examined, and transaction indexes that reads have examined.
+    examined_file_count: AtomicU64,
     /// Segments deleted by retention or `DeleteRecords`.
     deleted_segment_count: AtomicU64,
     /// Completed compaction passes.

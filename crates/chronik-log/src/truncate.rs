@@ -91,7 +91,8 @@ impl Log {
         for segment in &removed_segments {
             self.retire_segment(&mut writer, now, segment.base_offset, delay_ms)?;
         }
-        let removed_snapshots = self.remove_snapshots(&mut writer, |snapshot| end_offset < snapshot)?;
+        let later = writer.snapshots.iter().copied().filter(|snapshot| end_offset < *snapshot).collect();
+        let removed_snapshots = self.remove_snapshots(&mut writer, &later)?;
         if !removed_segments.is_empty() || removed_snapshots {
             // Otherwise a power loss could bring back a removed segment or producer snapshot after new appends.
             self.sync_partition_dir()?;
@@ -144,7 +145,8 @@ impl Log {
         for segment in &removed_segments {
             self.retire_segment(writer, now, segment.base_offset, 0)?;
         }
-        if self.remove_snapshots(writer, |_| true)? || !removed_segments.is_empty() {
+        let snapshots = writer.snapshots.clone();
+        if self.remove_snapshots(writer, &snapshots)? || !removed_segments.is_empty() {
             // Otherwise a power loss could bring back a removed file, and the log would start with it.
             self.sync_partition_dir()?;
         }
@@ -391,18 +393,18 @@ impl Log {
         Ok(producers)
     }
 
-    /// Removes the snapshots that match `is_removed`, and returns whether there were any.
+    /// Removes the snapshots at these offsets, and returns whether there were any.
     pub(crate) fn remove_snapshots(
         &self,
         writer: &mut Writer,
-        is_removed: impl Fn(i64) -> bool,
+        remove: &BTreeSet<i64>,
     ) -> Result<bool, LogError> {
-        let (remove, keep): (BTreeSet<i64>, BTreeSet<i64>) =
-            writer.snapshots.iter().partition(|&&snapshot| is_removed(snapshot));
-        writer.snapshots = keep;
+        for snapshot in remove {
+            writer.snapshots.remove(snapshot);
+        }
         // Recovery would trust snapshots that a power loss brought back.
         writer.dir_unsynced |= !remove.is_empty();
-        for &snapshot in &remove {
+        for &snapshot in remove {
             let path = self.file_path(snapshot, names::SNAPSHOT);
             let removed = self.dir.disk.remove_file_if_exists(&path);
             removed.map_err(|source| self.dir.change_failed("remove", &path, source))?;

@@ -23,6 +23,7 @@ use crate::file_cache::FileKind;
 use crate::index::{IndexEntry, IndexSearch};
 use crate::log::Log;
 use crate::reader::ATTEMPTS_MAX;
+use crate::stats::add;
 use crate::{LogError, ReadRequest, ReadResult};
 
 const VERSION: i16 = 0;
@@ -154,7 +155,10 @@ impl Log {
         to: Offset,
     ) -> io::Result<Vec<AbortedTransaction>> {
         let mut search = Search { from, to, found: Vec::new() };
-        for SegmentIndex { base_offset, next_offset, on_disk_count, tail } in self.indexes_from(from) {
+        let mut searched = None;
+        while let Some(index) = self.next_index(from, searched)? {
+            let SegmentIndex { base_offset, next_offset, on_disk_count, tail } = index;
+            searched = Some(base_offset);
             if on_disk_count > 0 {
                 let file = self.open_file(file_generation, base_offset, FileKind::TxnIndex)?;
                 let marker = |entry: &AbortedTransaction| entry.marker_offset.get();
@@ -183,19 +187,26 @@ impl Log {
         Ok(search.found)
     }
 
-    /// The non-empty indexes, starting with the segment that contains `from`. Usually there are none.
-    fn indexes_from(&self, from: Offset) -> Vec<SegmentIndex> {
+    /// The first non-empty index after the segment that was `searched` last, or else from the segment that contains
+    /// `from`. Usually there is none. Fails if that segment is gone, because the next ones may have been deleted too.
+    fn next_index(&self, from: Offset, searched: Option<i64>) -> io::Result<Option<SegmentIndex>> {
         let view = self.view.lock();
-        let first = view.segments.partition_point(|segment| segment.next_offset <= from.get());
-        let segments = view.segments.get(first..).unwrap_or_default().iter();
-        segments
-            .filter(|segment| segment.txn_index.len() > 0)
-            .map(|segment| SegmentIndex {
+        let first = match searched {
+            None => view.segments.partition_point(|segment| segment.next_offset <= from.get()),
+            Some(base_offset) => {
+                let at = view.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset);
+                at.map_err(|_| io::ErrorKind::NotFound)? + 1
+            }
+        };
+        let mut segments = view.segments.get(first..).unwrap_or_default().iter();
+        Ok(segments.find(|segment| segment.txn_index.len() > 0).map(|segment| {
+            add(&self.dir.shared.counters.examined_file_count, 1);
+            SegmentIndex {
                 base_offset: segment.base_offset,
                 next_offset: segment.next_offset,
                 on_disk_count: segment.txn_index.on_disk_count(),
                 tail: segment.txn_index.unwritten().to_vec(),
-            })
-            .collect()
+            }
+        }))
     }
 }

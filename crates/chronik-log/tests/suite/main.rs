@@ -26,6 +26,7 @@ mod idle_logs;
 mod lookup;
 mod lost_records;
 mod manager;
+mod many_segments;
 mod missing_files;
 mod missing_logs;
 mod model;
