@@ -6,6 +6,7 @@ mod common;
 mod admin;
 mod commits;
 mod consumer;
+mod counters;
 mod expiry;
 mod failover;
 mod join;

@@ -75,7 +75,14 @@ impl GroupCoordinator {
         self.admit_share_group(now, &request.group_id)?;
         let id: Arc<str> = request.group_id.as_str().into();
         let new = ShareGroup::unwritten_new(Arc::clone(&id));
-        let state = &self.modern.share.get(&id).unwrap_or(&new).partitions;
+        let ShareGroup { partitions: state, epoch, .. } = self.modern.share.get(&id).unwrap_or(&new);
+        if *epoch == i32::MAX {
+            let message = format!(
+                "Cannot reset the offsets of group {id}: it has used all its epochs. Delete the group, and then set its \
+                 offsets."
+            );
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
+        }
         let added = request
             .topics
             .iter()

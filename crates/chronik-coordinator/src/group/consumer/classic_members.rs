@@ -21,6 +21,7 @@ use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, Protocol};
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Effects, Env};
 use crate::group::modern::Rejection;
+use crate::group::modern::epochs::precedes;
 use crate::group::rebalance::Trigger;
 use crate::runtime::{RequestContext, WriteId};
 
@@ -74,7 +75,9 @@ impl GroupCoordinator {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         let mut env = env!(self, now, *fx);
-        if member.current.epoch < group.assignment_epoch && member.current.state != MemberState::Unrevoked {
+        if precedes(member.current.epoch, group.assignment_epoch)
+            && member.current.state != MemberState::Unrevoked
+        {
             return Err(group.require_rejoin(&mut env, member_id));
         }
         env.timers.cancel(&group.rebalance_timer(member_id));
@@ -239,7 +242,7 @@ impl ConsumerGroup {
             !member.current.assigned.contains_key(&partition) && self.is_held_by_other(member, partition)
         };
         match member.current.state {
-            _ if member.current.epoch < self.assignment_epoch => true,
+            _ if precedes(member.current.epoch, self.assignment_epoch) => true,
             MemberState::Stable => false,
             MemberState::Unreleased => !partitions_of(&member.target).any(is_blocked),
             MemberState::Unrevoked | MemberState::Unknown => true,

@@ -6,6 +6,7 @@ use chronik_types::{ErrorCode, TopicId};
 use super::ConsumerGroup;
 use super::member::Member;
 use crate::group::modern::ModernGroup as _;
+use crate::group::modern::epochs::precedes;
 use crate::group::topics::Topics;
 
 /// The first `OffsetCommit` version with member epochs.
@@ -46,12 +47,12 @@ impl ConsumerGroup {
                             .assigned
                             .get(&key)
                             .or(current.revoking.get(&key))
-                            .is_some_and(|since| *since <= epoch)
+                            .is_some_and(|since| !precedes(epoch, *since))
                     })
                 })
             })
         };
-        if epoch == current.epoch || epoch < current.epoch && holds_all() {
+        if epoch == current.epoch || precedes(epoch, current.epoch) && holds_all() {
             Ok(())
         } else {
             Err(stale_epoch(member))

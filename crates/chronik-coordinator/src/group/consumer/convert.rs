@@ -19,6 +19,7 @@ use crate::group::classic::{self, CONSUMER_PROTOCOL_TYPE};
 use crate::group::config::GroupConfig;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::Effects;
+use crate::group::modern::epochs::next_epoch;
 use crate::group::modern::key::{Key, TypedKey};
 use crate::group::modern::{FIRST_EPOCH, GroupType, ModernGroup, RECORD_BYTES_MAX, Rejection};
 use crate::group::rebalance::Trigger;
@@ -155,7 +156,7 @@ fn upgraded(classic: &classic::Group, config: &GroupConfig) -> Result<ConsumerGr
     // A static member that replaces itself raises no epoch, so an unfinished rebalance needs one here.
     let partition_count: i64 = group.topics.values().map(|(_, count)| i64::from(*count)).sum();
     if !classic.is(classic::State::Stable) || i64::try_from(taken.len()) != Ok(partition_count) {
-        group.epoch = group.epoch.saturating_add(1);
+        group.epoch = next_epoch(group.epoch);
     }
     let size_bytes = |key: &Key| {
         let encoded = TypedKey(GroupType::Consumer, key.clone()).encode(&group.id);

@@ -15,6 +15,7 @@ use super::member::{
 use super::regexes::ResolvedRegex;
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Effects, Env};
+use crate::group::modern::epochs::precedes;
 use crate::group::modern::{GroupType, RECORD_BYTES_MAX, Rejection, admit_bytes};
 use crate::group::rebalance::Trigger;
 use crate::runtime::{RequestContext, WriteId};
@@ -229,7 +230,7 @@ impl ConsumerGroup {
         // Example: the response with epoch 8 was lost, and the member retries with 7. Kafka fences it if it sends no list
         // of partitions, as librdkafka does after a timeout. But it reached 8 only after it had confirmed its revocations.
         let is_retry = epoch == current.previous_epoch
-            && epoch < current.epoch
+            && precedes(epoch, current.epoch)
             && owned
                 .is_none_or(|owned| owned.iter().all(|partition| current.assigned.contains_key(partition)));
         let is_in_unknown_state =

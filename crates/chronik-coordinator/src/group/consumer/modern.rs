@@ -14,6 +14,7 @@ use crate::group::classic::ACTIVE_GROUP_BYTES;
 use crate::group::config::QUIESCENT_AFTER_MS;
 use crate::group::env::Env;
 use crate::group::limits::GroupLimits;
+use crate::group::modern::epochs::precedes;
 use crate::group::modern::key::Key;
 use crate::group::modern::{GroupType, ModernGroup, Unwritten};
 use crate::group::records::ReplayError;
@@ -38,7 +39,7 @@ impl ModernGroup for ConsumerGroup {
     fn state_name(&self) -> &'static str {
         if self.is_empty() {
             "Empty"
-        } else if self.assignment_epoch < self.epoch {
+        } else if precedes(self.assignment_epoch, self.epoch) {
             "Assigning"
         } else if self.is_settled() {
             "Stable"

@@ -12,6 +12,7 @@ use crate::group::assignor::{Assignor, Subscriber};
 use crate::group::catalog::SharedCatalog;
 use crate::group::config::GroupConfig;
 use crate::group::env::Env;
+use crate::group::modern::epochs::{next_epoch, precedes};
 use crate::group::modern::key::Key;
 use crate::group::modern::metadata_hash::metadata_hash;
 use crate::group::modern::{GroupType, ModernGroup as _};
@@ -26,7 +27,7 @@ impl ConsumerGroup {
             || Trigger::new(RebalanceCause::Other, "subscribed topics were created, deleted or extended");
         let Some(trigger) = trigger.or_else(|| topics_changed.then(changed)) else { return };
         trigger.announce(env, &self.id, self.state_name(), self.epoch, self.members.len());
-        self.epoch = self.epoch.saturating_add(1);
+        self.epoch = next_epoch(self.epoch);
         self.rebalanced_at = env.now.monotonic;
         self.unwritten.keys.insert(Key::Epoch);
         if self.is_empty() {
@@ -73,7 +74,7 @@ impl ConsumerGroup {
     /// Computes the targets for the group epoch, unless they exist or the last ones are too recent.
     pub(super) fn update_targets(&mut self, env: &Env<'_>) {
         let timing = || env.config.timing_of(GroupType::Consumer, &self.id);
-        if self.epoch <= self.assignment_epoch
+        if !precedes(self.assignment_epoch, self.epoch)
             || !timing().may_assign(env.now.monotonic, self.assigned_at, self.members.len())
         {
             return;

@@ -4,6 +4,7 @@
 //! defined by its records: a request changes it in memory and marks the changed keys, which `writes` then stores.
 
 pub(crate) mod counts;
+pub(crate) mod epochs;
 #[cfg(test)]
 mod golden_tests;
 pub(crate) mod key;

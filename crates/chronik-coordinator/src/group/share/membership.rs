@@ -242,7 +242,13 @@ impl ShareGroup {
         self.raise_epoch();
     }
 
+    /// The epoch cannot wrap, because it is also the state epoch. At the maximum, the targets become outdated instead
+    /// (ADR 79).
     pub(super) fn raise_epoch(&mut self) {
+        if self.epoch == i32::MAX {
+            self.assignment_epoch = i32::MAX - 1;
+            self.unwritten.keys.insert(Key::TargetEpoch);
+        }
         self.epoch = self.epoch.saturating_add(1);
         self.unwritten.keys.insert(Key::Epoch);
         if self.is_empty() {
@@ -316,13 +322,17 @@ impl ShareGroup {
     fn reconcile(&mut self, id: &Arc<str>, has_new_subscription: bool) -> bool {
         let Some(member) = self.members.get(id) else { return false };
         let (before, epoch) = (&member.current, self.assignment_epoch);
-        if before.epoch == epoch && !has_new_subscription {
+        // The last epoch can have several targets.
+        if before.epoch == epoch && epoch < i32::MAX && !has_new_subscription {
             return false;
         }
         let subscribed = self.topic_ids(&member.metadata.topics);
         let mut assigned: Assignment = member.target.clone();
         assigned.retain(|topic_id, _| subscribed.binary_search(topic_id).is_ok());
         let is_changed = assigned != before.assigned;
+        if before.epoch == epoch && !is_changed {
+            return false;
+        }
         let previous_epoch = if before.epoch == epoch { before.previous_epoch } else { before.epoch };
         self.ensure_member(id).current = Current { epoch, previous_epoch, assigned };
         self.unwritten.keys.insert(Key::Current(Arc::clone(id)));

@@ -8,6 +8,7 @@ use chronik_types::{ErrorCode, TopicId};
 
 use super::StreamsGroup;
 use crate::group::modern::ModernGroup as _;
+use crate::group::modern::epochs::precedes;
 use crate::group::topics::Topics;
 
 /// The first `OffsetCommit` version with member epochs.
@@ -45,10 +46,10 @@ impl StreamsGroup {
             let subtopology: Arc<str> = reader.subtopology_id.as_str().into();
             topic.partitions.iter().all(|partition| {
                 let task = (Arc::clone(&subtopology), partition.partition_index);
-                current.active_since(&task).is_some_and(|since| since <= epoch)
+                current.active_since(&task).is_some_and(|since| !precedes(epoch, since))
             })
         };
-        if epoch == current.epoch || epoch < current.epoch && request.topics.iter().all(runs_all) {
+        if epoch == current.epoch || precedes(epoch, current.epoch) && request.topics.iter().all(runs_all) {
             Ok(())
         } else {
             Err(ErrorCode::StaleMemberEpoch)

@@ -17,6 +17,7 @@ use super::topology::Topology;
 use crate::group::consumer::member::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::group::coordinator::{GroupCoordinator, env};
 use crate::group::env::{Effects, Env};
+use crate::group::modern::epochs::precedes;
 use crate::group::modern::key::Key;
 use crate::group::modern::{GroupType, ModernGroup as _, RECORD_BYTES_MAX, Rejection, admit_bytes};
 use crate::group::rebalance::Trigger;
@@ -223,8 +224,9 @@ impl StreamsGroup {
             current.entries(task).any(|held| held.role == Role::Active || *role != Role::Active)
         };
         // Example: the response with epoch 8 was lost, and the member retries with 7.
-        let is_retry =
-            epoch == current.previous_epoch && epoch < current.epoch && owned.iter().flatten().all(is_held);
+        let is_retry = epoch == current.previous_epoch
+            && precedes(epoch, current.epoch)
+            && owned.iter().flatten().all(is_held);
         let is_in_unknown_state =
             current.state == MemberState::Unknown && owned.as_ref().is_none_or(|it| !it.is_empty());
         if epoch != current.epoch && !is_retry || is_in_unknown_state {

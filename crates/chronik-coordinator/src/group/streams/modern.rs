@@ -13,6 +13,7 @@ use crate::group::classic::ACTIVE_GROUP_BYTES;
 use crate::group::config::QUIESCENT_AFTER_MS;
 use crate::group::env::Env;
 use crate::group::limits::GroupLimits;
+use crate::group::modern::epochs::precedes;
 use crate::group::modern::key::Key;
 use crate::group::modern::{GroupType, ModernGroup, Unwritten};
 use crate::group::records::ReplayError;
@@ -39,7 +40,7 @@ impl ModernGroup for StreamsGroup {
             "Empty"
         } else if self.topology.as_ref().is_none_or(|it| it.record.epoch != self.validated_topology_epoch) {
             "NotReady"
-        } else if self.assignment_epoch < self.epoch {
+        } else if precedes(self.assignment_epoch, self.epoch) {
             "Assigning"
         } else if self.is_settled() {
             "Stable"

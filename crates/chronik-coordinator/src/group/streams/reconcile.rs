@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::StreamsGroup;
 use super::member::{Current, Held, Member, MemberState, Role, Task, Tasks};
 use crate::group::env::Env;
+use crate::group::modern::epochs::{next_epoch, precedes};
 
 impl StreamsGroup {
     /// Takes the next step for a member. `owned` is its list of tasks; without one, it holds all that it was given.
@@ -36,8 +37,8 @@ impl StreamsGroup {
             self.start_rebalance_timer(env, id);
             // A new epoch makes commits for the tasks of a confirmed revocation stale.
             let has_confirmed =
-                current.state == MemberState::Unrevoked && current.epoch < self.assignment_epoch;
-            current.epoch + i32::from(has_confirmed)
+                current.state == MemberState::Unrevoked && precedes(current.epoch, self.assignment_epoch);
+            if has_confirmed { next_epoch(current.epoch) } else { current.epoch }
         };
         if epoch != next.epoch {
             (next.previous_epoch, next.epoch) = (next.epoch, epoch);

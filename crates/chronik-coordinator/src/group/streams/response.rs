@@ -12,6 +12,7 @@ use super::heartbeat::Heartbeat;
 use super::member::{Current, Member, Role, by_subtopology, to_lists};
 use super::topology::inputs;
 use crate::group::env::Env;
+use crate::group::modern::epochs::precedes;
 use crate::group::response::bounded_message;
 
 /// The first version whose clients know [`StatusCode::MissingClientTags`].
@@ -81,7 +82,7 @@ impl StreamsGroup {
             let detail = format!("The member has topology epoch {own_epoch}, but the group has {epoch}.");
             add(StatusCode::StaleTopology, detail);
         }
-        if self.assignment_epoch < self.epoch {
+        if precedes(self.assignment_epoch, self.epoch) {
             let is_initial = env.now.monotonic < self.delayed_until;
             let cause = if is_initial { "initial rebalance delay" } else { "assignment interval" };
             add(StatusCode::AssignmentDelayed, format!("The next assignment waits for the {cause}."));

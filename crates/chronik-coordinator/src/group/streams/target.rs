@@ -8,6 +8,7 @@ use crate::group::assignor::sticky::{self, Worker};
 use crate::group::catalog::SharedCatalog;
 use crate::group::env::Env;
 use crate::group::modern::ModernGroup as _;
+use crate::group::modern::epochs::{next_epoch, precedes};
 use crate::group::modern::key::Key;
 use crate::group::rebalance::Trigger;
 
@@ -47,7 +48,7 @@ impl StreamsGroup {
 
     pub(super) fn raise_epoch(&mut self, env: &Env<'_>, trigger: &Trigger) {
         trigger.announce(env, &self.id, self.state_name(), self.epoch, self.members.len());
-        self.epoch = self.epoch.saturating_add(1);
+        self.epoch = next_epoch(self.epoch);
         self.rebalanced_at = env.now.monotonic;
         self.unwritten.keys.insert(Key::Epoch);
         if self.is_empty() {
@@ -60,7 +61,7 @@ impl StreamsGroup {
     /// Computes the targets for the group epoch, unless they exist or must wait.
     pub(super) fn update_targets(&mut self, env: &Env<'_>, settings: &Settings) {
         let now = env.now.monotonic;
-        if self.epoch <= self.assignment_epoch
+        if !precedes(self.assignment_epoch, self.epoch)
             || now < self.delayed_until
             || !settings.timing.may_assign(now, self.assigned_at, self.members.len())
         {

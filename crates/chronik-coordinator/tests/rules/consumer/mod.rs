@@ -1,6 +1,7 @@
 //! The rules of the consumer group protocol (KIP-848), on the group `g`.
 #![expect(clippy::unwrap_used, reason = "a failure in a helper should fail the test")]
 
+mod counters;
 mod membership;
 mod migration;
 mod offsets;

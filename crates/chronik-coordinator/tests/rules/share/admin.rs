@@ -101,3 +101,33 @@ fn a_new_coordinator_finishes_deleting_the_state_and_the_group_goes_last() {
     group.harness.fail_over();
     assert!(group.harness.coordinator.list_groups(&[], &[]).unwrap().is_empty());
 }
+
+#[test]
+fn in_the_last_epoch_members_are_still_assigned_and_a_reset_is_refused() {
+    const LAST: i32 = i32::MAX;
+    let mut group = Group::emptied();
+    group.harness.age(&[11, 12], 2, LAST - 1);
+    assert_eq!(group.call(&join("a")), Ok((LAST, Some(vec![0, 1]))));
+    group.harness.auto_commit = false;
+    assert_eq!(group.call(&join("b")), Err(ErrorCode::RequestTimedOut), "the join is in flight");
+    assert_eq!(group.call(&beat("a", LAST)), Err(ErrorCode::RequestTimedOut));
+    group.harness.commit_all();
+    group.harness.auto_commit = true;
+    let mut assigned = ["a", "b"].map(|member| group.call(&join(member)).unwrap());
+    assigned.sort();
+    assert_eq!(assigned, [(LAST, Some(vec![0])), (LAST, Some(vec![1]))]);
+    let record_count = group.harness.log.len();
+    assert_eq!((group.call(&beat("a", LAST)), group.harness.log.len()), (Ok((LAST, None)), record_count));
+
+    group.call(&beat("b", -1)).unwrap();
+    group.harness.fail_over();
+    assert_eq!(group.call(&beat("a", LAST)), Ok((LAST, Some(vec![0, 1]))));
+    group.call(&beat("a", -1)).unwrap();
+    let refused = group.reset(0);
+    assert_eq!((group.error_of(refused), group.started_change()), (Some(ErrorCode::InvalidRequest), None));
+    let deleted = group.delete();
+    group.complete_change(ErrorCode::None);
+    assert_eq!(group.error_of(deleted), Some(ErrorCode::None));
+    group.reset(0);
+    assert_eq!(group.complete_change(ErrorCode::None), [(0, initialize(2, 0))]);
+}

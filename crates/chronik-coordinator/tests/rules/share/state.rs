@@ -236,3 +236,21 @@ fn a_late_duplicate_of_the_initialization_of_an_added_partition_discards_nothing
     shard.call(0, &initialize(2, 0)).unwrap();
     assert_eq!(shard.read(0), Ok((0, Vec::new())));
 }
+
+#[test]
+fn the_snapshot_epoch_wraps_while_writes_are_in_flight() {
+    let mut shard = Shard::new();
+    // The epoch follows the version.
+    let value = shard.log[0].value.as_mut().unwrap();
+    *value = [&value[..2], &i32::MAX.to_be_bytes(), &value[6..]].concat().into();
+    shard.reload();
+    for offset in 1..=5 {
+        shard.send(0, &write(0, 0, &[offset]));
+    }
+    shard.commit_all();
+    assert!(shard.responses.len() == 5 && shard.responses.iter().all(Result::is_ok));
+    assert_eq!(shard.log.last().unwrap().value.as_ref().unwrap()[2..6], i32::MIN.to_be_bytes());
+    shard.prune();
+    shard.reload();
+    assert_eq!(shard.read(0), Ok((0, vec![1, 2, 3, 4, 5])));
+}

@@ -1,6 +1,7 @@
 //! The rules of streams groups (KIP-1071), on the group `g`.
 #![expect(clippy::unwrap_used, reason = "a failure in a helper should fail the test")]
 
+mod counters;
 mod limits;
 mod membership;
 mod model;
