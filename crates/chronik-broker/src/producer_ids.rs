@@ -104,6 +104,7 @@ impl ProducerIds {
 
 /// Logs a failed reservation, and returns a retriable error because such failures are transient.
 fn refused(error: &ProposeError) -> ErrorCode {
-    tracing::warn!("cannot allocate a block of producer ids: {error}");
+    let cause = std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default();
+    tracing::warn!("cannot allocate a block of producer ids: {error}{cause}");
     TRY_AGAIN
 }
