@@ -71,3 +71,19 @@ fn deleting_a_subject_copies_no_text() {
     assert!(written.map(bytes::Bytes::len).all(|size_bytes| size_bytes < 100));
     assert_eq!(registry.state.counts(), only_deleted_ids(200));
 }
+
+/// The `DELETE_SUBJECT` record gets no tombstone, because Karapace could not read the topic after its release.
+#[test]
+fn a_permanently_deleted_subject_leaves_its_ids_and_one_record() {
+    let mut registry = with_versions(1);
+    registry.purge("/subjects/a");
+    let compacted = registry.compacted();
+    assert_eq!(compacted.state.counts(), only_deleted_ids(1));
+    let keys: Vec<_> = compacted.log.iter().map(|(_, record)| String::from_utf8_lossy(&record.key)).collect();
+    let expected = [
+        r#"{"keytype":"DELETE_SUBJECT","subject":"a","magic":0}"#,
+        r#"{"keytype":"NOOP","subject":"deleted-id-1","magic":0}"#,
+        r#"{"keytype":"NOOP","magic":0}"#,
+    ];
+    assert_eq!(keys, expected);
+}
