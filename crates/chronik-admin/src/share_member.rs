@@ -296,3 +296,14 @@ fn take_acquired(
     }
     Ok(batches)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_epochs_wrap_to_one() {
+        let mut session = Session { epoch: i32::MAX, ..Session::default() };
+        assert_eq!([session.advance(), session.advance()], [i32::MAX, 1]);
+    }
+}

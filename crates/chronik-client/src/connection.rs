@@ -1,6 +1,8 @@
 //! A connection to one node, with one request in flight at a time.
 
 mod relay;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};

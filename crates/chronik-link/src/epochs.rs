@@ -75,4 +75,13 @@ mod tests {
             assert_eq!(last_copied(client, current, first), expected, "{case}");
         }
     }
+
+    #[test]
+    fn source_in_the_last_ranges_does_not_use_up_the_epochs_of_its_mirror() {
+        assert_eq!(raised(7, 2_147_299_999), Some(2_147_300_000));
+        for source in [2_147_300_000, i32::MAX] {
+            assert_eq!((raised(7, source), promoted(7, Some(source))), (None, 8));
+            assert_eq!(last_copied(source, 7, None), Some(7));
+        }
+    }
 }

@@ -234,4 +234,20 @@ mod tests {
             assert_eq!(session.key_of(&"orders".into(), TopicId(7), 1), Some(key(1)));
         }
     }
+
+    #[test]
+    fn epoch_wraps_to_one_and_keeps_a_change_made_during_the_request() {
+        let mut session = FetchSession::default();
+        set(&mut session, key(0), 7, true);
+        session.request(13, 100, &BTreeSet::new());
+        session.on_response(0, 5).unwrap();
+        session.epoch = i32::MAX;
+        assert_eq!(session.request(13, 100, &BTreeSet::new()).1.session_epoch, i32::MAX);
+        set(&mut session, key(1), 7, true);
+        session.on_response(0, 5).unwrap();
+        let request = session.request(13, 100, &BTreeSet::new()).1;
+        let added: Vec<_> =
+            request.topics.iter().flat_map(|it| &it.partitions).map(|it| it.partition).collect();
+        assert_eq!((request.session_id, request.session_epoch, added), (5, 1, vec![1]));
+    }
 }

@@ -997,4 +997,15 @@ mod tests {
             truncated.prepare(&at(max - 39, max - 30, 30), 30, None, AppendOrigin::Client, LeaderEpoch(0));
         assert!(matches!(never_came, Err(AppendError::OutOfOrderSequence { .. })), "{never_came:?}");
     }
+
+    #[test]
+    fn a_guard_in_flight_is_invalid_after_the_marker_count_wraps() {
+        let (mut state, producer, epoch) = (ProducerState::default(), ProducerId(1), LeaderEpoch(0));
+        state.replace(1, Some(ProducerEntry { marker_count: u32::MAX, ..ProducerEntry::UNKNOWN }));
+        let before = state.admission(producer, epoch);
+        state.invalidate_guards(producer, 1);
+        let after = state.admission(producer, epoch);
+        let may_open = |guard| AppendOrigin::Verified(guard).may_open_transaction(epoch, 0);
+        assert_eq!([before, after].map(may_open), [false, true]);
+    }
 }

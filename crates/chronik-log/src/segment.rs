@@ -170,3 +170,26 @@ impl Segment {
         self.time_index.find(|entry| entry.timestamp <= timestamp)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_rolls_before_a_position_overflows_whatever_its_configured_size() {
+        let config = LogConfig { segment_bytes: u64::MAX, ..LogConfig::default() };
+        let batch = |offset, size_bytes| BatchSummary {
+            base_offset: offset,
+            last_offset: offset,
+            max_timestamp: 0,
+            size_bytes,
+        };
+        let mut segment = Segment::new(0, 0);
+        segment.add(batch(0, SEGMENT_BYTES_MAX - 200), 1);
+        let is_full = |pending_bytes| segment.is_full_for(batch(2, 100), pending_bytes, &config, u64::MAX, 0);
+        assert_eq!([100, 101].map(is_full), [false, true]);
+        segment.add(batch(1, 100), 1);
+        let position = segment.offset_index.last().map(|entry| u64::from(entry.position));
+        assert_eq!(position, Some(SEGMENT_BYTES_MAX - 200));
+    }
+}

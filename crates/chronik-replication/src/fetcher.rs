@@ -429,7 +429,14 @@ mod tests {
 
     #[test]
     fn session_epochs_wrap_to_one() {
-        assert_eq!(next_epoch(i32::MAX), 1);
-        assert_eq!(next_epoch(INITIAL_EPOCH), 1);
+        let mut fetcher = Fetcher::new();
+        fetcher.follow(1, at(0));
+        request(&mut fetcher, 0);
+        fetcher.on_response(7);
+        fetcher.session_epoch = i32::MAX;
+        assert_eq!(request(&mut fetcher, 0), (7, i32::MAX, vec![], vec![]));
+        fetcher.follow(2, at(5));
+        fetcher.on_response(7);
+        assert_eq!(request(&mut fetcher, 0), (7, 1, vec![(2, 5)], vec![]), "it was added during the request");
     }
 }

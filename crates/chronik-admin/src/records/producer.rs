@@ -296,3 +296,13 @@ fn next_sequence(sequence: i32, count: usize) -> i32 {
     let next = i64::from(sequence) + i64::try_from(count).unwrap_or(0);
     i32::try_from(next % (i64::from(i32::MAX) + 1)).unwrap_or(0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sequences_wrap_to_zero_within_a_batch() {
+        assert_eq!([1, 2, 5].map(|count| next_sequence(i32::MAX - 1, count)), [i32::MAX, 0, 3]);
+    }
+}

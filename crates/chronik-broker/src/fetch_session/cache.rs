@@ -51,7 +51,7 @@ pub(crate) struct FetchSessions {
     session_count: AtomicUsize,
     partition_count: AtomicUsize,
     /// Held while sessions are created or evicted. It protects the state of the id generator.
-    admission: Mutex<u32>,
+    pub(super) admission: Mutex<u32>,
 }
 
 struct Entry {

@@ -260,3 +260,29 @@ fn total_partition_count_is_limited() {
     assert!(open(&sessions, later, &some(5)).is_some(), "enough idle sessions are evicted");
     assert_eq!((sessions.len(), sessions.partition_count()), (1, 5));
 }
+
+impl FetchSessions {
+    /// Sets the epoch that a new session expects next.
+    pub(crate) fn set_epoch(&self, id: i32, epoch: i32) {
+        let next = SessionRequest { uses_topic_ids: false, ..request(id, 1, &[]) };
+        let Ok(FetchContext::Incremental(session)) = self.context(MonotonicMs(0), &next) else {
+            panic!("session {id} is not new")
+        };
+        session.lock().epoch = epoch;
+    }
+}
+
+#[test]
+fn ids_skip_zero_and_open_sessions_when_the_generator_repeats() {
+    // The generator's next value is 0.
+    const SEED: u32 = 634_785_765;
+    let sessions = FetchSessions::new(10, 1 << 20, SEED);
+    let first = open(&sessions, 0, &some(1)).unwrap();
+    assert_eq!(first, 1_013_904_223 >> 1, "the value after 0");
+    *sessions.admission.lock() = SEED;
+    let second = open(&sessions, 0, &some(1)).unwrap();
+    assert!(0 < second && second != first);
+    for id in [first, second] {
+        assert!(sessions.context(MonotonicMs(1), &request(id, 1, &[])).is_ok());
+    }
+}

@@ -185,6 +185,12 @@ impl Shares {
         Ok(continued)
     }
 
+    /// Sets the epoch that all sessions expect next.
+    #[cfg(test)]
+    pub(crate) fn set_session_epochs(&self, epoch: i32) {
+        self.sessions.lock().by_member.values_mut().for_each(|session| session.epoch = epoch);
+    }
+
     /// Returns the partitions that a response must list even if they are idle, and remembers those that have `failed`.
     pub(crate) fn take_unreported(
         &self,

@@ -16,6 +16,7 @@ mod controller;
 mod coordination;
 mod coordinator_return;
 mod copies;
+mod counters;
 mod delegation_tokens;
 mod delete_records;
 mod disk;

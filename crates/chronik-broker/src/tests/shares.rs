@@ -1,6 +1,7 @@
 //! Share groups on one broker: what the external suite cannot provoke or observe.
 
 mod backoff;
+mod counters;
 mod dead_letters;
 mod responses;
 

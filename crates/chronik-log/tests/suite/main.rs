@@ -12,6 +12,7 @@ mod compaction_repair;
 mod compaction_replicas;
 mod concurrent;
 mod concurrent_syncs;
+mod counters;
 mod crash;
 mod delayed_recovery;
 mod deleted_records;

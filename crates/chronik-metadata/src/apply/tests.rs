@@ -1,5 +1,6 @@
 //! Tests for the effects and rejections of each command.
 
+mod counters;
 mod links;
 mod remote;
 

@@ -245,3 +245,14 @@ fn a_requested_version_must_be_the_next_one() {
     assert_eq!(registry.post("a", &numbered(2))["metadata"]["properties"]["confluent:version"], "3");
     assert_eq!(registry.post("a", &numbered(2))["version"], 3);
 }
+
+#[test]
+fn an_import_of_the_last_id_refuses_only_new_schemas_of_its_context() {
+    let mut registry = Registry::new();
+    registry.register("a", &numbered(1));
+    registry.set_mode("b", "IMPORT");
+    assert_eq!(registry.register("b", &imported(2, i32::MAX.into(), i32::MAX)), i64::from(i32::MAX));
+    let mut registry = registry.compacted();
+    assert_error(&registry.post("a", &numbered(3)), 42205, "no ids left");
+    assert_eq!([registry.register("c", &numbered(1)), registry.register(":.c:a", &numbered(3))], [1, 1]);
+}

@@ -233,3 +233,39 @@ fn later_records_pass_a_delayed_one_and_a_changed_backoff_applies_to_it() {
     leader.advance(1);
     assert_eq!(leader.fetch("a", 1), [(0, 0, 2)]);
 }
+
+#[test]
+fn a_delivery_count_at_its_maximum_ends_in_the_archive_while_other_records_are_held() {
+    let mut leader = Leader::new(Settings { delivery_count_limit: i16::MAX, ..SETTINGS });
+    let stored = |offset, delivery_count| crate::StateBatch {
+        first_offset: offset,
+        last_offset: offset,
+        delivery_state: crate::StateBatch::AVAILABLE,
+        delivery_count,
+    };
+    leader.stored.batches = vec![stored(0, i16::MAX - 1), stored(1, i16::MAX)];
+    leader.fail_over();
+    let fetched = ["a", "b", "c"].map(|member| leader.fetch(member, 2));
+    assert_eq!(fetched, [[(0, 0, i16::MAX)], [(1, 1, i16::MAX)], [(2, 3, 1)]]);
+    leader.ack("a", &[(0, 0, Release)]).unwrap();
+    leader.ack("b", &[(1, 1, Release)]).unwrap();
+    assert_eq!((leader.partition.start_offset(), leader.partition.acquired_count()), (2, 2));
+}
+
+/// A client can reset a group to any offset.
+#[test]
+fn the_window_ends_at_the_last_offset() {
+    const LAST: i64 = i64::MAX - 1;
+    let mut leader = Leader::new(SETTINGS);
+    leader.partition = SharePartition::starting_at(LAST - 3);
+    leader.log = vec![Batch { first: LAST - 9, last: LAST, is_skipped: false }];
+    assert_eq!(leader.fetch("a", 2), [(LAST - 3, LAST - 2, 1)]);
+    assert_eq!(leader.acquire("b", 500, true), [(LAST - 1, LAST, 1)]);
+    leader.ack("b", &[(LAST - 1, LAST, Accept)]).unwrap();
+    leader.store();
+    leader.fail_over();
+    assert_eq!(leader.fetch("a", 500), [(LAST - 3, LAST - 2, 1)]);
+    leader.ack("a", &[(LAST - 3, LAST - 2, Accept)]).unwrap();
+    assert_eq!((leader.partition.start_offset(), leader.partition.lag(0)), (i64::MAX, 0));
+    assert_eq!(leader.fetch("a", 500), []);
+}
