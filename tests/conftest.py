@@ -31,6 +31,7 @@ FIXTURE_NEEDS = {
     "old_binary": pytest.mark.needs("old-binary"),
     "optional_old_binary": pytest.mark.needs(long=["old-binary"]),
     "release_2_binary": pytest.mark.needs("release-2"),
+    "release_3_binary": pytest.mark.needs("release-3"),
 }
 # Set on a test, and on its class and module, when the test fails.
 HAS_FAILED = pytest.StashKey[bool]()
@@ -156,6 +157,12 @@ def optional_old_binary(request: pytest.FixtureRequest, is_long: bool) -> Path |
 def release_2_binary() -> Path:
     """The chronik-server of release 2, for upgrades from a build that lacks later formats and features."""
     return prerequisites.installed(prerequisites.CACHE / "release-2/target/debug/chronik-server", "release-2")
+
+
+@pytest.fixture(scope="session")
+def release_3_binary() -> Path:
+    """The chronik-server of release 3, whose upgrade leaves a cluster at data format 8 until it is finalized."""
+    return prerequisites.installed(prerequisites.CACHE / "release-3/target/debug/chronik-server", "release-3")
 
 
 @pytest.fixture(scope="session")

@@ -26,7 +26,7 @@ pytestmark = [
 @pytest.mark.parametrize("scenario", ["scaling", "features", "unauthenticated", "securing", "upgrade", "platform"])
 @pytest.mark.root
 def test_chart_keeps_one_cluster_and_every_record(
-    scenario: str, binary: Path, old_binary: Path, pytestconfig: pytest.Config
+    scenario: str, binary: Path, release_3_binary: Path, pytestconfig: pytest.Config
 ) -> None:
     if os.geteuid():
         raise MissingPrerequisite("pods run as another user; run this suite as root")
@@ -36,7 +36,7 @@ def test_chart_keeps_one_cluster_and_every_record(
     # Every process of the scenario ends with its PID namespace.
     isolate = unshare("--net", "--pid", "--fork", "--kill-child", "--mount-proc")
     environment = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "PYTHONPATH": os.environ["PYTHONPATH"]}
-    environment["CHRONIK_OLD_BINARY"] = str(old_binary)
+    environment["CHRONIK_OLD_BINARY"] = str(release_3_binary)
     with tempfile.TemporaryDirectory(prefix="chronik-chart-") as directory:
         program = [sys.executable, "-B", str(Path(__file__).with_name("chart_scenarios.py"))]
         result = subprocess.run([*isolate, *program, scenario, binary, directory, logs], env=environment, check=False)

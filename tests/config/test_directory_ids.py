@@ -272,12 +272,13 @@ def test_cluster_refuses_another_nodes_disks_and_refills_confirmed_ones(cluster:
     write_everywhere(cluster, "orders")
 
 
+@pytest.mark.long
 def test_earlier_release_is_protected_from_the_first_start_and_can_return(
-    binary: Path, old_binary: Path, tmp_path: Path
+    binary: Path, release_3_binary: Path, tmp_path: Path
 ) -> None:
-    node = Node(old_binary, tmp_path)
+    node = Node(release_3_binary, tmp_path)
     for offset in (0, 2):
-        node.binary = old_binary
+        node.binary = release_3_binary
         assert node.append() == offset
         assert (node.metadata_dir / LIST_FILE).exists() == (offset > 0)
         node.binary = binary
@@ -286,8 +287,11 @@ def test_earlier_release_is_protected_from_the_first_start_and_can_return(
     assert ID_FILE not in node.log_path.read_text()
 
 
-def test_mount_point_that_the_earlier_release_filled_is_refused(binary: Path, old_binary: Path, tmp_path: Path) -> None:
-    earlier, node = Node(old_binary, tmp_path), Node(binary, tmp_path)
+@pytest.mark.long
+def test_mount_point_that_the_earlier_release_filled_is_refused(
+    binary: Path, release_3_binary: Path, tmp_path: Path
+) -> None:
+    earlier, node = Node(release_3_binary, tmp_path), Node(binary, tmp_path)
     assert (earlier.append(), node.append()) == (0, 1)
     disk = unmount(node.data_dir)
     assert earlier.append() == 0

@@ -157,8 +157,11 @@ def test_write_key_of_one_node_works_on_all_until_that_node_restarts(binary: Pat
         client.await_text("session", '"may_change":false')
 
 
-def test_sessions_work_before_an_upgrade_is_finalized_and_allow_a_rollback(binary: Path, old_binary: Path) -> None:
-    with Cluster(old_binary, settings=SECRET) as cluster:
+@pytest.mark.long
+def test_sessions_work_before_an_upgrade_is_finalized_and_allow_a_rollback(
+    binary: Path, release_3_binary: Path
+) -> None:
+    with Cluster(release_3_binary, settings=SECRET) as cluster:
         probes.enable(cluster.nodes)
         start_cluster(cluster)
         for node in cluster.nodes:
@@ -166,6 +169,6 @@ def test_sessions_work_before_an_upgrade_is_finalized_and_allow_a_rollback(binar
             restart(node)
         client = ConsoleClient(http_port(cluster.nodes[0])).authenticate("admin")
         assert users(cluster, client) == ["admin"] * 3
-        cluster.nodes[0].binary = old_binary
+        cluster.nodes[0].binary = release_3_binary
         restart(cluster.nodes[0], 3)
         assert users(cluster, client) == [None, "admin", "admin"]

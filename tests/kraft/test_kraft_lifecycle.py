@@ -121,10 +121,10 @@ def test_upgraded_only_voter_admits_brokers_and_rolls_back(setup_of: SetupOf, ol
         assert setup.consume(nodes[-1], "orders", 1) == ["kept"]
 
 
-def test_finalization_waits_for_a_dedicated_controller(setup_of: SetupOf, old_binary: Path) -> None:
+def test_finalization_waits_for_a_dedicated_controller(setup_of: SetupOf, release_3_binary: Path) -> None:
     setup = setup_of("dedicated-controllers-file")
     for node in setup.nodes.values():
-        node.binary = old_binary
+        node.binary = release_3_binary
     setup.start()
     for number in (2, 3, 4, 5, 6, 1):
         if number == 1:

@@ -28,7 +28,7 @@ from daemon import settings_of
 # A test, or the class, module or session of a shared fixture.
 Scope = pytest.Item | pytest.Collector
 NAME_CHARS_MAX = 180
-OLD_BINARY_FIXTURES = {"old_binary", "optional_old_binary", "release_2_binary"}
+OLD_BINARY_FIXTURES = {"old_binary", "optional_old_binary", "release_2_binary", "release_3_binary"}
 
 
 @dataclass

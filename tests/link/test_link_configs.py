@@ -117,13 +117,14 @@ def test_link_excludes_topics_sets_configs_and_warns_of_schemas_and_tiering(
     expect("segment.ms", destination.configs("_schemas")["segment.ms"], "3600000")
 
 
-@pytest.mark.needs("kafka", "old-binary")
+@pytest.mark.needs("kafka")
+@pytest.mark.long
 def test_cluster_in_an_upgrade_refuses_the_new_options_but_copies_group_configs(
-    new_link: NewLink, source: Source, new_cluster: Callable[..., Cluster], old_binary: Path
+    new_link: NewLink, source: Source, new_cluster: Callable[..., Cluster], release_3_binary: Path
 ) -> None:
     cluster = new_cluster(settings=settings_of(SMALL_INTERNAL_TOPICS | STABLE_LEADERS))
     for node in cluster.nodes:
-        node.binary = old_binary
+        node.binary = release_3_binary
     cluster.start()
     cluster.stop()
     for node in cluster.nodes:

@@ -148,11 +148,12 @@ def test_copied_data_directory_leaves_the_bucket_to_the_original(new_site: NewSi
     topic.verify()
 
 
+@pytest.mark.long
 def test_unfinalized_original_reports_a_copy_that_started_first(
-    new_site: NewSite, directory: Directory, old_binary: Path, binary: Path
+    new_site: NewSite, directory: Directory, release_3_binary: Path, binary: Path
 ) -> None:
     site = new_site(1, directory, LOCAL_HTTP)
-    site.node(1).binary = old_binary
+    site.node(1).binary = release_3_binary
     copy = stopped_copy(new_site, site.start()).start()
     directory.await_checkpoints(16)
     site.node(1).binary = binary

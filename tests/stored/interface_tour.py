@@ -18,6 +18,8 @@ from cli_tool import LONG_TIMEOUTS, Tool
 from confluent_kafka import Producer
 from group_client import Member
 from interface_facts import Facts, json_facts, metric_facts
+from ports import free_port
+from registry_port import PORT, RegistryPort
 from share_client import ACCEPT, ShareMember
 
 import security
@@ -67,6 +69,27 @@ CHANGES: dict[str, object] = {
     "login": {"user": "admin", "password": PASSWORD},
     "logout": {},
 }
+SCHEMA = '{"type":"record","name":"Order","fields":[{"name":"k","type":"string"}]}'
+VERSION = "/subjects/orders-value/versions/1"
+REGISTRY_CHANGES: dict[str, object] = {
+    "POST /subjects/:.test:other/versions": {"schema": '"int"', "metadata": {"properties": {"owner": "billing"}}},
+    "POST /subjects/list/versions": {
+        "schema": '{"type":"array","items":"Order"}',
+        "references": [{"name": "Order", "subject": "orders-value", "version": 1}],
+    },
+    "POST /subjects/orders-value": {"schema": SCHEMA},
+    "POST /compatibility/subjects/orders-value/versions?verbose=true": {"schema": '"int"'},
+    f"POST /compatibility{VERSION}": {"schema": SCHEMA},
+    "PUT /config/list": {"compatibility": "FULL"},
+    "PUT /mode/list": {"mode": "READWRITE"},
+}
+REGISTRY_ROUTES = f"""
+    /v1/metadata/id /v1/metadata/version /contexts /subjects /subjects/orders-value/versions {VERSION} {VERSION}/schema
+    {VERSION}/referencedby /subjects/list/versions/latest /subjects/:.test:other/metadata?key=owner&value=billing
+    /subjects/absent/versions /schemas /schemas/types /schemas/ids/1 /schemas/ids/1/schema /schemas/ids/1/subjects
+    /schemas/ids/1/versions /schemas/guids/{{guid}} /schemas/guids/{{guid}}/ids /config /config/list /mode /mode/list
+"""
+REGISTRY_DELETIONS = ("/config/list", "/mode/list", "/subjects/list/versions/1", "/subjects/:.test:other")
 
 # Observations without side effects, by subject.
 Queries = dict[str, Callable[[], set[str]]]
@@ -105,6 +128,14 @@ class Target:
 
         paths = (route if route.startswith("/") else f"/api/v1/{route}" for route in routes)
         return {f"{self.name}: GET {path}": partial(get, path) for path in paths}
+
+    def registry(self, request: str, body: object = None) -> set[str]:
+        """Send `METHOD PATH` to the schema registry."""
+        method, path = request.format(**self.values).split()
+        with RegistryPort(self.nodes[0]) as port:
+            reply = port.call(method, path, body)
+        assert request.startswith("GET") or reply.status == 200, f"{request}: {reply.body}"
+        return {f"status {reply.status}", *json_facts(reply.body)}
 
     def _run(self, command: str, must_succeed: bool = False) -> set[str]:
         words = [word.format(**self.values) for word in command.split()]
@@ -160,11 +191,13 @@ def tour(binary: Path, directory: Path, observe: Callable[[Queries], Facts]) -> 
             secured.tls = ssl.create_default_context(cafile=keys / "ca.pem")
             secured.tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
             probes.enable(cluster.nodes)
+            cluster.nodes[0].settings[PORT] = str(free_port())
             cluster.start()
             values = {"bucket": bucket.as_uri(), "source": address, "properties": properties}
             target = Target("cluster", Tool(binary, cluster.bootstrap), [*cluster.nodes], values)
             target.after_change = cluster.catch_up
-            return _tour_secured(secured, observe) | _tour_cluster(target, observe)
+            facts = _tour_secured(secured, observe) | _tour_schemas(target, directory, observe)
+            return facts | _tour_cluster(target, directory, observe)
 
 
 def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
@@ -192,7 +225,38 @@ def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
     )
 
 
-def _tour_cluster(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
+def _tour_schemas(target: Target, directory: Path, observe: Callable[[Queries], Facts]) -> Facts:
+    schema, export = directory / "order.avsc", directory / "schemas.json"
+    schema.write_text(SCHEMA)
+    target.values |= {"schema": schema, "export": export}
+    facts = target.change("schema create orders-value {schema}", "schema config orders-value --compatibility none")
+    facts |= {f"registry: {request}": target.registry(request, body) for request, body in REGISTRY_CHANGES.items()}
+    with RegistryPort(target.nodes[0]) as port:
+        target.values["guid"] = port.get(VERSION).body["guid"]
+    export.write_text(target.tool.text("schema", "export"))
+    requests = [f"GET {path}" for path in REGISTRY_ROUTES.split()]
+    commands = ["list", "list orders-value", "get orders-value", "get --id 1", "check orders-value {schema}", "status"]
+    commands += [
+        "diff orders-value 1 latest",
+        "config",
+        "mode",
+        "export",
+        "import {export} --dry-run",
+        "release --dry-run",
+    ]
+    facts |= observe(
+        {f"registry: {request}": partial(target.registry, request) for request in requests}
+        | target.commands(*(f"schema {command}" for command in commands))
+        | target.routes("schemas", "schemas/subject?subject=orders-value", "schemas/id?id=1")
+        | target.routes("schemas/version?subject=orders-value&version=1")
+    )
+    facts |= {f"registry: DELETE {path}": target.registry(f"DELETE {path}") for path in REGISTRY_DELETIONS}
+    return facts | target.change("schema delete list --permanent --yes")
+
+
+def _tour_cluster(target: Target, directory: Path, observe: Callable[[Queries], Facts]) -> Facts:
+    target.values["resources"] = resources = directory / "resources.json"
+    resources.write_text('{"topics": [{"name": "applied", "partitions": 1}]}')
     facts = target.change(
         "topic create orders payments -p 1 -r 3 remote.storage.enable=true",
         "topic alter orders retention.ms=2d --yes",
@@ -201,6 +265,7 @@ def _tour_cluster(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
         "link create old --source {source} --source-config {properties} --yes",
         "link alter old --rate 10MB --yes",
         "link status old --wait 90s",
+        "apply --file {resources}",
         "remote flush",
         "profile set staging -b {source}",
     )
@@ -221,6 +286,7 @@ def _tour_cluster(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
             *("config get --topic orders", "config get --node 1", "remote inspect {bucket}"),
             *("transaction describe open", "transaction producers payments", "transaction find-hanging"),
             *("transaction terminate open --dry-run", "node remove 3 --dry-run", "link resume old --dry-run"),
+            *("remote verify {bucket}", "upgrade finalize --dry-run"),
         )
         | target.routes("/", "/cluster", "/health/live", "/health/ready", "/health/in-sync", "/metrics")
         | target.routes(*ROUTES.split(), *(f"groups/{group}" for group in GROUPS))
@@ -236,6 +302,8 @@ def _tour_cluster(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
         "link delete old --yes",
         "topic trim orders --before end --yes",
         "topic delete orders --yes",
+        "topic undelete --list",
+        "topic undelete orders --as returned",
         "profile use staging",
         "profile delete staging",
     )

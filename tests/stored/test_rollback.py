@@ -1,9 +1,12 @@
-"""Until an upgrade is finalized, the nodes and the bucket can return to the last release."""
+"""Until an upgrade is finalized, the nodes and the bucket can return to the release that they ran before."""
 
 from __future__ import annotations
 
+import re
 import shutil
+import tempfile
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import probes
@@ -20,7 +23,7 @@ from daemon import Chronik, settings_of
 
 pytestmark = [pytest.mark.suite("cluster-upgrade", area="upgrade"), pytest.mark.full, pytest.mark.chronik_only]
 
-OLD_FORMAT, NEW_FORMAT = 8, 11
+NEW_FORMAT = 11
 SETTINGS = LONG_SESSIONS | settings_of(
     LONG_BROKER_SESSION
     | {
@@ -33,9 +36,31 @@ SETTINGS = LONG_SESSIONS | settings_of(
 )
 
 
+@dataclass
+class Release:
+    """An earlier release."""
+
+    binary: Path
+    version: str
+    data_format: int
+
+
+@pytest.fixture(
+    params=[
+        pytest.param(("old_binary", "0.4.0", 11), id="release-4", marks=pytest.mark.needs("old-binary")),
+        pytest.param(
+            ("release_3_binary", "0.1.0", 8), id="release-3", marks=[pytest.mark.long, pytest.mark.needs("release-3")]
+        ),
+    ]
+)
+def old(request: pytest.FixtureRequest) -> Release:
+    fixture, version, data_format = request.param
+    return Release(request.getfixturevalue(fixture), version, data_format)
+
+
 @pytest.fixture
-def source(old_binary: Path, tmp_path: Path) -> Iterator[Chronik]:
-    node = Chronik(old_binary, tmp_path / "source")
+def source(old: Release, tmp_path: Path) -> Iterator[Chronik]:
+    node = Chronik(old.binary, tmp_path / "source")
     node.configs = {"log.retention.ms": "-1"}
     node.start()
     yield node
@@ -84,7 +109,7 @@ def flush(tool: Tool) -> bool:
 
 def check_restore(workload: Workload, build: Path, directory: Path, wanted_format: int) -> None:
     """Restore a copy of the bucket. The copy is made while no node runs."""
-    copy = directory / f"restore-{wanted_format}"
+    copy = Path(tempfile.mkdtemp(prefix="restore-", dir=directory))
     shutil.copytree(directory / "bucket", copy / "bucket")
     node = with_bucket(build, copy)
     tool = Tool(workload.tool.path, node.bootstrap)
@@ -99,29 +124,29 @@ def check_restore(workload: Workload, build: Path, directory: Path, wanted_forma
 
 @pytest.mark.parametrize("node_count", [1, 3])
 def test_upgrade_kill_rollback_and_finalization_lose_nothing(
-    old_binary: Path, binary: Path, source: Chronik, tmp_path: Path, node_count: int
+    old: Release, binary: Path, source: Chronik, tmp_path: Path, node_count: int
 ) -> None:
     (tmp_path / "bucket").mkdir()
     remote = with_bucket(binary, tmp_path).configs | {"remote.checkpoint.retention.ms": "3000"}
-    with new_cluster(old_binary, node_count, SETTINGS | settings_of(remote)) as cluster:
+    with new_cluster(old.binary, node_count, SETTINGS | settings_of(remote)) as cluster:
         cluster.start()
         tool = Tool(binary, cluster.bootstrap)
-        workload = Workload(cluster, tool, Tool(old_binary, source.bootstrap))
+        workload = Workload(cluster, tool, Tool(old.binary, source.bootstrap))
         with workload.load():
             workload.step()
             roll(cluster, binary)
             workload.step()
-            expect("the format", data_format(tool), OLD_FORMAT)
+            expect("the format", data_format(tool), old.data_format)
             eventually("the idle topics are in the bucket", lambda: flush(tool))
             for node in cluster.nodes:
                 node.kill()
-            check_restore(workload, old_binary, tmp_path, OLD_FORMAT)
+            check_restore(workload, old.binary, tmp_path, old.data_format)
             check_restore(workload, binary, tmp_path, NEW_FORMAT)
-            restart(cluster, cluster.nodes, old_binary)
+            restart(cluster, cluster.nodes, old.binary)
             workload.step()
             kill_and_restart(cluster, binary)
             workload.step()
-            expect("the format", data_format(tool), OLD_FORMAT)
+            expect("the format", data_format(tool), old.data_format)
             tool.text("upgrade", "finalize", *LONG_TIMEOUTS)
             workload.step()
         workload.transactional.abort_transaction(TIMEOUT_S)
@@ -129,26 +154,28 @@ def test_upgrade_kill_rollback_and_finalization_lose_nothing(
         eventually("nothing is lost", lambda: workload.check(tool, list(workload.values)))
 
 
-def test_unfinalized_node_grows_with_both_builds_replaces_a_disk_and_rolls_back(old_binary: Path, binary: Path) -> None:
-    with new_cluster(old_binary, 1, SETTINGS) as cluster:
+def test_unfinalized_node_grows_with_both_builds_replaces_a_disk_and_rolls_back(old: Release, binary: Path) -> None:
+    with new_cluster(old.binary, 1, SETTINGS) as cluster:
         cluster.start()
         tool = Tool(binary, cluster.bootstrap)
         tool.text("topic", "create", "before", "-p", "1")
         tool.text("produce", "before", "kept")
-        assert "0.4.0 or later" in tool.error_text("upgrade", "finalize")
+        if old.version == "0.1.0":
+            assert "0.4.0 or later" in tool.error_text("upgrade", "finalize")
         cluster.nodes[0].settings |= settings_of(
             {"cluster.enabled": "true", "node.id": "1", "cluster.peers": cluster.peers}
         )
         roll(cluster, binary)
-        for node_id, build in ((2, binary), (3, old_binary)):
+        for node_id, build in ((2, binary), (3, old.binary)):
             added = add_node(cluster, node_id)
             added.settings |= SETTINGS
             restart(cluster, [added], build)
         through_old = Tool(binary, cluster.nodes[2].bootstrap)
-        builds = [(it["version"] == "0.1.0", it["data_format"]) for it in through_old.json("node", "list")]
-        expect("the builds", builds, [(False, OLD_FORMAT), (False, OLD_FORMAT), (True, OLD_FORMAT)])
-        assert "different releases: 0.1.0 on node 3" in through_old.text("doctor", "versions")
-        assert "node 3 runs an older release" in through_old.error_text("upgrade", "finalize")
+        builds = [(it["version"] == old.version, it["data_format"]) for it in through_old.json("node", "list")]
+        expect("the builds", builds, [(False, old.data_format), (False, old.data_format), (True, old.data_format)])
+        assert re.search(rf"different releases: {old.version}[^,;]* on node 3", through_old.text("doctor", "versions"))
+        if old.data_format < NEW_FORMAT:
+            assert "node 3 runs an older release" in through_old.error_text("upgrade", "finalize")
         tool.text("topic", "create", "after", "-p", "3")
         write_everywhere(cluster, "after")
         eventually("all nodes vote", lambda: all(it["role"] in ("leads", "votes") for it in tool.json("node", "list")))
@@ -156,16 +183,17 @@ def test_unfinalized_node_grows_with_both_builds_replaces_a_disk_and_rolls_back(
         wiped.kill()
         shutil.rmtree(wiped.data_dir)
         restart(cluster, [wiped], binary)
-        expect("the format", data_format(tool), OLD_FORMAT)
-        roll(cluster, old_binary)
+        expect("the format", data_format(tool), old.data_format)
+        roll(cluster, old.binary)
         write_everywhere(cluster, "after")
         expect("the records", tool.text("consume", "before", "--from", "start", *LONG_TIMEOUTS), "kept\n")
 
 
-def test_unfinalized_cluster_cleans_its_bucket(old_binary: Path, binary: Path, tmp_path: Path) -> None:
+@pytest.mark.long
+def test_unfinalized_cluster_cleans_its_bucket(release_3_binary: Path, binary: Path, tmp_path: Path) -> None:
     (tmp_path / "bucket").mkdir()
     remote = with_bucket(binary, tmp_path).configs | {"remote.checkpoint.retention.ms": "1000"}
-    with new_cluster(old_binary, 1, settings_of(remote)) as cluster:
+    with new_cluster(release_3_binary, 1, settings_of(remote)) as cluster:
         cluster.start()
         tool = Tool(binary, cluster.bootstrap)
         tool.text("topic", "create", "gone", "-p", "1")
