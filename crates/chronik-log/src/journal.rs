@@ -213,15 +213,15 @@ pub(crate) fn read(contents: &[u8]) -> (Vec<JournalEntry>, bool) {
 }
 
 /// Like [`read`], for a journal whose first `covered_bytes` a checkpoint includes. A log journals only its first append
-/// or truncation before it grows, so the covered entries are returned as appends.
-pub(crate) fn read_after(contents: &[u8], covered_bytes: u64) -> (Vec<JournalEntry>, bool) {
+/// or truncation before it grows, so the covered entries are returned as appends, ahead of the later ones.
+pub(crate) fn read_after(contents: &[u8], covered_bytes: u64) -> ([Vec<JournalEntry>; 2], bool) {
     // After a power loss, the journal may be shorter than the checkpoint says.
     let at = usize::try_from(covered_bytes).unwrap_or(usize::MAX).min(contents.len());
     let (covered, rest) = contents.split_at(at);
     let (later, is_complete) = read(rest);
     let appends =
         read(covered).0.into_iter().map(|entry| JournalEntry { kind: JournalEntryKind::Append, ..entry });
-    (appends.chain(later).collect(), is_complete)
+    ([appends.collect(), later], is_complete)
 }
 
 fn read_entry(bytes: &[u8]) -> Option<(JournalEntry, &[u8])> {

@@ -44,9 +44,15 @@ fn report_lost(snapshot: &Snapshot, lost: &[TopicPartition]) -> Option<Finding> 
             (sentence, "TOPIC".to_owned())
         }
     };
+    // An election without the offline replicas could choose the empty one, and they would truncate to match it.
+    let mut replicas =
+        lost.iter().filter_map(|name| snapshot.layout.partition(name)).flat_map(|it| &it.replicas);
+    let otherwise = match replicas.find(|node| !snapshot.layout.has_node(**node)) {
+        Some(node) => format!("start node {node}, which may have the records, before any unclean election"),
+        None => format!("give up the records that only it had: chronik leader elect {elected} --unclean"),
+    };
     let advice = format!(
-        "restore the directory or disk and restart the node, which loses nothing; or give up the records that only it \
-         had: chronik leader elect {elected} --unclean"
+        "put back the same directory or disk, not an older copy, and restart the node, which loses nothing; or {otherwise}"
     );
     Some(Finding::error(CHECK, sentence).advise(advice).about(first(lost)))
 }

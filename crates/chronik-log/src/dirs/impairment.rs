@@ -131,9 +131,9 @@ impl LogDirs {
     }
 
     /// Rejects new logs until [`restore_placement`](Self::restore_placement), because a disk was lost together with the
-    /// record of its partitions.
+    /// record of its partitions. A node with one directory has lost either all logs or none.
     pub fn distrust_placement(&self) {
-        self.is_placement_incomplete.store(true, Ordering::Release);
+        self.is_placement_incomplete.store(self.are_several(), Ordering::Release);
     }
 
     /// Whether [`restore_placement`](Self::restore_placement) is due.

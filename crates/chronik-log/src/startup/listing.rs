@@ -130,7 +130,12 @@ pub(crate) fn open(
     for &found in journals.iter().filter(|&&found| known_generation <= found) {
         let covered_bytes = if found == known_generation { checkpoint.journal_bytes } else { 0 };
         let is_of_this_boot = !rebooted || shared.options.dirs.is_same_boot && found == generation;
-        for entry in read_journal(&*disk, path, found, covered_bytes) {
+        let [covered, later] = read_journal(&*disk, path, found, covered_bytes);
+        // The checkpoint shows which of these logs still exist.
+        for entry in covered {
+            journal_entries.entry(entry.partition.clone()).or_default().push(entry);
+        }
+        for entry in later {
             if entry.kind == JournalEntryKind::Delete {
                 expected.remove(&entry.partition);
                 deleted.insert(entry.partition.clone());
@@ -227,11 +232,11 @@ fn lock_dir(disk: &dyn Disk, path: &Path) -> Result<Box<dyn DiskLock>, LogError>
     })
 }
 
-fn read_journal(disk: &dyn Disk, dir: &Path, generation: u64, covered_bytes: u64) -> Vec<JournalEntry> {
+fn read_journal(disk: &dyn Disk, dir: &Path, generation: u64, covered_bytes: u64) -> [Vec<JournalEntry>; 2] {
     let path = journal::path(dir, generation);
     let (found, is_complete) = match disk.read_file(&path) {
         Ok(contents) => journal::read_after(&contents, covered_bytes),
-        Err(_) => (Vec::new(), false),
+        Err(_) => (Default::default(), false),
     };
     if !is_complete {
         tracing::warn!(path = %path.display(), "the journal ends in a corrupt entry; using the segment sizes to detect later changes");

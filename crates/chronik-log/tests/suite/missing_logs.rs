@@ -130,6 +130,20 @@ fn deleted_or_unused_log_is_not_lost() {
 }
 
 #[test]
+fn deletion_that_a_checkpoint_delta_covers_is_no_loss() {
+    for mut machine in machines() {
+        let manager = machine.start();
+        machine.create(&manager, &partition(), A, 30);
+        manager.maintain(now_at(100_000));
+        manager.delete(now_at(100_000), &partition()).unwrap();
+        manager.maintain(now_at(110_000));
+        machine.crash(Crash::Process);
+        let manager = machine.start();
+        assert_eq!((manager.impaired(), manager.has_lost_records()), (vec![], false));
+    }
+}
+
+#[test]
 fn one_directory_stores_a_placement_only_while_a_log_is_lost() {
     let [mut machine, _] = machines();
     write_and_stop(&mut machine);
