@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.chronik_only,
 ]
 
-TOPIC = "orders"
+TOPIC, GROUP = "orders", "billing"
 RECORDS = 1000
 CONFIGS = SMALL_INTERNAL_TOPICS | LONG_BROKER_SESSION
 
@@ -43,10 +43,11 @@ def unstarted(new_cluster: NewCluster, configs: dict[str, str] | None = None) ->
 
 
 def leave_one_in_sync(cluster: Cluster, site: Site) -> Node:
-    """Write the records to three replicas, and stop the followers. Return the leader."""
+    """Write records and an offset to three replicas, and stop the followers. Return the leader."""
     cluster.start()
     site.create_topic(TOPIC, 1, {"min.insync.replicas": "1"}, [1, 2, 3])
     site.write(TOPIC, RECORDS)
+    site.commit(GROUP, TOPIC, [7])
     first, second, third = cluster.nodes
     for node in (second, third):
         node.stop()
@@ -56,7 +57,7 @@ def leave_one_in_sync(cluster: Cluster, site: Site) -> Node:
 
 def delete(node: Node, pattern: str) -> None:
     for path in list(node.data_dir.glob(pattern)):
-        if path.is_dir():
+        if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
             path.unlink()
@@ -87,16 +88,37 @@ def test_complete_replicas_keep_their_records_if_the_last_in_sync_one_loses_its_
     cluster.wait_until_ready()
 
     expect("the leader", site.partitions(TOPIC)[0]["LeaderId"], -1)
-    expect("the alert's metric", probes.metric(last, "chronik_lost_partitions"), 1)
+    assert probes.metric(last, "chronik_lost_partitions"), "the alert does not fire"
     for command in ("status", "doctor"):
         done = tool.run(command, *LONG_TIMEOUTS)
         report = printed(done)
-        assert done.returncode != 0 and "the log of its last in-sync replica is missing" in report, report
-        assert f"chronik leader elect {TOPIC} -p 0 --unclean" in report, report
-    tool.text("leader", "elect", TOPIC, "-p", "0", "--unclean", "--yes", *LONG_TIMEOUTS)
+        assert done.returncode != 0 and "last in-sync replica is missing" in report, report
+        assert "chronik leader elect" in report, report
+    # A wiped node has lost the internal topics too.
+    elected = [TOPIC, "-p", "0"] if pattern.startswith(TOPIC) else ["--all"]
+    tool.text("leader", "elect", *elected, "--unclean", "--yes", *LONG_TIMEOUTS)
+    await_value("the alert's metric", lambda: probes.metric(last, "chronik_lost_partitions"), 0)
     site.start_stopped_nodes()
     expect("records", len(site.records(TOPIC)), RECORDS)
     await_same_segments(cluster.nodes, TOPIC, 0)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True], ids=["all-partitions", "new-disk"])
+def test_records_and_committed_offsets_survive_the_loss_of_all_logs_beside_a_metadata_disk(
+    new_cluster: NewCluster, schemas: Schemas, binary: Path, tmp_path: Path, is_replaced: bool
+) -> None:
+    cluster = unstarted(new_cluster)
+    site, (last, *others) = Site(schemas, cluster.nodes), cluster.nodes
+    last.settings["CHRONIK_METADATA_LOG_DIR"] = str(tmp_path / "metadata")
+    leave_one_in_sync(cluster, site)
+    last.stop()
+    delete(last, "*" if is_replaced else "*-[0-9]*/")
+    if is_replaced:
+        (last.data_dir / "new-disk").touch()
+    cluster.start()
+    Tool(binary, others[0].bootstrap).text("leader", "elect", "--all", "--unclean", "--yes", *LONG_TIMEOUTS)
+    site.start_stopped_nodes()
+    expect("records and the offset", (len(site.records(TOPIC)), site.committed(GROUP, TOPIC)), (RECORDS, [7]))
 
 
 def test_last_in_sync_replica_leads_again_once_its_log_is_put_back(
