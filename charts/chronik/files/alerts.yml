@@ -75,7 +75,7 @@ groups:
         annotations:
           summary: >-
             {{ $value }} partitions have lost the log of their last in-sync replica; restore its directory or disk, or
-            elect another replica
+            start all other replicas and elect one of them
           runbook: docs/troubleshooting.md#log-missing
       - alert: DiskFullInADay
         expr: >-

@@ -441,6 +441,12 @@ fn store_checkpoint(
     for earlier in failed.iter().filter_map(|prior| prior.checkpoint.as_ref()) {
         checkpoint.carry(earlier);
     }
+    let mut missing = managed_dir.missing.lock();
+    missing.retain(|earlier| manager.shared.placement.table().is_missing(&earlier.partition));
+    for earlier in &*missing {
+        checkpoint.carry(earlier);
+    }
+    drop(missing);
     for log in logs.iter().filter(|log| Arc::ptr_eq(&log.dir, dir)) {
         log.add_to_checkpoint(|writer, view| {
             checkpoint.add(log, view, &writer.producers);

@@ -198,7 +198,7 @@ impl StartingLogManager {
     pub fn recover_next(&self, now: Now) -> bool {
         let at = self.next_task.fetch_add(1, Ordering::Relaxed);
         let Some(task) = self.tasks.get(at).and_then(|task| task.lock().take()) else { return false };
-        let emptied = task.emptied();
+        let emptied = self.dirs.check_emptied(&task);
         let Task { dir, partition, prior, .. } = task;
         if let Some(topic_id) = emptied {
             tracing::warn!(dir = %dir.path.display(), %partition, "data was lost: all files of a non-empty partition are missing");

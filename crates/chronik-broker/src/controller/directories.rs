@@ -120,8 +120,8 @@ impl Controller {
                     wait_reason.get_or_insert_with(|| {
                         format!(
                             "The log of {name} is missing, and this node was its last in-sync replica. Restore its \
-                             directory and restart the node, or run 'chronik leader elect {} -p {} --unclean' through \
-                             another node, which loses the records that only this node had",
+                             directory and restart the node, or run 'chronik leader elect {} -p {} --unclean' while \
+                             all other replicas run, which loses the records that only this node had",
                             name.topic, name.partition
                         )
                     });

@@ -82,10 +82,11 @@ impl LogDirs {
 
     /// Journals the deletion of a missing log, so that its checkpointed state does not apply to its successor.
     pub(crate) fn void_missing(&self, partition: &TopicPartition) {
-        let is_missing = self.unavailable_entry(partition).is_some_and(|entry| entry.dir == DirId::MISSING);
+        let is_missing = self.shared.placement.table().is_missing(partition);
         for dir in self.online().filter(|_| is_missing) {
             // A failure takes the directory offline.
             drop(dir.journal_or_defer(partition, TopicId::ZERO, JournalEntryKind::Delete, 0));
+            dir.changes.add(partition);
             dir.mark_renamed();
             dir.mark_cleaner_offsets_changed();
         }

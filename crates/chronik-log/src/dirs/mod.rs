@@ -22,8 +22,10 @@ use chronik_types::TopicPartition;
 use parking_lot::Mutex;
 
 use crate::LogError;
+use crate::checkpoint::PartitionCheckpoint;
 use crate::checkpoint::delta::DeltaFile;
 use crate::dir::{LogDir, Shared};
+use crate::journal::{JournalEntry, JournalEntryKind};
 use crate::maintenance::DirSchedule;
 use identity::DirIdentity;
 use placement::DirId;
@@ -66,6 +68,9 @@ pub(crate) struct ManagedDir {
     /// `None` if the next checkpoint must be a full one. Held while a checkpoint is written.
     pub(crate) deltas: Mutex<Option<DeltaFile>>,
     pub(crate) schedule: Mutex<DirSchedule>,
+    /// The last state of the logs that were missing at startup. Checkpoints keep it while they are, so that an older
+    /// copy that is put back is seen to lack records.
+    pub(crate) missing: Mutex<Vec<PartitionCheckpoint>>,
     /// The contents of the identity file, once it exists.
     identity: Mutex<Option<DirIdentity>>,
     /// Whether that file existed before this start.
@@ -84,9 +89,17 @@ impl ManagedDir {
             checkpoint_bytes: AtomicU64::new(0),
             deltas: Mutex::default(),
             schedule: Mutex::default(),
+            missing: Mutex::default(),
             identity: Mutex::default(),
             is_known: false,
             is_generation_due: AtomicBool::new(true),
+        }
+    }
+
+    /// Keeps the checkpointed state of a missing log, unless the journal shows that more than appends have followed.
+    pub(crate) fn keep_missing(&self, state: Option<PartitionCheckpoint>, journal: &[JournalEntry]) {
+        if journal.iter().all(|entry| entry.kind == JournalEntryKind::Append) {
+            self.missing.lock().extend(state);
         }
     }
 }

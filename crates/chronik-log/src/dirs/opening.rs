@@ -271,7 +271,7 @@ impl LogDirs {
         let mut only = found.pop()?;
         if let Some(entry) = entry.filter(|entry| entry.dir == DirId::MISSING) {
             only.expected = Some(entry.topic_id);
-            if only.emptied().is_some() {
+            if self.check_emptied(&only).is_some() {
                 return None;
             }
         }
@@ -280,6 +280,13 @@ impl LogDirs {
             self.shared.report_data_loss();
         }
         Some(only)
+    }
+
+    /// Returns the topic id of an expected log whose directory has none of its files, and keeps its last state.
+    pub(crate) fn check_emptied(&self, task: &Task) -> Option<TopicId> {
+        let topic_id = task.emptied()?;
+        self.at(&task.dir.path)?.keep_missing(task.prior.checkpoint.clone(), &task.prior.journal_entries);
+        Some(topic_id)
     }
 
     /// Renames a copy that is not current, so that no later log takes over its files.

@@ -2,7 +2,7 @@
 //!
 //! The table is local to the broker. An entry becomes durable together with the log's topic id, before the first
 //! record. A broker that has always had one directory rebuilds the table at each start, and stores only the entries
-//! of missing logs, which its next checkpoint omits (ADR 74).
+//! of missing logs (ADR 74).
 
 mod file;
 mod lines;
@@ -76,6 +76,10 @@ pub(crate) struct Table {
 impl Table {
     pub(crate) fn get(&self, partition: &TopicPartition) -> Option<Entry> {
         self.entries.get(partition).copied()
+    }
+
+    pub(crate) fn is_missing(&self, partition: &TopicPartition) -> bool {
+        self.get(partition).is_some_and(|entry| entry.dir == DirId::MISSING)
     }
 
     pub(crate) const fn entries(&self) -> &BTreeMap<TopicPartition, Entry> {

@@ -175,17 +175,22 @@ pub(crate) fn open(
         };
         tasks.push(Task { dir: Arc::clone(&dir), partition, prior, expected: expected.remove(&entry.name) });
     }
-    checkpointed
-        .retain(|name, entry| entry.log_start_offset < entry.log_end_offset && !deleted.contains(name));
-    for name in checkpointed.keys().chain(expected.keys()).collect::<BTreeSet<_>>() {
-        shared.report_data_loss();
-        tracing::warn!(dir = %path.display(), partition = %name, "data was lost: the directory of a non-empty partition is missing");
-    }
-    let missing = expected
-        .into_iter()
-        .filter_map(|(name, topic_id)| Some((names::parse_partition_dir(&name)?, topic_id)));
     let was_blank = is_first_startup && journals.is_empty();
-    Ok(Listing { dir: ManagedDir::new(dir, lock, journals), tasks, missing: missing.collect(), was_blank })
+    let (dir, mut missing) = (ManagedDir::new(dir, lock, journals), BTreeMap::new());
+    let had_records = |entry: &PartitionCheckpoint| entry.log_start_offset < entry.log_end_offset;
+    let listed = checkpointed.iter().filter(|(name, entry)| had_records(entry) && !deleted.contains(*name));
+    let gone: BTreeSet<String> = listed.map(|(name, _)| name).chain(expected.keys()).cloned().collect();
+    for name in gone {
+        let Some(partition) = names::parse_partition_dir(&name) else { continue };
+        let is_known = shared.placement.table().is_missing(&partition);
+        if !is_known {
+            shared.report_data_loss();
+        }
+        tracing::warn!(dir = %path.display(), %partition, "data was lost: the directory of a non-empty partition is missing");
+        dir.keep_missing(checkpointed.remove(&name), &journal_entries.remove(&name).unwrap_or_default());
+        missing.extend(expected.get(&name).map(|topic_id| (partition, *topic_id)));
+    }
+    Ok(Listing { dir, tasks, missing, was_blank })
 }
 
 /// Whether Kafka's checkpoint files are ahead of `checkpoint` for any partition.

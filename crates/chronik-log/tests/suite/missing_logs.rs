@@ -61,6 +61,29 @@ fn removed_log_is_lost_until_it_is_put_back() {
     }
 }
 
+/// As the leader, it would otherwise make the other replicas truncate their logs.
+#[test]
+fn older_copy_that_is_put_back_has_a_hole() {
+    for mut machine in machines() {
+        let (disk, log, away) = (machine.disks[A].clone(), Path::new(LOG), Path::new("/a/away"));
+        write_and_stop(&mut machine);
+        disk.create_dir_all(away).unwrap();
+        for entry in disk.read_dir(log).unwrap() {
+            disk.replace_file(&away.join(&entry.name), &disk.read_file(&log.join(&entry.name)).unwrap())
+                .unwrap();
+        }
+        let manager = machine.start();
+        append_values(&manager.get(&partition()).unwrap(), 60);
+        stop(&mut machine, &manager);
+        disk.remove_dir_all(log).unwrap();
+        disk.sync_dir(Path::new(A)).unwrap();
+        assert_stays_lost(&mut machine);
+        disk.rename(away, log).unwrap();
+        let log = machine.start().get(&partition()).unwrap();
+        assert_eq!((log.hole(), log.log_end_offset()), (Some(Offset(30)), Offset(60)));
+    }
+}
+
 #[test]
 fn log_whose_files_were_all_deleted_is_lost() {
     for mut machine in machines() {
