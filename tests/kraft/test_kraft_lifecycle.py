@@ -212,6 +212,23 @@ def test_emptied_voters_with_the_same_cluster_id_are_a_second_cluster(setup_of: 
     assert b"kept" in (setup.nodes[3].data_dir / "orders-0" / f"{0:020}.log").read_bytes()
 
 
+@pytest.mark.parametrize("name", ["three-nodes-file", "bootstrap-servers-file"])
+def test_emptied_voter_that_may_not_bootstrap_waits_for_its_cluster(setup_of: SetupOf, name: str) -> None:
+    setup = setup_of(name)
+    setup.start()
+    eventually("the controllers vote", lambda: setup.voters(1) == {1, 2, 3})
+    cluster_id, emptied = setup.metadata(1).cluster_id, setup.nodes[1]
+    for node in setup.nodes.values():
+        node.stop()
+        node.text += "cluster.bootstrap.enabled=false\n"
+    shutil.rmtree(emptied.data_dir)
+    setup.spawn(1)
+    emptied.await_line("waiting to be admitted")
+    setup.start(2, 3)
+    eventually("the emptied node is ready", emptied.is_ready)
+    assert setup.metadata(1).cluster_id == cluster_id
+
+
 def test_emptied_only_voter_stops_when_its_brokers_find_it(setup_of: SetupOf) -> None:
     setup = setup_of("one-voter-two-brokers-file")
     setup.start()
