@@ -68,6 +68,10 @@ impl World {
     }
 
     pub(super) fn send_raft_message(&mut self, from: usize, to: usize, message: &chronik_raft::PeerMessage) {
+        // A process that is killed in a write sees an error first. With several disks it would report a failed one.
+        if 1 < self.plan.disk_count && self.nodes[from].is_stopping {
+            return;
+        }
         let (here, there) = (Endpoint::Node(from), Endpoint::Node(to));
         let plan = self.network.plan;
         let is_faulty = self.network.is_faulty;
