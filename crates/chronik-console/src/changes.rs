@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::schemas::Part;
 use chronik_admin::{
-    AdminError, Layout, NewRecord, OffsetSpec, Offsets, Producer, Resource, active_members_error,
-    add_partitions, alter_configs, commit_offsets, counted, create_topics, delete_group, delete_topics,
-    describe_group, offsets_at, parse_timestamp, plan_replication_factor, reassign, reassignments,
-    reset_share_offsets, trim,
+    AdminError, Layout, OffsetSpec, Offsets, Resource, active_members_error, add_partitions, alter_configs,
+    commit_offsets, counted, create_topics, delete_group, delete_topics, describe_group, offsets_at,
+    parse_timestamp, plan_replication_factor, reassign, reassignments, reset_share_offsets, trim,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
@@ -20,7 +18,6 @@ use serde_json::json;
 
 use crate::access_changes;
 use crate::collector::Collector;
-use crate::decoding::TopicDecoder;
 use crate::response::ConsoleResponse;
 
 /// The timeout for a change.
@@ -50,17 +47,6 @@ struct Count {
     count: i32,
 }
 
-/// A record whose key or value is JSON, to be encoded with the latest schema of the topic's subject.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct JsonRecord {
-    record: NewRecord,
-    #[serde(default)]
-    encode_key: bool,
-    #[serde(default)]
-    encode_value: bool,
-}
-
 /// The resource name, which must be typed again to confirm a permanent deletion.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -88,8 +74,7 @@ pub(crate) fn handle(collector: &Arc<Collector>, segments: &[&str], body: &[u8])
         Ok(client) => client,
         Err(reason) => return ConsoleResponse::error(503, &reason),
     };
-    let change =
-        Change { collector, client, now: collector.host().now(), deadline: Deadline::after(CHANGE_TIMEOUT) };
+    let change = Change { client, now: collector.host().now(), deadline: Deadline::after(CHANGE_TIMEOUT) };
     match change.apply(segments, body) {
         Ok(Some(done)) => ConsoleResponse::json(&json!({ "done": done })),
         Ok(None) => ConsoleResponse::error(404, "Unknown operation."),
@@ -97,14 +82,13 @@ pub(crate) fn handle(collector: &Arc<Collector>, segments: &[&str], body: &[u8])
     }
 }
 
-struct Change<'a> {
-    collector: &'a Arc<Collector>,
+struct Change {
     client: Client,
     now: TimestampMs,
     deadline: Deadline,
 }
 
-impl Change<'_> {
+impl Change {
     fn apply(&self, segments: &[&str], body: &[u8]) -> Result<Option<String>, AdminError> {
         let (client, deadline) = (&self.client, self.deadline);
         Ok(Some(match segments {
@@ -133,13 +117,6 @@ impl Change<'_> {
                 format!(
                     "Changing the replication factor of {topic} to {count}; the Nodes page shows the progress."
                 )
-            }
-            ["topics", topic, "records"] => self.produce(topic, parse_body(body)?, &[])?,
-            ["topics", topic, "records", "encoded"] => {
-                let JsonRecord { record, encode_key, encode_value } = parse_body(body)?;
-                let parts =
-                    encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value));
-                self.produce(topic, record, &parts.collect::<Vec<_>>())?
             }
             ["topics", topic, "trim"] => self.trim(topic, &parse_body(body)?)?,
             ["topics", topic, "delete"] => {
@@ -179,21 +156,6 @@ impl Change<'_> {
             self.deadline,
         )?;
         Ok(format!("Created topic {}.", names.concat()))
-    }
-
-    fn produce(&self, topic: &str, mut record: NewRecord, encoded: &[Part]) -> Result<String, AdminError> {
-        let seed = self.now.get().unsigned_abs();
-        let mut producer = Producer::new(self.client.clone(), topic, seed, self.deadline)?;
-        // The producer has described the topic, so the user may see its subjects, also in an external registry.
-        for part in encoded {
-            let encode = |decoder: &mut TopicDecoder| decoder.encode(&mut record, *part, self.deadline);
-            TopicDecoder::with(self.collector, &self.client, topic, encode)?;
-        }
-        producer.add(record)?;
-        let sent = producer.send(self.now, self.deadline)?;
-        let position =
-            sent.first().map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
-        Ok(format!("Wrote the record to {}.", position.unwrap_or_default()))
     }
 
     /// Returns each partition's start offset and the requested position, clamped to the partition's range.

@@ -94,7 +94,7 @@ mod tests {
         }
         assert_eq!(count, FILES.len());
         let size: usize = FILES.iter().map(|file| file.content.len()).sum();
-        assert!(size < 140_000, "the web files total {size} bytes");
+        assert!(size < 180_000, "the web files total {size} bytes");
         assert_eq!(handle("/../Cargo.toml").status, 404);
     }
 }

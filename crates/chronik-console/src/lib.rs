@@ -32,6 +32,7 @@ mod schedule;
 mod schemas;
 mod search;
 mod view;
+mod write;
 
 use std::sync::Arc;
 
@@ -246,7 +247,10 @@ impl Console {
         let path = path.strip_prefix(Self::API).unwrap_or_default();
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-        let response = changes::handle(&self.collector, &segments, body);
+        let response = match segments.as_slice() {
+            ["topics", topic, "records", rest @ ..] => write::handle(&self.collector, topic, rest, body),
+            segments => changes::handle(&self.collector, segments, body),
+        };
         if response.status == 200 {
             self.collector.notify_changed();
         }
