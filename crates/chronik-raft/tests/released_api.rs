@@ -49,6 +49,7 @@ mod release_1 {
 fn released_names_of_exposed_types_still_compile() {
     let _: fn(&MetadataImage, _, _, &CommandBatch) -> Result<Application, _> = MetadataImage::apply;
     let _: fn(&MetadataImage, RequestId) -> Known = MetadataImage::known_request;
+    let _: fn(&MetadataImage, chronik_types::TopicId) -> bool = MetadataImage::was_mirror_id;
     let _: fn(&dyn Disk, _) -> _ = |disk, path| disk.remove_file_if_there(path);
     let _: fn(&dyn DiskFile) = |file| file.forget(0, 0);
     assert_eq!(CommandBatch::new(Vec::new()).answered_below, 0);

@@ -390,7 +390,7 @@ pub(crate) struct Links {
     mirrors: RedBlackTreeMapSync<String, Arc<MirrorImage>>,
     /// The topic ids of the `mirrors` that are not promoted. Derived, so that Produce compares no names.
     read_only_ids: RedBlackTreeSetSync<TopicId>,
-    /// The ids of all mirrors so far. Only earlier releases read them, to avoid reusing one.
+    /// The ids of all mirrors that links have created. Earlier releases read them to avoid reusing one.
     used_topic_ids: RedBlackTreeSetSync<TopicId>,
     producer_id_floor: i64,
     changed_at: LogIndex,
@@ -483,6 +483,12 @@ impl MetadataImage {
             image.sections.links.by_name.insert_mut(link.name.clone(), Arc::new(link));
         }
         image
+    }
+
+    /// Whether a link has ever created a mirror with this topic id, or a restored or undeleted mirror has it.
+    pub fn was_mirror_id(&self, topic_id: TopicId) -> bool {
+        let Links { used_topic_ids, mirrors, .. } = &self.sections.links;
+        used_topic_ids.contains(&topic_id) || mirrors.values().any(|it| it.topic_id.get() == topic_id)
     }
 
     /// Producer ids below this one must no longer be issued, because mirrored records may have them.

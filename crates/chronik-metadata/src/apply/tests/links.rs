@@ -62,7 +62,7 @@ fn a_promoted_mirror_outlives_its_link_until_its_topic_is_deleted() {
     let topic = image.topic("orders").unwrap();
     assert!(image.mirror(topic).is_some() && image.read_only_mirror(topic).is_none());
     let image = accept(&image, vec![DeleteTopic::new(ORDERS).into()]);
-    assert!(image.mirror_named("orders").is_none());
+    assert!(image.mirror_named("orders").is_none() && image.was_mirror_id(ORDERS));
 }
 
 #[test]
