@@ -316,16 +316,25 @@ impl LogDir {
         self.disk.exists(&self.path.join(names::LOCK)).unwrap_or(false)
     }
 
+    /// Whether `error` means that another program has deleted a partition's directory, or a file in it, from a working
+    /// disk. If so, the scrubber restores the log's files soon.
+    pub(crate) fn report_deletion(&self, partition_path: &Path, error: &io::Error) -> bool {
+        let name = partition_path.file_name().and_then(|name| names::parse_partition_dir(name.to_str()?));
+        let deleted = name.filter(|partition| {
+            error.kind() == io::ErrorKind::NotFound
+                && partition_path == self.partition_path(partition)
+                && self.is_in_place()
+        });
+        if let Some(partition) = &deleted {
+            self.shared.suspect(partition, crate::missing_files::FILES_SUSPECTED);
+        }
+        deleted.is_some()
+    }
+
     /// Handles a failed write. A full disk, too many open files and a deleted file of a partition are transient, so they
     /// are only reported. Any other error takes the directory offline.
     pub(crate) fn write_failed(&self, attempt: &'static str, path: &Path, source: io::Error) -> LogError {
-        if source.kind() == io::ErrorKind::NotFound
-            && let Some(partition) =
-                path.parent().and_then(|it| names::parse_partition_dir(it.file_name()?.to_str()?))
-            && path.parent() == Some(&self.partition_path(&partition))
-            && self.is_in_place()
-        {
-            self.shared.suspect(&partition, crate::missing_files::FILES_SUSPECTED);
+        if path.parent().is_some_and(|parent| self.report_deletion(parent, &source)) {
             return LogError::FileDeleted(path.to_owned());
         }
         let is_transient = is_disk_full(&source) || is_out_of_files(&source);

@@ -7,6 +7,7 @@
 mod executor;
 mod queue;
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,6 +37,8 @@ pub(crate) enum SyncTarget {
 
 /// The files that a sync must cover, collected under the writer lock.
 struct SyncPlan {
+    /// The base offsets of the segments.
+    segments: BTreeSet<i64>,
     files: Vec<(PathBuf, Option<Arc<dyn DiskFile>>)>,
     dir: bool,
     end_offset: Offset,
@@ -114,7 +117,15 @@ impl Log {
             Err(LogError::Closed) => {
                 // The log may have been deleted: a deletion closes the log first and does not wait for syncs.
                 self.check_usable()?;
-                return Err(self.dir.sync_failed(&self.path(), ErrorKind::NotFound.into()));
+                let (path, error) = (self.path(), ErrorKind::NotFound.into());
+                if !self.dir.report_deletion(&path, &error) {
+                    return Err(self.dir.sync_failed(&path, error));
+                }
+                // No sync has failed. The next one covers the restored files.
+                let mut writer = self.writer.lock();
+                writer.unsynced.extend(plan.segments);
+                writer.dir_unsynced = true;
+                return Err(LogError::FileDeleted(path));
             }
             synced => synced?,
         }
@@ -135,8 +146,8 @@ impl Log {
     fn plan_sync(&self) -> SyncPlan {
         let mut writer = self.writer.lock();
         let active = self.view.lock().segments.last().map(|segment| segment.base_offset);
-        let mut files = Vec::new();
-        for base_offset in std::mem::take(&mut writer.unsynced) {
+        let (segments, mut files) = (std::mem::take(&mut writer.unsynced), Vec::new());
+        for &base_offset in &segments {
             let path = |extension| self.file_path(base_offset, extension);
             // A new snapshot also changes the directory.
             if writer.dir_unsynced && writer.snapshots.contains(&base_offset) {
@@ -168,7 +179,8 @@ impl Log {
         }
         writer.unsynced_record_count = 0;
         writer.unsynced_since = None;
-        SyncPlan { files, dir: std::mem::take(&mut writer.dir_unsynced), end_offset: self.log_end_offset() }
+        let dir = std::mem::take(&mut writer.dir_unsynced);
+        SyncPlan { segments, files, dir, end_offset: self.log_end_offset() }
     }
 
     /// Writes a segment's pending index entries, creating the files if needed. The transaction index is created only

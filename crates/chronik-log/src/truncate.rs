@@ -36,6 +36,10 @@ impl Log {
     /// Truncates the log so that it ends at or before `offset`, and drops the leader epochs that start at or after the
     /// new end. Returns false if no records had to be removed.
     pub fn truncate_to(&self, now: Now, offset: Offset) -> Result<bool, LogError> {
+        if offset < self.log_end_offset() {
+            // A truncation that fails halfway, at a deleted file, would take the log directory offline.
+            self.check_files(now);
+        }
         let _segments_lock = self.segments_lock.lock();
         let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();
@@ -116,6 +120,7 @@ impl Log {
 
     /// Deletes all data and restarts the log at `offset`.
     pub fn truncate_fully_and_start_at(&self, now: Now, offset: Offset) -> Result<(), LogError> {
+        self.check_files(now);
         let _segments_lock = self.segments_lock.lock();
         let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();

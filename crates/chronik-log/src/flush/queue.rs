@@ -77,7 +77,7 @@ pub struct FlushQueue {
 pub struct SyncedBatch {
     /// Logs that were synced.
     pub log_count: usize,
-    /// Logs whose sync failed. Their directories are offline.
+    /// Logs whose sync failed.
     pub failed_count: usize,
 }
 

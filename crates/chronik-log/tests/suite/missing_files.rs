@@ -143,6 +143,41 @@ fn an_append_to_a_deleted_directory_fails_without_taking_the_disk_offline() {
 }
 
 #[test]
+fn no_operation_on_a_deleted_directory_takes_the_disk_offline() {
+    type Operation = fn(&Node, &Log);
+    let operations: [(&str, Operation); 6] = [
+        ("sync", |_, log| assert!(matches!(log.sync(), Err(LogError::FileDeleted(_))))),
+        ("truncate the last batch", |_, log| assert!(log.truncate_to(now_at(0), Offset(END - 1)).unwrap())),
+        ("truncate segments", |_, log| assert!(log.truncate_to(now_at(0), Offset(END / 2)).unwrap())),
+        ("truncate all", |_, log| assert!(log.truncate_to(now_at(0), Offset::ZERO).unwrap())),
+        ("restart later", |_, log| log.truncate_fully_and_start_at(now_at(0), Offset(END + 5)).unwrap()),
+        ("delete records", |node, log| {
+            log.set_high_watermark(Offset(END));
+            drop(log.delete_records(Offset(END / 2)));
+            node.manager.maintain(now_at(600_000));
+        }),
+    ];
+    for (name, operation) in operations {
+        let node = Node::new(small_segments());
+        let log = node.log();
+        append_values(&log, 40);
+        node.disk.remove_dir_all(&partition_dir()).unwrap();
+        operation(&node, &log);
+        assert!(log.check_usable().is_ok(), "{name}");
+        scrub(&node);
+        let end = Offset(log.log_end_offset().get() + 1);
+        append(&log, batch(BASE_MS, &[b"later"])).unwrap();
+        assert_eq!(log.sync().unwrap(), end, "{name}");
+        drop(log);
+        assert_eq!(
+            node.restart(Crash::PowerLoss { seed: 1 }, "boot-2").log().log_end_offset(),
+            end,
+            "{name}"
+        );
+    }
+}
+
+#[test]
 fn nothing_is_written_in_the_place_of_a_deleted_log_directory() {
     let (node, _) = reopened();
     let log = node.log();
