@@ -36,17 +36,23 @@ pub enum DoubleFault {
     EarlierCopyLeads,
     /// A node is killed, and loses a log's newest segment before a checkpoint has listed it.
     ShortenedAfterKill,
+    /// Committed records may be lost, and a partition ends up starting after segments that a power loss has destroyed.
+    LostFirstSegments,
+    /// The registry has skipped ids, and a restored or promoted cluster lacks even the record of that skip.
+    SameSkippedIds,
 }
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
         Self::LostMarker,
         Self::EarlierCopyLeads,
         Self::ShortenedAfterKill,
+        Self::LostFirstSegments,
+        Self::SameSkippedIds,
     ];
 }
 

@@ -309,6 +309,8 @@ pub(super) struct Checkers {
     /// The highest offset in a `DeleteRecords` request, by topic name and partition. A delayed request can hit a later
     /// topic with the same name.
     deleted_before: BTreeMap<(String, i32), i64>,
+    /// The offsets among those that only the loss of a replica's first segments explains.
+    lost_starts: BTreeSet<(PartitionKey, i64)>,
     /// The offsets at which the partitions of an old cluster start.
     pub(super) first_offsets: BTreeMap<PartitionKey, i64>,
     /// The highest end offset of each replica of a compacted mirror, and its leader at that time.

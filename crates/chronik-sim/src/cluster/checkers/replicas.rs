@@ -9,6 +9,7 @@ use chronik_protocol::records::{BatchIter, RecordIter};
 use chronik_types::{NodeId, PartitionIndex, TopicPartition};
 
 use super::super::clients::OUTPUT_TOPIC;
+use super::super::double_faults::DoubleFault;
 use super::super::effects::position;
 use super::super::node::Node;
 use super::super::shares::{DEAD_LETTER_TOPIC, STATE_TOPIC};
@@ -73,6 +74,9 @@ impl Checkers {
                 Some(log) => self.with_evicted(nodes, key, &log, stored),
                 None => (0, stored),
             };
+            if self.lost_starts.contains(&(key, begin)) {
+                self.double_faults.recognize(DoubleFault::LostFirstSegments);
+            }
             // The share coordinators prune their topic.
             if !self.may_start_at(key, begin) && &*topic.name != STATE_TOPIC {
                 let text = format!("{name} on node {id} starts at {begin}, beyond any requested deletion");

@@ -95,10 +95,11 @@ impl Checkers {
             if !self.is_lossy() || log.hole().is_none_or(|hole| start <= hole) {
                 continue;
             }
+            let key = PartitionKey { topic: log.topic_id(), partition: name.partition.get() };
             if log.config().is_tiered {
-                let key = PartitionKey { topic: log.topic_id(), partition: name.partition.get() };
                 self.remote.first_segments_lost(key, start.get());
-            } else {
+            } else if !self.may_start_at(key, start.get()) {
+                self.lost_starts.insert((key, start.get()));
                 self.deletes_before(&name.topic, name.partition.get(), start.get());
             }
         }
