@@ -16,4 +16,5 @@ pub(crate) mod platform;
 pub(crate) mod runtime_disk;
 pub mod signals;
 pub mod system;
+mod terminal;
 pub(crate) mod volumes;

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::terminal::Terminal;
+
 /// The reason for a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
@@ -40,29 +42,32 @@ fn exit_code(kind: SignalKind) -> i32 {
     128 + kind.as_raw_value()
 }
 
+/// Starts a graceful shutdown. Returns false if one has already been requested.
+fn request_stop(stops: &UnboundedSender<Stop>, name: &'static str) -> bool {
+    !IS_STOPPING.swap(true, Ordering::Relaxed) && stops.send(Stop::Signal(name)).is_ok()
+}
+
 /// Starts handling signals. The first SIGTERM or SIGINT starts a graceful shutdown, and the second exits immediately.
-/// SIGHUP, which a closed terminal sends, is ignored, as SIGPIPE is by the Rust runtime.
+/// Closing the terminal starts one too. Any other SIGHUP is ignored, as SIGPIPE is by the Rust runtime.
 pub(crate) fn start(stops: UnboundedSender<Stop>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let (mut terminate, mut interrupt, mut hang_up) = {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (mut terminate, mut interrupt, terminal) = {
         let _runtime = runtime.enter();
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?)
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, Terminal::watch()?)
     };
+    let terminal_stops = stops.clone();
+    runtime.spawn(async move {
+        terminal.closed().await;
+        request_stop(&terminal_stops, "SIGHUP from the closed terminal");
+    });
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(async {
             loop {
-                let (name, kind) = std::future::poll_fn(|cx| {
-                    if terminate.poll_recv(cx).is_ready() {
-                        return std::task::Poll::Ready(("SIGTERM", SignalKind::terminate()));
-                    }
-                    if interrupt.poll_recv(cx).is_ready() {
-                        return std::task::Poll::Ready(("SIGINT", SignalKind::interrupt()));
-                    }
-                    while hang_up.poll_recv(cx).is_ready() {}
-                    std::task::Poll::Pending
-                })
-                .await;
-                if IS_STOPPING.swap(true, Ordering::Relaxed) || stops.send(Stop::Signal(name)).is_err() {
+                let (name, kind) = tokio::select! {
+                    _ = terminate.recv() => ("SIGTERM", SignalKind::terminate()),
+                    _ = interrupt.recv() => ("SIGINT", SignalKind::interrupt()),
+                };
+                if !request_stop(&stops, name) {
                     std::process::exit(exit_code(kind));
                 }
             }
