@@ -22,6 +22,7 @@ mod links;
 mod nodes;
 mod offsets;
 mod overview;
+mod position;
 mod probe;
 mod reassignments;
 mod records;
@@ -75,6 +76,7 @@ pub use links::{
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
 pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error, offsets_at};
 pub use overview::{NodeState, NodeSummary, Overview};
+pub use position::{Position, Resolved, Selection};
 pub use probe::{Operations, cluster_operations};
 pub use reassignments::{Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments};
 pub use records::{

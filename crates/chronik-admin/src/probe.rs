@@ -13,11 +13,29 @@ use crate::error::node_failure_message;
 pub struct Operations(Option<i32>);
 
 impl Operations {
+    const READ: i32 = 1 << 3;
+    const DELETE: i32 = 1 << 6;
+    const ALTER: i32 = 1 << 7;
     const DESCRIBE: i32 = 1 << 8;
     const DESCRIBE_CONFIGS: i32 = 1 << 10;
 
     pub(crate) fn from_bits(bits: i32) -> Self {
         Self(Some(bits).filter(|bits| *bits >= 0))
+    }
+
+    /// Whether the user has `READ`.
+    pub fn may_read(self) -> bool {
+        self.0.is_none_or(|bits| bits & Self::READ != 0)
+    }
+
+    /// Whether the user has `DELETE`.
+    pub fn may_delete(self) -> bool {
+        self.0.is_none_or(|bits| bits & Self::DELETE != 0)
+    }
+
+    /// Whether the user has `ALTER`.
+    pub fn may_alter(self) -> bool {
+        self.0.is_none_or(|bits| bits & Self::ALTER != 0)
     }
 
     /// Whether the user has `DESCRIBE`.

@@ -131,7 +131,7 @@ mod groups {
         AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
         DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
         Message, ShareGroupDescribeRequest, ShareGroupDescribeResponse, StreamsGroupDescribeRequestV1,
-        StreamsGroupDescribeResponseV1,
+        StreamsGroupDescribeResponseV1, StreamsGroupHeartbeatRequestV1, StreamsGroupHeartbeatResponseV1,
     };
 
     use super::Ask;
@@ -142,6 +142,7 @@ mod groups {
         DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse, long = true;
         ShareGroupDescribeRequest => ShareGroupDescribeResponse;
         StreamsGroupDescribeRequestV1 => StreamsGroupDescribeResponseV1;
+        StreamsGroupHeartbeatRequestV1 => StreamsGroupHeartbeatResponseV1;
     }
 }
 

@@ -63,6 +63,7 @@ pub(crate) struct Arguments {
         allow_hyphen_values = true,
         conflicts_with = "next"
     )]
+    #[arg(value_parser = super::position::parse)]
     pub(super) from: Option<Position>,
     /// Start at the first record.
     #[arg(long, hide = true, conflicts_with_all = ["from", "next"])]
@@ -72,6 +73,7 @@ pub(crate) struct Arguments {
     timeout_ms: Option<u64>,
     /// Stop before this offset or time.
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, conflicts_with = "follow")]
+    #[arg(value_parser = super::position::parse)]
     until: Option<Position>,
     /// Read only these partitions.
     #[arg(short, long, alias = "partition", value_name = "N,…", value_delimiter = ',')]

@@ -32,13 +32,14 @@ pub(super) fn run(
         (Some(position), _) => position,
         (None, None | Some("earliest" | "smallest" | "beginning")) => Position::Start,
         (None, Some("latest" | "largest" | "end")) => Position::End,
-        (None, Some(other)) => {
-            other.strip_prefix("by_duration:").and_then(|it| it.parse().ok()).ok_or_else(|| {
+        (None, Some(other)) => other
+            .strip_prefix("by_duration:")
+            .and_then(|it| super::position::parse(it).ok())
+            .ok_or_else(|| {
                 CliError::Usage(format!(
                     "auto.offset.reset={other} is not supported; choose a position with --from"
                 ))
-            })?
-        }
+            })?,
     };
     let client = session.connect()?;
     session.execute(|client, deadline| Layout::fetch(client, &arguments.topics, deadline))?;

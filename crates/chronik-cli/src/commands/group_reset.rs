@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use chronik_admin::{
-    AdminError, GroupDetail, active_members_error, commit_offsets, counted, describe_group,
+    AdminError, GroupDetail, Resolved, active_members_error, commit_offsets, counted, describe_group,
     reset_share_offsets, with_separators,
 };
 use chronik_types::TopicPartition;
@@ -13,7 +13,7 @@ use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
 use super::group_describe::offset_header;
-use super::position::{Position, Resolved, Selection};
+use super::position::{Position, Selection};
 use crate::completion::{groups, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
@@ -57,6 +57,7 @@ pub(crate) struct Arguments {
 struct ResetTarget {
     /// Reset to 'start', 'end', an offset or a time, or shift by +N or -N.
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    #[arg(value_parser = super::position::parse)]
     to: Option<Position>,
     /// Reset to the start.
     #[arg(long, hide = true)]
@@ -93,7 +94,7 @@ impl ResetTarget {
 }
 
 fn time(text: &str) -> Result<Position, String> {
-    let position = text.parse().ok().filter(|position| matches!(position, Position::Time(_)));
+    let position = super::position::parse(text).ok().filter(|position| matches!(position, Position::Time(_)));
     position
         .ok_or_else(|| "expected a time such as 2026-12-21T21:30:00.000, @1797888600000 or PT2H".to_owned())
 }
@@ -141,8 +142,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let committed = |id: &TopicPartition| commits.get(&(&*id.topic, id.partition.0)).copied();
     if let Position::Shift(by) = to {
         shift(&mut resolved, by, name, committed)?;
-    } else {
-        to.reject_past_end(&resolved, |id, it| committed(id).unwrap_or(it.start) < it.end)?;
+    } else if let Some(problem) = to.past_end(&resolved, |id, it| committed(id).unwrap_or(it.start) < it.end)
+    {
+        return Err(CliError::Usage(format!("nothing was changed: {problem}")));
     }
 
     let mut plan = Plan {

@@ -26,6 +26,7 @@ pub(crate) struct Arguments {
     topic: String,
     /// Delete records before this offset or time; 'end' deletes all records.
     #[arg(long, alias = "offset", value_name = "POSITION", allow_hyphen_values = true)]
+    #[arg(value_parser = super::position::parse)]
     before: Position,
     /// Trim only these partitions.
     #[arg(short, long, alias = "partition", value_name = "N,…", value_delimiter = ',')]
@@ -52,7 +53,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let resolved = arguments.before.resolve(client, &layout, &selection.ids(&layout)?, deadline)?;
         Ok((layout, resolved))
     })?;
-    arguments.before.reject_past_end(&resolved, |_, it| it.start < it.end)?;
+    if let Some(problem) = arguments.before.past_end(&resolved, |_, it| it.start < it.end) {
+        return Err(CliError::Usage(format!("nothing was changed: {problem}")));
+    }
     let mut plan = Plan {
         changes: Vec::new(),
         table: Table::new(&["PARTITION", ">START", ">NEW START", ""]),
