@@ -255,6 +255,7 @@ planted_bug_tests! {
     with [registry] {
         detects_ids_that_a_new_leader_reuses: SkipFollowedSchemas under Crash breaks SchemaIds;
         detects_schema_reads_that_do_not_catch_up: HideNewestSchemas under Crash breaks SchemaReads "does not find";
+        detects_schemas_from_another_context: ReadOtherContexts breaks SchemaReads "by IdInSubject, and returns another text";
         detects_second_versions_from_retries: RegisterRetriesAgain breaks SchemaVersions "repeat a registration";
         detects_incompatible_versions: SkipCompatibilityChecks breaks SchemaVersions "are incompatible";
     }

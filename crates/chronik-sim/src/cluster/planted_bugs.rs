@@ -228,6 +228,8 @@ pub enum PlantedBug {
     RegisterRetriesAgain,
     /// The registry accepts incompatible versions.
     SkipCompatibilityChecks,
+    /// A read by id and subject returns the schema that has both in another context.
+    ReadOtherContexts,
     /// Followers report a fetch offset beyond their log end.
     AcknowledgeAhead,
     /// Followers report a fetch offset beyond their log end, but only after a restart.
@@ -295,7 +297,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 120] = [
+    pub const ALL: [Self; 121] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -386,6 +388,7 @@ impl PlantedBug {
         Self::ReuseIdsAfterRestore,
         Self::RegisterRetriesAgain,
         Self::SkipCompatibilityChecks,
+        Self::ReadOtherContexts,
         Self::AcknowledgeAhead,
         Self::AcknowledgeAheadAfterRestart,
         Self::StoreOtherBytes,

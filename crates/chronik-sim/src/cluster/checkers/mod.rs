@@ -110,7 +110,7 @@ pub enum Rule {
     Promotions,
     /// REG-1: an id never names two schemas.
     SchemaIds,
-    /// REG-2: every node finds an acknowledged schema that is not deleted.
+    /// REG-2: every node returns the text of an acknowledged schema that is not deleted.
     SchemaReads,
     /// Equal schemas have one id, a retry adds no version, and the versions of a subject are compatible.
     SchemaVersions,

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::{Checkers, Rule, stored};
 use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::node::Node;
-use crate::cluster::registry::api::{Fate, Read, Schema, SchemaContext, Version};
+use crate::cluster::registry::api::{CONTEXTS, Fate, Read, Schema, SchemaContext, Subject, Version};
 use crate::cluster::remote::SCHEMAS_TOPIC;
 use crate::rng::Rng;
 
@@ -40,6 +40,23 @@ impl RegistryHistory {
     /// A random acknowledged version.
     pub(in crate::cluster) fn any_version(&self, rng: &mut Rng) -> Option<Version> {
         self.versions.get(rng.index(self.versions.len())).cloned()
+    }
+
+    /// A subject of the default context whose next version would have a twin, if no other one takes the next id.
+    pub(in crate::cluster) fn subject_for_twin(&self) -> Option<Subject> {
+        let context = CONTEXTS[0];
+        let ((_, highest), _) = self.ids.range((context, 0)..=(context, i64::MAX)).next_back()?;
+        let twin = self.versions.iter().find(|version| version.id == highest + 1)?;
+        Some(Subject { context, ..twin.subject })
+    }
+
+    /// For a version in the default context, one in another context with the same id and the same subject name.
+    pub(in crate::cluster) fn twin(&self, version: &Version) -> Option<&Version> {
+        self.versions.iter().find(|other| {
+            other.id == version.id
+                && other.subject != version.subject
+                && Subject { context: CONTEXTS[0], ..other.subject } == version.subject
+        })
     }
 
     /// Whether the topic has another leader than at the last call.
@@ -85,6 +102,20 @@ impl Checkers {
     pub(in crate::cluster) fn version_not_found(&mut self, node: usize, read: Read, version: &Version) {
         if version.subject.fate != Fate::Removed {
             self.report(Rule::SchemaReads, format!("node {node} does not find {version} by {read:?}"));
+        }
+    }
+
+    /// Checks the text in the response to a read of a version that was acknowledged before the request was sent.
+    pub(in crate::cluster) fn version_read(
+        &mut self,
+        node: usize,
+        read: Read,
+        version: &Version,
+        text: &str,
+    ) {
+        if version.subject.fate != Fate::Removed && text != version.schema.text() {
+            let text = format!("node {node} reads {version} by {read:?}, and returns another text: {text}");
+            self.report(Rule::SchemaReads, text);
         }
     }
 

@@ -90,13 +90,17 @@ impl RegistryClient {
         }
         let rng = &mut Rng::new(if context.rng.chance(60) { tick } else { context.rng.next_u64() });
         let fate = [Fate::Kept, Fate::Kept, Fate::Kept, Fate::SoftDeleted, Fate::Removed][rng.index(5)];
-        let common = subject(CONTEXTS[rng.index(2)], fate);
+        // The default context has fewer registrations, so that its next id is often in use in the busy one.
+        let common = subject(CONTEXTS[usize::from(rng.chance(70))], fate);
         match (context.rng.below(20), context.checkers.registry.any_version(context.rng)) {
             (0, _) => Call::Register(subject(CONTEXTS[2], Fate::Removed), schema),
             (1 | 2, _) => Call::Latest(Subject { number: common.number.saturating_sub(1), ..common }),
             (3, Some(known)) => Call::Register(known.subject, known.schema),
             (4, Some(known)) => Call::Register(common, known.schema),
             (5..=7, Some(known)) => any_read(context.rng, known),
+            (8..=10, _) => {
+                Call::Register(context.checkers.registry.subject_for_twin().unwrap_or(common), schema)
+            }
             _ => Call::Register(common, schema),
         }
     }
@@ -106,6 +110,12 @@ impl RegistryClient {
         let mut request = call.request();
         if context.bug == Some(PlantedBug::RegisterRetriesAgain) && 0 < self.unknown_count {
             make_distinct(&mut request, self.unknown_count);
+        }
+        if context.bug == Some(PlantedBug::ReadOtherContexts)
+            && let Call::Read(Read::IdInSubject, version) = call
+            && let Some(twin) = context.checkers.registry.twin(version)
+        {
+            request = Call::Read(Read::IdInSubject, twin.clone()).request();
         }
         let timeout_ms = match context.rng.below(10) {
             0 if !self.is_finishing => HASTY_MS,
@@ -177,14 +187,18 @@ impl RegistryClient {
                 counts.retried += u64::from(0 < self.unknown_count);
                 counts.new_leaders += u64::from(checkers.registry.has_new_leader(&received.image));
                 self.has_resumed |= self.is_finishing && subject.context == self.context;
+                if checkers.registry.twin(&version).is_some() {
+                    self.calls.push_back(Call::Read(Read::IdInSubject, version.clone()));
+                }
                 self.follow_up(context.rng, &version);
             }
             Call::Read(Read::Id, version) if !is_in_context(version.subject.context, body) => {
                 checkers.version_not_found(received.node + 1, Read::Id, version);
             }
             Call::Read(read, version) => {
+                checkers.version_read(received.node + 1, *read, version, body["schema"].as_str()?);
                 match read {
-                    Read::Id | Read::Guid => {
+                    Read::Id | Read::Guid | Read::IdInSubject => {
                         checkers.id_seen(version.subject.context, version.id, Schema::parse(body)?);
                     }
                     Read::Number | Read::Lookup => {
@@ -221,6 +235,13 @@ impl RegistryClient {
 }
 
 fn any_read(rng: &mut Rng, version: Version) -> Call {
-    let count = if version.subject.fate == Fate::Kept { 4 } else { 2 };
-    Call::Read([Read::Id, Read::Guid, Read::Number, Read::Lookup][rng.index(count)], version)
+    let count = match version.subject.fate {
+        Fate::Kept => 5,
+        Fate::SoftDeleted => 3,
+        Fate::Removed => 2,
+    };
+    Call::Read(
+        [Read::Id, Read::Guid, Read::IdInSubject, Read::Number, Read::Lookup][rng.index(count)],
+        version,
+    )
 }

@@ -62,6 +62,11 @@ impl Schema {
         json!({ "schema": schema.to_string() })
     }
 
+    /// The text that the registry stores.
+    pub(in crate::cluster) fn text(self) -> String {
+        format!(r#"{{"type":"fixed","name":"S","doc":"{}","size":{}}}"#, self.0, self.size())
+    }
+
     /// The schema in a response.
     pub(in crate::cluster) fn parse(response: &Value) -> Option<Self> {
         let schema: Value = serde_json::from_str(response["schema"].as_str()?).ok()?;
@@ -116,6 +121,8 @@ impl fmt::Display for Version {
 pub(in crate::cluster) enum Read {
     Id,
     Guid,
+    /// By id and subject, as deserializers do. A subject of the default context may also match in another one.
+    IdInSubject,
     Number,
     Lookup,
 }
@@ -151,6 +158,7 @@ impl Call {
             }
             Self::Read(read, Version { subject, number, id, guid, schema }) => match read {
                 Read::Id => ("GET", by_id(subject.context, *id), None),
+                Read::IdInSubject => ("GET", format!("/schemas/ids/{id}?subject={subject}"), None),
                 Read::Guid => ("GET", format!("/schemas/guids/{guid}"), None),
                 Read::Number => ("GET", format!("/subjects/{subject}/versions/{number}"), None),
                 Read::Lookup => ("POST", format!("/subjects/{subject}"), Some(schema.body())),
