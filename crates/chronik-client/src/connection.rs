@@ -15,6 +15,7 @@ use chronik_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Messag
 use chronik_types::ErrorCode;
 
 use crate::address::Address;
+use crate::correlation::CorrelationIds;
 use crate::deadline::Deadline;
 use crate::error::ClientError;
 use crate::request::Ask;
@@ -39,7 +40,7 @@ pub struct Connection {
     features: BTreeMap<String, i16>,
     /// When to authenticate again, if the SASL session expires.
     session_renewal: Option<Deadline>,
-    correlation_id: i32,
+    correlation_ids: CorrelationIds,
 }
 
 impl Connection {
@@ -52,7 +53,7 @@ impl Connection {
             versions: BTreeMap::new(),
             features: BTreeMap::new(),
             session_renewal: None,
-            correlation_id: 0,
+            correlation_ids: CorrelationIds::default(),
         };
         connection.negotiate(deadline)?;
         connection.start_session(security, deadline)?;
@@ -146,13 +147,9 @@ impl Connection {
     }
 
     fn decode<Q: Ask>(&self, frame: &Bytes, version: i16) -> Result<Q::Answer, ClientError> {
-        let (correlation_id, response) = frame::decode_response::<Q::Answer>(frame, version)
+        let (_, response) = frame::decode_response::<Q::Answer>(frame, version)
             .map_err(|source| self.protocol_error::<Q>(source))?;
-        if correlation_id == self.correlation_id {
-            Ok(response)
-        } else {
-            Err(ClientError::Closed { address: self.address.clone(), request: short_name::<Q>() })
-        }
+        Ok(response)
     }
 
     fn protocol_error<Q: Message>(&self, source: FrameError) -> ClientError {
@@ -169,15 +166,19 @@ impl Connection {
         version: i16,
         deadline: Deadline,
     ) -> Result<Bytes, ClientError> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let frame = frame::encode_request(self.correlation_id, Some(CLIENT_ID), request, version)
+        let frame = frame::encode_request(0, Some(CLIENT_ID), request, version)
             .map_err(|source| self.protocol_error::<Q>(source))?;
         let mut length = [0; frame::FRAME_LENGTH_BYTES];
         let begun = self.write_frame(&frame, deadline).and_then(|()| self.read_fully(&mut length, deadline));
         begun.map_err(|source| self.io_error(short_name::<Q>(), source, deadline.limit()))?;
         let length = self.response_length(short_name::<Q>(), length)?;
-        let response = self.read_response(length, deadline);
-        response.map(Bytes::from).map_err(|source| self.io_error(short_name::<Q>(), source, deadline.limit()))
+        let response = self.read_response(length, deadline).and_then(|response| self.correlate(response));
+        response.map_err(|source| self.io_error(short_name::<Q>(), source, deadline.limit()))
+    }
+
+    fn correlate(&mut self, mut response: Vec<u8>) -> io::Result<Bytes> {
+        self.correlation_ids.check(&mut response)?;
+        Ok(response.into())
     }
 
     fn response_length(&self, request: &'static str, prefix: [u8; 4]) -> Result<usize, ClientError> {
@@ -195,7 +196,7 @@ impl Connection {
 
     fn write_frame(&mut self, frame: &[u8], deadline: Deadline) -> io::Result<()> {
         self.stream.set_timeout(deadline.remaining().ok_or(io::ErrorKind::TimedOut)?)?;
-        self.stream.write_all(frame)?;
+        self.stream.write_all(&self.correlation_ids.assign(frame))?;
         self.stream.flush()
     }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use chronik_broker::{PeerCallback, PeerChannel, PeerClient, PeerError};
+use chronik_client::CorrelationIds;
 use chronik_net::panic_text;
 use chronik_net::tls::replica_handshake::{self, HandshakeFailure};
 use chronik_net::tls::{NodeAuthentication, Stream};
@@ -226,6 +227,7 @@ impl PeerClient for ReplicaClient {
 struct Connection {
     address: (String, u16),
     stream: Stream,
+    correlation_ids: CorrelationIds,
     /// Empty between responses. A response's memory is reused for the next if no reference to it remains.
     received: BytesMut,
     /// The capacity reserved before each response: enough for the longest so far, so that growing the buffer copies
@@ -266,6 +268,7 @@ async fn serve(
             Ok(Connection {
                 address: address.clone(),
                 stream,
+                correlation_ids: CorrelationIds::default(),
                 received: BytesMut::new(),
                 reserve_bytes: FIRST_READ_BYTES,
                 needed_at: Instant::now(),
@@ -291,8 +294,8 @@ async fn exchange(
     Bounds { response_bytes_max, silence_max }: Bounds,
     transfer_ms: &AtomicU64,
 ) -> io::Result<(Connection, Bytes)> {
-    let Connection { stream, received, reserve_bytes, needed_at, .. } = &mut connection;
-    with_timeout(silence_max, stream.write_all(frame)).await?;
+    let Connection { stream, correlation_ids, received, reserve_bytes, needed_at, .. } = &mut connection;
+    with_timeout(silence_max, stream.write_all(&correlation_ids.assign(frame))).await?;
     // The length is read together with the body, so most responses take one system call.
     received.reserve(*reserve_bytes);
     while received.len() < LENGTH_BYTES {
@@ -319,6 +322,7 @@ async fn exchange(
     if received.len() > len_bytes {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected bytes follow the response"));
     }
+    correlation_ids.check(received)?;
     let response = received.split().freeze();
     let now = Instant::now();
     transfer_ms
@@ -347,26 +351,30 @@ mod tests {
     const NODE: NodeId = NodeId(2);
     const TIMEOUTS: Timeouts = Timeouts { fetch_wait: Duration::ZERO, socket: Duration::from_secs(30) };
 
-    fn frame(text: &str) -> Bytes {
-        let mut frame = u32::try_from(text.len()).expect("short").to_be_bytes().to_vec();
-        frame.extend_from_slice(text.as_bytes());
-        frame.into()
+    fn with_length(body: &[u8]) -> Vec<u8> {
+        [u32::try_from(body.len()).expect("short").to_be_bytes().as_slice(), body].concat()
     }
 
-    /// Echoes each request. Closes the connection on "close", and announces an oversized response on "huge".
+    /// A request whose API key, version and correlation id are 0.
+    fn frame(text: &str) -> Bytes {
+        with_length(&[[0; 8].as_slice(), text.as_bytes()].concat()).into()
+    }
+
+    /// Echoes each request from its correlation id on, which must be a new one. Closes the connection on "close",
+    /// announces an oversized response on "huge", and responds with another id on "other".
     async fn echo(listener: TcpListener) {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
-                let mut length = [0; 4];
+                let (mut length, mut ids) = ([0; 4], std::collections::BTreeSet::new());
                 while stream.read_exact(&mut length).await.is_ok() {
                     let mut body = vec![0; usize::try_from(u32::from_be_bytes(length)).expect("fits")];
                     stream.read_exact(&mut body).await.expect("a whole request");
-                    match body.as_slice() {
+                    assert!(ids.insert(body[4..8].to_vec()));
+                    match &body[8..] {
                         b"close" => return,
                         b"huge" => stream.write_all(&[0x7f, 0xff, 0xff, 0xff]).await.expect("is written"),
-                        _ => {
-                            stream.write_all(&[length.as_slice(), &body].concat()).await.expect("is written");
-                        }
+                        b"other" => stream.write_all(&with_length(&[9; 4])).await.expect("is written"),
+                        _ => stream.write_all(&with_length(&body[4..])).await.expect("is written"),
                     }
                 }
             });
@@ -393,7 +401,9 @@ mod tests {
         let request = |text: &str, port: u16| {
             let (sender, response) = channel();
             let done = Box::new(move |outcome: Result<Bytes, PeerError>| {
-                sender.send(outcome.map_err(|error| error.0)).expect("the test waits");
+                sender
+                    .send(outcome.map(|response| response.slice(4..)).map_err(|error| error.0))
+                    .expect("the test waits");
             });
             client.call(NODE, PeerChannel::Main(0), ("127.0.0.1".to_owned(), port), frame(text), done);
             response.recv_timeout(Duration::from_secs(30)).expect("a response")
@@ -407,6 +417,7 @@ mod tests {
             assert!(request(&text, port) == Ok(text.into()), "a response of {len_bytes} bytes");
         }
         assert!(request("close", port).is_err());
+        assert!(request("other", port).is_err_and(|error| error.contains("correlation id")));
         assert!(request("huge", port).is_err_and(|error| error.contains("longer than")));
         assert_eq!(request("three", port), Ok(Bytes::from_static(b"three")), "another connection is opened");
         assert!(request("nobody", 1).is_err());
@@ -420,7 +431,15 @@ mod tests {
             tokio::spawn(echo(listener));
             let stream = credentials().connect(NODE, &address).await.expect("a connection");
             let (received, needed_at) = (BytesMut::new(), Instant::now());
-            let open = Connection { address, stream, received, reserve_bytes: FIRST_READ_BYTES, needed_at };
+            let correlation_ids = CorrelationIds::default();
+            let open = Connection {
+                address,
+                stream,
+                correlation_ids,
+                received,
+                reserve_bytes: FIRST_READ_BYTES,
+                needed_at,
+            };
             let bounds = Bounds { response_bytes_max: 4 << 20, silence_max: TIMEOUTS.socket };
             let request = frame(&"x".repeat(3 << 20));
             let (mut open, response) =

@@ -23,6 +23,9 @@ const TRANSFER_MAX: Duration = Duration::from_mins(10);
 impl Connection {
     /// Sends a request frame with its length prefix, and returns the response frame without it, in a buffer that nothing
     /// else refers to. Fails if no byte arrives for `stall_max`. After an error, the connection must be discarded.
+    ///
+    /// `frame` may hold several requests; calls with an empty one then return the further responses. Each request is sent
+    /// with a correlation id of its own, and its response is returned with the caller's.
     pub fn relay(&mut self, frame: &[u8], stall_max: Duration) -> Result<Bytes, ClientError> {
         let key = frame.get(FRAME_LENGTH_BYTES..).and_then(|header| header.first_chunk());
         let api = key.and_then(|key| ApiKey::from_key(i16::from_be_bytes(*key)));
@@ -33,7 +36,9 @@ impl Connection {
             .map_err(|source| self.io_error(request, source, stall_max))?;
         let length = self.response_length(request, prefix)?;
         let response = self.read_while_progressing(length, stall_max);
-        response.map(Bytes::from).map_err(|source| self.io_error(request, source, stall_max))
+        response
+            .and_then(|response| self.correlate(response))
+            .map_err(|source| self.io_error(request, source, stall_max))
     }
 
     /// Authenticates again if the SASL session is about to expire, or has expired (KIP-368). After an error, the

@@ -23,7 +23,7 @@ fn correlation_ids_wrap_on_an_open_connection() {
     });
     let deadline = Deadline::after(Duration::from_mins(1));
     let mut connection = Connection::open(&address, &Security::default(), deadline).unwrap();
-    connection.correlation_id = i32::MAX - 1;
+    connection.correlation_ids.last = i32::MAX - 1;
     for _ in 0..2 {
         connection.negotiate(deadline).unwrap();
     }

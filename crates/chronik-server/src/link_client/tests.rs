@@ -19,12 +19,13 @@ const PATIENCE: Duration = Duration::from_mins(1);
 const PATIENT: Limits =
     Limits { connect: PATIENCE, stall: PATIENCE, idle: Duration::from_hours(1), ..LIMITS };
 
-/// What the source does with a request. The request's correlation id selects it.
-const ANSWER: i32 = 1;
-const ANSWER_AND_CLOSE: i32 = 2;
-const IGNORE: i32 = 3;
-const ANSWER_LARGE: i32 = 4;
-const ANNOUNCE_TOO_MUCH: i32 = 5;
+/// What the source does with a request. The request's client id selects it.
+const ANSWER: &str = "answer";
+const ANSWER_AND_CLOSE: &str = "close";
+const IGNORE: &str = "ignore";
+const ANSWER_LARGE: &str = "large";
+const ANNOUNCE_TOO_MUCH: &str = "too much";
+const ANSWER_ANOTHER: &str = "another";
 const LARGE_BYTES: usize = 41 * 1024 * 1024;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -71,31 +72,40 @@ impl Source {
         &self,
         client: &dyn SourceClient,
         channel: SourceChannel,
-        behavior: i32,
+        behavior: &str,
     ) -> Receiver<Result<Bytes, String>> {
-        let frame = encode_request(behavior, None, &MetadataRequest::default(), 4).unwrap();
+        let frame = encode_request(0, Some(behavior), &MetadataRequest::default(), 4).unwrap();
         let (sender, result) = mpsc::channel();
         client.call(&self.address, channel, frame, Box::new(move |response| drop(sender.send(response))));
         result
     }
 
-    fn ask(&self, client: &dyn SourceClient, channel: SourceChannel, behavior: i32) -> Result<Bytes, String> {
+    fn ask(
+        &self,
+        client: &dyn SourceClient,
+        channel: SourceChannel,
+        behavior: &str,
+    ) -> Result<Bytes, String> {
         self.send(client, channel, behavior).recv_timeout(PATIENCE).unwrap()
     }
 }
 
 /// Behaves like Kafka 2.1, which supports neither version 3 of ApiVersions nor flexible versions.
 fn serve(mut stream: TcpStream, authentication: &SaslAuthenticateResponse, report: &dyn Fn(Event) -> bool) {
-    let mut length = [0; 4];
+    let (mut length, mut ids) = ([0; 4], BTreeSet::new());
     while stream.read_exact(&mut length).is_ok() {
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         stream.read_exact(&mut frame).unwrap();
         let header = RequestHeader::decode(&mut Reader::new(&Bytes::from(frame))).unwrap();
         let (id, version) = (header.correlation_id, header.api_version);
-        let raw = |announced: usize, sent: usize| {
-            Bytes::from([&u32::try_from(announced).unwrap().to_be_bytes()[..], &vec![7; sent]].concat())
+        // A proxy that matches responses by id cannot accept one twice.
+        assert!(ids.insert(id));
+        let behavior = header.client_id.as_deref().unwrap_or_default();
+        let raw = |id: i32, announced: usize, sent: usize| {
+            let length = u32::try_from(4 + announced).unwrap().to_be_bytes();
+            Bytes::from([length.as_slice(), id.to_be_bytes().as_slice(), vec![7; sent].as_slice()].concat())
         };
-        let response = match (header.api_key, id) {
+        let response = match (header.api_key, behavior) {
             (ApiKey::ApiVersions, _) => {
                 let api_keys = [17, 36].map(|api_key| ApiVersion { api_key, min_version: 0, max_version: 1 });
                 let error_code = if version > 2 { 35 } else { 0 };
@@ -114,12 +124,13 @@ fn serve(mut stream: TcpStream, authentication: &SaslAuthenticateResponse, repor
                 report(Event::Ignored);
                 continue;
             }
-            (_, ANSWER_LARGE) => raw(LARGE_BYTES, LARGE_BYTES),
-            (_, ANNOUNCE_TOO_MUCH) => raw(1 << 30, 0),
-            _ => raw(3, 3),
+            (_, ANSWER_LARGE) => raw(id, LARGE_BYTES, LARGE_BYTES),
+            (_, ANNOUNCE_TOO_MUCH) => raw(id, 1 << 30, 0),
+            (_, ANSWER_ANOTHER) => raw(id + 1, 3, 3),
+            _ => raw(id, 3, 3),
         };
         stream.write_all(&response).unwrap();
-        if (header.api_key, id) == (ApiKey::Metadata, ANSWER_AND_CLOSE) {
+        if behavior == ANSWER_AND_CLOSE {
             return;
         }
     }
@@ -145,11 +156,23 @@ fn responses_of_any_size_arrive_in_a_buffer_of_their_own_on_one_connection() {
     let (source, client) = (Source::plain(), client(PATIENT));
     for (behavior, length) in [(ANSWER, 3), (ANSWER_LARGE, LARGE_BYTES)] {
         let response = source.ask(&*client, SourceChannel::Records, behavior).unwrap();
-        assert!(response.is_unique() && response == vec![7; length]);
+        assert!(response.is_unique() && response[4..] == vec![7; length]);
     }
     assert_eq!(source.events.try_iter().collect::<Vec<_>>(), [Event::Connected]);
     let error = source.ask(&*client, SourceChannel::Records, ANNOUNCE_TOO_MUCH).unwrap_err();
     assert!(error.contains("invalid length"), "{error}");
+}
+
+#[test]
+fn pipelined_requests_have_distinct_ids_and_a_response_with_another_id_fails() {
+    let (source, client) = (Source::plain(), client(PATIENT));
+    let results = [ANSWER; 20].map(|behavior| source.send(&*client, SourceChannel::Offsets(0), behavior));
+    for result in results {
+        result.recv_timeout(PATIENCE).unwrap().unwrap();
+    }
+    assert_eq!(source.events.try_iter().collect::<Vec<_>>(), [Event::Connected]);
+    let error = source.ask(&*client, SourceChannel::Records, ANSWER_ANOTHER).unwrap_err();
+    assert!(error.contains("correlation id"), "{error}");
 }
 
 #[test]
