@@ -5,32 +5,53 @@
 //! | `paid`, `"not paid"` | whose key or value contains the text, ignoring ASCII case |
 //! | `key:c-41`, `value:paid` | whose key, or whose value, contains the text |
 //! | `header:trace`, `header:trace=7f` | that have the header, or whose header value contains the text |
+//! | `key = c-7`, `value = null`, `header:trace == 7f` | whose key, value or header is exactly that; also `!=` |
 //! | `$.state = paid`, `$.amount > 100` | whose value is JSON with a matching field; also `!=`, `<`, `<=` and `>=` |
 //!
-//! A record must match all terms.
+//! Terms are combined with `and`, `or`, `not` and parentheses. A space means `and`.
+
+mod parse;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::iter::Peekable;
-use std::str::Chars;
 
 use bytes::Bytes;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::Record;
+use super::{Record, is_binary};
 
-/// A parsed filter.
+/// A parsed filter. The default matches all records.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Filter(Vec<Term>);
+pub struct Filter {
+    /// A record must match all of them.
+    conditions: Vec<Condition>,
+    hint: Option<String>,
+}
 
 #[derive(Clone, Debug, PartialEq)]
-enum Term {
+enum Condition {
+    All(Vec<Condition>),
+    Any(Vec<Condition>),
+    Not(Box<Condition>),
     Anywhere(String),
     Key(String),
     Value(String),
     Header(String, String),
-    Field { path: Vec<String>, operator: Operator, value: String },
+    /// `None` stands for null.
+    Equals(Subject, Option<String>),
+    Field {
+        path: Vec<String>,
+        operator: Operator,
+        value: String,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Subject {
+    Key,
+    Value,
+    Header(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,108 +67,77 @@ enum Operator {
 impl Filter {
     /// Parses a filter. The error is a sentence for the user.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut chars = text.chars().peekable();
-        let mut terms = Vec::new();
-        loop {
-            skip_whitespace(&mut chars);
-            match chars.peek() {
-                None => return Ok(Self(terms)),
-                Some('$') => terms.push(field(&mut chars)?),
-                Some('"') => terms.push(Term::Anywhere(word(&mut chars)?)),
-                Some(_) => terms.push(text_term(&mut chars)?),
-            }
-        }
+        parse::filter(text)
     }
 
-    /// Whether a record matches all terms. To search decoded text, pass [`crate::schemas::DecodedRecord::readable`].
+    /// Also requires exactly this key.
+    #[must_use]
+    pub fn with_key(mut self, key: &str) -> Self {
+        self.conditions.push(Condition::Equals(Subject::Key, Some(key.to_owned())));
+        self
+    }
+
+    /// Whether the filter has no conditions.
+    pub const fn is_empty(&self) -> bool {
+        self.conditions.is_empty()
+    }
+
+    /// A sentence to show if nothing matches, because some search text may have been meant as a condition.
+    pub fn hint(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
+
+    /// Whether a record matches. To search decoded text, pass [`crate::schemas::DecodedRecord::readable`].
     pub fn matches(&self, record: &Record) -> bool {
-        self.0.iter().all(|term| match term {
-            Term::Anywhere(text) => {
+        self.conditions.iter().all(|condition| condition.matches(record))
+    }
+}
+
+impl Condition {
+    fn matches(&self, record: &Record) -> bool {
+        let has_header = |name: &str, passes: &dyn Fn(Option<&Bytes>) -> bool| {
+            record
+                .headers
+                .iter()
+                .any(|(header, value)| **header == *name.as_bytes() && passes(value.as_ref()))
+        };
+        match self {
+            Self::All(conditions) => conditions.iter().all(|condition| condition.matches(record)),
+            Self::Any(conditions) => conditions.iter().any(|condition| condition.matches(record)),
+            Self::Not(condition) => !condition.matches(record),
+            Self::Anywhere(text) => {
                 contains(record.value.as_ref(), text) || contains(record.key.as_ref(), text)
             }
-            Term::Key(text) => contains(record.key.as_ref(), text),
-            Term::Value(text) => contains(record.value.as_ref(), text),
-            Term::Header(name, text) => record.headers.iter().any(|(header, value)| {
-                **header == *name.as_bytes() && (text.is_empty() || contains(value.as_ref(), text))
-            }),
-            Term::Field { path, operator, value } => {
+            Self::Key(text) => contains(record.key.as_ref(), text),
+            Self::Value(text) => contains(record.value.as_ref(), text),
+            Self::Header(name, text) => has_header(name, &|value| text.is_empty() || contains(value, text)),
+            Self::Equals(Subject::Key, text) => equals(record.key.as_ref(), text.as_deref()),
+            Self::Equals(Subject::Value, text) => equals(record.value.as_ref(), text.as_deref()),
+            Self::Equals(Subject::Header(name), text) => {
+                has_header(name, &|value| equals(value, text.as_deref()))
+            }
+            Self::Field { path, operator, value } => {
                 let found = record.value.as_ref().and_then(|json| find(json, path));
                 found.is_some_and(|found| compare(found, *operator, value))
             }
-        })
-    }
-}
-
-fn skip_whitespace(chars: &mut Peekable<Chars<'_>>) {
-    while chars.next_if(|char| char.is_whitespace()).is_some() {}
-}
-
-/// Parses a quoted string, or text up to the next whitespace.
-fn word(chars: &mut Peekable<Chars<'_>>) -> Result<String, String> {
-    let mut word = String::new();
-    if chars.next_if_eq(&'"').is_none() {
-        while let Some(char) = chars.next_if(|char| !char.is_whitespace()) {
-            word.push(char);
-        }
-        return Ok(word);
-    }
-    loop {
-        match chars.next() {
-            None => return Err(format!("Missing closing quote after \"{word}.")),
-            Some('"') => return Ok(word),
-            Some('\\') => word.extend(chars.next()),
-            Some(char) => word.push(char),
         }
     }
 }
 
-/// Parses `key:…`, `value:…`, `header:…` or plain text.
-fn text_term(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
-    let mut name = String::new();
-    while let Some(char) = chars.next_if(|char| !char.is_whitespace() && *char != ':') {
-        name.push(char);
-    }
-    if !matches!(name.as_str(), "key" | "value" | "header") || chars.next_if_eq(&':').is_none() {
-        return Ok(Term::Anywhere(name + &word(chars)?));
-    }
-    let text = word(chars)?;
-    if text.is_empty() {
-        return Err(format!("Missing search text after {name}:."));
-    }
-    Ok(match name.as_str() {
-        "key" => Term::Key(text),
-        "value" => Term::Value(text),
-        _ => {
-            let (header, value) = text.split_once('=').unwrap_or((&text, ""));
-            Term::Header(header.to_owned(), value.to_owned())
-        }
-    })
-}
-
-/// Parses a JSON field term such as `$.customer.name = "c 1"` or `$.items[0].price > 5`.
-fn field(chars: &mut Peekable<Chars<'_>>) -> Result<Term, String> {
-    let mut path = String::new();
-    while let Some(char) = chars.next_if(|char| !char.is_whitespace() && !"=!<>".contains(*char)) {
-        path.push(char);
-    }
-    skip_whitespace(chars);
-    let operator = match chars.next() {
-        Some('=') => Operator::Is,
-        Some('!') if chars.next_if_eq(&'=').is_some() => Operator::IsNot,
-        Some('<') if chars.next_if_eq(&'=').is_some() => Operator::AtMost,
-        Some('>') if chars.next_if_eq(&'=').is_some() => Operator::AtLeast,
-        Some('<') => Operator::Less,
-        Some('>') => Operator::More,
-        _ => {
-            return Err(format!(
-                "{path} needs an operator and a value, as in {path} = paid. The operators are =, !=, <, <=, > and >=."
-            ));
-        }
+/// Whether bytes are exactly a text: in UTF-8, as the JSON string that a schema decodes to, or as a binary integer.
+fn equals(bytes: Option<&Bytes>, text: Option<&str>) -> bool {
+    let (Some(bytes), Some(text)) = (bytes, text) else { return bytes.is_none() && text.is_none() };
+    let bytes: &[u8] = bytes;
+    let integer = || {
+        let short = <[u8; 4]>::try_from(bytes).map(|it| i64::from(i32::from_be_bytes(it)));
+        short
+            .or_else(|_| <[u8; 8]>::try_from(bytes).map(i64::from_be_bytes))
+            .ok()
+            .filter(|_| is_binary(bytes))
     };
-    skip_whitespace(chars);
-    let value = word(chars)?;
-    let steps = path.split(['.', '[', ']']).skip(1).filter(|step| !step.is_empty());
-    Ok(Term::Field { path: steps.map(ToOwned::to_owned).collect(), operator, value })
+    bytes == text.as_bytes()
+        || (bytes.starts_with(b"\"") && serde_json::from_slice::<String>(bytes).is_ok_and(|it| it == text))
+        || integer().is_some_and(|number| number.to_string() == text)
 }
 
 /// Returns the text of a field, so that a number keeps its digits.
@@ -167,7 +157,13 @@ fn compare(found: &str, operator: Operator, wanted: &str) -> bool {
     let order = match Decimal::parse(found) {
         Some(found) => Decimal::parse(wanted).map(|wanted| found.compare(&wanted)),
         None => serde_json::from_str::<Value>(found).ok().map(|found| match found.as_str() {
-            Some(text) => text.cmp(wanted),
+            // Amounts are often strings, in which "99" would sort after "100".
+            Some(text) => match Decimal::parse(text).zip(Decimal::parse(wanted)) {
+                Some((found, wanted)) if !matches!(operator, Operator::Is | Operator::IsNot) => {
+                    found.compare(&wanted)
+                }
+                Some(_) | None => text.cmp(wanted),
+            },
             None => found.to_string().as_str().cmp(wanted),
         }),
     };
@@ -279,6 +275,88 @@ mod tests {
     }
 
     #[test]
+    fn operators_quotes_and_connectives_of_other_languages_select_the_matching_records() {
+        let records = [
+            record(Some("c-7"), Some(r#"{"state":"PAID","amount":"99","first name":"O'Brien"}"#)),
+            record(Some("c-70"), Some(r#"{"state":"OPEN","amount":"150","note":"salt and pepper"}"#)),
+            record(Some("\"c-7\""), Some("not found (404) key=c-8 a&&b 'tis")),
+            record(Some("\0\0\0\x07"), None),
+            record(None, Some("")),
+        ];
+        for (filter, expected) in [
+            ("$.state == PAID", &[0][..]),
+            ("$.state==='PAID'", &[0]),
+            ("$.state = “PAID”", &[0]),
+            ("$.state <> PAID", &[1]),
+            ("$['first name'] = 'O'Brien'", &[0]),
+            ("$.amount > 100", &[1]),
+            ("$.state = PAID and $.amount < 100", &[0]),
+            ("$.state = PAID AND $.amount > 100", &[]),
+            ("$.state=PAID&&$.amount<100", &[0]),
+            ("$.state = 'PAID' || $.state = \"OPEN\"", &[0, 1]),
+            ("found or $.state = PAID and $.amount > 100", &[2]),
+            ("(found or $.state = PAID) and key:c-7", &[0, 2]),
+            ("($.state = PAID)", &[0]),
+            ("not $.state = PAID", &[1, 2, 3, 4]),
+            ("key:c-7 and not (salt or found)", &[0]),
+            ("!key:c-7", &[3, 4]),
+            ("key = c-7", &[0, 2]),
+            ("key=c-70", &[1]),
+            ("key == 'C-7'", &[]),
+            ("key = 7", &[3]),
+            ("key != null value = null", &[3]),
+            ("value = \"\"", &[4]),
+            ("key = \"null\"", &[]),
+            ("header:trace == 7f3a91 key = null", &[4]),
+            ("header:trace==7f", &[]),
+            ("header:trace!=7f3a91", &[]),
+            ("header:trace='7f' key = null", &[4]),
+            // These are text.
+            ("\"and\"", &[1]),
+            ("and", &[1]),
+            ("salt \"or\" found", &[]),
+            ("\"salt and pepper\"", &[1]),
+            ("$.state = or", &[]),
+            ("not found", &[2]),
+            ("(404)", &[2]),
+            ("(40)", &[]),
+            ("key=c-8", &[2]),
+            ("a&&b 'tis", &[2]),
+            ("\"state\":\"PAID\"", &[0]),
+            ("header:\"trace=7f\" salt", &[1]),
+        ] {
+            let parsed = Filter::parse(filter).unwrap();
+            let found: Vec<usize> = (0..records.len()).filter(|at| parsed.matches(&records[*at])).collect();
+            assert_eq!(found, expected, "{filter}");
+        }
+        assert!(Filter::default().with_key("null").matches(&record(Some("null"), None)));
+    }
+
+    #[test]
+    fn text_that_resembles_a_condition_has_a_hint() {
+        for (filter, has_hint) in
+            [("amount>100", true), ("key:c-*", true), ("not paid", true), ("\"a=b\" header:a=b paid", false)]
+        {
+            assert_eq!(Filter::parse(filter).unwrap().hint().is_some(), has_hint, "{filter}");
+        }
+    }
+
+    #[test]
+    fn no_sequence_of_fragments_panics_or_loops() {
+        let fragments = [
+            "$", ".ö", "[", "]", "(", ")", "\"", "'", "“", " ", "=", "!", "&&", "|", "not ", "key", "header:",
+        ];
+        let record = record(Some("ö"), Some("{}"));
+        for number in 0..fragments.len().pow(4) {
+            let text: String =
+                (0..4).map(|at| fragments[number / fragments.len().pow(at) % fragments.len()]).collect();
+            if let Ok(filter) = Filter::parse(&text) {
+                assert!(!filter.is_empty() || filter.matches(&record), "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn numbers_are_compared_with_all_their_digits() {
         let ascending = [
             "-1e400",
@@ -321,6 +399,27 @@ mod tests {
             ("$.a ! 1", "needs an operator"),
             ("\"open", "Missing closing quote"),
             ("key:", "Missing search text"),
+            ("header:", "Missing search text"),
+            ("$.a = 'open", "Missing closing quote"),
+            ("$.a => 1", "needs an operator"),
+            ("$.a =~ x", "needs an operator"),
+            ("$.a in (1, 2)", "needs an operator"),
+            ("$.a = 1 and", "Missing condition"),
+            ("or $.a = 1", "Missing condition"),
+            ("$.a = 1 and or $.b = 1", "Missing condition"),
+            ("($.a = 1 or $.b = 1", "Missing closing parenthesis"),
+            ("$.a = 1 and not paid", "needs a condition or parentheses"),
+            ("$.a = 1, $.b = 2", "Join conditions"),
+            ("$.a=1&$.b=2", "Join conditions"),
+            ("$.a = 1 | $.b = 2", "Join conditions"),
+            ("state == PAID", "needs a JSON field"),
+            (".amount > 100", "needs a JSON field"),
+            ("$state = PAID", "Invalid path $state"),
+            ("$..sku = a", "Invalid path"),
+            ("$.items[*].sku = a", "Invalid path"),
+            ("$.items[-1].sku = a", "Invalid path"),
+            ("$.items[0 = a", "Invalid path"),
+            (format!("{}a or b", "(".repeat(10_000)).as_str(), "levels deep"),
         ] {
             assert!(Filter::parse(filter).is_err_and(|error| error.contains(expected)), "{filter}");
         }
