@@ -55,12 +55,12 @@ impl Api for AlterClientQuotas {
             context.reply(&reject_all(request.entries, &rejection));
             return;
         }
-        let mut seen = BTreeSet::new();
+        let (mut seen, image) = (BTreeSet::new(), broker.cluster.metadata.image());
         let wanted: Vec<Result<QuotaChange, ApiError>> = request
             .entries
             .iter()
             .map(|entry| {
-                let wanted = read(entry)?;
+                let wanted = read(entry, &image)?;
                 if seen.insert(wanted.0.clone()) {
                     Ok(wanted)
                 } else {
@@ -124,7 +124,8 @@ fn invalid(message: String) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-pub(super) fn read(entry: &EntryData) -> Result<QuotaChange, ApiError> {
+/// Validates an entry. An import may have stored its entity under a name that is invalid for a new one.
+pub(super) fn read(entry: &EntryData, image: &MetadataImage) -> Result<QuotaChange, ApiError> {
     if entry.entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity".to_owned()));
     }
@@ -137,14 +138,17 @@ pub(super) fn read(entry: &EntryData) -> Result<QuotaChange, ApiError> {
             other => return Err(invalid(format!("Unhandled client quota entity type: {other}"))),
         };
         let kind = &part.entity_type;
-        if part.entity_name.as_deref() == Some("") {
-            return Err(invalid(format!("Empty {kind} not supported")));
-        }
         if slot.replace(QuotaName::from(part.entity_name.as_deref())).is_some() {
             return Err(invalid(format!("Invalid client quota entity, duplicate entity entry {kind}")));
         }
     }
-    if let Some(ip) = entity.ip.as_mut() {
+    let is_stored = image.client_quotas(&entity).is_some();
+    if !is_stored && let Some(part) = entry.entity.iter().find(|it| it.entity_name.as_deref() == Some("")) {
+        return Err(invalid(format!("Empty {} not supported", part.entity_type)));
+    }
+    // Only the canonical form of an address has an effect, so any other can only be removed.
+    let is_removal = is_stored && entry.ops.iter().all(|op| op.remove);
+    if let Some(ip) = entity.ip.as_mut().filter(|_| !is_removal) {
         if entity.user.is_some() || entity.client_id.is_some() {
             let message =
                 "Invalid quota entity combination, IP entity should not be combined with User or ClientId";

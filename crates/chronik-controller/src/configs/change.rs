@@ -1,6 +1,7 @@
 //! Validates config changes and turns them into commands, without proposing them.
 //!
-//! The allowed changes, the order of the checks and the error messages follow Kafka 4.3.
+//! The allowed changes, the order of the checks and the error messages follow Kafka 4.3. Only changed values are
+//! validated: a stored one may come from an imported Kafka or another release, or predate the broker's defaults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,10 @@ use chronik_metadata::{
 use chronik_types::{ErrorCode, NodeId, validate_topic_name};
 
 use super::client_metrics::SUBSCRIPTIONS_MAX;
+use super::ignored::is_harmful;
 use super::remote_rules::{check_inherited_policy, check_remote_constraints};
 use super::scopes::{check_format, check_record_limit_support};
+use super::topic::COMPACTION_LAGS;
 use super::{
     BrokerConfigs, BrokerRule, GroupConfigDef, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER,
     SUBSCRIPTION_CONFIGS, Subscription, TopicConfigDef, TopicPolicy, TopicPolicySettings,
@@ -234,6 +237,11 @@ fn not_a_list_message(operation: Operation, key: &str) -> String {
     format!("Can't {verb} to key {key} because its type is not LIST.")
 }
 
+/// Splits `next` into the configs that have their `current` values, and the others.
+fn split_unchanged(current: &ConfigMap, next: ConfigMap) -> (ConfigMap, ConfigMap) {
+    next.into_iter().partition(|(name, value)| current.get(name) == Some(value))
+}
+
 /// The commands that turn `current` into `next`.
 fn changes(resource: &ConfigResource, current: &ConfigMap, next: &ConfigMap) -> Vec<SetConfig> {
     // Each command is conditional, so a concurrent change is not overwritten: the request is planned again.
@@ -262,7 +270,7 @@ fn plan_subscription(
             .then(String::new)
     };
     let next = wanted.apply_to(current, default_of, not_a_list_message)?;
-    Subscription::parse(&next)?;
+    Subscription::parse(&split_unchanged(current, next.clone()).1)?;
     if current.is_empty() && !next.is_empty() {
         check_format(image, "A client metrics subscription")
             .map_err(|message| ApiError::new(ErrorCode::UnsupportedVersion, message))?;
@@ -324,17 +332,20 @@ impl BrokerConfigs {
             },
             not_a_list_message,
         )?;
-        let mut next = ConfigMap::new();
-        for (key, value) in changed {
-            let def = TopicConfigDef::find(&key)
+        let (mut next, mut changed) = split_unchanged(current, changed);
+        for (key, value) in &mut changed {
+            let def = TopicConfigDef::find(key)
                 .ok_or_else(|| invalid_config(format!("Unknown topic config name: {key}")))?;
-            next.insert(key, def.normalize(&value).map_err(invalid_config)?);
+            *value = def.normalize(value).map_err(invalid_config)?;
         }
+        next.extend(changed.clone());
         let values = self.values();
-        check_topic_constraints(&next, &values).map_err(invalid_config)?;
-        super::check_protection_support(image, &next).map_err(invalid_config)?;
-        super::check_schema_support(image, &next).map_err(invalid_config)?;
-        check_record_limit_support(image, &next).map_err(invalid_config)?;
+        if COMPACTION_LAGS.iter().any(|name| current.get(*name) != next.get(*name)) {
+            check_topic_constraints(&next, &values).map_err(invalid_config)?;
+        }
+        super::check_protection_support(image, &changed).map_err(invalid_config)?;
+        super::check_schema_support(image, &changed).map_err(invalid_config)?;
+        check_record_limit_support(image, &changed).map_err(invalid_config)?;
         check_remote_constraints(image, name, &next, &values).map_err(invalid_config)?;
         if image.topic(name).is_none() {
             let message = format!("The topic '{name}' does not exist.");
@@ -362,7 +373,7 @@ impl BrokerConfigs {
             GroupConfigDef::find(name).filter(|def| def.allowed.is_list()).map(|_| String::new())
         };
         let changed = wanted.apply_to(current, default_of, not_a_list_message)?;
-        let next = self.normalize_group_configs(&changed).map_err(invalid_config)?;
+        let next = self.normalize_group_configs(current, changed).map_err(invalid_config)?;
         let (commands, format) = (changes(&resource, current, &next), image.format_version());
         if let Some(SetConfig { key, .. }) =
             commands.iter().find(|set| format < group_config_format(&set.key))
@@ -410,13 +421,17 @@ impl BrokerConfigs {
         let mut fixed = Vec::new();
         let requested: BTreeSet<&str> = wanted.names().into_iter().collect();
         for (key, value) in changed {
-            if !requested.contains(key.as_str()) {
-                // A value that is already stored, possibly by another version, must not block changes to other configs.
+            let dynamic = self.entry(&key).map(|entry| entry.dynamic);
+            let dynamic = listener_entry(&key).map(|entry| entry.dynamic).or(dynamic);
+            // Repeating a valid value has effects, such as the reload of a key store. A harmful one would stay ignored.
+            let is_obsolete = current.get(&key) == Some(&value)
+                && !is_harmful(&key, &value)
+                && dynamic.flatten().is_none_or(|allowed| allowed.normalize(&key, &value).is_err());
+            if is_obsolete || !requested.contains(key.as_str()) {
                 next.insert(key, value);
                 continue;
             }
-            let dynamic = self.entry(&key).map(|entry| entry.dynamic);
-            match listener_entry(&key).map(|entry| entry.dynamic).or(dynamic) {
+            match dynamic {
                 Some(Some(allowed)) => {
                     let value = allowed.normalize(&key, &value).map_err(invalid_request)?;
                     self.check_scope(image, &resource, &key, &value)?;
@@ -450,7 +465,9 @@ impl BrokerConfigs {
                 .map_err(invalid_request)?;
         }
         let mut broken = BrokerRule::violated(|name| self.number(name, &values));
-        if let Some(rule) = broken.find(|rule| rule.names.iter().any(|name| requested.contains(name))) {
+        if let Some(rule) =
+            broken.find(|rule| rule.names.iter().any(|name| current.get(*name) != next.get(*name)))
+        {
             return Err(invalid_request(rule.requirement));
         }
         if values.get("log.cleanup.policy") != self.values().get("log.cleanup.policy") {

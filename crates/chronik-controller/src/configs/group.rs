@@ -85,33 +85,42 @@ impl GroupConfigDef {
 }
 
 impl BrokerConfigs {
-    /// Validates all configs of a group. Returns them in canonical form, or an error in Kafka's wording.
-    pub(super) fn normalize_group_configs(&self, configs: &ConfigMap) -> Result<ConfigMap, String> {
-        let find = |name: &String| {
-            GroupConfigDef::find(name).ok_or_else(|| format!("Unknown group config name: {name}"))
-        };
-        let defs: Vec<_> = configs.keys().map(find).collect::<Result<_, _>>()?;
-        let mut normalized = ConfigMap::new();
-        for (def, value) in defs.into_iter().zip(configs.values()) {
-            normalized.insert(def.name.to_owned(), def.normalize(value)?);
+    /// Validates the configs of a group that differ from the `current` ones. Returns all configs, with those in canonical
+    /// form, or an error in Kafka's wording.
+    pub(super) fn normalize_group_configs(
+        &self,
+        current: &ConfigMap,
+        mut next: ConfigMap,
+    ) -> Result<ConfigMap, String> {
+        let mut changed = Vec::new();
+        for (name, value) in next.iter_mut().filter(|(name, value)| current.get(*name) != Some(&**value)) {
+            let def =
+                GroupConfigDef::find(name).ok_or_else(|| format!("Unknown group config name: {name}"))?;
+            changed.push((def, value));
         }
+        for (def, value) in changed {
+            *value = def.normalize(value)?;
+        }
+        let is_changed = |def: &GroupConfigDef| current.get(def.name) != next.get(def.name);
         let values = self.values();
         let number = |name: Option<&str>| self.text_or_default(name?, &values)?.parse::<i64>().ok();
         for def in GROUP_CONFIGS {
-            let Some(value) = def.value_in(&normalized) else { continue };
+            let Some(value) = def.value_in(&next).filter(|_| is_changed(def)) else { continue };
             check_bounds(def.name, value, def.bounds.map(number))?;
         }
         for timing in [&CONSUMER_TIMING, &SHARE_TIMING, &STREAMS_TIMING] {
             let defs = [&timing.session_timeout, &timing.heartbeat_interval];
-            let is_set = defs.iter().any(|def| normalized.contains_key(def.name));
-            let effective =
-                defs.map(|def| def.value_in(&normalized).or_else(|| number(def.broker_synonym())));
-            if is_set && matches!(effective, [Some(session), Some(heartbeat)] if session <= heartbeat) {
+            let is_set = defs.iter().any(|def| next.contains_key(def.name));
+            let effective = defs.map(|def| def.value_in(&next).or_else(|| number(def.broker_synonym())));
+            if is_set
+                && defs.into_iter().any(is_changed)
+                && matches!(effective, [Some(session), Some(heartbeat)] if session <= heartbeat)
+            {
                 let [session, heartbeat] = defs.map(|def| def.name);
                 return Err(format!("{session} must be greater than {heartbeat}"));
             }
         }
-        Ok(normalized)
+        Ok(next)
     }
 
     /// A group config's value and where it comes from. As in Kafka, a stored value is shown even if the bounds have

@@ -13,7 +13,7 @@ use chronik_types::NodeId;
 /// The configs for which a stored 0 is ignored.
 const HARMFUL_AT_ZERO: [&str; 2] = ["log.retention.ms", "max.connections.per.ip"];
 
-fn is_harmful(name: &str, value: &str) -> bool {
+pub(super) fn is_harmful(name: &str, value: &str) -> bool {
     HARMFUL_AT_ZERO.contains(&name) && value == "0"
 }
 

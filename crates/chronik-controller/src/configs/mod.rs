@@ -44,10 +44,11 @@ pub(crate) use managed::is_safe_change;
 pub(crate) use protection::check_protection_support;
 pub use remote::{RemoteSettings, TimeAndSize};
 pub(crate) use remote_rules::check_remote_constraints;
+pub use remote_rules::is_tiered_and_compacted;
 pub(crate) use schemas::check_schema_support;
 pub use schemas::{SchemaRules, SubjectStrategy, VALIDATION_SWITCHES, enables_validation, needs_registry};
-pub use scopes::check_cordoned;
 pub(crate) use scopes::check_record_limit_support;
+pub use scopes::check_cordoned;
 pub use topic::{
     ConfigSource, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
     TopicOverrides, TopicSettings, check_topic_constraints, effective,

@@ -11,6 +11,9 @@ use super::{BrokerValues, TopicOverrides, UPLOAD_FIRST};
 use crate::roles::{TopicOperation, check};
 
 const ENABLE: &str = "remote.storage.enable";
+const COPY_DISABLE: &str = "remote.log.copy.disable";
+/// The names of the total and the local retention, without their unit.
+const RETENTIONS: &[&str] = &["retention", "local.retention"];
 /// A topic config that Kafka does not have.
 pub(super) const SKIP_LOST: &str = "remote.lost.objects.skip";
 /// Another one.
@@ -69,7 +72,7 @@ impl Limits {
     }
 }
 
-/// Checks the configs `next` that a new or existing topic is to have.
+/// Checks the configs `next` that a new or existing topic is to have. A rule applies only if one of its configs changes.
 pub(crate) fn check_remote_constraints(
     image: &MetadataImage,
     topic: &str,
@@ -77,18 +80,19 @@ pub(crate) fn check_remote_constraints(
     broker: &BrokerValues,
 ) -> Result<(), String> {
     let flag = |name| number::<bool>(name, next, broker);
-    if next.contains_key(BACKUP_ENABLE) {
-        // An older node would reject every later change of the topic's configs.
-        check_format(image, BACKUP_ENABLE, REMOTE_FORMAT)?;
-    }
-    if next.contains_key(SKIP_LOST) {
-        check_format(image, SKIP_LOST, REMOTE_TRUST_FORMAT)?;
-    }
-    if next.contains_key(UPLOAD_FIRST) {
-        check_format(image, UPLOAD_FIRST, CONSISTENT_RESTORE_FORMAT)?;
+    let current = image.configs(&ConfigResource::Topic(topic.into()));
+    let is_changed = |name: &str| current.and_then(|current| current.get(name)) != next.get(name);
+    // An older node would reject every later change of the topic's configs.
+    for (name, format) in [
+        (BACKUP_ENABLE, REMOTE_FORMAT),
+        (SKIP_LOST, REMOTE_TRUST_FORMAT),
+        (UPLOAD_FIRST, CONSISTENT_RESTORE_FORMAT),
+    ] {
+        if next.contains_key(name) && is_changed(name) {
+            check_format(image, name, format)?;
+        }
     }
     if !flag(ENABLE) {
-        let current = image.configs(&ConfigResource::Topic(topic.into()));
         if current.is_some_and(|current| number(ENABLE, current, broker))
             && !flag("remote.log.delete.on.disable")
         {
@@ -101,16 +105,21 @@ pub(crate) fn check_remote_constraints(
         }
         return Ok(());
     }
-    if !broker.has_remote_storage() {
-        return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
-                    storage."
-            .to_owned());
+    let is_new = is_changed(ENABLE);
+    if is_new {
+        if !broker.has_remote_storage() {
+            return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote \
+                        log storage."
+                .to_owned());
+        }
+        check_format(image, ENABLE, REMOTE_FORMAT)?;
     }
-    check_format(image, ENABLE, REMOTE_FORMAT)?;
-    if is_compacted(next, broker) {
+    if (is_new || is_changed("cleanup.policy")) && is_compacted(next, broker) {
         return Err(DELETE_POLICY_ONLY.to_owned());
     }
-    check(image, topic, TopicOperation::Tier).map_err(|error| error.message)?;
+    if is_new {
+        check(image, topic, TopicOperation::Tier).map_err(|error| error.message)?;
+    }
     let limits = ["bytes", "ms"].map(|unit| {
         let long = |name: &str| number(&format!("{name}.{unit}"), next, broker);
         Limits {
@@ -120,10 +129,16 @@ pub(crate) fn check_remote_constraints(
             copy_lag: long("remote.copy.lag"),
         }
     });
-    limits.iter().try_for_each(Limits::check_local_retention)?;
-    limits.iter().try_for_each(Limits::check_copy_lag)?;
-    if flag("remote.log.copy.disable") {
-        limits.iter().try_for_each(Limits::check_copy_disabled)?;
+    let changed = |names: &'static [&'static str], is_forced: bool| {
+        limits.iter().filter(move |it| {
+            is_forced || names.iter().any(|name| is_changed(&format!("{name}.{}", it.unit)))
+        })
+    };
+    changed(RETENTIONS, is_new).try_for_each(Limits::check_local_retention)?;
+    changed(&["retention", "local.retention", "remote.copy.lag"], is_new)
+        .try_for_each(Limits::check_copy_lag)?;
+    if flag(COPY_DISABLE) {
+        changed(RETENTIONS, is_new || is_changed(COPY_DISABLE)).try_for_each(Limits::check_copy_disabled)?;
     }
     Ok(())
 }
@@ -132,8 +147,7 @@ pub(crate) fn check_remote_constraints(
 pub(super) fn check_inherited_policy(image: &MetadataImage, broker: &BrokerValues) -> Result<(), String> {
     for topic in image.topics() {
         if let Some(configs) = image.configs(&ConfigResource::Topic(topic.name.clone()))
-            && number(ENABLE, configs, broker)
-            && is_compacted(configs, broker)
+            && is_tiered_and_compacted(configs, broker)
         {
             return Err(format!(
                 "{DELETE_POLICY_ONLY} Set cleanup.policy=delete on topic {} first.",
@@ -142,6 +156,11 @@ pub(super) fn check_inherited_policy(image: &MetadataImage, broker: &BrokerValue
         }
     }
     Ok(())
+}
+
+/// Whether a topic with these configs would be both tiered and compacted, which is not supported.
+pub fn is_tiered_and_compacted(overrides: &TopicOverrides, broker: &BrokerValues) -> bool {
+    number(ENABLE, overrides, broker) && is_compacted(overrides, broker)
 }
 
 fn is_compacted(overrides: &TopicOverrides, broker: &BrokerValues) -> bool {

@@ -46,6 +46,9 @@ pub const DEAD_LETTER_TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable"
 /// The topic config that limits a record in a compressed batch.
 pub(super) const RECORD_BYTES_MAX: &str = "max.decompressed.message.bytes";
 
+/// The minimum and the maximum that [`check_topic_constraints`] compares.
+pub(super) const COMPACTION_LAGS: [&str; 2] = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
+
 /// Every topic config, by name.
 pub const TOPIC_CONFIGS: &[TopicConfigDef] = &[
     def!(
@@ -454,8 +457,7 @@ impl TopicConfigDef {
 
 /// Checks the constraints between a topic's effective configs.
 pub fn check_topic_constraints(overrides: &TopicOverrides, broker: &BrokerValues) -> Result<(), String> {
-    let min: i64 = number("min.compaction.lag.ms", overrides, broker);
-    let max: i64 = number("max.compaction.lag.ms", overrides, broker);
+    let [min, max] = COMPACTION_LAGS.map(|name| number::<i64>(name, overrides, broker));
     if max < min {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"

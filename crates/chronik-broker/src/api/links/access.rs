@@ -49,7 +49,7 @@ pub(super) async fn copy(
     }
     if request.copies_quotas {
         for entry in quotas(source, view).await? {
-            match alter_client_quotas::read(&entry) {
+            match alter_client_quotas::read(&entry, &image) {
                 Ok((entity, values)) => commands.extend(
                     values.into_iter().map(|(key, value)| SetClientQuota::new(&entity, key, value).into()),
                 ),

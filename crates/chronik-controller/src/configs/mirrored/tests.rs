@@ -104,6 +104,20 @@ fn new_mirror_gets_the_effective_configs() {
         ("", "", "^message.timestamp.difference.max.ms=9 ^message.timestamp.after.max.ms=5", limits, ""),
         ("", "", "^segment.bytes=100 ^vendor.a=1 vendor.b=1", "", "Refused Unknown Unknown"),
         ("", "retention.ms=9", "retention.ms=5", "retention.ms=9", ""),
+        (
+            "",
+            "",
+            "min.compaction.lag.ms=9 ^max.compaction.lag.ms=5",
+            "min.compaction.lag.ms=9 max.compaction.lag.ms=9",
+            "Value",
+        ),
+        (
+            "BUCKET",
+            "",
+            "TIERED remote.copy.lag.ms=9 ^retention.ms=5",
+            "TIERED remote.copy.lag.ms=5 retention.ms=5",
+            "Value",
+        ),
         ("BUCKET", "", "TIERED remote.lost.objects.skip=true", "TIERED", ""),
         (
             "BUCKET",

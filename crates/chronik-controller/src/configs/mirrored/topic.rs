@@ -12,7 +12,7 @@ use crate::api_error::ApiError;
 use crate::configs::managed::{check_unmanaged, is_managed, is_safe_change};
 use crate::configs::remote_rules::SKIP_LOST;
 use crate::configs::schemas::{check_schema_support, is_validation_config};
-use crate::configs::topic::number;
+use crate::configs::topic::{COMPACTION_LAGS, number};
 use crate::configs::{
     BrokerConfigs, BrokerValues, ConfigSource, DELETION_PROTECTION, MIN_INSYNC_REPLICAS, TopicConfigDef,
     UPLOAD_FIRST, check_remote_constraints, effective, resource_type,
@@ -124,6 +124,11 @@ impl TopicRules<'_> {
             wanted = kept.chain(wanted).collect();
         }
         fit_tiering(&mut wanted, number(TIERED, current, &values), &values);
+        // A default at the source may have changed since the topic got its own lag. As there, the minimum prevails.
+        let [min_lag, max_lag] = COMPACTION_LAGS.map(|name| number::<i64>(name, &wanted, &values));
+        if max_lag < min_lag && !self.link_configs.contains_key(COMPACTION_LAGS[1]) {
+            wanted.insert(COMPACTION_LAGS[1].to_owned(), min_lag.to_string());
+        }
         let next = if self.image.topic(topic).is_some() {
             let names = changed_names(before, &wanted);
             followed.apply((self.configs, self.image), (resource_type::TOPIC, topic), current, &wanted, names)
@@ -201,12 +206,17 @@ fn fit_tiering(wanted: &mut ConfigMap, is_tiered_now: bool, values: &BrokerValue
     if !number::<bool>(TIERED, wanted, values) {
         return;
     }
-    for (total, local) in
-        [("retention.bytes", "local.retention.bytes"), ("retention.ms", "local.retention.ms")]
-    {
-        let [total, limit] = [total, local].map(|name| number::<i64>(name, wanted, values));
-        if 0 <= total && (limit == -1 || total < limit) {
-            wanted.insert(local.to_owned(), total.to_string());
+    for unit in ["bytes", "ms"] {
+        let names = ["retention", "local.retention", "remote.copy.lag"].map(|name| format!("{name}.{unit}"));
+        let [total, mut local, lag] = names.each_ref().map(|name| number::<i64>(name, wanted, values));
+        let [_, local_name, lag_name] = names;
+        if 0 <= total && (local == -1 || total < local) {
+            local = total;
+            wanted.insert(local_name, total.to_string());
+        }
+        let local = if local == -2 { total } else { local };
+        if 0 <= local && local < lag {
+            wanted.insert(lag_name, local.to_string());
         }
     }
 }

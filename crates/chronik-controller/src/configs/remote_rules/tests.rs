@@ -1,6 +1,6 @@
 //! Tests of the remote storage configs, through the planning of config changes.
 
-use chronik_metadata::{Command, CommandBatch, CreateTopic, SetFormatVersion};
+use chronik_metadata::{Command, CommandBatch, CreateTopic, FORMAT_VERSION_MAX, SetConfig, SetFormatVersion};
 use chronik_types::{ErrorCode, LogIndex, NodeId, Term, TopicId};
 
 use super::*;
@@ -174,4 +174,75 @@ fn backup_config_is_listed_only_with_a_bucket_or_a_value() {
     assert_eq!(listed(&plain, &set(BACKUP_ENABLE).into()), [true, false, true]);
     assert_eq!(listed(&set(BROKER_BACKUP_ENABLE).into_iter().collect(), &none), [true; 3]);
     assert_eq!(listed(&plain.with_remote_storage(true), &none), [true; 3]);
+}
+
+impl Cluster {
+    /// Stores configs without validation, as an import does.
+    fn store(&mut self, resource: &ConfigResource, configs: &str) {
+        self.apply(
+            pairs(configs).map(|(name, value)| SetConfig::new(resource, name, value).into()).collect(),
+        );
+    }
+}
+
+#[test]
+fn stored_topic_configs_block_no_other_change() {
+    // The broker's settings, the stored configs, and a change that is still rejected.
+    for (given, stored, invalid) in [
+        (
+            "",
+            "message.format.version=3.0-IV1 message.downconversion.enable=false",
+            "message.format.version=2.8",
+        ),
+        ("", "segment.bytes=1024", "segment.bytes=1025"),
+        ("log.cleaner.max.compaction.lag.ms=5", "min.compaction.lag.ms=9", "min.compaction.lag.ms=8"),
+        ("log.retention.ms=5", "remote.storage.enable=true local.retention.ms=9", "retention.ms=8"),
+        ("log.retention.ms=5", "remote.storage.enable=true remote.copy.lag.ms=9", "local.retention.ms=4"),
+        ("log.cleanup.policy=compact", "remote.storage.enable=true", "cleanup.policy=compact"),
+        (
+            "log.local.retention.ms=5",
+            "remote.storage.enable=true remote.log.copy.disable=true",
+            "retention.ms=9",
+        ),
+    ] {
+        for has_bucket in [true, false] {
+            let mut cluster = Cluster::new(REMOTE_FORMAT, has_bucket, given);
+            cluster.store(&ConfigResource::Topic("t".into()), stored);
+            assert_eq!(cluster.alter("t", &change("retention.bytes=7")), Ok(()), "{stored}");
+            assert_eq!(cluster.alter("t", &change(stored)), Ok(()), "{stored}");
+            let all = ConfigRequest::Replace(pairs(&format!("{stored} flush.ms=1")).collect());
+            assert_eq!(cluster.alter("t", &all), Ok(()), "{stored}");
+            assert!(cluster.alter("t", &change(invalid)).is_err(), "{invalid}");
+        }
+    }
+}
+
+#[test]
+fn stored_configs_of_other_resources_block_no_other_change() {
+    for (kind, name, stored, valid, invalid) in [
+        (resource_type::BROKER, "", "log.segment.bytes=1024", "log.roll.ms=9", "log.segment.bytes=1025"),
+        (
+            resource_type::GROUP,
+            "g",
+            "consumer.session.timeout.ms=7 consumer.x=1",
+            "share.auto.offset.reset=earliest",
+            "consumer.session.timeout.ms=8",
+        ),
+        (
+            resource_type::CLIENT_METRICS,
+            "s",
+            "match=client_id=( x=1",
+            "interval.ms=1000",
+            "match=client_id=((",
+        ),
+    ] {
+        let mut cluster = Cluster::new(FORMAT_VERSION_MAX, false, "");
+        cluster.store(&ConfigResource::from_kafka(kind, name).unwrap(), stored);
+        let plan = |wanted| cluster.configs.plan(&cluster.image, kind, name, &wanted);
+        for wanted in [change(valid), ConfigRequest::Replace(pairs(&format!("{stored} {valid}")).collect())] {
+            let planned = plan(wanted);
+            assert!(matches!(&planned, Ok(PlannedConfigs::Changes(it)) if it.len() == 1), "{planned:?}");
+        }
+        assert!(plan(change(invalid)).is_err(), "{invalid}");
+    }
 }
