@@ -35,6 +35,6 @@ pub use requested_elections::{ElectionError, ElectionType, RequestedElections};
 pub use roles::{TopicOperation, allows, check, precedes_leadership, promotion_error};
 pub use topics::{
     NewTopic, PARTITIONS_PER_REQUEST_MAX, PlannedTopic, TopicDefaults, check_configs, is_internal_topic,
-    is_listed_topic, plan_topic,
+    is_listed_topic, plan_former_topic, plan_topic,
 };
 pub use withdrawal::{Withdrawal, controller_successor};

@@ -100,6 +100,29 @@ pub fn plan_topic(
         .and_then(|()| check_record_limit_support(image, &configs))
         .and_then(|()| check_remote_constraints(image, &wanted.name, &configs, &defaults.values))
         .map_err(|message| ApiError::new(ErrorCode::InvalidConfig, message))?;
+    place(placer, wanted, configs, defaults, new_id)
+}
+
+/// Like [`plan_topic`], for a topic that has existed. Its configs are kept as they were stored.
+pub fn plan_former_topic(
+    image: &MetadataImage,
+    placer: &mut Placer,
+    wanted: &NewTopic,
+    defaults: &TopicDefaults,
+    new_id: impl FnOnce() -> TopicId,
+) -> Result<PlannedTopic, ApiError> {
+    check_name(image, &wanted.name)?;
+    let configs = wanted.configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+    place(placer, wanted, configs.collect(), defaults, new_id)
+}
+
+fn place(
+    placer: &mut Placer,
+    wanted: &NewTopic,
+    configs: BTreeMap<String, String>,
+    defaults: &TopicDefaults,
+    new_id: impl FnOnce() -> TopicId,
+) -> Result<PlannedTopic, ApiError> {
     let mut wanted_count = usize::try_from(wanted.wanted_replicas).unwrap_or(0);
     let replicas = if wanted.assignments.is_empty() {
         let partition_count = match wanted.partition_count {

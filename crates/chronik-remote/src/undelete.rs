@@ -34,6 +34,8 @@ pub struct Summary {
     pub undeleted_as: Option<String>,
     /// What the topic had, and does not get back.
     pub missing: Vec<String>,
+    /// Before the undeletion, the configs that it changes.
+    pub warnings: Vec<String>,
     /// After the undeletion, the number of partitions that the responding broker leads and has checked.
     pub checked_count: usize,
     /// The records of these partitions that the bucket has lost.
@@ -54,6 +56,7 @@ impl Summary {
             group_count: deleted.groups.len(),
             undeleted_as,
             missing: missing(deleted),
+            warnings: Vec::new(),
             checked_count: 0,
             losses: Vec::new(),
         }
@@ -73,6 +76,7 @@ impl Summary {
             ("checked.partitions", self.checked_count.to_string()),
             ("losses", self.losses.join("\n")),
             ("missing", self.missing.join("\n")),
+            ("warnings", self.warnings.join("\n")),
         ];
         entries.into_iter().chain(self.undeleted_as.map(|name| ("undeleted.as", name)))
     }
@@ -89,6 +93,8 @@ impl Summary {
             group_count: value("groups")?.parse().ok()?,
             undeleted_as: value("undeleted.as").map(str::to_owned),
             missing: value("missing")?.lines().map(str::to_owned).collect(),
+            // Release 4 sends none.
+            warnings: value("warnings").unwrap_or_default().lines().map(str::to_owned).collect(),
             checked_count: value("checked.partitions")?.parse().ok()?,
             losses: value("losses")?.lines().map(str::to_owned).collect(),
         })

@@ -4,9 +4,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use chronik_controller::{ApiError, NewTopic, Placer, PlannedTopic, TopicOperation, check};
+use chronik_controller::{
+    ApiError, NewTopic, Placer, PlannedTopic, TopicOperation, check, plan_former_topic,
+};
 use chronik_metadata::{
-    ConfigResource, DELETION_FORMAT, DeletedTopic, FINALIZE_ADVICE, MetadataImage, UndeleteTopic,
+    ConfigMap, ConfigResource, DELETION_FORMAT, DeletedTopic, FINALIZE_ADVICE, MetadataImage, UndeleteTopic,
 };
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
 use chronik_protocol::messages::describe_configs_response::{
@@ -19,6 +21,7 @@ use chronik_types::{ErrorCode, TopicId};
 
 use crate::authorization::Permissions;
 use crate::broker::Broker;
+use crate::config::{BrokerValues, TopicConfigDef, is_tiered_and_compacted};
 use crate::context::RequestContext;
 
 const BACKUP_ENABLE: &str = "remote.backup.enable";
@@ -83,8 +86,12 @@ fn summaries(
     let mut found: Vec<_> = named.collect();
     found.sort_by_key(|it| Reverse((it.generation, it.index)));
     let expired_until_ms = broker.deletions.expired_until_ms(context.now);
+    let values = broker.cluster.configs.values();
     let summaries = found.into_iter().filter_map(|deleted| match deleted.undeleted_as {
-        None => (expired_until_ms < deleted.expires_at_ms).then(|| Summary::of(deleted, None)),
+        None => (expired_until_ms < deleted.expires_at_ms).then(|| {
+            let warnings = config_warnings(&deleted.configs, &new_configs(image, deleted, &values));
+            Summary { warnings, ..Summary::of(deleted, None) }
+        }),
         Some(id) => {
             let topic = image.topic_by_id(id.get()).filter(|topic| is_visible(&topic.name))?;
             let (checked_count, losses) = broker.remote.audit_results(image, topic);
@@ -111,21 +118,42 @@ fn is_authorized(permissions: &Permissions<'_>, old: &str, new: &str) -> bool {
                 && may(Operation::Write, new))
 }
 
-/// The undeleted topic's configs. With its backup turned off, its leaders would abandon the records in the bucket.
-fn new_configs(image: &MetadataImage, deleted: &DeletedTopic) -> Vec<(String, Option<String>)> {
-    let mut all: Vec<_> = configs(deleted).map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
+/// The undeleted topic's configs. They are not validated, because the topic has existed with them.
+fn new_configs(image: &MetadataImage, deleted: &DeletedTopic, values: &BrokerValues) -> ConfigMap {
+    let known = configs(deleted).filter(|(name, _)| TopicConfigDef::find(name).is_some());
+    let mut all: ConfigMap = known.map(|(name, value)| (name.clone(), value.clone())).collect();
     // A deleted mirror of the registry's topic may be outdated, so it needs an adoption.
-    all.retain(|(name, _)| name != chronik_metadata::SCHEMA_REGISTRY_MANAGED);
+    all.remove(chronik_metadata::SCHEMA_REGISTRY_MANAGED);
+    // The default policy may have changed since the deletion.
+    if is_tiered_and_compacted(&all, values) {
+        all.insert("cleanup.policy".to_owned(), "delete".to_owned());
+    }
+    // With its backup turned off, its leaders would abandon the records in the bucket.
     let default = image.config(&ConfigResource::BrokerDefault, "log.remote.backup.enable");
     let value = deleted.configs.get(BACKUP_ENABLE).map(String::as_str).or(default);
     let mut heads = deleted.partitions.iter().filter_map(|it| it.head.as_ref());
     if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
         && heads.any(|head| !head.is_tiered)
     {
-        all.retain(|(name, _)| name != BACKUP_ENABLE);
-        all.push((BACKUP_ENABLE.to_owned(), Some("true".to_owned())));
+        all.insert(BACKUP_ENABLE.to_owned(), "true".to_owned());
     }
     all
+}
+
+/// Names the configs that an undeletion changes. It omits the old values, which require `DESCRIBE_CONFIGS`.
+fn config_warnings(old: &ConfigMap, new: &ConfigMap) -> Vec<String> {
+    let dropped = old.keys().filter(|name| !new.contains_key(*name)).map(|name| {
+        let cause = match TopicConfigDef::find(name) {
+            Some(_) => "it applied only to the deleted topic",
+            None => "Chronik has no such config",
+        };
+        format!("the config {name} is not kept, because {cause}")
+    });
+    let set = new.iter().filter(|(name, value)| old.get(*name) != Some(*value));
+    let set = set.map(|(name, value)| {
+        format!("the topic gets {name}={value}, so that it keeps its records in the bucket")
+    });
+    dropped.chain(set).collect()
 }
 
 /// Validates and places the undeleted topic, which the client may create.
@@ -174,6 +202,8 @@ pub(super) fn plan(
         );
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));
     }
+    let defaults = broker.controller.topic_defaults(image)?;
+    let kept = new_configs(image, deleted, &defaults.values);
     let wanted = NewTopic {
         name: name.clone(),
         partition_count: i32::try_from(deleted.partitions.len()).unwrap_or(i32::MAX),
@@ -181,9 +211,9 @@ pub(super) fn plan(
             .unwrap_or(i16::MAX),
         wanted_replicas: i16::try_from(deleted.replication_factor).unwrap_or(i16::MAX),
         assignments: Vec::new(),
-        configs: new_configs(image, deleted),
+        configs: kept.into_iter().map(|(name, value)| (name, Some(value))).collect(),
     };
-    let mut planned = broker.controller.plan_exempt_topic(image, placer, &wanted)?;
+    let mut planned = plan_former_topic(image, placer, &wanted, &defaults, || broker.cluster.random.uuid())?;
     planned
         .commands
         .push(UndeleteTopic { deleted_id: deleted.topic_id, topic_id: planned.topic_id.into() }.into());

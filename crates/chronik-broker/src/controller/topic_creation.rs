@@ -63,22 +63,26 @@ impl Controller {
     }
 
     /// Validates and places a topic to which the topic policy does not apply.
-    pub(crate) fn plan_exempt_topic(
+    fn plan_exempt_topic(
         &self,
         image: &MetadataImage,
         placer: &mut Placer,
         wanted: &NewTopic,
     ) -> Result<PlannedTopic, ApiError> {
+        plan_topic(image, placer, wanted, &self.topic_defaults(image)?, || self.cluster.random.uuid())
+    }
+
+    /// The defaults for new topics. Fails while no topic can be created.
+    pub(crate) fn topic_defaults(&self, image: &MetadataImage) -> Result<TopicDefaults, ApiError> {
         if chronik_remote::restore::is_pending(image) {
             let message = "The cluster is being restored from its bucket. Try again when that has ended.";
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, message));
         }
-        let defaults = TopicDefaults {
+        Ok(TopicDefaults {
             partition_count: self.cluster.config.num_partitions,
             replication_factor: self.cluster.config.default_replication_factor,
             values: self.cluster.configs.values(),
-        };
-        plan_topic(image, placer, wanted, &defaults, || self.cluster.random.uuid())
+        })
     }
 
     /// Rejects the configs of validation in a cluster without a schema registry, where no record could pass.

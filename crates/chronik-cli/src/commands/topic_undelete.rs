@@ -64,6 +64,7 @@ struct DeletedTopic<'a> {
     group_count: usize,
     is_complete: bool,
     missing: &'a [String],
+    warnings: &'a [String],
 }
 
 impl<'a> DeletedTopic<'a> {
@@ -78,6 +79,7 @@ impl<'a> DeletedTopic<'a> {
             group_count: summary.group_count,
             is_complete: summary.missing.is_empty(),
             missing: &summary.missing,
+            warnings: &summary.warnings,
         }
     }
 }
@@ -111,6 +113,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     }
     let name = arguments.new_name.as_deref().unwrap_or(old_name);
     session.execute(|client, deadline| undelete(client, &summary, name, arguments.dry_run, deadline))?;
+    for warning in &summary.warnings {
+        note(&format!("warning: {warning}"));
+    }
     if !arguments.dry_run {
         wait(session, &mut summary, name, Deadline::after(arguments.wait));
     }
