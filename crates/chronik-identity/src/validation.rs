@@ -120,7 +120,9 @@ pub fn check_configured_id(
 ) -> Result<(), Rejection> {
     let theirs = caller_cluster.map(reported_cluster_id).or(caller_setting);
     let ours = own_cluster.map(reported_cluster_id).or(own_setting);
-    let Some((theirs, ours)) = theirs.zip(ours).filter(|(theirs, ours)| theirs != ours) else {
+    let Some((theirs, ours)) =
+        theirs.zip(ours).filter(|(theirs, ours)| !crate::is_same_cluster_id(theirs, ours))
+    else {
         return Ok(());
     };
     let kind = match (caller_cluster, own_cluster) {

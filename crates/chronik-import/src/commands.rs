@@ -1,13 +1,15 @@
 //! Translates Kafka's metadata into the commands of a new metadata log.
 
-use chronik_controller::configs::{TOPIC_CONFIGS, TopicConfigDef};
+use std::collections::BTreeSet;
+
+use chronik_controller::configs::{Subscription, TOPIC_CONFIGS, TopicConfigDef};
 use chronik_metadata::{
-    AddAcl, AssignPartition, BatchOutcome, Command, CommandBatch, ConfigResource, CreateTopic, Endpoint,
-    FORMAT_VERSION_MAX, METADATA_VERSION, MetadataImage, PartitionKey, RaiseLeaderEpoch, RaiseProducerId,
-    RegisterBroker, SUPPORTED_FEATURES, SetClientQuota, SetClusterId, SetConfig, SetDelegationToken,
-    SetFeatureLevel, SetFormatVersion, SetPartitionLeader, cluster_identity,
+    AclMessage, AddAcl, AssignPartition, BatchOutcome, Command, CommandBatch, ConfigResource, CreateTopic,
+    Endpoint, FORMAT_VERSION_MAX, METADATA_VERSION, MetadataImage, PartitionKey, RaiseLeaderEpoch,
+    RaiseProducerId, RegisterBroker, SUPPORTED_FEATURES, SetClientQuota, SetClusterId, SetConfig,
+    SetDelegationToken, SetFeatureLevel, SetFormatVersion, SetPartitionLeader, cluster_identity,
 };
-use chronik_security::{DelegationToken, DelegationTokenKey, Principal, hmac_digest};
+use chronik_security::{DelegationToken, DelegationTokenKey, Operation, Permission, Principal, hmac_digest};
 use chronik_types::{LogIndex, NodeId, PartitionIndex, Term, TimestampMs};
 
 use crate::records::Token;
@@ -22,6 +24,11 @@ const FIXED_FEATURES: [&str; 2] = ["kraft.version", "eligible.leader.replicas.ve
 const KAFKA_3_METADATA_VERSION_MAX: i16 = 21;
 /// The config that Kafka 4.0 changed from unlimited to one hour.
 const TIMESTAMP_LIMIT: &str = "log.message.timestamp.after.max.ms";
+/// The topic configs that Kafka 4 has removed. Their broker configs begin with `log.`.
+const REMOVED_CONFIGS: [&str; 3] =
+    ["message.downconversion.enable", "message.format.version", "message.timestamp.difference.max.ms"];
+/// A principal that no client has, because its type is not `User`.
+const NO_CLIENT: &str = "Placeholder:no-client";
 
 /// The commands so far, and the findings about them.
 pub(crate) struct Translation<'a> {
@@ -50,14 +57,11 @@ impl Translation<'_> {
         self.features(&mut commands);
         self.topics(node, &mut commands);
         self.configs(node, &mut commands);
-        commands.extend(state.acls.values().map(|acl| AddAcl { acl: Some(acl.clone()) }.into()));
-        commands.extend(state.credentials.values().cloned().map(Command::from));
-        commands.extend(state.quotas.iter().map(|((entity, key), value)| {
-            SetClientQuota { entity: entity.to_message(), key: key.clone(), value: Some(*value) }.into()
-        }));
+        self.acls(&mut commands);
+        self.users_and_quotas(&mut commands);
         self.tokens(&mut commands);
 
-        let mut batches = vec![CommandBatch::new(vec![SetFormatVersion::new(FORMAT_VERSION_MAX).into()])];
+        let mut batches = vec![first_batch()];
         let mut rest = commands.into_iter().peekable();
         while rest.peek().is_some() {
             batches.push(CommandBatch::new(rest.by_ref().take(COMMANDS_PER_BATCH).collect()));
@@ -101,7 +105,8 @@ impl Translation<'_> {
 
     fn configs(&mut self, node: NodeId, commands: &mut Vec<Command>) {
         let topics: Names = self.state.topics.values().map(|topic| &topic.name).collect();
-        let [mut local, mut security] = <[Names; 2]>::default();
+        let [mut local, mut security, mut inactive] = <[Names; 3]>::default();
+        let mut removed = <[Names; REMOVED_CONFIGS.len()]>::default();
         let mut has_timestamp_limit = self.source.has_timestamp_limit;
         for ((kind, name), configs) in &self.state.configs {
             let resource = ConfigResource::from_kafka(*kind, name);
@@ -110,7 +115,24 @@ impl Translation<'_> {
             {
                 continue;
             }
+            if matches!(&resource, Some(ConfigResource::ClientMetrics(_)))
+                && Subscription::parse(configs).is_err()
+            {
+                inactive.add(name);
+            }
             for (key, value) in configs {
+                let topic_key =
+                    if *kind == BROKER_RESOURCE { key.strip_prefix("log.") } else { Some(key.as_str()) };
+                if let Some((_, owners)) =
+                    REMOVED_CONFIGS.iter().zip(&mut removed).find(|(it, _)| Some(**it) == topic_key)
+                {
+                    owners.add(&if *kind == BROKER_RESOURCE {
+                        "the broker".to_owned()
+                    } else {
+                        format!("topic {name}")
+                    });
+                    continue;
+                }
                 if *kind == BROKER_RESOURCE {
                     has_timestamp_limit |= key == TIMESTAMP_LIMIT;
                     if is_about_local_files(key) {
@@ -129,6 +151,23 @@ impl Translation<'_> {
         self.warnings.extend(local.if_any().map(|names| {
             format!("These dynamic configs are not imported, so the node's settings apply: {names}")
         }));
+        for (key, owners) in REMOVED_CONFIGS.iter().zip(removed) {
+            let remedy = if key.contains(".timestamp.") {
+                "; set message.timestamp.before.max.ms and message.timestamp.after.max.ms instead"
+            } else {
+                ""
+            };
+            self.warnings.extend(owners.if_any().map(|owners| {
+                format!(
+                    "The config {key} of {owners} is not imported, because Kafka 4 has removed it{remedy}"
+                )
+            }));
+        }
+        self.warnings.extend(inactive.if_any().map(|names| {
+            format!(
+                "These client metrics subscriptions have no effect until you correct their configs: {names}"
+            )
+        }));
         let newest = self.state.brokers.get(&node.get()).and_then(|broker| broker.metadata_version_max);
         if !has_timestamp_limit && newest.is_some_and(|level| level <= KAFKA_3_METADATA_VERSION_MAX) {
             let unlimited = Some(i64::MAX.to_string());
@@ -140,20 +179,91 @@ impl Translation<'_> {
         }
     }
 
+    /// Kafka accepts ACLs that match no client, such as one for `User:`. With `allow.everyone.if.no.acl.found`, such an
+    /// ACL still closes its resource.
+    fn acls(&mut self, commands: &mut Vec<Command>) {
+        let state = self.state;
+        let (valid, others): (Vec<&AclMessage>, Vec<&AclMessage>) = state
+            .acls
+            .values()
+            .partition(|acl| Principal::parse(&acl.principal).is_some() && !acl.host.is_empty());
+        let pattern = |acl: &AclMessage| (acl.resource_type, acl.pattern_type, acl.name.clone());
+        let mut closed: BTreeSet<_> = valid.iter().copied().map(pattern).collect();
+        commands.extend(valid.into_iter().map(|acl| Command::from(AddAcl { acl: Some(acl.clone()) })));
+        let [mut skipped, mut replaced] = <[Names; 2]>::default();
+        for acl in others {
+            skipped.add(&format!("'{}' from host '{}' on '{}'", acl.principal, acl.host, acl.name));
+            if self.source.is_open_without_acls && closed.insert(pattern(acl)) {
+                replaced.add(&acl.name);
+                let placeholder = AclMessage {
+                    principal: NO_CLIENT.to_owned(),
+                    host: "*".to_owned(),
+                    operation: Operation::All.code().into(),
+                    permission: Permission::Deny.code().into(),
+                    ..acl.clone()
+                };
+                commands.push(AddAcl { acl: Some(placeholder) }.into());
+            }
+        }
+        self.warnings.extend(
+            skipped
+                .if_any()
+                .map(|names| format!("These ACLs match no client, and are not imported: {names}")),
+        );
+        self.warnings.extend(replaced.if_any().map(|names| {
+            format!(
+                "These resources get an ACL for {NO_CLIENT} instead, so that allow.everyone.if.no.acl.found does not \
+                 open them to all clients: {names}"
+            )
+        }));
+    }
+
+    /// Skips what Kafka has accepted, but Chronik cannot store: a quota of 0, for example.
+    fn users_and_quotas(&mut self, commands: &mut Vec<Command>) {
+        let state = self.state;
+        let users = state
+            .credentials
+            .values()
+            .map(|it| (format!("SCRAM user '{}'", it.user), Command::from(it.clone())));
+        let quotas = state.quotas.iter().map(|((entity, key), value)| {
+            let command =
+                SetClientQuota { entity: entity.to_message(), key: key.clone(), value: Some(*value) };
+            (format!("quota {key}={value} of {entity}"), Command::from(command))
+        });
+        let mut skipped = Names::default();
+        for (name, command) in users.chain(quotas) {
+            if apply(&[first_batch(), CommandBatch::new(vec![command.clone()])]).is_ok() {
+                commands.push(command);
+            } else {
+                skipped.add(&name);
+            }
+        }
+        self.warnings.extend(skipped.if_any().map(|names| {
+            format!("These are invalid in Chronik, and are not imported; create them again: {names}")
+        }));
+    }
+
     fn tokens(&mut self, commands: &mut Vec<Command>) {
+        let mut skipped = Names::default();
         for token in self.state.tokens.values() {
             let Some(key) = self.source.token_key else {
                 let warning =
                     "Delegation tokens are not imported, because delegation.token.secret.key is not set";
                 return self.warnings.push(warning.to_owned());
             };
-            let Some(converted) = delegation_token(token, key) else {
-                let cause = format!("delegation token {} has an invalid principal", token.id);
-                return self.refusals.push(Refusal::InvalidMetadata(cause));
-            };
-            commands.push(SetDelegationToken::new(&converted).into());
+            match delegation_token(token, key) {
+                Some(converted) => commands.push(SetDelegationToken::new(&converted).into()),
+                None => skipped.add(&token.id),
+            }
         }
+        self.warnings.extend(skipped.if_any().map(|ids| {
+            format!("These delegation tokens have an owner or a requester without a name, and are not imported: {ids}")
+        }));
     }
+}
+
+fn first_batch() -> CommandBatch {
+    CommandBatch::new(vec![SetFormatVersion::new(FORMAT_VERSION_MAX).into()])
 }
 
 /// Kafka stores a value as it was written, such as ` TRUE`, and Chronik in its canonical form. A value that only an
@@ -188,7 +298,8 @@ fn delegation_token(token: &Token, key: &DelegationTokenKey) -> Option<Delegatio
         id: token.id.clone(),
         owner: Principal::parse(&token.owner)?,
         requester: Principal::parse(&token.requester)?,
-        renewers: token.renewers.iter().map(|text| Principal::parse(text)).collect::<Option<_>>()?,
+        // A renewer without a name is no client.
+        renewers: token.renewers.iter().filter_map(|text| Principal::parse(text)).collect(),
         issued_at: TimestampMs(token.issued_at_ms),
         expires_at: TimestampMs(token.expires_at_ms),
         renewable_until: TimestampMs(token.renewable_until_ms),

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use chronik_client::parse_properties;
 use chronik_disk::Disk;
 use chronik_types::{NodeId, TopicId};
 
@@ -26,11 +27,10 @@ impl Identity {
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Refusal> {
         let path = dir.join(META_PROPERTIES);
         let bytes = disk.read_file(&path).map_err(|error| Refusal::unreadable(&path, &error))?;
-        let text = String::from_utf8_lossy(&bytes);
-        let find = |name: &str| {
-            let mut pairs = text.lines().filter_map(|line| line.split_once('='));
-            pairs.rfind(|(key, value)| key.trim() == name && !value.trim().is_empty()).map(|it| it.1.trim())
-        };
+        let properties = parse_properties(&String::from_utf8_lossy(&bytes))
+            .map_err(|(line, cause)| Refusal::unreadable(&path, &format!("line {line}: {cause}")))?;
+        let find =
+            |name: &str| properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
         let invalid = |name: &str| Refusal::unreadable(&path, &format!("it has no valid {name}"));
         match find("version") {
             Some("1") => {}

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use chronik_disk::Disk;
+use chronik_identity::is_same_cluster_id;
 use chronik_metadata::CommandBatch;
 use chronik_security::DelegationTokenKey;
 use chronik_types::NodeId;
@@ -39,6 +40,8 @@ pub struct Source<'a> {
     pub token_key: Option<&'a DelegationTokenKey>,
     /// Whether `log.message.timestamp.after.max.ms` is set.
     pub has_timestamp_limit: bool,
+    /// `allow.everyone.if.no.acl.found`.
+    pub is_open_without_acls: bool,
     /// The disk space that the copy may use.
     pub free_bytes: u64,
 }
@@ -124,7 +127,7 @@ fn check_identity(source: &Source<'_>, identity: &Identity, refusals: &mut Vec<R
     if identity.node_id != source.node_id {
         refusals.push(Refusal::OtherNode { found: identity.node_id, configured: source.node_id });
     }
-    if let Some(configured) = source.cluster_id.filter(|id| *id != identity.cluster_id) {
+    if let Some(configured) = source.cluster_id.filter(|id| !is_same_cluster_id(id, &identity.cluster_id)) {
         let (found, configured) = (identity.cluster_id.clone(), configured.to_owned());
         refusals.push(Refusal::OtherCluster { found, configured });
     }

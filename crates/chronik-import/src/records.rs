@@ -1,6 +1,9 @@
 //! Decodes the records of Kafka's metadata log, up to the versions of Kafka 4.4. Only the fields that the import needs
 //! are kept. The schemas are in Kafka's `metadata/src/main/resources/common/metadata`.
 
+use std::fmt;
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use chronik_metadata::{AclMessage, QuotaEntityMessage, QuotaNameMessage, SetScramCredential};
 use chronik_protocol::wire::{DecodeError, Reader};
@@ -83,8 +86,17 @@ pub(crate) struct Token {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct QuotaEntity(Vec<(String, Option<String>)>);
 
+impl fmt::Display for QuotaEntity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let part = |(kind, name): &(String, Option<String>)| {
+            format!("{kind} {}", name.as_deref().unwrap_or("<default>"))
+        };
+        f.write_str(&self.0.iter().map(part).collect::<Vec<_>>().join(" and "))
+    }
+}
+
 impl QuotaEntity {
-    /// Returns `None` if one of the types is unknown.
+    /// Returns `None` if one of the types is unknown, or if a host name stands for an IP address.
     pub(crate) fn to_message(&self) -> Option<QuotaEntityMessage> {
         let mut message = QuotaEntityMessage::default();
         for (kind, name) in &self.0 {
@@ -94,7 +106,13 @@ impl QuotaEntity {
                 "ip" => &mut message.ip,
                 _ => return None,
             };
-            *field = Some(QuotaNameMessage { name: name.clone() });
+            let name = match name {
+                Some(address) if kind == "ip" => {
+                    Some(address.parse::<IpAddr>().ok()?.to_canonical().to_string())
+                }
+                Some(_) | None => name.clone(),
+            };
+            *field = Some(QuotaNameMessage { name });
         }
         Some(message)
     }

@@ -6,6 +6,7 @@ use std::path::Path;
 use chronik_disk::{Disk as _, SimDisk};
 use chronik_metadata::{ConfigResource, GROUP_VERSION, MetadataImage};
 use chronik_protocol::records::{BatchBuilder, BatchOptions};
+use chronik_security::QuotaName;
 use chronik_types::{NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use super::*;
@@ -138,6 +139,7 @@ impl Kafka {
             identity_suffix: "suffix",
             token_key: None,
             has_timestamp_limit: false,
+            is_open_without_acls: false,
             free_bytes: u64::MAX,
         };
         change(&mut source);
@@ -223,6 +225,80 @@ fn configs_get_their_canonical_form_and_key_stores_are_left_out() {
     let configs = image.config_resources().flat_map(|(_, configs)| configs.values());
     assert_eq!(configs.collect::<Vec<_>>(), ["true", "100", "1.0"]);
     assert!(kafka.plan().warnings[0].ends_with("listener.name.ssl.ssl.keystore.location"));
+}
+
+#[test]
+fn configs_that_kafka_4_has_removed_are_dropped_with_a_warning() {
+    let mut kafka = Kafka::new();
+    kafka.append(&[
+        config(2, "orders", "message.format.version", "3.0-IV1"),
+        config(2, "orders", "message.downconversion.enable", "false"),
+        config(4, "", "log.message.downconversion.enable", "false"),
+        config(16, "odd", "match", "client_id=("),
+    ]);
+    assert_eq!(kafka.image().config_resources().count(), 1);
+    let warnings = kafka.plan().warnings;
+    assert!(
+        warnings[0].contains("message.downconversion.enable of the broker, topic orders is"),
+        "{warnings:?}"
+    );
+    assert!(warnings[1].contains("message.format.version of topic orders is"), "{warnings:?}");
+    assert!(warnings[2].ends_with("correct their configs: odd"), "{warnings:?}");
+}
+
+#[test]
+fn cluster_id_is_unescaped_and_matches_in_another_spelling() {
+    for (written, configured, stored) in [
+        (r"bm90IGEgcmVhbCBjbHVzdA\=\=", "bm90IGEgcmVhbCBjbHVzdA==", "bm90IGEgcmVhbCBjbHVzdA=="),
+        ("MkU3OEVBNTcwNTJENDM2Qg", "MkU3OEVBNTcwNTJENDM2Qk", "MkU3OEVBNTcwNTJENDM2Qg"),
+        (r"a\:b\u00E9\\", "a:bé\\", "a:bé\\"),
+    ] {
+        let kafka = Kafka::new();
+        kafka.write(
+            META_PROPERTIES,
+            format!("#\r\nversion=1\r\nnode.id={NODE}\r\ncluster.id={written}\r\n").as_bytes(),
+        );
+        let plan = kafka.plan_with(|source| source.cluster_id = Some(configured)).unwrap();
+        assert_eq!(commands::apply(&plan.batches).unwrap().cluster_id(), Some(stored));
+    }
+}
+
+#[test]
+fn acl_that_matches_no_client_is_skipped_without_opening_its_resource() {
+    let acl = |id: u128, name: &str, principal: &str, host: &str| {
+        record(18, 0, &[&id.to_be_bytes(), &[2], &text(name), &[3], &text(principal), &text(host), &[3, 3]])
+    };
+    let mut kafka = Kafka::new();
+    kafka.append(&[acl(1, "a", "User:", "*"), acl(2, "b", "User:ann", ""), acl(3, "b", "User:bob", "*")]);
+    for (is_open, expected) in
+        [(false, &["b User:bob"][..]), (true, &["a Placeholder:no-client", "b User:bob"][..])]
+    {
+        let plan = kafka.plan_with(|source| source.is_open_without_acls = is_open).unwrap();
+        let image = commands::apply(&plan.batches).unwrap();
+        let found: Names =
+            image.acls().iter().map(|it| format!("{} {}", it.pattern.name, it.entry.principal)).collect();
+        assert_eq!(found, names(expected));
+        assert!(plan.warnings[0].contains("'User:' from host '*' on 'a'"), "{:?}", plan.warnings);
+        assert_eq!(plan.warnings.len(), expected.len());
+    }
+}
+
+#[test]
+fn quota_addresses_get_their_canonical_form_and_invalid_quotas_are_skipped() {
+    let quota = |kind: &str, name: &str, value: f64| {
+        record(14, 0, &[&[2], &text(kind), &text(name), &[0], &text("rate"), &value.to_be_bytes(), &[0]])
+    };
+    let mut kafka = Kafka::new();
+    kafka.append(&[
+        quota("ip", "0:0:0:0:0:0:0:1", 5.0),
+        quota("ip", "localhost", 5.0),
+        quota("user", "ann", 0.0),
+    ]);
+    let image = kafka.image();
+    let addresses: Vec<_> =
+        image.all_client_quotas().map(|(it, _)| it.ip.as_ref().and_then(QuotaName::name)).collect();
+    assert_eq!(addresses, [Some("::1")]);
+    assert!(kafka.plan().warnings[0].ends_with("quota rate=0 of user ann, quota rate=5 of ip localhost"));
 }
 
 #[test]

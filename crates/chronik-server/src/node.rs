@@ -18,7 +18,7 @@ use chronik_broker::{
     Responder, is_from_node, waits_for_earlier,
 };
 use chronik_disk::Disk;
-use chronik_identity::Process;
+use chronik_identity::{Process, is_same_cluster_id};
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
 use chronik_metadata::{MetadataImage, MetadataLog as _, Roles, reported_cluster_id};
 use chronik_net::{Clock, LiveLimits, Service};
@@ -504,7 +504,7 @@ fn check_directory(config: &mut Config, directory: Directory, raft: &RaftHandle)
     let identity = raft.cluster_id();
     if let (Some(configured), Some(stored)) =
         (&config.cluster_id, identity.as_deref().map(reported_cluster_id))
-        && configured != stored
+        && !is_same_cluster_id(configured, stored)
     {
         let text =
             format!("{written} is '{configured}', but the data directory {path} belongs to cluster {stored}");

@@ -52,7 +52,7 @@ impl Config {
             recovers_quorum: self.quorum_recover.is_some(),
             votes_after_loss: self.vote_after_loss,
             cluster_nodes: self.cluster_nodes(),
-            cluster_id: self.cluster_id.clone().or_else(|| self.restore.clone()),
+            cluster_id: self.new_cluster_id(),
             kraft: self.kraft.as_ref().map(|kraft| KraftConfig {
                 roles: kraft.roles,
                 main_listener: kraft.main.name.clone(),

@@ -1,5 +1,6 @@
 //! Compares `cluster.id` with the cluster that a node finds.
 
+use chronik_identity::is_same_cluster_id;
 use chronik_metadata::reported_cluster_id;
 
 use super::load::Origin;
@@ -14,6 +15,12 @@ pub struct ExpectedClusterId {
 }
 
 impl Config {
+    /// The id of a cluster that this node bootstraps. A restored cluster keeps the spelling of its id.
+    pub(super) fn new_cluster_id(&self) -> Option<String> {
+        let is_restored = |id: &String| self.restore.as_ref().is_some_and(|it| is_same_cluster_id(it, id));
+        self.cluster_id.clone().filter(|id| !is_restored(id)).or_else(|| self.restore.clone())
+    }
+
     /// Earlier releases formed clusters from `cluster.peers` and ignored a `cluster.id` in Kafka's sources. New and
     /// emptied nodes must still join those clusters with the same settings.
     pub fn expected_cluster_id(&self) -> ExpectedClusterId {
@@ -33,7 +40,7 @@ impl ExpectedClusterId {
         // A configured id always gets a suffix.
         let is_accepted = self.accepts_generated && found == identity;
         match &self.id {
-            Some(id) if id != found && !is_accepted => Err(format!(
+            Some(id) if !is_same_cluster_id(id, found) && !is_accepted => Err(format!(
                 "cluster.id (CLUSTER_ID) is '{id}', but the other nodes belong to cluster {found}; set it to '{found}', \
                  or correct the addresses of the other nodes"
             )),

@@ -154,6 +154,7 @@ fn plan(config: &Config, volume: &KafkaVolume) -> Result<Plan, ImportError> {
         identity_suffix: &TopicId::from_bytes(seed.first_chunk().copied().unwrap_or_default()).to_string(),
         token_key: None,
         has_timestamp_limit: config.values.is_set("log.message.timestamp.after.max.ms"),
+        is_open_without_acls: config.allow_everyone_if_no_acl_found,
         free_bytes: space.usable_bytes.saturating_add(copied_bytes(&volume.copy_dir())),
     };
     let token_key = config.delegation_token_key();
