@@ -22,7 +22,7 @@ use parking_lot::{Mutex, ReentrantMutex};
 use rpds::HashTrieMapSync;
 
 use crate::cluster::Cluster;
-use crate::config::{LogDirSettings, topic_log_config};
+use crate::config::{COPY_DIR, LogDirSettings, topic_log_config};
 use crate::deleted_topics::DeletedTopics;
 use crate::first_batches::FirstBatches;
 use crate::partition::{
@@ -330,6 +330,8 @@ impl Partitions {
             Some(_) => LogDirSettings::read(|name| values.get(name)).cordoned,
             None => self.cluster.config.log_dirs.cordoned.clone(),
         };
+        // On an imported volume, the logs are in a subdirectory of the configured path.
+        let cordoned = cordoned.into_iter().flat_map(|path| [format!("{path}/{COPY_DIR}"), path]).collect();
         self.logs
             .dirs()
             .set_rules(DirRules { is_first_only: image.format_version() < PARITY_FORMAT, cordoned });

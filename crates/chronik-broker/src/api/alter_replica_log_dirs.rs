@@ -15,6 +15,7 @@ use chronik_types::{ErrorCode, PartitionIndex, TopicPartition, validate_topic_na
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
+use crate::config::COPY_DIR;
 use crate::context::RequestContext;
 
 /// The handler of this API.
@@ -81,6 +82,10 @@ fn request_move(broker: &Broker, path: &Path, name: &TopicPartition) -> ErrorCod
     let (code, cause) = match outcome {
         Ok(()) if is_replica => return ErrorCode::None,
         Ok(()) | Err(MoveError::NoLog) => return ErrorCode::ReplicaNotAvailable,
+        // On an imported volume, the logs are in a subdirectory of the configured path.
+        Err(MoveError::UnknownDir) if !path.ends_with(COPY_DIR) => {
+            return request_move(broker, &path.join(COPY_DIR), name);
+        }
         Err(MoveError::UnknownDir) => return ErrorCode::LogDirNotFound,
         Err(cause @ (MoveError::Offline | MoveError::NoSpace)) => (ErrorCode::KafkaStorageError, cause),
         Err(cause @ MoveError::Cordoned) => (ErrorCode::InvalidReplicaAssignment, cause),

@@ -19,6 +19,7 @@ use chronik_types::{ErrorCode, PartitionIndex, TopicPartition};
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
+use crate::config::configured_dir;
 use crate::context::RequestContext;
 
 /// The handler of this API.
@@ -98,7 +99,7 @@ impl Api for DescribeLogDirs {
             let is_full = dir.is_full || broker.cluster.disk_state() == DiskState::Full;
             DescribeLogDirsResult {
                 error_code: ErrorCode::None.code(),
-                log_dir: dir.path.to_string_lossy().into_owned(),
+                log_dir: configured_dir(&dir.path).to_string_lossy().into_owned(),
                 topics: topics.collect(),
                 total_bytes: dir.total_bytes,
                 usable_bytes: if is_full { 0 } else { dir.usable_bytes },
@@ -114,7 +115,7 @@ impl Api for DescribeLogDirs {
 fn failed(path: &Path, error: ErrorCode) -> DescribeLogDirsResult {
     DescribeLogDirsResult {
         error_code: error.code(),
-        log_dir: path.to_string_lossy().into_owned(),
+        log_dir: configured_dir(path).to_string_lossy().into_owned(),
         total_bytes: -1,
         usable_bytes: -1,
         ..Default::default()

@@ -48,7 +48,7 @@ pub use remote_rules::is_tiered_and_compacted;
 pub(crate) use schemas::check_schema_support;
 pub use schemas::{SchemaRules, SubjectStrategy, VALIDATION_SWITCHES, enables_validation, needs_registry};
 pub(crate) use scopes::check_record_limit_support;
-pub use scopes::check_cordoned;
+pub use scopes::{COPY_DIR, check_cordoned, configured_dir};
 pub use topic::{
     ConfigSource, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
     TopicOverrides, TopicSettings, check_topic_constraints, effective,

@@ -1,5 +1,7 @@
 //! Checks where, and from which metadata format on, a dynamic config may be set.
 
+use std::path::Path;
+
 use chronik_metadata::{ConfigResource, FINALIZE_ADVICE, MetadataImage, PARITY_FORMAT};
 use chronik_types::ErrorCode;
 
@@ -8,6 +10,9 @@ use super::{BrokerConfigs, Scope, Setting, TopicConfigDef, TopicOverrides, list_
 use crate::api_error::ApiError;
 
 const CORDONED: &str = "cordoned.log.dirs";
+/// The subdirectory with Chronik's data on an imported volume. Kafka fails to start on a log directory with an unknown
+/// subdirectory, but skips any partition of its metadata topic.
+pub const COPY_DIR: &str = "__cluster_metadata-1";
 
 /// Rejects something that a node of an earlier release would store, but not enforce.
 pub(super) fn check_format(image: &MetadataImage, what: &str) -> Result<(), String> {
@@ -32,6 +37,11 @@ pub(crate) fn check_record_limit_support(
     }
 }
 
+/// The path by which `log.dirs` names a log directory. On an imported volume, that is the parent of [`COPY_DIR`].
+pub fn configured_dir(dir: &Path) -> &Path {
+    dir.parent().filter(|_| dir.ends_with(COPY_DIR)).unwrap_or(dir)
+}
+
 /// Applies Kafka's rules for `cordoned.log.dirs`, given the list of log directories.
 pub fn check_cordoned(cordoned: &str, log_dirs: &str) -> Result<(), String> {
     let cordoned: Vec<&str> = list_items(cordoned).collect();
@@ -40,7 +50,7 @@ pub fn check_cordoned(cordoned: &str, log_dirs: &str) -> Result<(), String> {
         return if cordoned.len() == 1 { Ok(()) } else { Err(rule) };
     }
     let is_known =
-        |path: &&str| list_items(log_dirs).any(|it| std::path::Path::new(it) == std::path::Path::new(path));
+        |path: &&str| list_items(log_dirs).any(|it| Path::new(it) == configured_dir(Path::new(path)));
     let missing: Vec<&str> = cordoned.into_iter().filter(|path| !is_known(path)).collect();
     if missing.is_empty() {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use chronik_broker::config::{LogDirSettings, check_cordoned};
+use chronik_broker::config::{LogDirSettings, check_cordoned, configured_dir};
 use chronik_broker::node::METADATA_DIR;
 use chronik_log::PLACEMENT;
 
@@ -97,7 +97,11 @@ impl Config {
 
     /// The value of `log.dirs`.
     pub(super) fn log_dirs_text(&self) -> String {
-        self.log_dirs().iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(",")
+        self.log_dirs()
+            .iter()
+            .map(|dir| configured_dir(dir).display().to_string())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Rejects a cordon for a directory that the node does not have.

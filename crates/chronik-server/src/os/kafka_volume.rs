@@ -12,6 +12,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+pub(crate) use chronik_broker::config::COPY_DIR;
 use chronik_broker::node::METADATA_DIR;
 use chronik_disk::{Disk as _, DiskLock, LockHolder, RealDisk};
 use chronik_import::{META_PROPERTIES, Position};
@@ -20,8 +21,6 @@ use serde_json::{Value, json};
 
 use super::{foreign_data, metadata_dir};
 
-/// Kafka fails to start on a log directory with an unknown subdirectory, but skips any partition of its metadata topic.
-pub(crate) const COPY_DIR: &str = "__cluster_metadata-1";
 /// The file that exists from before the first write to the copy until the import is complete.
 pub(crate) const UNFINISHED: &str = "kafka-import.unfinished";
 /// The file that describes a complete import.

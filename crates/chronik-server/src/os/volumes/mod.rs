@@ -10,11 +10,11 @@ mod records;
 
 use std::path::{Path, PathBuf};
 
+use chronik_broker::config::configured_dir;
 use chronik_log::NEW_DISK;
 use thiserror::Error;
 
 use super::directories::Directories;
-use super::kafka_volume::COPY_DIR;
 use super::mounts::{self, ConfiguredMount, Mounts};
 use records::{Record, Store};
 
@@ -40,8 +40,7 @@ pub(crate) struct Volumes {
 impl Volumes {
     pub(crate) fn new(directories: Directories, dirs: impl Iterator<Item = PathBuf>) -> Self {
         // Without the disk, the node cannot know that its data is inside a Kafka volume.
-        let outer =
-            |dir: PathBuf| mounts::resolved(dir.parent().filter(|_| dir.ends_with(COPY_DIR)).unwrap_or(&dir));
+        let outer = |dir: PathBuf| mounts::resolved(configured_dir(&dir));
         let mut dirs: Vec<PathBuf> = dirs.map(outer).collect();
         dirs.sort();
         dirs.dedup();
