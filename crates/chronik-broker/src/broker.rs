@@ -186,6 +186,7 @@ impl Broker {
     /// Drops the parked requests of a client that has disconnected.
     pub fn connection_closed(&self, connection: &Arc<Connection>) {
         connection.close();
+        self.groups.connection_closed(connection.id);
     }
 
     /// Expires all due timers, and returns the next deadline.

@@ -28,6 +28,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, TopicId};
 
 use crate::authorization::Permissions;
 use crate::cluster::Cluster;
+use crate::connection::ConnectionId;
 use crate::context::RequestContext;
 use crate::coordination::{ResponseCallback, Shard, Shards, coordinator_context};
 use crate::partition::{MarkerDone, TransactionEnd};
@@ -141,6 +142,21 @@ impl Groups {
     /// Unloads the groups that may have a new coordinator now that the quorum lease has expired.
     pub(crate) fn on_lease_lost(&self, now: Now) {
         self.shards.on_lease_lost(now, &self.partitions.cluster.metadata.image());
+    }
+
+    /// Tells the coordinators about a closed connection, if they remove disconnected members.
+    pub(crate) fn connection_closed(&self, connection: ConnectionId) {
+        let cluster = &self.partitions.cluster;
+        if cluster.config.groups.disconnected_member_timeout_ms.is_none() {
+            return;
+        }
+        let now = cluster.clock.now();
+        for shard in self.shards.all() {
+            shard.notify(now, |coordinator| {
+                coordinator.connection_closed(now, connection.0);
+                Effects::default()
+            });
+        }
     }
 
     /// Prioritizes the unstarted load of a group's shard, as a request does, and calls `interleaved` in the middle of

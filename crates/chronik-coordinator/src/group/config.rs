@@ -16,6 +16,8 @@ pub struct GroupConfig {
     pub group_max_session_timeout_ms: i32,
     /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members after the first.
     pub group_initial_rebalance_delay_ms: u64,
+    /// `group.disconnected.member.timeout.ms`: how long a dynamic member may be without a connection.
+    pub disconnected_member_timeout_ms: Option<u64>,
     /// `group.max.size`: the maximum number of members in one group.
     pub group_max_size: usize,
     /// `offsets.commit.timeout.ms`: how long a reply waits for its records to be committed.
@@ -49,6 +51,7 @@ impl Default for GroupConfig {
             group_min_session_timeout_ms: 6_000,
             group_max_session_timeout_ms: 1_800_000,
             group_initial_rebalance_delay_ms: 3_000,
+            disconnected_member_timeout_ms: None,
             group_max_size: 2_147_483_647,
             offsets_commit_timeout_ms: 5_000,
             offset_metadata_bytes_max: 4_096,

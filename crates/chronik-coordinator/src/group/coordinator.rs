@@ -11,6 +11,7 @@ use chronik_types::{ErrorCode, MonotonicMs, Now, Offset, ProducerEpoch, Producer
 
 use crate::group::classic::{Group, State, complete_join};
 use crate::group::config::{GroupConfig, PENDING_WRITES_MAX};
+use crate::group::disconnects::MemberConnections;
 use crate::group::env::{Change, Changes, Effects, Env, PendingWrite};
 use crate::group::member_id::MemberIds;
 use crate::group::modern::writes::GroupWrites;
@@ -41,6 +42,7 @@ pub struct GroupCoordinator {
     pub(crate) member_ids: MemberIds,
     /// The newest epoch and connection of each producer that has committed offsets here.
     pub(crate) producers: BTreeMap<ProducerId, (ProducerEpoch, u64)>,
+    pub(crate) connections: MemberConnections,
     pub(crate) restored_ends: RestoredEnds,
 }
 
@@ -81,6 +83,7 @@ impl Coordinator for GroupCoordinator {
             writes: Writes::default(),
             member_ids: MemberIds::new(seed),
             producers: BTreeMap::new(),
+            connections: MemberConnections::new(),
             restored_ends: RestoredEnds::default(),
         }
     }
@@ -188,6 +191,7 @@ impl Coordinator for GroupCoordinator {
         self.share_state.abandon(&mut fx);
         self.group_writes.clear();
         self.offsets.clear();
+        self.connections.clear();
         self.timers.clear();
         fx
     }
@@ -490,6 +494,7 @@ impl GroupCoordinator {
                     );
                 }
             }
+            Timer::Disconnected { group, member } => self.remove_disconnected(now, &group, member, fx),
             Timer::Rebalance { group, member } => {
                 self.expire_member(now, &group, member, "did not rebalance within its rebalance timeout", fx);
             }
@@ -531,7 +536,14 @@ impl GroupCoordinator {
     }
 
     /// Removes a member of a group that is not a classic group. `reason` continues "member X".
-    fn expire_member(&mut self, now: Now, id: &Arc<str>, member: Arc<str>, reason: &str, fx: &mut Effects) {
+    pub(crate) fn expire_member(
+        &mut self,
+        now: Now,
+        id: &Arc<str>,
+        member: Arc<str>,
+        reason: &str,
+        fx: &mut Effects,
+    ) {
         match self.modern.get(id).map(ModernGroup::group_type) {
             Some(GroupType::Consumer) => self.expire_consumer(now, id, member, reason, fx),
             Some(GroupType::Share) => self.expire_share_member(now, id, &member, reason, fx),

@@ -11,6 +11,7 @@ mod classic;
 mod config;
 mod consumer;
 mod coordinator;
+mod disconnects;
 mod env;
 mod limits;
 mod member_id;

@@ -9,6 +9,8 @@ use crate::runtime::{RequestId, WriteId};
 pub(crate) enum Timer {
     /// A member's session has expired.
     Session { group: Arc<str>, member: Arc<str> },
+    /// A connection of a member closed a while ago.
+    Disconnected { group: Arc<str>, member: Arc<str> },
     /// A member of a consumer group or streams group has not revoked its assignment, or joined or synced, in time.
     Rebalance { group: Arc<str>, member: Arc<str> },
     /// Retry a failed write of a group that is not a classic group.

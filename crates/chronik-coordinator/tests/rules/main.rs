@@ -7,6 +7,7 @@ mod admin;
 mod commits;
 mod consumer;
 mod counters;
+mod disconnects;
 mod expiry;
 mod failover;
 mod join;

@@ -189,6 +189,7 @@ impl Config {
             group_min_session_timeout_ms: self.group_min_session_timeout_ms,
             group_max_session_timeout_ms: self.group_max_session_timeout_ms,
             group_initial_rebalance_delay_ms: self.group_initial_rebalance_delay_ms,
+            disconnected_member_timeout_ms: u64::try_from(self.group_disconnected_member_timeout_ms).ok(),
             group_max_size: self.group_max_size,
             offsets_commit_timeout_ms: self.offsets_commit_timeout_ms,
             offset_metadata_bytes_max: self.offset_metadata_max_bytes,

@@ -7,6 +7,10 @@ macro_rules! with_group_options {
     "Groups" {
         /// How long the first rebalance of an empty classic group waits for more members, in milliseconds.
         "group.initial.rebalance.delay.ms" group_initial_rebalance_delay_ms: u64 = "3000" in 0..=INT;
+        /// How long a dynamic member stays in its group after its last connection to the coordinator has closed, in
+        /// milliseconds. With -1 it stays until its session expires, as in Kafka. `chronik dev` sets 1000. Do not set it
+        /// in production, where a brief network fault would cause a rebalance.
+        "group.disconnected.member.timeout.ms" group_disconnected_member_timeout_ms: i64 = "-1" in -1..=INT;
         /// The minimum session timeout that a member of the classic protocol may request, in milliseconds.
         "group.min.session.timeout.ms" group_min_session_timeout_ms: i32 = "6000" in 0..=INT;
         /// The maximum session timeout that a member of the classic protocol may request, in milliseconds.

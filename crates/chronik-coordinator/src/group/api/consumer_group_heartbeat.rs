@@ -23,6 +23,7 @@ impl GroupCoordinator {
         request: &ConsumerGroupHeartbeatRequest,
         resolved: Option<ResolvedRegex>,
     ) -> Effects {
+        self.record_connection(context, &request.group_id, &request.member_id);
         let mut fx = Effects::default();
         let outcome = self.check_consumer_heartbeat(context, request).and_then(|()| {
             if request.member_epoch < JOIN_EPOCH {

@@ -12,6 +12,7 @@ use crate::runtime::RequestContext;
 impl GroupCoordinator {
     /// Handles a Heartbeat.
     pub fn heartbeat(&mut self, now: Now, context: &RequestContext, request: &HeartbeatRequest) -> Effects {
+        self.record_connection(context, &request.group_id, &request.member_id);
         let mut fx = Effects::default();
         let error = match self.check_heartbeat(request) {
             Err(ErrorCode::UnknownMemberId)

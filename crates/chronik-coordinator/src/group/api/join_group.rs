@@ -31,6 +31,7 @@ const KNOWN_MEMBER_ID_VERSION: i16 = 4;
 impl GroupCoordinator {
     /// Handles a `JoinGroup`.
     pub fn join_group(&mut self, now: Now, context: &RequestContext, request: &JoinGroupRequest) -> Effects {
+        self.record_connection(context, &request.group_id, &request.member_id);
         let mut fx = Effects::default();
         if let Err(error) = self.check_join(request) {
             complete_join(&mut fx, context.waiter(), join_error(&request.member_id, error));

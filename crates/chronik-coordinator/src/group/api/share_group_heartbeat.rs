@@ -18,6 +18,7 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &ShareGroupHeartbeatRequest,
     ) -> Effects {
+        self.record_connection(context, &request.group_id, &request.member_id);
         let mut fx = Effects::default();
         let checked = match invalid_field(request) {
             Some(problem) => Err(Rejection::new(ErrorCode::InvalidRequest, problem)),

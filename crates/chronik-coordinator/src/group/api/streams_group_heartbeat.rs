@@ -23,6 +23,7 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &StreamsGroupHeartbeatRequestV1,
     ) -> Effects {
+        self.record_connection(context, &request.group_id, &request.member_id);
         let mut fx = Effects::default();
         let outcome = self.check_streams_heartbeat(request).and_then(|()| {
             if request.member_epoch < JOIN_EPOCH {

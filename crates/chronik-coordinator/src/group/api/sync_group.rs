@@ -22,6 +22,7 @@ const NAMED_PROTOCOL_VERSION: i16 = 5;
 impl GroupCoordinator {
     /// Handles a `SyncGroup`.
     pub fn sync_group(&mut self, now: Now, context: &RequestContext, request: &SyncGroupRequest) -> Effects {
+        self.record_connection(context, &request.group_id, &request.member_id);
         let mut fx = Effects::default();
         let waiter = context.waiter();
         let group = self

@@ -54,6 +54,11 @@ impl GroupCoordinator {
 }
 
 impl ConsumerGroup {
+    /// Whether the group has this member, and it has no instance id.
+    pub(crate) fn is_dynamic_member(&self, id: &str) -> bool {
+        self.members.get(id).is_some_and(|member| member.metadata.instance_id.is_none())
+    }
+
     /// Starts or restarts a member's session timer.
     pub(super) fn start_session(&self, env: &mut Env<'_>, id: &Arc<str>) {
         let classic = self.members.get(id).and_then(|member| member.metadata.classic.as_ref());

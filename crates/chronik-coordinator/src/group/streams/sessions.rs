@@ -67,6 +67,11 @@ impl GroupCoordinator {
 }
 
 impl StreamsGroup {
+    /// Whether the group has this member, and it has no instance id.
+    pub(crate) fn is_dynamic_member(&self, id: &str) -> bool {
+        self.members.get(id).is_some_and(|member| member.metadata.instance_id.is_none())
+    }
+
     /// Tells all members to shut down, until the group is empty.
     pub(super) fn request_shutdown(&mut self, id: &Arc<str>) {
         if self.shutdown_requester.is_none() {

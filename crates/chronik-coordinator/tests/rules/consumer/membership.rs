@@ -188,3 +188,16 @@ fn a_group_is_not_safe_to_move_just_after_a_member_has_received_partitions() {
     group.advance(2_000);
     assert!(group.coordinator.is_quiescent(group.now));
 }
+
+#[test]
+fn only_dynamic_members_are_removed_after_a_disconnect() {
+    let mut group = Group::new();
+    let config = GroupConfig { disconnected_member_timeout_ms: Some(1_000), ..group.config.clone() };
+    group.harness = Harness::with(config);
+    group.call(&join("a")).unwrap();
+    group.call(&Request { instance_id: Some("one".to_owned()), ..join("b") }).unwrap();
+    let now = group.now;
+    group.coordinator.connection_closed(now, 0);
+    group.advance(1_000);
+    assert_eq!(group.member_ids(), ["b"]);
+}
