@@ -126,6 +126,9 @@ def test_every_help_example_works(tool: Tool) -> None:
         if line.startswith(("chronik link", "chronik remote", "chronik topic undelete", "chronik upgrade")):
             # These need a source, a bucket or older data: see tests/link, tests/remote and tests/stored.
             continue
+        if line.startswith("chronik dev"):
+            # These run a cluster of their own: see tests/dev.
+            continue
         if line.startswith("chronik console"):
             # This never exits: see test_cli_clusters.py.
             continue

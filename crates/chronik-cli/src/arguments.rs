@@ -9,8 +9,8 @@ use clap::error::ErrorKind;
 use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 use crate::commands::{
-    acl, apply, clients, completions, config, console, consume, doctor, events, group, leader, link, log,
-    moves, node, produce, profile, quota, remote, schema, status, topic, transaction, upgrade, user,
+    acl, apply, clients, completions, config, console, consume, dev, doctor, events, group, leader, link,
+    log, moves, node, produce, profile, quota, remote, schema, status, topic, transaction, upgrade, user,
 };
 use crate::kafka_flags;
 
@@ -167,6 +167,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Upgrade(upgrade::Command),
     Console(console::Arguments),
+    Dev(dev::Arguments),
     #[command(subcommand, alias = "profiles")]
     Profile(profile::Command),
     Completions(completions::Arguments),

@@ -27,7 +27,7 @@ fn add(command: &mut Command, path: &str, page: &mut String) {
         command.get_subcommands_mut().filter(|command| !command.is_hide_set() && command.get_name() != "help")
     {
         let path = format!("{path} {}", command.get_name());
-        if command.has_subcommands() {
+        if command.is_subcommand_required_set() {
             add(command, &path, page);
             continue;
         }
@@ -65,6 +65,7 @@ fn add(command: &mut Command, path: &str, page: &mut String) {
             write(page, format_args!("$ {example}\n"));
         }
         page.push_str("```\n");
+        add(command, &path, page);
     }
 }
 

@@ -12,6 +12,8 @@ pub(crate) enum Exit {
     Success,
     /// The health check failed.
     Unhealthy,
+    /// The command has reported its outcome itself, and exits with this code.
+    Code(u8),
 }
 
 impl Exit {
@@ -25,6 +27,7 @@ impl Exit {
         match self {
             Self::Success => 0,
             Self::Unhealthy => 10,
+            Self::Code(code) => code,
         }
     }
 }

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use chronik_admin::schemas::{EXTERNAL_URL, External};
 use chronik_client::Bootstrap;
 
+pub use commands::dev::SOCKETS_VARIABLE;
 pub use invocation::Invocation;
 pub use local_node::{LocalListener, LocalNode};
 pub use version::{commit, set_commit, version};
@@ -116,8 +117,11 @@ fn execute(
         Color::Always => Some(true),
         Color::Never => Some(false),
     };
+    if matches!(arguments.command, Command::Dev(_)) {
+        commands::dev::check_common_options(&common)?;
+    }
     // These commands connect to no cluster, and must work while a profile is broken.
-    let target = if matches!(arguments.command, Command::Profile(_) | Command::Version) {
+    let target = if matches!(arguments.command, Command::Dev(_) | Command::Profile(_) | Command::Version) {
         Target::find(Some("localhost"), None, variables)?
     } else {
         let target = Target::find(common.bootstrap.as_deref(), common.profile.as_deref(), variables)?;

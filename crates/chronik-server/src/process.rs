@@ -30,7 +30,7 @@ use crate::logging::{ProcessLoggers, write_to};
 use crate::memory::{self, MIB, MemoryLimits};
 use crate::metrics::{Host, Telemetry};
 use crate::os::signals::{self, Stop};
-use crate::os::{allocator, foreign_data, metadata_dir, permissions, system};
+use crate::os::{allocator, foreign_data, metadata_dir, permissions, supervisor, system};
 use crate::peers::NodeSecurity;
 use crate::remote_storage::{self, RemoteStartError};
 use crate::threads::{OnFailure, OnPanic, Worker};
@@ -332,6 +332,7 @@ fn start_and_wait(
     let (stop_sender, mut stops) = mpsc::unbounded_channel();
     signals::start(stop_sender.clone())?;
     let open_files_max = system::raise_open_files_limit();
+    supervisor::attach()?;
     // A wrong URL must leave no data directory behind. An existing one tells whether the bucket is new to this node.
     if !Directory::inspect(&config.data_dir).has_log {
         remote_storage::probe(&config)?;
@@ -342,7 +343,7 @@ fn start_and_wait(
     let sockets = match config.roles() {
         Roles::Controller => Vec::new(),
         Roles::Combined | Roles::Broker => {
-            runtime.block_on(chronik_net::bind(&config.bind.0, config.kafka_port, config.socket_options()))?
+            runtime.block_on(supervisor::bind(&config.bind.0, config.kafka_port, config.socket_options()))?
         }
     };
     let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
@@ -422,6 +423,7 @@ fn start_and_wait(
                 crate::threads::initial_topics::start(banner.node_id, topics, addresses);
             }
             banner.print();
+            supervisor::report_ready(banner.console_url.as_deref());
             (Some(listener), lifecycle.wait_for_stop(node.removed))
         }
         Err(reason) => (None, reason),

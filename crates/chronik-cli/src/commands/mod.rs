@@ -12,6 +12,7 @@ pub(crate) mod consume;
 mod consume_decode;
 mod consume_group;
 mod consume_outcome;
+pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod group;
@@ -99,6 +100,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Config(command) => config::run(session, command),
         Command::Console(arguments) => console::run(session, &arguments),
         Command::Consume(arguments) => consume::run(session, &arguments),
+        Command::Dev(arguments) => Ok(dev::run(session, &arguments)),
         Command::Doctor(arguments) => doctor::run(session, &arguments),
         Command::Events(arguments) => events::run(session, &arguments),
         Command::Link(command) => link::run(session, command),

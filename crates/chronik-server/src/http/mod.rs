@@ -97,7 +97,7 @@ fn open_for(
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let options = SocketOptions { port_variable, ..SocketOptions::default() };
     let sockets = runtime
-        .block_on(chronik_net::bind(host, port, options))
+        .block_on(crate::os::supervisor::bind(host, port, options))
         .map_err(|error: BindError| Box::new(error))?;
     Ok(HttpPort { runtime, sockets })
 }

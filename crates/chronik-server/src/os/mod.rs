@@ -15,6 +15,7 @@ pub(crate) mod permissions;
 pub(crate) mod platform;
 pub(crate) mod runtime_disk;
 pub mod signals;
+pub(crate) mod supervisor;
 pub mod system;
 mod terminal;
 pub(crate) mod volumes;

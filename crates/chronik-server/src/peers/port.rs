@@ -6,6 +6,7 @@ use chronik_types::log_event::PROGRESS;
 use tokio::net::TcpListener;
 
 use crate::config::Config;
+use crate::os::supervisor;
 
 /// Binds the Raft port, and records it in `config` if the node has chosen it. Returns `None`, and makes the node a plain
 /// single node, if it starts alone and the port is taken.
@@ -14,7 +15,7 @@ pub(crate) async fn bind(config: &mut Config) -> Result<Option<Vec<TcpListener>>
     let Some(kraft) = &config.kraft else {
         // All nodes must be updated if the port changes.
         let options = options("CHRONIK_CLUSTER_PEERS on every node");
-        return chronik_net::bind(&config.bind.0, config.raft_port, options).await.map(Some);
+        return supervisor::bind(&config.bind.0, config.raft_port, options).await.map(Some);
     };
     let is_broker_only = kraft.roles == Roles::Broker;
     let options =

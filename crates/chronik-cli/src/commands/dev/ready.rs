@@ -1,0 +1,109 @@
+//! The startup message for people, and the ready line for programs.
+
+use std::io;
+
+use serde::Serialize;
+
+use super::cluster::Cluster;
+use super::node::Node;
+use super::settings::{KAFKA_PORT, Settings};
+use super::{Arguments, DIRECTORY_VARIABLE, seed};
+use crate::output::note;
+use crate::session::Session;
+
+#[derive(Serialize)]
+struct ReadyOutput {
+    bootstrap_servers: String,
+    schema_registry_url: String,
+    console_url: Option<String>,
+    directory: String,
+    nodes: Vec<NodeOutput>,
+}
+
+#[derive(Serialize)]
+struct NodeOutput {
+    id: u16,
+    address: String,
+    log_file: String,
+    schema_registry_url: String,
+    pid: Option<u32>,
+}
+
+impl NodeOutput {
+    fn of(node: &Node) -> Self {
+        Self {
+            id: node.id,
+            address: node.address(),
+            log_file: node.log_file.display().to_string(),
+            schema_registry_url: node.registry_url(),
+            pid: node.pid(),
+        }
+    }
+}
+
+/// Prints the startup message. It goes to standard error if the ready line or a command has standard output.
+pub(super) fn print(
+    session: &mut Session,
+    cluster: &Cluster,
+    arguments: &Arguments,
+    settings: &Settings,
+) -> io::Result<()> {
+    let ready = ReadyOutput {
+        bootstrap_servers: cluster.bootstrap_servers(),
+        schema_registry_url: cluster.first_node().registry_url(),
+        console_url: cluster.first_node().console_url(),
+        directory: cluster.directory.path().display().to_string(),
+        nodes: cluster.nodes.iter().map(NodeOutput::of).collect(),
+    };
+    for line in message(&ready, cluster, arguments, settings) {
+        if session.is_json() || !arguments.command.is_empty() {
+            note(&line);
+        } else {
+            session.output.line(&line)?;
+        }
+    }
+    if session.is_json() {
+        session.output.json(&ready)?;
+    }
+    session.output.flush()
+}
+
+fn message(
+    ready: &ReadyOutput,
+    cluster: &Cluster,
+    arguments: &Arguments,
+    settings: &Settings,
+) -> Vec<String> {
+    let row = |label: &str, text: &str| format!("  {label:<8} {text}");
+    let nodes = if ready.nodes.len() == 1 { "one node" } else { "three nodes" };
+    let fate = if arguments.data_dir.is_some() { "kept" } else { "deleted at the end" };
+    let mut lines = vec![
+        format!("Chronik {} is ready for development, with {nodes}.", env!("CARGO_PKG_VERSION")),
+        row("Kafka", &ready.bootstrap_servers),
+        row("Schemas", &ready.schema_registry_url),
+    ];
+    lines.extend(ready.console_url.as_deref().map(|url| row("Console", url)));
+    lines.push(row("Data", &format!("{} (with the logs; {fate})", cluster.root.display())));
+    if arguments.command.is_empty() {
+        let address = &ready.nodes[0].address;
+        let (mut options, variable) = if address.ends_with(&format!(":{KAFKA_PORT}")) {
+            (String::new(), String::new())
+        } else {
+            (format!(" -b {address}"), format!("{DIRECTORY_VARIABLE}={} ", ready.directory))
+        };
+        if settings.is_secured() {
+            options = format!("{options} --command-config {}/{}", ready.directory, seed::ADMIN_PROPERTIES);
+        }
+        let command = if arguments.demo { "consume orders" } else { "topic create orders" };
+        lines.push(row("Try", &format!("chronik {command}{options}")));
+        lines.push(row("", &format!("{variable}chronik dev restart 1")));
+    }
+    lines.push("These settings differ from a production node's; --set NAME=VALUE changes them:".to_owned());
+    for (name, value, effect) in settings.defaults() {
+        lines.push(format!("  {:<47} {effect}", format!("{name}={value}")).trim_end().to_owned());
+    }
+    if arguments.command.is_empty() {
+        lines.push("Press Ctrl-C to stop.".to_owned());
+    }
+    lines
+}

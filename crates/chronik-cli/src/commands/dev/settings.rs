@@ -1,0 +1,155 @@
+//! The settings of the nodes: the development defaults, and `--set`.
+
+use std::collections::BTreeMap;
+
+use super::Failure;
+
+/// The differences from a node's own defaults, with their effects.
+const DEFAULTS: [(&str, &str, &str); 9] = [
+    ("group.initial.rebalance.delay.ms", "0", "a new group does not wait for more members"),
+    ("group.streams.initial.rebalance.delay.ms", "0", "nor does a new streams group"),
+    ("group.disconnected.member.timeout.ms", "1000", "a killed consumer is removed; -1 turns this off"),
+    ("offsets.topic.num.partitions", "3", "internal topics are small"),
+    ("transaction.state.log.num.partitions", "3", ""),
+    ("share.coordinator.state.topic.num.partitions", "3", ""),
+    (RETENTION, "-1", "records with old timestamps are kept"),
+    ("controller.quorum.election.timeout.ms", "200", "elections are quick"),
+    ("console", "write", "the console can change the cluster"),
+];
+
+const RETENTION: &str = "log.retention.ms";
+/// The settings that [`RETENTION`] would override.
+const OTHER_RETENTIONS: [&str; 2] = ["log.retention.minutes", "log.retention.hours"];
+
+/// The settings that choose the first node's ports, with their defaults. The other nodes use the next ports.
+pub(super) const PORTS: [(&str, u16); 4] =
+    [("kafka.port", KAFKA_PORT), ("http.port", 9644), ("schema.registry.port", 8081), ("raft.port", 9192)];
+pub(super) const KAFKA_PORT: u16 = 9092;
+
+/// The settings that the supervisor decides, with the remedy for each.
+const RESERVED: [(&[&str], &str); 3] = [
+    (&["data.dir", "log.dir", "log.dirs", "metadata.log.dir"], "use --data-dir"),
+    (
+        &["bind", "http.bind", "advertise", "listeners", "advertised.listeners"],
+        "its nodes listen only on this machine; run chronik-server to serve others",
+    ),
+    (
+        &[
+            "node.id",
+            "broker.id",
+            "cluster.enabled",
+            "cluster.peers",
+            "cluster.join",
+            "process.roles",
+            "controller.quorum.voters",
+            "controller.quorum.bootstrap.servers",
+        ],
+        "use --nodes",
+    ),
+];
+
+/// The settings that turn on authentication, with the user `admin`.
+const SECRETS: [&str; 4] = ["cluster.secret", "cluster.secret.file", "admin.password", "admin.password.file"];
+
+/// The values of `--set`, by name. The nodes validate them.
+pub(super) struct Settings(BTreeMap<String, String>);
+
+impl Settings {
+    /// Parses `NAME=VALUE` pairs. A name may be written as its variable, and its last value applies.
+    pub(super) fn parse(pairs: &[String]) -> Result<Self, Failure> {
+        let mut values = BTreeMap::new();
+        for pair in pairs {
+            let (name, value) = pair.split_once('=').unwrap_or_default();
+            let name = name.trim();
+            let name = name
+                .strip_prefix("CHRONIK_")
+                .map_or_else(|| name.to_owned(), |rest| rest.to_ascii_lowercase().replace('_', "."));
+            if name.is_empty()
+                || !name.chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char))
+            {
+                return Err(Failure::usage(format!(
+                    "--set '{pair}' should be NAME=VALUE, such as num.partitions=1"
+                )));
+            }
+            if let Some((_, remedy)) = RESERVED.iter().find(|(names, _)| names.contains(&name.as_str())) {
+                return Err(Failure::usage(format!(
+                    "--set cannot change {name}, which 'chronik dev' sets; {remedy}"
+                )));
+            }
+            values.insert(name, value.trim().to_owned());
+        }
+        Ok(Self(values))
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    pub(super) fn is_secured(&self) -> bool {
+        SECRETS.iter().any(|name| self.0.get(*name).is_some_and(|value| !value.is_empty()))
+    }
+
+    /// Returns a port of the node at `index`. It is 0 if any free port will do.
+    pub(super) fn port(&self, name: &str, default: u16, index: u16) -> Result<u16, Failure> {
+        let first: Option<u16> = self.0.get(name).map_or(Some(default), |text| text.parse().ok());
+        let port = first.and_then(|first| if first == 0 { Some(0) } else { first.checked_add(index) });
+        port.ok_or_else(|| {
+            Failure::usage(format!("{name} in --set should be a port number, at most {}", u16::MAX - index))
+        })
+    }
+
+    /// Returns the development defaults that `--set` has not replaced: name, value and effect.
+    pub(super) fn defaults(&self) -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+        let has_retention = OTHER_RETENTIONS.iter().any(|name| self.has(name));
+        DEFAULTS
+            .into_iter()
+            .filter(move |(name, _, _)| !(self.has(name) || *name == RETENTION && has_retention))
+    }
+
+    /// Returns the configuration file that all nodes share. Their flags override its ports.
+    pub(super) fn to_toml(&self) -> String {
+        let given = self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut document = toml_edit::DocumentMut::new();
+        for (name, value, _) in self.defaults() {
+            document.insert(name, toml_edit::value(value));
+        }
+        for (name, value) in given {
+            document.insert(name, toml_edit::value(value));
+        }
+        document.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(pairs: &[&str]) -> Result<Settings, Failure> {
+        Settings::parse(&pairs.iter().map(|pair| (*pair).to_owned()).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn given_settings_replace_the_defaults_that_would_override_them() {
+        let settings =
+            parse(&["CHRONIK_CONSOLE=read", "log.retention.hours=1", "rack=a", "rack=\"b=c"]).unwrap();
+        let table: toml::Table = settings.to_toml().parse().unwrap();
+        let value = |name: &str| table.get(name).and_then(toml::Value::as_str);
+        assert_eq!((value("console"), value("rack"), value(RETENTION)), (Some("read"), Some("\"b=c"), None));
+        assert_eq!(value("group.initial.rebalance.delay.ms"), Some("0"));
+    }
+
+    #[test]
+    fn malformed_and_reserved_settings_are_refused() {
+        for (pair, text) in [("rack", "NAME=VALUE"), ("=1", "NAME=VALUE"), ("log.dirs=/x", "--data-dir")] {
+            assert!(parse(&[pair]).is_err_and(|failure| failure.message.contains(text)), "{pair}");
+        }
+    }
+
+    #[test]
+    fn later_nodes_use_the_next_ports() {
+        let settings = parse(&["kafka.port=19092", "raft.port=65535"]).unwrap();
+        assert_eq!(settings.port("kafka.port", 0, 2).ok(), Some(19_094));
+        assert_eq!(settings.port("http.port", 0, 2).ok(), Some(0));
+        assert_eq!(settings.port("raft.port", 9192, 1).ok(), None);
+    }
+}
