@@ -1,4 +1,4 @@
-# Runs the default tier on pushes and pull requests, and the full and long tiers every night.
+# Runs the default and clients tiers on pushes and pull requests, and the full and long tiers every night.
 name: test
 
 on:
@@ -18,13 +18,13 @@ concurrency:
 
 jobs:
   test:
-    name: scripts/test ${{ matrix.arguments }}
+    name: .ci/run ${{ matrix.arguments }}
     strategy:
       fail-fast: false
       matrix:
         # The long tier is divided by area to fit the time limit. tests/structure/test_tiers.py checks the division.
         arguments: >-
-          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["--default"]' || '[
+          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '[""]' || '[
             "--full",
             "--long rust",
             "--long lint clients cli ops",
@@ -36,7 +36,7 @@ jobs:
             "advisories"
           ]') }}
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.arguments == '--default' && 90 || 360 }}
+    timeout-minutes: ${{ matrix.arguments == '' && 90 || 360 }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -58,7 +58,7 @@ jobs:
           ARGUMENTS: ${{ matrix.arguments }}
         run: |
           read -ra arguments <<<"$ARGUMENTS"
-          if [ "${arguments[0]}" = --long ]; then
+          if [ "${arguments[0]:-}" = --long ]; then
             # The Docker and package tests need root.
             git config --global --add safe.directory "$PWD"
             sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run "${arguments[@]}"

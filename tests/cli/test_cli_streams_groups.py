@@ -108,8 +108,8 @@ def tool(binary: Path, broker: Daemon) -> Tool:
 
 
 @pytest.fixture(scope="module")
-def schemas(kafka_libs: Path) -> Schemas:
-    return Schemas(kafka_libs)
+def schemas() -> Schemas:
+    return Schemas()
 
 
 @pytest.fixture

@@ -43,11 +43,11 @@ from cluster import (
     write_everywhere,
 )
 from daemon import Chronik
+from schema_codec import Schemas
 
 pytestmark = [
     pytest.mark.suite("cluster-nodes", area="cluster", processes=4),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
 
@@ -138,6 +138,7 @@ def test_nodes_started_together_form_one_cluster(binary: Path) -> None:
 
 
 @pytest.mark.default(mission="M1 M7")
+@pytest.mark.needs("kafka")
 def test_every_node_reports_the_round_robin_assignment(cluster: Cluster) -> None:
     with cluster.leader().connect() as leader:
         outcome = create_topics(leader, {"orders": (9, 3), "single": (3, 1)})
@@ -442,6 +443,7 @@ def test_internal_topic_can_be_created_with_an_explicit_size(cluster: Cluster) -
     await_on_all_nodes(cluster, "__consumer_offsets", expected_partitions([[2, 3], [3, 1], [1, 2], [2, 3]]))
 
 
+@pytest.mark.needs("kafka")
 def test_config_change_through_a_follower_reaches_all_nodes(cluster: Cluster) -> None:
     follower = cluster.followers()[0]
     with follower.connect() as connection:
@@ -456,6 +458,22 @@ def test_config_change_through_a_follower_reaches_all_nodes(cluster: Cluster) ->
 
 
 @pytest.mark.default(normal="metadata-quorum")
+def test_all_voters_reach_the_end_of_the_metadata_log(cluster: Cluster) -> None:
+    request = {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]}
+
+    def is_reported_by(node: Node) -> bool:
+        quorum = Schemas().call(node.bootstrap, "DescribeQuorum", 2, request)["Topics"][0]["Partitions"][0]
+        expect("leader", quorum["LeaderId"], cluster.leader().node_id)
+        ends = {voter["ReplicaId"]: voter["LogEndOffset"] for voter in quorum["CurrentVoters"]}
+        expect("log end offsets", ends, dict.fromkeys([1, 2, 3], quorum["HighWatermark"]))
+        return True
+
+    for node in cluster.nodes:
+        eventually(f"node {node.node_id} describes the quorum", partial(is_reported_by, node))
+
+
+@pytest.mark.default(normal="metadata-quorum")
+@pytest.mark.needs("kafka")
 def test_every_node_describes_the_quorum(cluster: Cluster) -> None:
 
     def describe_quorum(node: Node, what: str) -> str:

@@ -435,6 +435,8 @@ def throttle_ms(reader: wire.Reader) -> int:
     return int(struct.unpack(">i", reader.data[-4:])[0])
 
 
+@pytest.mark.default(normal="quotas", failure="quotas")
+@pytest.mark.needs_only()
 def test_raised_quota_releases_a_throttled_producer(binary: Path) -> None:
     large, small = (wire.produce_body("t", wire.batch(bytes(size)).encode()) for size in (900_000, 10))
     with (

@@ -28,7 +28,6 @@ from schema_codec import Message, Schemas, error_codes
 pytestmark = [
     pytest.mark.suite("log-dirs", area="production", processes=2),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
 
@@ -43,8 +42,8 @@ NewCluster = Callable[..., Cluster]
 
 
 @pytest.fixture(scope="module")
-def schemas(kafka_libs: Path) -> Schemas:
-    return Schemas(kafka_libs)
+def schemas() -> Schemas:
+    return Schemas()
 
 
 def second_dir(node: Daemon) -> Path:
@@ -263,6 +262,7 @@ def test_kafkas_tool_moves_replicas_under_load(
     eventually("the old copies are removed", lambda: not list(node.data_dir.glob(f"{TOPIC}-*")))
 
 
+@pytest.mark.default(normal="log-directories")
 def test_cordons_survive_a_restart_and_keep_new_replicas_away(new_cluster: NewCluster, schemas: Schemas) -> None:
     cluster = unstarted(new_cluster)
     cluster.start()

@@ -32,8 +32,8 @@ NewCluster = Callable[..., Cluster]
 
 
 @pytest.fixture(scope="module")
-def schemas(kafka_libs: Path) -> Schemas:
-    return Schemas(kafka_libs)
+def schemas() -> Schemas:
+    return Schemas()
 
 
 def unstarted(new_cluster: NewCluster, configs: dict[str, str] | None = None) -> Cluster:

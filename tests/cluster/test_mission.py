@@ -28,7 +28,6 @@ from daemon import settings_of
 pytestmark = [
     pytest.mark.suite("cluster-mission", area="cluster"),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
 

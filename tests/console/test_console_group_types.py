@@ -105,11 +105,9 @@ def test_share_group_is_shown_and_reset(binary: Path, node: Chronik, console: Co
             screenshot(page, "share-group")
 
 
-def test_streams_group_shows_its_missing_topic_and_then_its_tasks(
-    node: Chronik, console: Console, kafka_libs: Path
-) -> None:
+def test_streams_group_shows_its_missing_topic_and_then_its_tasks(node: Chronik, console: Console) -> None:
     """The process id is shown as text."""
-    schemas, process_id = Schemas(kafka_libs), "<b>process</b>"
+    schemas, process_id = Schemas(), "<b>process</b>"
     state: Message = {
         "GroupId": "counter",
         "MemberId": "thread",

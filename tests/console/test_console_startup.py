@@ -62,6 +62,8 @@ def test_console_is_on_and_announced_by_default(binary: Path, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(("mode", "status"), [(None, 403), ("read", 200), ("metadata", 200), ("off", 403)])
+@pytest.mark.default(normal="console", failure="console")
+@pytest.mark.needs_only()
 def test_console_on_a_public_port_is_off_unless_enabled(
     binary: Path, tmp_path: Path, mode: str | None, status: int
 ) -> None:

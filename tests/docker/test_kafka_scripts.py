@@ -26,7 +26,6 @@ from prerequisites import ROOT
 pytestmark = [
     pytest.mark.suite("kafka-scripts", area="cli"),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
 STEPS = [it for it in Path(__file__).with_name("script_steps.txt").read_text().splitlines() if not it.startswith("#")]

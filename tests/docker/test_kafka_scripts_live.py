@@ -56,8 +56,8 @@ def compare(run: Run, kafka_libs: Path, bootstrap: str) -> Command:
     return check
 
 
-def test_streams_group_is_described_and_deleted(compare: Command, run: Run, kafka_libs: Path, bootstrap: str) -> None:
-    schemas = Schemas(kafka_libs)
+def test_streams_group_is_described_and_deleted(compare: Command, run: Run, bootstrap: str) -> None:
+    schemas = Schemas()
     group = StreamsGroup(schemas, bootstrap, new_source(schemas, bootstrap, 2))
     group.join("a")
     group.settle()

@@ -36,7 +36,7 @@ def three_nodes(binary: Path | None, libs: Path, configs: dict[str, str]) -> Ite
     cluster = Cluster(binary, settings=settings) if binary else KafkaCluster(libs, configs)
     with cluster:
         cluster.start()
-        await_consumer_groups(Schemas(libs), cluster.bootstrap.split(","))
+        await_consumer_groups(Schemas(), cluster.bootstrap.split(","))
         yield cluster
 
 

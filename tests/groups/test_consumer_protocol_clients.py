@@ -138,9 +138,9 @@ class Group:
 
 
 @pytest.fixture(scope="module")
-def schemas(kafka_libs: Path, bootstrap: str) -> Schemas:
+def schemas(bootstrap: str) -> Schemas:
     """Kafka's schemas, once the broker has enabled consumer groups."""
-    loaded = Schemas(kafka_libs)
+    loaded = Schemas()
     await_consumer_groups(loaded, [bootstrap])
     return loaded
 
@@ -216,6 +216,7 @@ def test_regex_picks_up_a_new_topic_and_ignores_a_partial_match(group: Group) ->
 
 
 @pytest.mark.default(normal="consumer-protocol")
+@pytest.mark.needs_only()
 def test_added_partitions_are_assigned_and_consumed(group: Group) -> None:
     topic = group.new_topic("a", 1)
     member = group.join([topic])

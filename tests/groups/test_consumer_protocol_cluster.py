@@ -17,7 +17,6 @@ from group_requests import CLASSIC_MEMBER, CONSUMER_MEMBER, Error, describe
 from checks import expect
 from cluster import Cluster, eventually
 from kafka_cluster import KafkaCluster
-from prerequisites import kafka_libs
 from schema_codec import Schemas
 
 pytestmark = [
@@ -115,7 +114,7 @@ class MigratingGroup(ConsumerProtocolGroup):
     ) -> None:
         super().__init__(cluster, logs, clients, UNIFORM)
         self.classic_assignors = classic_assignors
-        self.schemas = Schemas(kafka_libs())
+        self.schemas = Schemas()
 
     def chaos(self) -> None:
         for client in self.clients:

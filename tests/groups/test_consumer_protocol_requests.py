@@ -6,8 +6,6 @@ assignment, which is `None` if the response omits it.
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 from group_requests import (
     CLASSIC_MEMBER,
@@ -54,8 +52,8 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
-def schemas(kafka_libs: Path) -> Schemas:
-    return Schemas(kafka_libs)
+def schemas() -> Schemas:
+    return Schemas()
 
 
 @pytest.fixture(scope="module")
@@ -247,6 +245,7 @@ def test_static_member_is_replaced_only_after_it_has_left(group: RawGroup) -> No
 
 
 @pytest.mark.default(failure="consumer-protocol")
+@pytest.mark.needs_only()
 def test_member_that_does_not_revoke_is_removed(group: RawGroup) -> None:
     assert group.join("a", RebalanceTimeoutMs=500) == (2, ALL)
     assert group.join("b") == (3, [])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import IntEnum
-from pathlib import Path
 
 import pytest
 from group_requests import Error, Topic
@@ -49,8 +48,8 @@ class Operation(IntEnum):
 class AuthenticatedSchemas(Schemas):
     """Sends requests as a SASL/PLAIN user."""
 
-    def __init__(self, libs: Path, user: str, password: str) -> None:
-        super().__init__(libs)
+    def __init__(self, user: str, password: str) -> None:
+        super().__init__()
         self.user, self.password = user, password
 
     def call(self, bootstrap: str, api: str, version: int, request: Message) -> Message:
@@ -62,10 +61,10 @@ class AuthenticatedSchemas(Schemas):
 class Secured:
     """A running cluster that denies every operation without an ACL."""
 
-    def __init__(self, cluster: Cluster, libs: Path) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.admin = AuthenticatedSchemas(libs, "admin", security.PASSWORD)
-        self.users = {user: AuthenticatedSchemas(libs, user, user) for user in USERS}
+        self.admin = AuthenticatedSchemas("admin", security.PASSWORD)
+        self.users = {user: AuthenticatedSchemas(user, user) for user in USERS}
 
     def change(self, api: str, version: int, request: Message) -> Message:
         """Send a request as `admin`, and wait until every node has applied its changes."""
@@ -114,9 +113,7 @@ def topics_of(group: StreamsGroup) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def secured(
-    new_shared_cluster: Callable[..., Cluster], kafka_libs: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Secured:
+def secured(new_shared_cluster: Callable[..., Cluster], tmp_path_factory: pytest.TempPathFactory) -> Secured:
     users = " ".join(f'user_{user}="{user}"' for user in USERS)
     configs = SCRIPTED_CONFIGS | {
         **LONG_BROKER_SESSION,
@@ -129,7 +126,7 @@ def secured(
     settings = {"CHRONIK_CLUSTER_SECRET": security.SECRET, "CHRONIK_ADMIN_PASSWORD": security.PASSWORD}
     cluster = new_shared_cluster(settings=settings | {"CHRONIK_PROPERTIES": str(file)})
     security.start_cluster(cluster)
-    started = Secured(cluster, kafka_libs)
+    started = Secured(cluster)
     await_streams_groups(started.admin, cluster.bootstrap.split(","))
     request = {"IncludeClusterAuthorizedOperations": False}
     address = cluster.nodes[0].bootstrap

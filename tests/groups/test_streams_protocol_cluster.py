@@ -51,7 +51,7 @@ def nodes(
     """A running cluster of Chronik, or of Kafka with `--kafka`."""
     binary = None if is_kafka else request.getfixturevalue("binary")
     with three_nodes(binary, kafka_libs, CONFIGS | (KAFKA_CONFIGS if is_kafka else {})) as cluster:
-        await_streams_groups(Schemas(kafka_libs), cluster.bootstrap.split(","))
+        await_streams_groups(Schemas(), cluster.bootstrap.split(","))
         yield cluster
         for node in cluster.nodes:
             (logs / node.log_path.name).write_bytes(node.log_path.read_bytes())
@@ -81,7 +81,7 @@ def jvm(class_path: str, logs: Path, release: str) -> Iterator[Jvm]:
 
 @pytest.fixture
 def application(nodes: Cluster | KafkaCluster, kafka_libs: Path, tmp_path: Path) -> Iterator[Application]:
-    with Application(nodes, Schemas(kafka_libs), kafka_libs, tmp_path) as created:
+    with Application(nodes, Schemas(), kafka_libs, tmp_path) as created:
         yield created
 
 

@@ -7,8 +7,6 @@ the response omits it.
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 from group_requests import GROUP_RESOURCE, LEAVE, LEAVE_TEMPORARILY, LONG_TIMEOUT_MS, Error, Topic, new_topic
 from streams_messages import (
@@ -37,14 +35,13 @@ ALL = tasks(task_names(2))
 pytestmark = [
     pytest.mark.suite("groups-streams", area="groups", processes=2),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
     pytest.mark.broker_configs(SCRIPTED_CONFIGS),
 ]
 
 
 @pytest.fixture(scope="module")
-def schemas(kafka_libs: Path) -> Schemas:
-    return Schemas(kafka_libs)
+def schemas() -> Schemas:
+    return Schemas()
 
 
 @pytest.fixture(scope="module")

@@ -55,8 +55,8 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
-def schemas(kafka_libs: Path) -> Schemas:
-    return Schemas(kafka_libs)
+def schemas() -> Schemas:
+    return Schemas()
 
 
 def filled_source(schemas: Schemas, bootstrap: str) -> Topic:

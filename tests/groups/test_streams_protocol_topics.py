@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 from group_requests import Error, Topic, new_topic
 from streams_messages import (
@@ -41,8 +39,8 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
-def schemas(kafka_libs: Path) -> Schemas:
-    return Schemas(kafka_libs)
+def schemas() -> Schemas:
+    return Schemas()
 
 
 @pytest.fixture(scope="module")

@@ -27,7 +27,7 @@ def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo:
 
 def generate(release: str) -> None:
     """Store a node after `kill -9`, and again after a restart and a graceful shutdown."""
-    schemas = Schemas(prerequisites.kafka_libs())
+    schemas = Schemas()
     libs = prerequisites.jars("kafka-3.9") if release == "3.9" else prerequisites.kafka_libs()
     with tempfile.TemporaryDirectory() as directory, Site(Path(), libs, Path(directory), release) as site:
         for ending, end in (("killed", site.kafka.kill), ("stopped", site.kafka.stop)):

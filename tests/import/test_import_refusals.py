@@ -21,7 +21,6 @@ from schema_codec import Schemas
 pytestmark = [
     pytest.mark.suite("import", area="ops"),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
 

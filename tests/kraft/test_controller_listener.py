@@ -124,7 +124,7 @@ def test_controller_is_replaced_with_kafkas_verbs(setup_of: SetupOf, kafka_libs:
     text = re.sub(r"voters=.*", f"bootstrap.servers={controller(setup, 1, 2, 3)}", text)
     added = setup.nodes[7] = KraftNode(setup.binary, first.data_dir.parent, 7, "properties", text)
     setup.start(1, 2, 3, 4)
-    address, schemas = controller(setup, 1), Schemas(kafka_libs)
+    address, schemas = controller(setup, 1), Schemas()
 
     def errors(api: str, **request: object) -> set[int]:
         return error_codes(schemas.call(address, api, 0, {"ClusterId": None, **request}))

@@ -31,6 +31,7 @@ def controller_of(setup: Setup, node: int) -> int:
 
 
 @pytest.mark.default(normal="dedicated-controllers", failure="dedicated-controllers")
+@pytest.mark.needs_only("openssl")
 def test_brokers_wait_for_controllers_and_survive_their_failover(setup_of: SetupOf) -> None:
     setup = setup_of("dedicated-controllers-file")
     setup.spawn(4, 5)

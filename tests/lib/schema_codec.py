@@ -1,4 +1,7 @@
-"""Encodes requests and decodes responses of any version from the message schemas in Apache Kafka's client jar.
+"""Encodes requests and decodes responses of any version from Apache Kafka's message schemas.
+
+`kafka_messages.json` records those of Kafka 4.4's client jar (Apache License 2.0), so that tests need no Java. To
+record them again, run this file with the directory of Kafka's jars.
 
 A message is a dict with the schema's field names. A request may hold fields of all versions; only those of the encoded
 version are sent. The codec shares nothing with Chronik's, so it can check Chronik's responses.
@@ -9,6 +12,7 @@ from __future__ import annotations
 import json
 import re
 import struct
+import sys
 import zipfile
 from pathlib import Path
 from typing import Any
@@ -19,6 +23,7 @@ Message = dict[str, Any]
 
 NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "float64": ">d"}
 UUID_BYTES = 16
+RECORDING = Path(__file__).with_name("kafka_messages.json")
 
 
 def includes(versions: str, version: int) -> bool:
@@ -120,13 +125,24 @@ def _default(field: Message) -> object:
     return {"string": "", "uuid": bytes(UUID_BYTES)}.get(kind, b"")
 
 
+def recording_of(libs: Path) -> str:
+    """Return the schemas in Kafka's client jar without their prose, as a JSON array with one on each line."""
+
+    def without_prose(fields: Message) -> Message:
+        return {name: value for name, value in fields.items() if name != "about"}
+
+    with zipfile.ZipFile(next(libs.glob("kafka-clients-*.jar"))) as jar:
+        names = sorted(name for name in jar.namelist() if re.match(r"common/message/.*\.json", name))
+        texts = [re.sub(r"(?m)^\s*//.*", "", jar.read(name).decode()) for name in names]
+    lines = [json.dumps(json.loads(text, object_hook=without_prose), separators=(",", ":")) for text in texts]
+    return "[\n" + ",\n".join(lines) + "\n]\n"
+
+
 class Schemas:
     """The request and response schemas of all APIs."""
 
-    def __init__(self, libs: Path) -> None:
-        with zipfile.ZipFile(next(libs.glob("kafka-clients-*.jar"))) as jar:
-            texts = [jar.read(name).decode() for name in jar.namelist() if re.match(r"common/message/.*\.json", name)]
-        schemas = [json.loads(re.sub(r"(?m)^\s*//.*", "", text)) for text in texts]
+    def __init__(self) -> None:
+        schemas = json.loads(RECORDING.read_text())
         self.by_name = {schema["name"]: schema for schema in schemas}
         self.api_names = {s["apiKey"]: s["name"].removesuffix("Request") for s in schemas if s["type"] == "request"}
 
@@ -164,3 +180,7 @@ def error_codes(value: object) -> set[int]:
         return set()
     own = {code for name, code in value.items() if name.endswith("ErrorCode") and code != 0}
     return own | error_codes(list(value.values()))
+
+
+if __name__ == "__main__":
+    RECORDING.write_text(recording_of(Path(sys.argv[1])))

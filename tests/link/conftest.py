@@ -20,8 +20,8 @@ from schema_codec import Schemas
 
 
 @pytest.fixture(scope="session")
-def schemas(kafka_libs: Path) -> Schemas:
-    return Schemas(kafka_libs)
+def schemas() -> Schemas:
+    return Schemas()
 
 
 @pytest.fixture

@@ -182,7 +182,7 @@ def main() -> int:
     os.environ["_JAVA_OPTIONS"] = "-XX:TieredStopAtLevel=4"
     options.logs.mkdir(parents=True, exist_ok=True)
     record_count = options.megabytes * MB // RECORD_BYTES
-    with single_kafka(Schemas(kafka_libs()), kafka_libs(), options.logs, AUTHORIZER, "source") as source:
+    with single_kafka(Schemas(), kafka_libs(), options.logs, AUTHORIZER, "source") as source:
         fill(source, WARM_UP, record_count // 5, options.compression)
         fill(source, BACKLOG, record_count, options.compression)
         size_mb = sum(file.stat().st_size for file in source.nodes[0].data_dir.glob(f"{BACKLOG}-*/*.log")) / MB

@@ -45,6 +45,7 @@ def expect_stopped(link: Link, topic: str, kept: list[list[bytes]], *reason: str
 
 
 @pytest.mark.default(failure="links")
+@pytest.mark.needs_only("openssl")
 def test_unreachable_source_is_named_and_the_link_recovers(link: Link, source: Source, destination: Site) -> None:
     source.fill("orders", 2)
     link.mirror("--topics", "orders")

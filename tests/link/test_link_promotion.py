@@ -54,6 +54,7 @@ def test_promotion_is_refused_while_a_producer_writes_to_the_source(
 
 
 @pytest.mark.default(normal="links")
+@pytest.mark.needs_only("openssl")
 def test_promotion_copies_the_last_records_and_offsets(link: Link, source: Source, destination: Site) -> None:
     for topic in ("orders", "clicks"):
         source.fill(topic, 2)

@@ -275,6 +275,7 @@ def test_partitions_beyond_the_series_limit_are_counted_as_omitted(node: Chronik
     admin.close()
 
 
+@pytest.mark.default(failure="monitoring")
 def test_malformed_requests_do_not_stop_the_http_port(port: HttpPort) -> None:
     expect("no HTTP", b" 200 " in port.raw(b"\x00\x01\x02\xff" * 100 + b"\r\n\r\n"), False)
     long = b"GET / HTTP/1.1\r\nX: " + b"a" * 100_000 + b"\r\n\r\n"

@@ -10,12 +10,11 @@ import pytest
 from api_samples import LONG_SESSION_MS, Population
 
 from cluster import Cluster, eventually
-from schema_codec import Schemas, error_codes
+from schema_codec import RECORDING, Schemas, error_codes, recording_of
 
 pytestmark = [
     pytest.mark.suite("protocol", area="clients"),
     pytest.mark.default,
-    pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
 
@@ -82,10 +81,10 @@ def has_directory_ids(population: Population) -> bool:
     return all(any(voter["ReplicaDirectoryId"]) for voter in response["Topics"][0]["Partitions"][0]["CurrentVoters"])
 
 
-def test_every_advertised_version_works_on_a_populated_cluster(binary: Path, kafka_libs: Path) -> None:
+def test_every_advertised_version_works_on_a_populated_cluster(binary: Path) -> None:
     with Cluster(binary, settings=SETTINGS) as cluster:
         cluster.start()
-        population = Population(Schemas(kafka_libs), [node.bootstrap for node in cluster.nodes])
+        population = Population(Schemas(), [node.bootstrap for node in cluster.nodes])
         eventually("the quorum lists directory ids", lambda: has_directory_ids(population))
         versions = list(advertised(population))
         assert {api for api, _ in versions} == set(population.samples(0))
@@ -100,3 +99,8 @@ def test_every_advertised_version_works_on_a_populated_cluster(binary: Path, kaf
             if READS_CLUSTER_STATE.fullmatch(api):
                 check(population, api, version)
         assert not [node.node_id for node in cluster.nodes if "cannot encode" in node.log()]
+
+
+@pytest.mark.no_server
+def test_recorded_schemas_are_those_of_kafkas_jar(kafka_libs: Path) -> None:
+    assert RECORDING.read_text() == recording_of(kafka_libs), "record them again, as schema_codec.py describes"

@@ -154,7 +154,7 @@ def differences(kafka: Described, chronik: Described) -> Iterator[str]:
 
 
 def test_described_configs_match_kafka(binary: Path, kafka_libs: Path, tmp_path: Path) -> None:
-    schemas = Schemas(kafka_libs)
+    schemas = Schemas()
     kafka = Kafka(kafka_libs, tmp_path / "data")
     kafka.configs |= STATIC
     expected = observe(schemas, kafka)

@@ -5,8 +5,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 import wire
@@ -127,9 +125,9 @@ def join_consumer_group(client: Client, group: str, topic: Message) -> int:
 
 
 @pytest.fixture(scope="module")
-def client(kafka_libs: Path, bootstrap: str) -> Client:
+def client(bootstrap: str) -> Client:
     """A client of a broker that has finalized its features and created the offsets topic."""
-    new = Client(Schemas(kafka_libs), bootstrap)
+    new = Client(Schemas(), bootstrap)
     needed = {"group.version": 1, "transaction.version": 2}
     eventually("the features are finalized", lambda: needed.items() <= new.feature_levels().items())
     new.succeed("FindCoordinator", 3, {"Key": "any"})

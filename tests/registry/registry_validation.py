@@ -20,7 +20,6 @@ from ports import free_port
 from registry_nodes import demand
 from registry_port import PORT
 
-import prerequisites
 import security
 import wire
 from checks import expect
@@ -39,7 +38,7 @@ UNKNOWN_ID = 999_999
 @cache
 def kafka_schemas() -> Schemas:
     """Return Kafka's message schemas."""
-    return Schemas(prerequisites.kafka_libs())
+    return Schemas()
 
 
 def framed(schema_id: int, payload: bytes = b"\0") -> bytes:

@@ -26,7 +26,6 @@ from schema_codec import Message
 pytestmark = [
     pytest.mark.suite("registry-validation", area="registry"),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
 

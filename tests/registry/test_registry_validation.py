@@ -41,7 +41,6 @@ from prerequisites import ROOT
 pytestmark = [
     pytest.mark.suite("registry-validation", area="registry"),
     pytest.mark.full,
-    pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,
 ]
 

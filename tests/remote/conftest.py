@@ -28,9 +28,9 @@ from schema_codec import Schemas
 
 
 @pytest.fixture(scope="session")
-def schemas(kafka_libs: Path) -> Schemas:
+def schemas() -> Schemas:
     """Kafka's message schemas."""
-    return Schemas(kafka_libs)
+    return Schemas()
 
 
 @pytest.fixture(scope="session")

@@ -39,7 +39,6 @@ from s3_server import S3Server, client_variables, forget_cloud_variables
 from checks import expect, unwind_when_terminated
 from cluster import eventually
 from daemon import settings_of
-from prerequisites import kafka_libs
 from schema_codec import Schemas
 
 TIMEOUT_S = 900
@@ -90,7 +89,7 @@ class Benchmark:
     """The measurements."""
 
     def __init__(self, options: argparse.Namespace) -> None:
-        self.options, self.schemas = options, Schemas(kafka_libs())
+        self.options, self.schemas = options, Schemas()
         self.segment_configs = {"segment.bytes": str(max(options.mebibytes // 16, 1) * MIB)}
 
     @contextlib.contextmanager

@@ -54,6 +54,8 @@ def chronik(site: Site, *arguments: str) -> str:
     return done.stdout
 
 
+@pytest.mark.default(failure="retention")
+@pytest.mark.needs_only()
 def test_old_records_outlive_a_restore_without_the_static_retention(new_site: NewSite, directory: Directory) -> None:
     site = new_site(1, directory, {"log.retention.hours": "2000", "offsets.retention.minutes": "99999"}).start()
     topic = site.new_topic({})

@@ -238,6 +238,8 @@ def test_copies_at_the_same_addresses_are_told_from_the_original(
         changed.verify(4)
 
 
+@pytest.mark.default(failure="tiered-storage")
+@pytest.mark.needs_only()
 def test_unmounted_directory_stops_the_eviction_on_all_nodes_until_it_returns(
     new_site: NewSite, directory: Directory, tmp_path: Path
 ) -> None:
@@ -264,6 +266,7 @@ def test_unmounted_directory_stops_the_eviction_on_all_nodes_until_it_returns(
 
 
 @pytest.mark.default
+@pytest.mark.needs_only()
 def test_flush_uploads_a_deleted_object_again(new_site: NewSite, directory: Directory) -> None:
     site = new_site(1, directory).start()
     topic = backed_up_batches(site, 5)

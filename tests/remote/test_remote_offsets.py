@@ -111,6 +111,7 @@ def test_delete_records_moves_the_start_within_the_remote_tier(new_topic: NewTop
 
 
 @pytest.mark.default(normal="tiered-storage")
+@pytest.mark.needs_only()
 def test_consumer_reads_across_both_tiers(single: Brokers, new_topic: NewTopic) -> None:
     topic = new_topic(partitions=2)
     for partition in topic.partitions:

@@ -8,6 +8,7 @@ import itertools
 import threading
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -249,6 +250,7 @@ def test_three_nodes_erased_under_transactional_load_are_restored_onto_one(new_s
 
 
 @pytest.mark.default(normal="restore")
+@pytest.mark.needs_only()
 def test_restore_after_a_flush_is_exact_and_can_be_repeated(new_site: NewSite, directory: Directory) -> None:
     # Only the flush uploads the active segments.
     configs = RETAINED | {"remote.upload.interval.ms": "3600000"}
@@ -318,17 +320,19 @@ def test_flush_fails_while_the_bucket_does(new_site: NewSite, prefix: S3Prefix, 
 
 
 @pytest.mark.default(failure="restore")
+@pytest.mark.needs_only()
 def test_restore_refuses_a_running_cluster_a_wrong_id_and_an_empty_location(
-    new_site: NewSite, prefix: S3Prefix, directory: Directory
+    new_site: NewSite, directory: Directory, tmp_path: Path
 ) -> None:
     # A restore waits a checkpoint interval for signs of the owner. With a short one, a stall would let it proceed.
-    site = new_site(1, prefix, ONLY_FLUSHES).start()
+    site = new_site(1, directory, ONLY_FLUSHES).start()
     topic, cluster_id = site.new_topic(), site.cluster_id()
-    owners = prefix.sizes("owner/")
-    assert "running" in new_site(1, prefix, {RESTORE: cluster_id}).refusal(meanwhile=site.flush)
-    assert cluster_id in new_site(1, prefix, {RESTORE: "AAAAAAAAAAAAAAAAAAAAAg"}).refusal()
-    assert directory.variables[URL] in new_site(1, directory, {RESTORE: cluster_id}).refusal()
-    assert prefix.sizes("owner/") == owners
+    owners = directory.sizes("owner/")
+    assert "running" in new_site(1, directory, {RESTORE: cluster_id}).refusal(meanwhile=site.flush)
+    assert cluster_id in new_site(1, directory, {RESTORE: "AAAAAAAAAAAAAAAAAAAAAg"}).refusal()
+    empty = Directory(tmp_path / "empty")
+    assert empty.variables[URL] in new_site(1, empty, {RESTORE: cluster_id}).refusal()
+    assert directory.sizes("owner/") == owners
     topic.write(2)
     site.flush()
     topic.await_evicted()

@@ -154,6 +154,7 @@ def send_and_close(address: str, data: bytes) -> bytes:
 
 
 @pytest.mark.default(failure="sasl")
+@pytest.mark.needs_only("openssl")
 def test_malformed_sasl_exchanges_never_authenticate(binary: Path, rounds: int) -> None:
     rng = random.Random(1)
     with security.certificate_authority() as directory:
@@ -198,6 +199,7 @@ def test_malformed_sasl_exchanges_never_authenticate(binary: Path, rounds: int) 
 
 
 @pytest.mark.default(failure="tls")
+@pytest.mark.needs_only("openssl")
 def test_malformed_tls_handshakes_do_not_harm_a_cluster(binary: Path, rounds: int) -> None:
     """Covers client TLS, and node handshakes on both ports. `Cluster` searches the logs for panics."""
     rng = random.Random(2)
@@ -297,7 +299,8 @@ def test_security_stays_off_once_it_is_disabled(binary: Path) -> None:
                 )
 
 
-@pytest.mark.default(normal="tls")
+@pytest.mark.default(normal="tls acls", failure="acls")
+@pytest.mark.needs_only("openssl")
 def test_client_certificate_replaces_a_password(binary: Path) -> None:
     with (
         security.certificate_authority("server", "alice") as directory,

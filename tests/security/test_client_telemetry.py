@@ -48,8 +48,8 @@ def subscribe_all(schemas: Schemas, node: Chronik) -> None:
 
 
 @pytest.mark.default(normal="client-telemetry")
-def test_metrics_of_librdkafka_are_served_until_it_is_gone(node: Chronik, kafka_libs: Path) -> None:
-    subscribe_all(Schemas(kafka_libs), node)
+def test_metrics_of_librdkafka_are_served_until_it_is_gone(node: Chronik) -> None:
+    subscribe_all(Schemas(), node)
     consumer = confluent_kafka.Consumer(
         {"bootstrap.servers": node.bootstrap, "client.id": "app", "group.id": "readers"}
     )
@@ -69,8 +69,8 @@ def test_metrics_of_librdkafka_are_served_until_it_is_gone(node: Chronik, kafka_
 
 
 @pytest.mark.default(failure="client-telemetry")
-def test_invalid_pushes_get_kafkas_errors_and_a_scrape_needs_the_token(node: Chronik, kafka_libs: Path) -> None:
-    subscribe_all(schemas := Schemas(kafka_libs), node)
+def test_invalid_pushes_get_kafkas_errors_and_a_scrape_needs_the_token(node: Chronik) -> None:
+    subscribe_all(schemas := Schemas(), node)
     with wire.Connection(node.bootstrap) as connection:
         for payload, code in ((b"\xff" * 9, INVALID_RECORD), (bytes(200_001), TELEMETRY_TOO_LARGE), (None, 0)):
             client = schemas.exchange(connection, "GetTelemetrySubscriptions", 0, {})

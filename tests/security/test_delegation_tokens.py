@@ -77,10 +77,10 @@ def test_kafkas_tool_manages_a_token_with_which_java_acts_as_its_owner(
 
 @pytest.mark.default(normal="delegation-tokens", failure="delegation-tokens")
 def test_token_works_on_every_node_except_one_with_another_key(
-    binary: Path, new_cluster: Callable[..., Cluster], kafka_libs: Path, tmp_path: Path
+    binary: Path, new_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     start_cluster(cluster := new_cluster(settings=SETTINGS))
-    schemas, (first, _, last) = Schemas(kafka_libs), cluster.nodes
+    schemas, (first, _, last) = Schemas(), cluster.nodes
 
     def create() -> Message:
         with wire.Connection(first.bootstrap) as connection:

@@ -51,6 +51,7 @@ def is_written(address: str, token: Callable[[], tuple[str, float]], value: str)
 
 
 @pytest.mark.default(normal="oauthbearer", failure="oauthbearer")
+@pytest.mark.needs_only("openssl")
 def test_tokens_are_accepted_once_the_issuer_is_reachable(binary: Path) -> None:
     with certificate_authority("server") as directory:
         issuer = Issuer(directory)

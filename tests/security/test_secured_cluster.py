@@ -113,6 +113,7 @@ def assert_start_fails(node: Node, pattern: str) -> None:
 
 
 @pytest.mark.default(normal="sasl")
+@pytest.mark.needs_only("openssl")
 def test_cluster_secured_by_one_secret_survives_a_controller_kill(binary: Path) -> None:
     secret = {"CHRONIK_CLUSTER_SECRET": SECRET}
     with three_nodes(binary, secret) as cluster:

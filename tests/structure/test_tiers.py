@@ -28,6 +28,8 @@ FEATURES = """
     registry-cluster registry-adoption schema-validation managed-schema-topic readable-records
     kafka-settings cli apply console monitoring chart image-scripts cluster-script
 """
+# These need Helm or a Kerberos server, so the clients tier has them.
+WITH_OTHER_PROGRAMS = {"normal chart", "failure chart", "normal kerberos", "failure kerberos"}
 MISSION = [f"M{number}" for number in range(1, 13)]
 
 
@@ -49,11 +51,14 @@ def test_every_test_file_is_collected_into_the_tiers(cases: list[Case]) -> None:
 def test_default_tier_covers_the_mission_and_each_feature(cases: list[Case]) -> None:
     required = {f"mission {behaviour}" for behaviour in MISSION}
     required |= {f"{kind} {feature}" for feature in FEATURES.split() for kind in ("normal", "failure")}
-    assert {reason for case in cases if case.tier == "default" for reason in case.covers} == required
+    assert {reason for case in cases for reason in case.covers if case.tier in ("default", "clients")} == required
+    covered = {reason for case in cases if case.tier == "default" for reason in case.covers}
+    assert required - covered == WITH_OTHER_PROGRAMS
 
 
 def test_default_tier_needs_no_privilege_and_only_the_long_tier_needs_root(cases: list[Case]) -> None:
-    forbidden = {"default": {"root", "privileged", "namespaces"}, "full": {"root"}, "long": set()}
+    privileges = {"root", "privileged", "namespaces"}
+    forbidden = {"default": privileges, "clients": privileges, "full": {"root"}, "long": set()}
     assert [case.node_id for case in cases if forbidden[case.tier].intersection(case.markers)] == []
 
 

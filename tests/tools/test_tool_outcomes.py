@@ -174,11 +174,11 @@ def populate(schemas: Schemas, address: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def runner(start: Start, kafka_libs: Path) -> Iterator[Runner]:
+def runner(start: Start) -> Iterator[Runner]:
     """A populated node with two open transactions."""
     with start(1) as started:
         address = started.values["BROKER"]
-        populate(Schemas(kafka_libs), address)
+        populate(Schemas(), address)
         settings = {"bootstrap.servers": address, "transaction.timeout.ms": 900_000, "log_level": 0}
         for name in ("open", "stuck"):
             producer = Producer({**settings, "transactional.id": name})
@@ -204,8 +204,8 @@ def test_commands_for_several_log_directories_have_kafkas_outcome(start: Start) 
         check_section(runner, SEVERAL_DIRECTORIES)
 
 
-def test_all_apis_have_kafkas_versions_while_a_subscription_exists(runner: Runner, kafka_libs: Path) -> None:
-    schemas, address = Schemas(kafka_libs), runner.values["BROKER"]
+def test_all_apis_have_kafkas_versions_while_a_subscription_exists(runner: Runner) -> None:
+    schemas, address = Schemas(), runner.values["BROKER"]
     expected = {}
     for schema in schemas.by_name.values():
         if schema["type"] == "request" and "broker" in schema.get("listeners", []):

@@ -216,6 +216,7 @@ def test_transaction_version_1_requires_added_partitions(connection: wire.Connec
     expect("commit after abort", client.end(commits=True), INVALID_TXN_STATE)
 
 
+@pytest.mark.default(failure="transactions")
 def test_fenced_producer_gets_the_error_of_each_api(connection: wire.Connection) -> None:
     topic = topic_name("zombies")
     wire.new_topic(connection, topic)

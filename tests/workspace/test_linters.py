@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any
 
 import pytest
 from commands import run
+from runner import cargo
 
 from prerequisites import CACHE, ROOT, installed
 
@@ -34,15 +36,16 @@ def linter(name: str) -> Path:
 
 
 @pytest.mark.suite("fmt", area="lint")
-@pytest.mark.needs("rust")
+@pytest.mark.needs("rustfmt")
 def test_rust_is_formatted() -> None:
     run("cargo", "fmt", "--all", "--check")
     run("cargo", "fmt", "--check", "--manifest-path=tests/clients/rust/Cargo.toml")
 
 
 @pytest.mark.suite("clippy", area="lint")
-@pytest.mark.needs("rust-tests")
+@pytest.mark.needs("rust-tests", "clippy")
 def test_rustc_and_clippy_have_no_warnings(cargo_messages: list[dict[str, Any]]) -> None:
+    assert os.environ.get(cargo.CLIPPY), f"the build did not use Clippy; set {cargo.CLIPPY}=1"
     warnings = {it["message"]["rendered"] for it in cargo_messages if it["reason"] == "compiler-message"}
     if warnings:
         pytest.fail("".join(sorted(warnings)), pytrace=False)

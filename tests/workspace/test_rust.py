@@ -1,4 +1,4 @@
-"""Runs the Rust tests of each crate, including those that plain `cargo test` ignores because they need Kafka's jars.
+"""Runs the Rust tests of each crate, and those that plain `cargo test` ignores because they need Kafka's jars.
 
 The test programs run without Cargo, so that crates can run in parallel. There are no doctests.
 """
@@ -22,7 +22,7 @@ pytestmark = [
     pytest.mark.default,
     pytest.mark.heavy,
     pytest.mark.no_server,
-    pytest.mark.needs("rust-tests", "kafka", "openssl"),
+    pytest.mark.needs("rust-tests"),
 ]
 
 CRATES = [
@@ -30,6 +30,7 @@ CRATES = [
     for crate in sorted((ROOT / "crates").iterdir())
     if any(re.search(rb"#\[(\w+::)?test\b", path.read_bytes()) for path in crate.rglob("*.rs"))
 ]
+WITH_OPENSSL = ("chronik-bench", "chronik-net", "chronik-tls")
 PLANTED_BUGS = "planted_bugs"
 FUZZ_TARGET = "fuzz::mutated_schemas_and_payloads_break_no_rule"
 FULL_SIZE = {"CHRONIK_EVERY_CASE": "1", "CHRONIK_SIMULATION_SEEDS": "2000", "CHRONIK_SIM_SEEDS": "3000"}
@@ -46,7 +47,7 @@ class Target:
 
     def run(self, *arguments: str) -> str:
         variables = {"CARGO_MANIFEST_DIR": str(self.crate), **self.variables}
-        return run(self.executable, "--include-ignored", *arguments, cwd=self.crate, variables=variables)
+        return run(self.executable, *arguments, cwd=self.crate, variables=variables)
 
     def count_passed(self, *arguments: str) -> int:
         return int(re.findall(r"test result: ok\. (\d+) passed", self.run("--quiet", *arguments))[-1])
@@ -64,9 +65,16 @@ def targets(cargo_messages: list[dict[str, Any]], is_long: bool) -> list[Target]
     ]
 
 
-@pytest.mark.parametrize("crate", CRATES)
+@pytest.mark.parametrize(
+    "crate", [pytest.param(it, marks=pytest.mark.needs("openssl") if it in WITH_OPENSSL else ()) for it in CRATES]
+)
 def test_crate_passes(targets: list[Target], crate: str) -> None:
     assert sum(it.count_passed() for it in targets if it.crate.name == crate and it.name != PLANTED_BUGS) > 0
+
+
+@pytest.mark.needs("kafka")
+def test_ignored_tests_pass(targets: list[Target]) -> None:
+    assert sum(it.count_passed("--ignored") for it in targets if it.name != PLANTED_BUGS) > 0
 
 
 @pytest.mark.full
@@ -85,7 +93,9 @@ def test_mutated_schemas_and_payloads_break_no_rule(targets: list[Target], schem
         "CHRONIK_FUZZ_ITERATIONS": "300000",
         "CHRONIK_FUZZ_SEED": os.environ.get("CHRONIK_FUZZ_SEED", str(secrets.randbits(32))),
     }
-    assert replace(target, variables=target.variables | variables).count_passed("--exact", FUZZ_TARGET) == 1
+    assert (
+        replace(target, variables=target.variables | variables).count_passed("--ignored", "--exact", FUZZ_TARGET) == 1
+    )
 
 
 # `scripts/test NAME` sets this variable for single Rust tests.
@@ -96,5 +106,5 @@ if NAMES := os.environ.get("RUST_TEST_NAMES", "").split():
         passed_count = 0
         for target in targets:
             if tests := re.findall(rf"(?m)^((?:\S+::)?{re.escape(name)}): test$", target.run("--list", name)):
-                passed_count += target.count_passed("--exact", *tests)
+                passed_count += target.count_passed("--include-ignored", "--exact", *tests)
         assert passed_count > 0, f"no Rust test is named '{name}'"

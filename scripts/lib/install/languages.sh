@@ -39,6 +39,7 @@ install_venv() (
             python=$CACHE/pip/bin/python
             ;;
         conda)
+            machine_has micromamba || step_needs pip
             install_conda_python
             python=$CONDA_PYTHON
             ;;

@@ -34,16 +34,19 @@ check_program() { machine_has "$1" || echo "$1 is not installed; $2"; }
 # Prints the remedy for a toolchain that distributions package: from_distribution DEBIAN-PACKAGE
 from_distribution() { echo "install your distribution's package (Debian: $1)"; }
 
-check_rust() (
+check_rust() {
     local remedy="install rustup from https://rustup.rs, and add ~/.cargo/bin to PATH"
     if machine_has rustup; then remedy="run 'rustup toolchain install' in the checkout"; fi
     # rustup would otherwise download the toolchain of rust-toolchain.toml.
-    export RUSTUP_AUTO_INSTALL=0
-    check_version Rust "$(version_of grep ^rust-version Cargo.toml)" "$remedy" cargo --version
-    cargo --version &>/dev/null || exit 0
-    cargo fmt --version &>/dev/null || echo "rustfmt is not installed; run 'rustup component add rustfmt'"
-    cargo clippy --version &>/dev/null || echo "Clippy is not installed; run 'rustup component add clippy'"
-)
+    RUSTUP_AUTO_INSTALL=0 check_version Rust "$(version_of grep ^rust-version Cargo.toml)" "$remedy" cargo --version
+}
+
+# Checks a subcommand of Cargo, unless Cargo itself is missing: check_component SUBCOMMAND
+check_component() {
+    local name=${1/fmt/rustfmt}
+    RUSTUP_AUTO_INSTALL=0 cargo --version &>/dev/null || return 0
+    cargo "$1" --version &>/dev/null || echo "$name is not installed; run 'rustup component add $name'"
+}
 
 check_jdk() {
     local remedy
@@ -77,6 +80,8 @@ check_apt() {
 check_toolchain() {
     case $1 in
         rust) check_rust ;;
+        component:*) check_component "${1#*:}" ;;
+        pip) echo "Python has neither pip $PIP_VERSION_MIN nor ensurepip; $(from_distribution python3-venv)" ;;
         cc | gcc) check_program "$1" "$(from_distribution build-essential)" ;;
         python) check_version Python $PYTHON_VERSION_MIN "$(from_distribution python3)" python3 -V ;;
         jdk) check_jdk ;;

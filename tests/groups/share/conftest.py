@@ -80,22 +80,20 @@ def broker(new_broker: Callable[[Path], Daemon], is_kafka: bool, share_logs: Pat
 
 
 @pytest.fixture(scope="session")
-def single_broker(broker: Daemon, kafka_libs: Path) -> Brokers:
+def single_broker(broker: Daemon) -> Brokers:
     """The single broker, once it supports share groups."""
-    brokers = Brokers(Schemas(kafka_libs), [broker])
+    brokers = Brokers(Schemas(), [broker])
     brokers.await_share_groups()
     return brokers
 
 
 @pytest.fixture(scope="session")
-def shared_nodes(
-    request: pytest.FixtureRequest, is_kafka: bool, kafka_libs: Path, share_logs: Path
-) -> Iterator[Brokers]:
+def shared_nodes(request: pytest.FixtureRequest, is_kafka: bool, share_logs: Path) -> Iterator[Brokers]:
     """The cluster."""
     binary = None if is_kafka else request.getfixturevalue("binary")
     configs = TIMEOUT_CONFIGS | INTERVAL_CONFIGS | CLUSTER_CONFIGS
     configs |= KAFKA_CLUSTER_CONFIGS if is_kafka else FIXED_LEADERS
-    with three_nodes(binary, kafka_libs, configs, share_logs) as brokers:
+    with three_nodes(binary, configs, share_logs) as brokers:
         yield brokers
 
 

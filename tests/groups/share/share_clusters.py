@@ -12,6 +12,7 @@ from brokers import Brokers
 from cluster import LONG_BROKER_SESSION, Cluster
 from daemon import Daemon, settings_of
 from kafka_cluster import KafkaCluster
+from prerequisites import kafka_libs
 from schema_codec import Schemas
 
 REPLICATION_CONFIGS = {
@@ -27,10 +28,10 @@ FIXED_LEADERS = LONG_BROKER_SESSION | {"auto.leader.rebalance.enable": "false", 
 
 
 @contextmanager
-def three_nodes(binary: Path | None, libs: Path, configs: dict[str, str], logs: Path) -> Iterator[Brokers]:
+def three_nodes(binary: Path | None, configs: dict[str, str], logs: Path) -> Iterator[Brokers]:
     """Run Chronik, or Apache Kafka if there is no binary. The nodes write their logs to a directory."""
     configs = REPLICATION_CONFIGS | configs
-    cluster = Cluster(binary, settings=settings_of(configs)) if binary else KafkaCluster(libs, configs)
+    cluster = Cluster(binary, settings=settings_of(configs)) if binary else KafkaCluster(kafka_libs(), configs)
     with cluster:
         for node in cluster.nodes:
             node.log_path = logs / node.log_path.name
@@ -38,7 +39,7 @@ def three_nodes(binary: Path | None, libs: Path, configs: dict[str, str], logs: 
         if isinstance(cluster, Cluster):
             probes.enable(cluster.nodes)
         cluster.start()
-        brokers = Brokers(Schemas(libs), cluster.nodes)
+        brokers = Brokers(Schemas(), cluster.nodes)
         brokers.await_share_groups()
         yield brokers
 

@@ -36,7 +36,6 @@ import wire
 from checks import expect, unwind_when_terminated
 from cluster import eventually
 from data import topic_name
-from prerequisites import kafka_libs
 from schema_codec import Codec, Message
 
 PARTITIONS = 3
@@ -221,7 +220,7 @@ def main() -> int:
     print("broker | figure | result | median | worst", flush=True)
     for broker in [options.only] if options.only else ["chronik", "kafka"]:
         binary = options.binary if broker == "chronik" else None
-        with tempfile.TemporaryDirectory() as logs, three_nodes(binary, kafka_libs(), {}, Path(logs)) as brokers:
+        with tempfile.TemporaryDirectory() as logs, three_nodes(binary, {}, Path(logs)) as brokers:
             benchmark = Benchmark(brokers, Path(logs), options)
             for figure in (name for name in FIGURES if name in (options.figure or FIGURES)):
                 measure, warm_up = FIGURES[figure]

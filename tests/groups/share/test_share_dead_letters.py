@@ -57,6 +57,7 @@ def reject_and_await(group: ShareGroup, state: int) -> None:
 
 
 @pytest.mark.default(normal="dead-letters")
+@pytest.mark.needs_only()
 def test_only_rejected_records_become_dead_letters(group: ShareGroup, topic: Topic, dlq: Topic) -> None:
     topic.produce(6)
     session = group.start({DLQ_NAME: dlq.name}).session()
@@ -112,6 +113,7 @@ def test_copying_adds_the_key_and_value(group: ShareGroup, topic: Topic, dlq: To
 
 
 @pytest.mark.default(failure="dead-letters")
+@pytest.mark.needs_only()
 def test_record_that_is_too_large_to_copy_becomes_a_dead_letter_without_its_value(
     group: ShareGroup, topic: Topic, dlq: Topic
 ) -> None:

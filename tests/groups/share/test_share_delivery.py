@@ -37,6 +37,7 @@ WINDOW = "share.partition.max.record.locks"
 
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.default(normal="share-groups")
+@pytest.mark.needs_only()
 def test_only_released_records_are_delivered_again(group: ShareGroup, topic: Topic, version: int) -> None:
     values = [f"value {offset}".encode() for offset in range(8)]
     topic.append(wire.batch(*values))

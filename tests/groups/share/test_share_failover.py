@@ -185,6 +185,7 @@ def test_dead_letters_are_adapted_to_a_strict_topic_on_another_node(
 
 
 @pytest.mark.default(failure="share-groups")
+@pytest.mark.needs_only()
 def test_locks_and_members_survive_the_loss_of_their_coordinators(
     new_group: NewGroup, topic: Topic, nodes: Brokers
 ) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 from brokers import SHARE_KEY, Brokers, Error, Topic, await_value, error_code
@@ -39,11 +38,11 @@ CONFIGS = {
 
 
 @pytest.fixture(scope="module")
-def brokers(new_shared_cluster: Callable[..., Cluster], kafka_libs: Path) -> Brokers:
+def brokers(new_shared_cluster: Callable[..., Cluster]) -> Brokers:
     """The cluster as its administrator sees it."""
     cluster = new_shared_cluster(settings=settings_of(REPLICATION_CONFIGS | FIXED_LEADERS | CONFIGS))
     security.start_cluster(cluster)
-    admin = Brokers(Schemas(kafka_libs), cluster.nodes, ("admin", security.PASSWORD))
+    admin = Brokers(Schemas(), cluster.nodes, ("admin", security.PASSWORD))
     admin.await_share_groups()
     await_value("brokers", lambda: len(admin.call("Metadata", 12, {"Topics": []})["Brokers"]), 3)
     return admin

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from . import cargo, machine
 from .arguments import parse_arguments
-from .cases import TIERS, Case, select
+from .cases import COMMON_PROGRAMS, TIERS, Case, select
 from .programs import BENCHMARKS, PROGRAMS, run_program
-from .report import Report, Result
+from .report import Report, Result, totals
 from .scheduler import run_tests
 from .steps import (
     INSTALLER,
@@ -30,12 +30,18 @@ from .steps import (
     python_of,
     run_steps,
 )
-from prerequisites import CACHE
+from prerequisites import CACHE, ROOT
 
 # The data of single brokers, which the `dump-log` suite checks at the end.
 RUNS = CACHE / "runs"
-# Prerequisites that together need every toolchain of the default tier. The exact list is known only after collection.
-ALL_TOOLCHAINS = ("rust", "python", "git", "ps", "kafka", "kafkajs", "go", "minio", "console", "prometheus")
+# Prerequisites that together need every toolchain of the other tiers. The exact list is known only after collection.
+ALL_TOOLCHAINS = ("clippy", "rustfmt", "python", "kafka", "kafkajs", "go", "minio", "console", "prometheus")
+# What a run of the default tier leaves out.
+LEFT_OUT = {
+    "clients": "linters, and Java, Go, Node.js and other clients and tools, which you must install (see README.md)",
+    "full": "all other cases of each feature, chaos and upgrades",
+    "long": "full sizes, Docker and packages",
+}
 # The defaults of these variables with --long.
 LONG_ROUNDS = {"FAILOVER_ROUNDS": "3", "KILL_ROUNDS": "5"}
 
@@ -58,7 +64,7 @@ def resolve(cases: list[Case], names: list[str], tier: str | None) -> list[Case]
         if found := select(cases, name, tier):
             selected += found
         elif any(case.belongs_to(name) for case in cases):
-            raise UsageError(f"'{name}' has no test in the {tier or 'full'} tier; try --full or --long")
+            raise UsageError(f"'{name}' has no test in the {tier or 'full'} tier; try --clients, --full or --long")
         elif cargo.defines_test(name):
             rust_tests.append(name)
         else:
@@ -95,11 +101,27 @@ def needs_of(cases: list[Case], programs: list[str], is_kafka: bool) -> set[str]
 
 
 def runnable(cases: list[Case], report: Report) -> list[Case]:
-    """Return the tests for which this user has the privileges, and report the others."""
+    """Return the tests for which this user has the privileges and programs, and report the others."""
+    # The other tiers install these programs, or fail without them.
+    is_default = all(case.tier == "default" for case in cases)
+    missing = {name for name in COMMON_PROGRAMS if is_default and not shutil.which(name)}
+    missing |= {"git"} if is_default and not (ROOT / ".git").exists() else set()
+    kept = []
     for case in cases:
-        if reason := machine.missing_privilege(case):
+        lacks = ", ".join(sorted(missing.intersection(case.needs)))
+        if reason := machine.missing_privilege(case) or (lacks and f"needs {lacks}"):
             report.add(Result(case.suite, case.node_id, "failed" if os.environ.get("CI") else "skipped", reason))
-    return [case for case in cases if not machine.missing_privilege(case)]
+        else:
+            kept.append(case)
+    return kept
+
+
+def describe_left_out(cases: list[Case]) -> None:
+    """Print what the default tier does not run, and how to run it."""
+    counts = Counter(case.tier for case in cases)
+    print("Left out:")
+    for tier, text in LEFT_OUT.items():
+        print(f"  scripts/test --{tier:8}{counts[tier]:5} tests: {text}")
 
 
 def claim_logs() -> None:
@@ -125,6 +147,8 @@ def execute(arguments: Namespace, cases: list[Case], programs: list[str], report
     cases = [case for case in cases if not (arguments.kafka and "chronik_only" in case.markers)]
     cases = runnable(cases, report)
     needs = needs_of(cases, programs, arguments.kafka)
+    if "clippy" in needs:
+        os.environ[cargo.CLIPPY] = "1"
     prerequisites = sorted(needs - cargo.BUILDS)
     check_toolchains(prerequisites)
     claim_logs()
@@ -160,11 +184,12 @@ def main(arguments: Namespace) -> bool:
         install(["python", *names])
         return True
 
+    is_default_tier = not names and arguments.tier in (None, "default")
     if not arguments.list:
-        check_toolchains(["python"] if names else ALL_TOOLCHAINS)
+        check_toolchains(["python"] if names else ["python", "rust"] if is_default_tier else ALL_TOOLCHAINS)
         report.progress("Installing pytest and collecting the tests")
     install(["python"])
-    cases = collect(python_of("tests"), pytest_options(arguments))
+    cases = collected = collect(python_of("tests"), pytest_options(arguments))
     if arguments.list and not names and not arguments.tier:
         list_suites(cases)
         return True
@@ -179,7 +204,11 @@ def main(arguments: Namespace) -> bool:
     elif arguments.install:
         install(sorted(needs_of(cases, programs, arguments.kafka) - cargo.BUILDS))
     else:
-        return execute(arguments, cases, programs, report)
+        has_passed = execute(arguments, cases, programs, report)
+        if is_default_tier:
+            describe_left_out(collected)
+        print(totals(report.results), flush=True)
+        return has_passed
     return True
 
 

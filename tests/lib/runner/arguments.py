@@ -10,7 +10,8 @@ from . import machine
 DESCRIPTION = """\
 Run Chronik's tests, after installing their prerequisites into .cache and building the server.
 
-  scripts/test                   the default tier
+  scripts/test                   the default tier, which needs only Rust, a C compiler and Python
+  scripts/test --clients         the rest of what CI runs on each push: linters, and other languages' clients and tools
   scripts/test link kcat         the full tier of an area and of a suite
   scripts/test --default link    the default tier of an area
   scripts/test NAME              one Rust or Python test, or the tests in a file or directory
@@ -22,7 +23,8 @@ variables (default; default with --long):
   CHRONIK_OLD_BINARY   a released chronik-server for upgrade tests (built from OLD_COMMIT, or the last release)
   KAFKA_LIBS           a directory of Apache Kafka's jars (.cache/kafka/libs)
   KEEP_CLUSTERS        if set, keep the data of a failed test's cluster too, not only its logs
-  CI                   if set, a test that lacks a privilege fails instead of being skipped
+  CI                   if set, a test that lacks a privilege or a program fails instead of being skipped
+  CHRONIK_CLIPPY       if set, compile with Clippy, so that a later run of the linters needs no second build
   SIMULATION_SEEDS     simulator seeds, as FIRST..END (new ones in each run)
   CRASH_ROUNDS         crashes of a single broker (6; 50)
   FAILOVER_ROUNDS      repetitions of each failover test (1; 3)
@@ -35,8 +37,9 @@ variables (default; default with --long):
 The logs of the last run are in .cache/logs.
 """
 TIER_HELP = {
-    "default": "run the linters, the Rust tests, the mission, and a normal path and a failure of each feature",
-    "full": "also run all other cases of each feature, planted bugs, chaos and the upgrade",
+    "default": "run the Rust tests, stored formats, three nodes, and a normal path and a failure of each feature",
+    "clients": "run only the linters, and the basic tests that need Java, Go, Node.js or other programs",
+    "full": "run both, all other cases of each feature, planted bugs, chaos and the upgrade",
     "long": "run all tests at full size, with a release build; some need root",
 }
 

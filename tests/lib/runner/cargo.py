@@ -12,19 +12,25 @@ TARGET = ROOT / (os.environ.get("CARGO_TARGET_DIR") or "target")
 # The names in `needs` markers that Cargo builds.
 BUILDS = frozenset({"server", "simulator", "rust-tests"})
 
-# `--package` would resolve other features, and compile the dependencies again. Incremental compilation only slows down
-# a build that is made for a single run.
-_TEST_BUILD = [
-    "env",
-    f"CARGO_INCREMENTAL={os.environ.get('CARGO_INCREMENTAL', '0')}",
-    f"RUSTC_WORKSPACE_WRAPPER={ROOT}/scripts/lib/compile.sh",
-    *("cargo", "test", "--workspace", "--locked", "--no-run"),
-]
-# Builds and lints every target.
-BUILD_ALL = [*_TEST_BUILD, "--all-targets"]
+# If this variable is set, all builds of a run use Clippy as the compiler.
+CLIPPY = "CHRONIK_CLIPPY"
 # Builds the server and the simulator through two tests that run them, because tests enable features that a plain build
 # does not. chronik-bench shares a dependency with build scripts, which would differ without it.
-_BUILD_PROGRAMS = [*_TEST_BUILD, "--test=launcher", "--test=command", "--bin=chronik-bench"]
+_PROGRAMS = ("--test=launcher", "--test=command", "--bin=chronik-bench")
+
+
+def test_build(*targets: str) -> list[str]:
+    """Return the command that builds these targets, or all tests. With Clippy, that includes the benchmarks."""
+    has_clippy = bool(os.environ.get(CLIPPY))
+    # `--package` would resolve other features, and compile the dependencies again. Incremental compilation only slows
+    # down a build that is made for a single run.
+    return [
+        "env",
+        f"CARGO_INCREMENTAL={os.environ.get('CARGO_INCREMENTAL', '0')}",
+        f"RUSTC_WORKSPACE_WRAPPER={ROOT}/scripts/lib/{'compile-with-clippy' if has_clippy else 'compile'}.sh",
+        *("cargo", "test", "--workspace", "--locked", "--no-run"),
+        *(targets or (["--all-targets"] if has_clippy else [])),
+    ]
 
 
 def program(name: str, is_release: bool) -> Path:
@@ -35,7 +41,7 @@ def program(name: str, is_release: bool) -> Path:
 def build_commands(needs: set[str], released: set[str]) -> list[list[str]]:
     """Return the commands that build the members of `BUILDS` among `needs`; those in `released` as release builds."""
     tested = (needs & BUILDS) - released
-    commands = [BUILD_ALL if "rust-tests" in tested else _BUILD_PROGRAMS] if tested else []
+    commands = [test_build() if "rust-tests" in tested else test_build(*_PROGRAMS)] if tested else []
     return commands + [
         ["cargo", "build", "--release", "--locked", f"--bin={name}"]
         for need, name in (("server", "chronik-server"), ("simulator", "chronik-sim"))

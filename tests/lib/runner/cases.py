@@ -5,8 +5,12 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass, field
 
-# Each tier includes those before it.
-TIERS = ("default", "full", "long")
+# Each tier includes those before it, except that `clients` runs alone: CI runs it after `default`.
+TIERS = ("default", "clients", "full", "long")
+# Programs that nearly every machine has. The default tier skips the tests of a missing one.
+COMMON_PROGRAMS = frozenset({"git", "openssl", "ps"})
+# A test that is marked `default` and needs anything else is in the `clients` tier.
+DEFAULT_NEEDS = COMMON_PROGRAMS | {"rust", "server", "simulator", "rust-tests"}
 
 
 @dataclass
@@ -33,7 +37,7 @@ class Case:
 
     def is_in(self, tier: str) -> bool:
         """Return whether a run of `tier` includes this test."""
-        return TIERS.index(self.tier) <= TIERS.index(tier)
+        return self.tier == tier if tier == "clients" else TIERS.index(self.tier) <= TIERS.index(tier)
 
     def is_named(self, name: str) -> bool:
         """Return whether `name` is this test's node id or function, with or without parameters, or its parameters."""

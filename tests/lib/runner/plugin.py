@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from .cases import TIERS, Case
+from .cases import DEFAULT_NEEDS, TIERS, Case
 
 # How much of each section of captured output a failure report keeps. The job's log has all of it.
 SECTION_LINES_MAX = 15
@@ -51,16 +51,20 @@ def describe(item: pytest.Item) -> list[Case]:
             'pytestmark = [pytest.mark.suite("NAME", area="AREA"), pytest.mark.full]'
         )
     needs = [] if item.get_closest_marker("no_server") else ["server"]
+    own_needs = item.get_closest_marker("needs_only")
+    needs += own_needs.args if own_needs else ()
+    for node, marker in item.iter_markers_with_node("needs"):
+        needs += marker.args if node is item or not own_needs else ()
+    is_moved = tier == "default" and not DEFAULT_NEEDS.issuperset(needs)
     for marker in item.iter_markers("needs"):
-        is_long = tier == "long" or item.config.getoption("long", False)
-        needs += [*marker.args, *(marker.kwargs.get("long", ()) if is_long else ())]
+        needs += marker.kwargs.get("long", ()) if tier == "long" or item.config.getoption("long", False) else ()
         needs += marker.kwargs.get("kafka", ()) if item.config.getoption("kafka", False) else ()
     timeout = item.get_closest_marker("timeout")
     case = Case(
         node_id=item.nodeid,
         suite=suite.args[0],
         area=suite.kwargs["area"],
-        tier=tier,
+        tier="clients" if is_moved else tier,
         has_own_tier=any(marker.name in TIERS for marker in item.own_markers),
         markers=sorted({marker.name for marker in item.iter_markers()}),
         needs=needs,

@@ -87,5 +87,4 @@ class Report:
         missing_count = self.expected_count - len(self.results)
         unfinished = f"; {missing_count} tests did not finish" if missing_count > 0 else ""
         self.progress(f"Used {sum(os.times()[:4]) / 60:.1f} CPU minutes{unfinished}")
-        print(totals(self.results), flush=True)
         return not failed and not unfinished
