@@ -81,7 +81,7 @@ pub use probe::{Operations, cluster_operations};
 pub use reassignments::{Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments};
 pub use records::{
     BATCH_BYTES_MAX, Filter, HeldBack, Isolation, NewRecord, Producer, Range, Reader, Record, RecordHeader,
-    RecordMetadata, hex, is_binary, last_records, schema_id,
+    RecordMetadata, TimestampCheck, hex, is_binary, last_records, schema_id,
 };
 pub use remote_status::{
     BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteHold, RemoteReport,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::schemas::Part;
-use chronik_admin::{AdminError, NewRecord, Producer};
+use chronik_admin::{AdminError, NewRecord, Producer, TimestampCheck};
 use chronik_client::{Client, Deadline};
 use serde::Deserialize;
 use serde_json::json;
@@ -58,9 +58,14 @@ fn write(
     for part in encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value)) {
         TopicDecoder::with(collector, client, topic, |decoder| decoder.encode(&mut record, part, deadline))?;
     }
+    let remedy = "to use the current time, omit the record's time";
+    let warning = TimestampCheck::new(client.clone(), topic).warning(record.timestamp, now, remedy, deadline);
     producer.add(record)?;
-    let sent = producer.send(now, deadline)?;
-    let position =
-        sent.first().map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
-    Ok(format!("Wrote the record to {}.", position.unwrap_or_default()))
+    producer.send(now, deadline)?;
+    let position = producer
+        .sent()
+        .first()
+        .map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
+    let warning = warning.map(|warning| format!(" Warning: {warning}.")).unwrap_or_default();
+    Ok(format!("Wrote the record to {}.{warning}", position.unwrap_or_default()))
 }

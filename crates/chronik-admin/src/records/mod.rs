@@ -8,7 +8,9 @@ mod isolation;
 mod json;
 mod producer;
 mod reader;
+mod retention;
 mod tail;
+mod topic_rules;
 
 use std::sync::Arc;
 
@@ -21,6 +23,7 @@ pub use filter::Filter;
 pub use isolation::{HeldBack, Isolation};
 pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};
 pub use reader::{Range, Reader};
+pub use retention::TimestampCheck;
 pub use tail::last_records;
 
 /// A record header. Names may repeat.

@@ -9,7 +9,7 @@ use chronik_client::{Client, Deadline, partition_of_key};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::produce_response::PartitionProduceResponse;
 use chronik_protocol::messages::{InitProducerIdRequest, ProduceRequest};
-use chronik_protocol::records::{BatchBuilder, BatchOptions, Compression, Header};
+use chronik_protocol::records::{BatchBuilder, BatchOptions, BuildError, Compression, Header};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::RecordHeader;
@@ -38,6 +38,17 @@ pub struct NewRecord {
     pub headers: Vec<RecordHeader>,
 }
 
+impl NewRecord {
+    /// Returns an upper limit of the record's size in an uncompressed batch.
+    pub(super) fn size_bytes(&self) -> usize {
+        let headers = self.headers.iter();
+        let header_bytes: usize =
+            headers.map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len) + 10).sum();
+        let payload_bytes = [&self.key, &self.value].into_iter().flatten().map(Bytes::len).sum::<usize>();
+        payload_bytes + header_bytes + RECORD_EXTRA_BYTES
+    }
+}
+
 /// The location of a batch that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
@@ -62,6 +73,8 @@ pub struct Producer {
     /// The buffered records, by partition.
     waiting: BTreeMap<i32, Vec<NewRecord>>,
     waiting_bytes: usize,
+    /// The batches that the latest send has written.
+    sent: Vec<RecordMetadata>,
     /// Selects the partition for records without a key. It advances with each send.
     round_robin: usize,
     compression: Compression,
@@ -70,7 +83,7 @@ pub struct Producer {
 impl Producer {
     /// Creates a producer for a topic. `seed` selects the first partition for records without a key.
     pub fn new(client: Client, topic: &str, seed: u64, deadline: Deadline) -> Result<Self, AdminError> {
-        let layout = Layout::fetch(&client, [topic], deadline)?;
+        let layout = target_layout(&client, topic, deadline)?;
         let request = InitProducerIdRequest {
             transactional_id: None,
             transaction_timeout_ms: 60_000,
@@ -100,6 +113,7 @@ impl Producer {
             sequences: BTreeMap::new(),
             waiting: BTreeMap::new(),
             waiting_bytes: 0,
+            sent: Vec::new(),
             round_robin: usize::try_from(seed % 65_536).unwrap_or(0),
             compression: Compression::None,
         })
@@ -113,38 +127,43 @@ impl Producer {
 
     /// Buffers a record. Returns true if the buffer is full and the caller should [send](Self::send).
     pub fn add(&mut self, record: NewRecord) -> Result<bool, AdminError> {
-        let count = self.layout.topics.get(&self.topic).map_or(0, |topic| topic.partitions.len());
-        let invalid = |text: String| Err(AdminError::Invalid(text));
-        let partition = match (record.partition, &record.key) {
-            (Some(partition), _) if usize::try_from(partition).is_ok_and(|partition| partition < count) => {
-                partition
-            }
-            (Some(partition), _) => {
-                let topic = &self.topic;
-                return invalid(format!(
-                    "partition {partition} does not exist: {topic} has {count} partitions; use --by-key to \
-                     partition by key instead"
-                ));
-            }
-            (None, Some(key)) => partition_of_key(key, i32::try_from(count).unwrap_or(i32::MAX)).unwrap_or(0),
-            (None, None) => i32::try_from(self.round_robin % count.max(1)).unwrap_or(0),
-        };
-        let headers = record.headers.iter();
-        let header_bytes: usize =
-            headers.map(|(name, value)| name.len() + value.as_ref().map_or(0, Bytes::len) + 10).sum();
-        let payload_bytes = [&record.key, &record.value].into_iter().flatten().map(Bytes::len).sum::<usize>();
-        self.waiting_bytes += payload_bytes + header_bytes + RECORD_EXTRA_BYTES;
+        let partition = self.partition_of(&record)?;
+        self.waiting_bytes += record.size_bytes();
         self.waiting.entry(partition).or_default().push(record);
         Ok(self.waiting_bytes >= BATCH_BYTES_MAX)
     }
 
+    /// Returns the partition that a record gets if it is added now.
+    pub(super) fn partition_of(&self, record: &NewRecord) -> Result<i32, AdminError> {
+        let count = self.layout.topics.get(&self.topic).map_or(0, |topic| topic.partitions.len());
+        match (record.partition, &record.key) {
+            (Some(partition), _) if usize::try_from(partition).is_ok_and(|partition| partition < count) => {
+                Ok(partition)
+            }
+            (Some(partition), _) => Err(AdminError::Invalid(format!(
+                "partition {partition} does not exist: {} has {count} partitions; choose one of them, or partition by \
+                 key (--by-key)",
+                self.topic
+            ))),
+            (None, Some(key)) => {
+                Ok(partition_of_key(key, i32::try_from(count).unwrap_or(i32::MAX)).unwrap_or(0))
+            }
+            (None, None) => Ok(i32::try_from(self.round_robin % count.max(1)).unwrap_or(0)),
+        }
+    }
+
+    /// Returns the batches that the latest send has written, also if it has failed.
+    pub fn sent(&self) -> &[RecordMetadata] {
+        &self.sent
+    }
+
     /// Sends the buffered records and waits until all in-sync replicas have them. `now` is used for records without a
     /// timestamp.
-    pub fn send(&mut self, now: TimestampMs, deadline: Deadline) -> Result<Vec<RecordMetadata>, AdminError> {
+    pub fn send(&mut self, now: TimestampMs, deadline: Deadline) -> Result<(), AdminError> {
         self.waiting_bytes = 0;
+        self.sent.clear();
         self.round_robin = self.round_robin.wrapping_add(1);
         let mut parts: Vec<(i32, Vec<NewRecord>)> = std::mem::take(&mut self.waiting).into_iter().collect();
-        let mut sent = Vec::new();
         while !parts.is_empty() {
             // Send one batch per partition at a time, to preserve their order.
             let mut round = BTreeMap::new();
@@ -157,10 +176,10 @@ impl Producer {
                     std::collections::btree_map::Entry::Occupied(_) => later.push((partition, records)),
                 }
             }
-            parts = self.send_round(round, now, &mut sent, deadline)?;
+            parts = self.send_round(round, now, deadline)?;
             parts.extend(later);
         }
-        Ok(sent)
+        Ok(())
     }
 
     /// Sends one batch to each partition. Returns the batches to retry, split in half if they were too large.
@@ -168,12 +187,12 @@ impl Producer {
         &mut self,
         round: BTreeMap<i32, Vec<NewRecord>>,
         now: TimestampMs,
-        sent: &mut Vec<RecordMetadata>,
         deadline: Deadline,
     ) -> Result<Vec<(i32, Vec<NewRecord>)>, AdminError> {
         let requests = self.requests(&round, now, deadline)?;
         let mut outcomes: BTreeMap<i32, PartitionProduceResponse> = BTreeMap::new();
-        let mut retriable_error = None;
+        // After a failure, the other partitions' batches must still be counted.
+        let (mut retriable_error, mut failure) = (None, None);
         for response in self.client.each(requests, deadline).into_values() {
             match response {
                 Ok(response) => {
@@ -181,12 +200,13 @@ impl Producer {
                     outcomes.extend(topics.map(|partition| (partition.index, partition)));
                 }
                 Err(error) if error.is_silence() => retriable_error = Some(AdminError::Client(error)),
-                Err(error) => return Err(error.into()),
+                Err(error) => failure = Some(AdminError::Client(error)),
             }
         }
         let mut retries = Vec::new();
         for (partition, mut records) in round {
-            let operation = || format!("cannot write to {}-{partition}", self.topic);
+            let topic = &self.topic;
+            let operation = || format!("cannot write to {topic}-{partition}");
             let Some(outcome) = outcomes.get(&partition) else {
                 retries.push((partition, records));
                 continue;
@@ -195,7 +215,7 @@ impl Producer {
                 None | Some(ErrorCode::DuplicateSequenceNumber) => {
                     let sequence = self.sequences.entry(partition).or_default();
                     *sequence = next_sequence(*sequence, records.len());
-                    sent.push(RecordMetadata {
+                    self.sent.push(RecordMetadata {
                         partition,
                         first_offset: outcome.base_offset,
                         count: records.len(),
@@ -208,7 +228,7 @@ impl Producer {
                 }
                 Some(ErrorCode::MessageTooLarge) => {
                     let advice = "the record exceeds the topic's max.message.bytes";
-                    return Err(AdminError::rejected(operation(), outcome.error_code, Some(advice)));
+                    failure = Some(AdminError::rejected(operation(), outcome.error_code, Some(advice)));
                 }
                 Some(error) if error.is_retriable() => {
                     let reason = reason(outcome.error_code, outcome.error_message.as_deref());
@@ -221,9 +241,12 @@ impl Producer {
                         .iter()
                         .filter_map(|fault| fault.batch_index_error_message.as_deref());
                     let message = faults.chain(outcome.error_message.as_deref()).next();
-                    return Err(AdminError::rejected(operation(), outcome.error_code, message));
+                    failure = Some(AdminError::rejected(operation(), outcome.error_code, message));
                 }
             }
+        }
+        if let Some(failure) = failure {
+            return Err(failure);
         }
         if retriable_error.is_some() || outcomes.is_empty() {
             if !deadline.pause(RETRY_BACKOFF) {
@@ -270,24 +293,43 @@ impl Producer {
     }
 
     fn batch(&self, partition: i32, records: &[NewRecord], now: TimestampMs) -> Result<Bytes, AdminError> {
-        let mut batch = BatchBuilder::new(BatchOptions {
+        let options = BatchOptions {
             producer_id: self.identity.0,
             producer_epoch: self.identity.1,
             base_sequence: self.sequences.get(&partition).copied().unwrap_or(0),
             compression: self.compression,
             ..BatchOptions::default()
-        });
-        let failed = |error| {
-            AdminError::Invalid(format!("cannot encode a record for {}-{partition}: {error}", self.topic))
         };
-        for record in records {
-            let headers = record.headers.iter();
-            let headers: Vec<Header<'_>> =
-                headers.map(|(name, value)| Header { key: name, value: value.as_deref() }).collect();
-            let (key, value) = (record.key.as_deref(), record.value.as_deref());
-            batch.append(record.timestamp.unwrap_or(now), key, value, &headers).map_err(failed)?;
-        }
-        Ok(batch.finish().map_err(failed)?.freeze())
+        encode(options, records, now).map_err(|error| {
+            AdminError::Invalid(format!("cannot encode a record for {}-{partition}: {error}", self.topic))
+        })
+    }
+}
+
+pub(super) fn encode(
+    options: BatchOptions,
+    records: &[NewRecord],
+    now: TimestampMs,
+) -> Result<Bytes, BuildError> {
+    let mut batch = BatchBuilder::new(options);
+    for record in records {
+        let headers = record.headers.iter();
+        let headers: Vec<Header<'_>> =
+            headers.map(|(name, value)| Header { key: name, value: value.as_deref() }).collect();
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        batch.append(record.timestamp.unwrap_or(now), key, value, &headers)?;
+    }
+    Ok(batch.finish()?.freeze())
+}
+
+/// Fetches the metadata of a topic to write to. A misspelled name must not create a topic.
+pub(super) fn target_layout(client: &Client, topic: &str, deadline: Deadline) -> Result<Layout, AdminError> {
+    match Layout::fetch(client, [topic], deadline) {
+        Err(AdminError::Invalid(_)) => Err(AdminError::Invalid(format!(
+            "topic {topic} does not exist; create it with 'chronik topic create {topic}', or run 'chronik topic list' to \
+             see all topics"
+        ))),
+        result => result,
     }
 }
 

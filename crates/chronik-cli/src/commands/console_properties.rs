@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::error::CliError;
-use crate::output::Pattern;
+use crate::output::{Pattern, note};
 
 const KEY_SEPARATOR: &str = "key.separator";
 
@@ -28,14 +28,31 @@ impl<'a> Properties<'a> {
     }
 
     fn is_true(&self, name: &str, default: bool) -> bool {
-        self.0.get(name).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
+        let Some(value) = self.0.get(name).map(|value| value.trim().to_ascii_lowercase()) else {
+            return default;
+        };
+        if value != "true" && value != "false" {
+            note(&format!("warning: {name}={value} counts as false, as in Kafka; write {name}=true"));
+        }
+        value == "true"
+    }
+
+    /// Warns if a separator is set, but separates nothing without the property `needed`.
+    fn warn_of_unused_separator(&self, needed: &str) {
+        if self.0.contains_key(KEY_SEPARATOR) {
+            note(&format!("warning: {KEY_SEPARATOR} has no effect without --property {needed}=true"));
+        }
     }
 }
 
 /// Returns the producer's key separator if the properties enable keys.
 pub(super) fn key_separator(words: &[String]) -> Result<Option<String>, CliError> {
     let properties = Properties::parse(words, &["parse.key", KEY_SEPARATOR], "--null, -H or --format json")?;
-    Ok(properties.is_true("parse.key", false).then(|| properties.text(KEY_SEPARATOR, "\t").to_owned()))
+    if !properties.is_true("parse.key", false) {
+        properties.warn_of_unused_separator("parse.key");
+        return Ok(None);
+    }
+    Ok(Some(properties.text(KEY_SEPARATOR, "\t").to_owned()))
 }
 
 /// Returns the consumer's output format, or `None` without properties.
@@ -55,6 +72,9 @@ pub(super) fn record_pattern(words: &[String]) -> Result<Option<Pattern>, CliErr
     let literal = |name, default| properties.text(name, default).replace('\\', r"\\").replace('%', "%%");
     let fields = FIELDS.into_iter().filter(|(name, _)| properties.is_true(name, *name == "print.value"));
     let fields: Vec<&str> = fields.map(|(_, field)| field).collect();
+    if fields == ["%s"] {
+        properties.warn_of_unused_separator("print.key");
+    }
     let text = fields.join(&literal(KEY_SEPARATOR, "\t")) + &literal("line.separator", "\n");
     let pattern: Pattern = text.parse().map_err(CliError::Usage)?;
     Ok(Some(pattern.with_null(properties.text("null.literal", "null"))))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_admin::schemas::DecodedRecord;
+use chronik_admin::schemas::{DecodedRecord, Part};
 use chronik_admin::{
     Filter, HeldBack, Isolation, Layout, OffsetSpec, Range, Reader, Record, counted, last_records,
     missing_offset_error, offsets_at,
@@ -37,7 +37,8 @@ const FOLLOW_WAIT_SHARED: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = "If the output is piped, only the values are printed. On a terminal, records with a schema are decoded to \
-     JSON, and other binary data is shown as hex. Without -n and --from, --grep or --filter scans the whole topic. An open transaction holds back all later records \
+     JSON, and other binary data is shown as hex. With --grep, --filter or --key, the command begins at the start unless it has --from, and -n counts the \
+     matches. An open transaction holds back all later records \
      of its partition; the command then fails, as it does whenever its output is incomplete.\n\nWith --group, the command shares the partitions with the group's other members, starts at the \
      committed offsets and commits what it has read. Partitions without a committed offset begin at --from, at \
      auto.offset.reset of --command-config, or at the start. It leaves the group at the end of its partitions, or \
@@ -94,9 +95,12 @@ pub(crate) struct Arguments {
     /// Print only records whose key, value or headers contain this text, as stored or decoded.
     #[arg(long, value_name = "TEXT")]
     pub(super) grep: Option<String>,
-    /// Print only records that match a filter of the console, such as '$.amount > 100 key:c-41'.
+    /// Print only records that match a filter of the console, such as '$.amount > 100 and key:c-41'.
     #[arg(long, value_name = "FILTER", value_parser = Filter::parse)]
     pub(super) filter: Option<Filter>,
+    /// Print only records that have exactly this key.
+    #[arg(short, long, value_name = "KEY")]
+    key: Option<String>,
     /// Format records as kcat does: %t topic, %p partition, %o offset, %k key, %s value, %T time in ms, %h headers.
     #[arg(short = 'f', long = "fields", value_name = "PATTERN", conflicts_with = "format")]
     fields: Option<Pattern>,
@@ -130,8 +134,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         from: arguments.from.or(arguments.from_beginning.then_some(Position::Start)),
         follow: arguments.follow || arguments.timeout_ms.is_some(),
         fields: record_pattern(&arguments.properties)?.or_else(|| arguments.fields.clone()),
+        filter: match &arguments.key {
+            Some(key) => Some(arguments.filter.clone().unwrap_or_default().with_key(key)),
+            None => arguments.filter.clone(),
+        },
         ..arguments.clone()
     };
+    // The parser misses this conflict if --format precedes the command.
+    if session.is_json() && arguments.fields.is_some() {
+        return Err(CliError::Usage("--format json cannot be combined with -f or --property".to_owned()));
+    }
     if session.is_json() && arguments.payloads.has_conversion() {
         let text = "--format json prints exact bytes, so it cannot be combined with --key-format or --value-format, except for schema";
         return Err(CliError::Usage(text.to_owned()));
@@ -218,6 +230,10 @@ fn read(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> 
     if arguments.is_search() {
         let seen = counted(printer.seen, "record");
         session.output.remark(&format!("{} of {seen} match", printer.matched))?;
+        if let Some(hint) = arguments.filter.as_ref().and_then(Filter::hint).filter(|_| printer.matched == 0)
+        {
+            note(hint);
+        }
     }
     session.output.flush()?;
     if !arguments.follow && printer.left > 0 {
@@ -276,6 +292,13 @@ fn ranges(
         }
         let range = Range { from: offset_or(&from, start), until: offset_or(&until, end) };
         parts.push((id, range));
+    }
+    if parts.iter().all(|(_, range)| range.from >= range.until) {
+        if arguments.from == Some(Position::End) && !arguments.follow {
+            note("--from end selects no records; add --follow to wait for new ones");
+        } else if parts.iter().any(|(_, range)| range.from > range.until) {
+            note("--until selects no records, because it is before the first position");
+        }
     }
     Ok(parts)
 }
@@ -362,6 +385,14 @@ impl<'a> Printer<'a> {
             None => RecordFormat::Values,
         };
         let records = RecordPrinter::new(format, topic_count > 1).with_payloads(arguments.payloads);
+        for part in [Part::Key, Part::Value] {
+            if arguments.payloads.of(part).is_some() && !records.shows(part) {
+                let name = part.name();
+                note(&format!(
+                    "warning: --{name}-format has no effect, because no {name}s are printed; use -f '%k %s\\n'"
+                ));
+            }
+        }
         let shows_decoded = records.shows_decoded(&session.output);
         Ok(Self {
             records,

@@ -155,6 +155,11 @@ impl Consumer<'_> {
         deadline: Deadline,
     ) -> Result<(Reader, Offsets, HeldBack), AdminError> {
         self.committed = self.member.committed()?;
+        if self.arguments.from.is_some() && assigned.iter().any(|id| self.committed.contains_key(id)) {
+            note(
+                "--from does not apply to partitions with a committed offset; to move it, use 'chronik group reset'",
+            );
+        }
         let layout = Layout::fetch(&self.client, &self.arguments.topics, deadline)?;
         let isolation = self.arguments.isolation();
         let resolved = self.reset.resolve_with(&self.client, &layout, assigned, isolation, deadline)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Read as _};
 
 use bytes::Bytes;
-use chronik_admin::{AdminError, NewRecord, Producer, RecordHeader, RecordMetadata, counted};
+use chronik_admin::{NewRecord, Producer, RecordHeader, RecordMetadata, TimestampCheck, counted};
 use chronik_protocol::records::Compression;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -19,17 +19,21 @@ use crate::error::{CliError, Exit};
 use crate::output::{Progress, note};
 use crate::session::Session;
 
+const NEW_TIMESTAMPS: &str = "to write the records with the current time, add --new-timestamps";
+
 /// Write one record from the command line, or one per line of standard input.
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = "Records are written with acks=all. Lines may end in LF or CRLF, a byte order mark is removed, and UTF-16 is \
      converted to UTF-8. With --format json, the input is the output of 'consume --format \
-     json', and keys, headers, timestamps and partitions are preserved. A key or value that is not a \
+     json', and keys, headers, timestamps and partitions are preserved. A timestamp older than the topic's retention gets a \
+     warning, because the record can be deleted at once. A key or value that is not a \
      string is written as its JSON text.\n\nWith --value-schema or --key-schema, the input is JSON as 'consume' prints it, so a string needs \
      its quotes. A line that does not match the schema, or has an unknown field, stops the command.\n\nExamples:\n  chronik produce \
      orders '{\"order\": 1}' -k c-419 -H trace=7f3a91\n  chronik consume orders -n 5 --format json | chronik \
      produce refunds --format json --by-key"
 )]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct Arguments {
     /// Write to this topic.
     #[arg(value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
@@ -58,6 +62,9 @@ pub(crate) struct Arguments {
     /// Partition by key, even if a JSON record specifies a partition.
     #[arg(long, conflicts_with = "partition")]
     by_key: bool,
+    /// Use the current time, even if a JSON record specifies a time.
+    #[arg(long)]
+    new_timestamps: bool,
     /// Split the input only at LF, and keep all other bytes.
     #[arg(long, alias = "raw")]
     verbatim: bool,
@@ -119,11 +126,27 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             "--null requires a key; use -k KEY, or -K SEPARATOR with lines on standard input".to_owned(),
         ));
     }
+    if arguments.separator.as_deref() == Some("") {
+        return Err(CliError::Usage(
+            "the key separator is empty; use one such as -K : or -K '\\t'".to_owned(),
+        ));
+    }
+    if arguments.schemas.encodes_keys()
+        && !is_json
+        && arguments.key.is_none()
+        && arguments.separator.is_none()
+    {
+        return Err(CliError::Usage(
+            "--key-schema requires keys; use -k KEY, -K SEPARATOR or --format json".to_owned(),
+        ));
+    }
     let client = session.connect()?;
+    let timestamps = TimestampCheck::new(client.clone(), &arguments.topic);
     let seed = now().0.unsigned_abs();
     let producer = Producer::new(client, &arguments.topic, seed, session.deadline());
     let mut writer = Writer {
         producer: producer.map_err(|error| session.failure(error))?.with_compression(compression),
+        timestamps,
         sent: BTreeMap::new(),
         progress: Progress::new(None, !io::stdin().is_terminal()),
     };
@@ -132,6 +155,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     writer.progress = Progress::new(None, false);
     if result.is_err() && !writer.sent.is_empty() {
         note(&format!("wrote {} before this error:", counted(writer.count(), "record")));
+    }
+    if result.as_ref().is_err_and(|error| error.to_string().ends_with("INVALID_TIMESTAMP)")) {
+        note(NEW_TIMESTAMPS);
     }
     result?;
     print(session, &arguments.topic, &writer)?;
@@ -161,10 +187,17 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
         note("enter one record per line; press Ctrl-D to finish");
     }
     let mut lines = Lines::new(io::stdin().lock(), arguments.verbatim);
+    let mut ignores_decoded = session.is_json() && !arguments.schemas.encodes_values();
     // Send buffered records before blocking on more input.
     while let Some(line) = lines.next(|| writer.send(session))? {
         let is_blank = line.trim_ascii().is_empty();
         let number = lines.number();
+        if ignores_decoded && memchr::memmem::find(&line, br#""value_decoded":"#).is_some() {
+            note(
+                "writing the stored bytes; to write value_decoded, for example after editing it, add --value-schema",
+            );
+            ignores_decoded = false;
+        }
         let parsed = if session.is_json() {
             parse_json(&line, number).and_then(|record| encoders.encode(record, Some(&line), number))
         } else {
@@ -180,10 +213,11 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
     writer.send(session)
 }
 
-/// Applies the headers and the partition options to a record.
+/// Applies the options for headers, partitions and timestamps to a record.
 fn apply_options(arguments: &Arguments, mut record: NewRecord) -> NewRecord {
     record.headers.extend(arguments.headers.iter().map(|header| parse_header(header)));
     record.partition = if arguments.by_key { None } else { arguments.partition.or(record.partition) };
+    record.timestamp = record.timestamp.filter(|_| !arguments.new_timestamps);
     record
 }
 
@@ -239,6 +273,7 @@ fn read_file(path: &str) -> Result<Bytes, CliError> {
 /// A producer that counts the records it has written.
 struct Writer {
     producer: Producer,
+    timestamps: TimestampCheck,
     /// The first offset and the record count for each partition.
     sent: BTreeMap<i32, (i64, usize)>,
     progress: Progress,
@@ -246,19 +281,23 @@ struct Writer {
 
 impl Writer {
     fn add(&mut self, session: &mut Session, record: NewRecord) -> Result<(), CliError> {
+        if record.timestamp.is_some()
+            && let Some(warning) =
+                self.timestamps.warning(record.timestamp, now(), NEW_TIMESTAMPS, session.deadline())
+        {
+            note(&format!("warning: {warning}"));
+        }
         let is_full = self.producer.add(record).map_err(|error| session.failure(error))?;
         if is_full { self.send(session) } else { Ok(()) }
     }
 
     fn send(&mut self, session: &mut Session) -> Result<(), CliError> {
-        let sent: Result<Vec<RecordMetadata>, AdminError> = self.producer.send(now(), session.deadline());
-        for RecordMetadata { partition, first_offset, count } in
-            sent.map_err(|error| session.failure(error))?
-        {
+        let result = self.producer.send(now(), session.deadline());
+        for &RecordMetadata { partition, first_offset, count } in self.producer.sent() {
             self.progress.advance(count);
             self.sent.entry(partition).or_insert((first_offset, 0)).1 += count;
         }
-        Ok(())
+        result.map_err(|error| session.failure(error))
     }
 
     fn count(&self) -> usize {

@@ -31,6 +31,16 @@ pub(crate) struct SchemaOptions {
     key_message: Option<String>,
 }
 
+impl SchemaOptions {
+    pub(super) const fn encodes_keys(&self) -> bool {
+        self.key_schema.is_some()
+    }
+
+    pub(super) const fn encodes_values(&self) -> bool {
+        self.value_schema.is_some()
+    }
+}
+
 struct Encoder {
     part: Part,
     id: i32,

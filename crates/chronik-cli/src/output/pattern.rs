@@ -72,7 +72,12 @@ impl std::str::FromStr for Pattern {
 impl Pattern {
     /// Returns whether the pattern prints the length of a key or value.
     pub(crate) fn has_lengths(&self) -> bool {
-        self.parts.iter().any(|part| matches!(part, Part::Field('K' | 'S' | 'R')))
+        self.has_field("KSR")
+    }
+
+    /// Returns whether the pattern has one of these fields.
+    pub(crate) fn has_field(&self, letters: &str) -> bool {
+        self.parts.iter().any(|part| matches!(part, Part::Field(letter) if letters.contains(*letter)))
     }
 
     /// Sets the text of a null key or value, which is empty by default.

@@ -63,6 +63,15 @@ impl RecordPrinter {
         }
     }
 
+    /// Returns whether the output has the keys, or the values.
+    pub(crate) fn shows(&self, part: Part) -> bool {
+        match &self.format {
+            RecordFormat::Table | RecordFormat::Json => true,
+            RecordFormat::Values => part == Part::Value,
+            RecordFormat::Pattern(pattern) => pattern.has_field(if part == Part::Key { "kK" } else { "sSR" }),
+        }
+    }
+
     /// Prints a batch of records that may have been decoded with their schemas.
     pub(crate) fn print_decoded(
         &mut self,
@@ -175,7 +184,10 @@ fn display_bytes(bytes: Option<&[u8]>) -> String {
     match &*String::from_utf8_lossy(bytes) {
         "" => "\"\"".to_owned(),
         text @ ("null" | "\"\"" | "\"null\"") => format!("\"{text}\""),
-        text => text.chars().take(LINE_CHARS_MAX).collect(),
+        text => match text.char_indices().nth(LINE_CHARS_MAX) {
+            Some((end, _)) => format!("{}… ({} bytes)", &text[..end], bytes.len()),
+            None => text.to_owned(),
+        },
     }
 }
 
@@ -203,5 +215,6 @@ mod tests {
         ] {
             assert_eq!(display_bytes(bytes), expected);
         }
+        assert!(display_bytes(Some(&[b'x'; 5_000])).ends_with("x… (5000 bytes)"));
     }
 }

@@ -1,0 +1,34 @@
+//! The configs of a topic that decide whether it accepts and keeps a record.
+
+use chronik_client::{Client, Deadline};
+
+use crate::configs::{Resource, describe_configs};
+
+#[derive(Clone, Debug)]
+pub(super) struct TopicRules {
+    /// `retention.ms`, if time-based retention applies.
+    pub(super) retention_ms: Option<i64>,
+    /// Whether the broker replaces the timestamps.
+    pub(super) sets_timestamps: bool,
+}
+
+impl TopicRules {
+    /// The error is the reason why the configs cannot be read, which does not prevent a write.
+    pub(super) fn fetch(client: &Client, topic: &str, deadline: Deadline) -> Result<Self, String> {
+        let described = describe_configs(client, &[Resource::Topic(topic.to_owned())], None, deadline);
+        let configs =
+            described.map_err(|error| error.to_string())?.pop().ok_or("the response is empty")??;
+        Ok(Self::read(|name| configs.iter().find(|config| config.name == name)?.value.clone()))
+    }
+
+    pub(super) fn read(config: impl Fn(&str) -> Option<String>) -> Self {
+        let has = |name: &str, wanted: &str| {
+            config(name).is_some_and(|list| list.split(',').any(|it| it.trim().eq_ignore_ascii_case(wanted)))
+        };
+        let retention_ms = config("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
+        Self {
+            retention_ms: retention_ms.filter(|ms| *ms >= 0 && has("cleanup.policy", "delete")),
+            sets_timestamps: has("message.timestamp.type", "LogAppendTime"),
+        }
+    }
+}
