@@ -1,5 +1,9 @@
 //! Describes and alters the configs of topics, nodes and groups.
 
+mod effects;
+mod names;
+mod review;
+
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
@@ -8,6 +12,11 @@ use chronik_protocol::messages::describe_configs_response::DescribeConfigsResour
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde::Serialize;
+
+pub(crate) use effects::{ignored_reason, ignored_warnings, topic_warnings};
+pub(crate) use names::BrokerSettings;
+pub use names::THROTTLE_RATES;
+pub use review::{ConfigReview, review_configs};
 
 use crate::error::{AdminError, reason, to_error};
 

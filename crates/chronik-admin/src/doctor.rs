@@ -12,7 +12,7 @@ use crate::checks::{
     Finding, Level, REMOTE_CHECK, check_cluster_ids, is_rebalance_stalled, run_http_checks,
     run_protocol_checks, run_sample_checks,
 };
-use crate::checks::{links, schemas};
+use crate::checks::{acls, configs, links, schemas};
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::events::{Event, events};
@@ -37,7 +37,7 @@ const REBALANCE_POLL: Duration = Duration::from_secs(1);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of all checks, as used in findings.
-pub const CHECKS: [&str; 18] = [
+pub const CHECKS: [&str; 20] = [
     "reach",
     "advertised",
     "quorum",
@@ -52,6 +52,8 @@ pub const CHECKS: [&str; 18] = [
     "balance",
     links::CHECK,
     schemas::CHECK,
+    configs::CHECK,
+    acls::CHECK,
     "limits",
     "clocks",
     "data",
@@ -63,6 +65,9 @@ const HTTP_CHECKS: [&str; 4] = ["limits", "clocks", "data", "exposed"];
 
 /// The checks that need a second sample.
 const SAMPLED_CHECKS: [&str; 3] = ["disks", "retention", "groups"];
+
+/// A check that returns `None` if it does not apply.
+type OptionalCheck<'a> = &'a dyn Fn(Deadline) -> Option<Vec<Finding>>;
 
 /// The result of a `doctor` run.
 #[derive(Clone, Debug, Serialize)]
@@ -179,14 +184,22 @@ pub fn doctor(
         findings.splice(..0, clusters.into_iter().flat_map(join_thread).chain(join_thread(protocol_checks)));
         (findings, join_thread(event_fetch).unwrap_or_default().events)
     });
-    let check_links = || links::check(client, snapshot.operations, !only.is_empty(), Deadline::after(limit));
-    let link_findings = is_wanted(links::CHECK).then(check_links).flatten();
-    let is_wanted = |check: &str| is_wanted(check) && (check != links::CHECK || link_findings.is_some());
-    findings.extend(link_findings.iter().flatten().cloned());
-    let check_schemas = || schemas::check(client, !only.is_empty(), Deadline::after(limit));
-    let schema_findings = is_wanted(schemas::CHECK).then(check_schemas).flatten();
-    let is_wanted = |check: &str| is_wanted(check) && (check != schemas::CHECK || schema_findings.is_some());
-    findings.extend(schema_findings.iter().flatten().cloned());
+    // These checks are mentioned only if they apply to the cluster and the user, or are named.
+    let is_named = !only.is_empty();
+    let optional: [(&str, OptionalCheck<'_>); 4] = [
+        (links::CHECK, &|deadline| links::check(client, snapshot.operations, is_named, deadline)),
+        (schemas::CHECK, &|deadline| schemas::check(client, is_named, deadline)),
+        (configs::CHECK, &|deadline| configs::check(client, snapshot.operations, is_named, deadline)),
+        (acls::CHECK, &|deadline| acls::check(client, &snapshot, is_named, deadline)),
+    ];
+    let mut inapplicable: Vec<&str> = Vec::new();
+    for (name, run) in optional.into_iter().filter(|(name, _)| is_wanted(name)) {
+        match run(Deadline::after(limit)) {
+            Some(found) => findings.extend(found),
+            None => inapplicable.push(name),
+        }
+    }
+    let is_wanted = |check: &str| is_wanted(check) && inapplicable.iter().all(|name| *name != check);
     if SAMPLED_CHECKS.iter().any(|check| is_wanted(check)) {
         Deadline::after(Duration::MAX).pause(pause.remaining().unwrap_or_default());
         let second = SecondSample::take(client, &snapshot, began, now(), Deadline::after(limit))?;

@@ -39,25 +39,28 @@ mod upgrade;
 
 pub use access::{
     AclBinding, CLUSTER_RESOURCE, Quota, QuotaEntity, QuotaEntityType, ScramUser, UserCredential,
-    alter_quotas, check_new_acl, check_quota_entity, create_acls, delete_acls, delete_credential,
-    format_quota, is_same_name, list_acls, list_quotas, list_users, parse_acl_host, parse_acl_operation,
-    parse_mechanism, parse_principal, parse_quota, parse_resource_type, quota_key, same_acl_host,
-    set_password,
+    alter_quotas, check_new_acl, check_new_quota, create_acls, delete_acls, delete_credential, format_quota,
+    ineffective_acls, is_same_name, list_acls, list_quotas, list_users, parse_acl_host, parse_acl_operation,
+    parse_mechanism, parse_principal, parse_quota, parse_resource_type, quota_key, review_new_acls,
+    same_acl_host, set_password, validate_acl_change, validate_user_change,
 };
 pub use apply::{
     ApplyError, ApplyPlan, Declared, DeclaredTopic, DeclaredUser, DeclaredValues, LineError, Located,
     PlannedChange,
 };
-pub use changes::elections::{ElectionType, elect_leaders};
+pub use changes::elections::{ElectionType, elect_leaders, validate_elections};
 pub use changes::group_offsets::{CommittedOffset, committed_offsets, copy_offsets, delete_offsets};
 pub use changes::share_offsets::{delete_share_offsets, reset_share_offsets, share_start_offsets};
 pub use changes::{
     Creation, NewTopic, add_partitions, commit_offsets, create_each_topic, create_topics, delete_group,
-    delete_topics, trim,
+    delete_topics, trim, validate_trim,
 };
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
-pub use configs::{Config, Resource, Source, alter_configs, describe_configs, describe_own_resources};
+pub use configs::{
+    Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs,
+    describe_own_resources, review_configs,
+};
 pub use consumer::{GroupMember, Heartbeat};
 pub use disks::{LogDirUsage, NodeDisks, disks, replica_bytes};
 pub use doctor::{CHECKS, DoctorReport, doctor};
@@ -71,14 +74,17 @@ pub use groups::{
 pub use layout::{Layout, Partition, Topic};
 pub use links::{
     CatchUp, Link, LinkChange, LinkOptions, LinkOutcome, Mirror, Promotion, alter_link, describe_link,
-    list_links,
+    list_links, source_deny_notice,
 };
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
 pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error, offsets_at};
 pub use overview::{NodeState, NodeSummary, Overview};
 pub use position::{Position, Resolved, Selection};
 pub use probe::{Operations, cluster_operations};
-pub use reassignments::{Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments};
+pub use reassignments::{
+    Reassignment, list_reassignments, plan_replication_factor, reassign, reassignments,
+    validate_cancellations, validate_reassignments,
+};
 pub use records::{
     BATCH_BYTES_MAX, Filter, HeldBack, Isolation, NewRecord, Producer, Range, Reader, Record, RecordHeader,
     RecordMetadata, TimestampCheck, hex, is_binary, last_records, schema_id,
@@ -89,12 +95,13 @@ pub use remote_status::{
 };
 pub use share_member::{Acknowledgement, ShareMember};
 pub use snapshot::{Retention, Snapshot, TopicSettings};
-pub use text::{counted, format_span, shell_quote, with_separators};
+pub use text::{counted, format_span, shell_quote, similar_name, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, add_tiers, describe_topics, summarize_topics};
 pub use transactions::{
     ActiveProducer, Transaction, TransactionPartitions, abort_transaction, describe_producers,
     describe_transaction, find_hanging, list_transactions, owning_transaction, terminate_transaction,
+    validate_abort, validate_termination,
 };
 pub use update::{SnapshotUpdate, UpdateScope};
 pub use upgrade::{NodeBuild, Versions, finalize_upgrade};

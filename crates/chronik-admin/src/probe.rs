@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Address, Client, Deadline};
-use chronik_protocol::messages::{DescribeClusterRequest, MetadataRequest};
+use chronik_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
 
-use crate::error::node_failure_message;
+use crate::error::{AdminError, node_failure_message};
 
 /// The operations that the user is authorized for on a resource, as a bit field (KIP-430). If the broker does not
 /// report them, all operations are assumed to be allowed.
@@ -82,6 +82,16 @@ pub(crate) fn describe_cluster(client: &Client, deadline: Deadline) -> ClusterDe
 /// Returns the user's authorized operations on the cluster, or `None` if they were not reported.
 pub fn cluster_operations(client: &Client, deadline: Deadline) -> Option<Operations> {
     describe_cluster(client, deadline).operations
+}
+
+/// Returns whether the cluster runs Chronik. Kafka can have plug-ins, which give other names and principals a meaning.
+pub(crate) fn is_chronik(client: &Client, deadline: Deadline) -> Result<bool, AdminError> {
+    let request = ApiVersionsRequest {
+        client_software_name: "chronik".to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+    };
+    let features = client.any(&request, deadline)?.finalized_features;
+    Ok(features.iter().any(|feature| feature.name.starts_with("chronik.")))
 }
 
 /// Sends each node a request that needs no authorization. A node that fails maps to its error message.

@@ -8,13 +8,16 @@ use chronik_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use chronik_protocol::messages::{AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest};
-use chronik_types::TopicPartition;
+use chronik_types::{ErrorCode, TopicPartition};
 use serde::Serialize;
 
 use crate::disks::{NodeDisks, disks};
 use crate::error::{AdminError, to_error};
 use crate::layout::{Layout, Partition};
 use crate::text::counted;
+
+/// An id that no node has.
+const NO_NODE: i32 = -1;
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -95,6 +98,52 @@ pub fn reassign(
     targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
+    send(client, targets, false, deadline)
+}
+
+/// Fails if [`reassign`] would, and starts nothing. The first replica of each target must be a current one.
+pub fn validate_reassignments(
+    client: &Client,
+    targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    // The API cannot validate. A broker checks the permission, the topic policy and then each node in order, so the
+    // probes end with a node that does not exist.
+    let probes = targets.iter().map(|(id, nodes)| {
+        (id.clone(), Some(nodes.iter().flatten().skip(1).copied().chain([NO_NODE]).collect()))
+    });
+    send(client, &probes.collect(), true, deadline)
+}
+
+/// Fails if these reassignments cannot be cancelled, and cancels none.
+pub fn validate_cancellations(
+    client: &Client,
+    moves: &[Reassignment],
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    // An empty request needs the same permission.
+    reassign(client, &BTreeMap::new(), deadline)?;
+    let layout = Layout::fetch_all(client, deadline)?;
+    for it in moves {
+        let id = TopicPartition::new(it.topic.as_str(), it.partition);
+        let in_sync = layout.partition(&id).map(|partition| partition.in_sync.as_slice()).unwrap_or_default();
+        if !in_sync.is_empty() && in_sync.iter().all(|node| it.adding.contains(node)) {
+            return Err(AdminError::Rejected {
+                operation: format!("cannot cancel the reassignment of {id}"),
+                reason: "only added replicas are in sync; wait until an original replica is".to_owned(),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// With `is_probe`, the rejection of [`NO_NODE`] counts as a success.
+fn send(
+    client: &Client,
+    targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+    is_probe: bool,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
     let mut topics: Vec<ReassignableTopic> = Vec::new();
     for (id, replicas) in targets {
         if topics.last().is_none_or(|topic| *topic.name != *id.topic) {
@@ -116,7 +165,13 @@ pub fn reassign(
         return Err(AdminError::rejected(operation, response.error_code, response.error_message.as_deref()));
     }
     for topic in &response.responses {
-        let failed = topic.partitions.iter().find(|partition| to_error(partition.error_code).is_some());
+        let failed = topic.partitions.iter().find(|partition| {
+            let error = to_error(partition.error_code);
+            let is_expected = is_probe
+                && error == Some(ErrorCode::InvalidReplicaAssignment)
+                && partition.error_message.as_ref().is_none_or(|text| text.contains(&NO_NODE.to_string()));
+            error.is_some() && !is_expected
+        });
         if let Some(partition) = failed {
             let operation = format!("cannot reassign {}-{}", topic.name, partition.partition_index);
             return Err(AdminError::rejected(

@@ -42,6 +42,31 @@ pub fn shell_quote(word: &str) -> String {
     }
 }
 
+/// Returns the setting, flag or variable that `name` most likely means: one that differs by a typo, or else the
+/// shortest that has all its words. Case, separators and the prefix `CHRONIK_` do not count.
+pub fn similar_name(name: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
+    let given = words_of(name);
+    let text = given.join(".");
+    let distance_max = (text.len() / 4).clamp(1, 6);
+    let ranked = candidates.filter_map(|candidate| {
+        let words = words_of(&candidate);
+        let distance = strsim::osa_distance(&text, &words.join("."));
+        if distance <= distance_max {
+            return Some(((0, false, distance), candidate));
+        }
+        // Of a node's ports, users most often mean the one for Kafka clients.
+        let is_secondary = words.first().is_none_or(|word| word != "kafka");
+        let has_all = !given.is_empty() && given.iter().all(|word| words.contains(word));
+        has_all.then_some(((words.len(), is_secondary, distance), candidate))
+    });
+    ranked.min().map(|(_, candidate)| candidate)
+}
+
+fn words_of(name: &str) -> Vec<String> {
+    let words = name.split(['.', '_', '-']).map(str::to_ascii_lowercase);
+    words.filter(|word| !word.is_empty() && word != "chronik").collect()
+}
+
 /// Lists the first three names, followed by the number of remaining ones.
 pub(crate) fn abbreviated_list<T: std::fmt::Display>(names: &[T]) -> String {
     const SHOWN_MAX: usize = 3;
@@ -65,6 +90,25 @@ mod tests {
         }
         assert_eq!(counted(1_usize, "record"), "1 record");
         assert_eq!(counted(2_000_usize, "record"), "2,000 records");
+    }
+
+    #[test]
+    fn typos_and_incomplete_names_get_a_suggestion() {
+        let known = ["CHRONIK_HTTP_PORT", "CHRONIK_KAFKA_PORT", "CHRONIK_LOG", "CHRONIK_LOG_RETENTION_MS"];
+        for (name, expected) in [
+            ("CHRONIK_PORT", Some("CHRONIK_KAFKA_PORT")),
+            ("CHRONIK_HTTP_PROT", Some("CHRONIK_HTTP_PORT")),
+            ("CHRONIK_RETENTION", Some("CHRONIK_LOG_RETENTION_MS")),
+            ("CHRONIK_LOGS", Some("CHRONIK_LOG")),
+            ("CHRONIK_HOST", None),
+            ("", None),
+        ] {
+            assert_eq!(
+                similar_name(name, known.into_iter().map(str::to_owned)).as_deref(),
+                expected,
+                "{name}"
+            );
+        }
     }
 
     #[test]

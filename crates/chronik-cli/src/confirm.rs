@@ -2,6 +2,8 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
+use chronik_admin::AdminError;
+use chronik_client::{Client, Deadline};
 use clap::Args;
 use serde::Serialize;
 
@@ -122,6 +124,19 @@ impl Confirmation {
         }
         Ok(matches!(prompt(&format!("Apply to {cluster}? [y/N] "))?.to_lowercase().as_str(), "y" | "yes"))
     }
+}
+
+/// Ends a command that has printed its plan. A dry run fails with the error that `validate` predicts for the change.
+pub(crate) fn finish_dry_run(
+    session: &mut Session,
+    is_dry_run: bool,
+    validate: impl FnOnce(&Client, Deadline) -> Result<(), AdminError>,
+) -> Result<Exit, CliError> {
+    if is_dry_run {
+        session.output.flush()?;
+        session.execute(validate)?;
+    }
+    Ok(Exit::Success)
 }
 
 fn prompt(message: &str) -> Result<String, CliError> {

@@ -41,7 +41,7 @@ pub use version::{commit, set_commit, version};
 
 use arguments::{Arguments, Color, Command};
 use error::{CliError, Exit};
-use output::{Output, note};
+use output::{Output, note, warn};
 use profile::Target;
 use session::Session;
 
@@ -119,6 +119,9 @@ fn execute(
     };
     if matches!(arguments.command, Command::Dev(_)) {
         commands::dev::check_common_options(&common)?;
+    }
+    if let Command::Profile(command) = &arguments.command {
+        warn(command.warning(&common, variables));
     }
     // These commands connect to no cluster, and must work while a profile is broken.
     let target = if matches!(arguments.command, Command::Dev(_) | Command::Profile(_) | Command::Version) {

@@ -1,6 +1,6 @@
 //! Converts settings with units, such as `retention=30d`, to and from Kafka's names and values.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_admin::parse_duration;
 
@@ -9,10 +9,16 @@ use crate::output::note;
 /// A setting and its new value. `None` restores the cluster default.
 pub(crate) type Change = (String, Option<String>);
 
-/// Splits arguments into distinct names and settings. Arguments that contain `=` are settings.
+/// Splits arguments into distinct names and settings. Arguments that contain `=` are settings, and must not conflict.
 pub(crate) fn split(words: &[String]) -> Result<(Vec<String>, Vec<Change>), String> {
     let (settings, names): (Vec<&String>, Vec<&String>) = words.iter().partition(|word| word.contains('='));
-    let changes = settings.into_iter().map(|word| parse(word)).collect::<Result<_, _>>()?;
+    let changes: Vec<Change> = settings.into_iter().map(|word| parse(word)).collect::<Result<_, _>>()?;
+    let mut values = BTreeMap::new();
+    for (name, value) in &changes {
+        if values.insert(name, value).is_some_and(|earlier| earlier != value) {
+            return Err(format!("{name} is given twice with different values; remove one of them"));
+        }
+    }
     let mut seen = BTreeSet::new();
     Ok((names.into_iter().filter(|name| seen.insert(*name)).cloned().collect(), changes))
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use chronik_admin::{
     AclBinding, AdminError, CLUSTER_RESOURCE, QuotaEntity, ScramUser, UserCredential, alter_quotas,
-    check_new_acl, check_quota_entity, counted, create_acls, delete_acls, delete_credential, format_quota,
-    list_users, parse_acl_host, parse_acl_operation, parse_principal, parse_quota, parse_resource_type,
-    quota_key, set_password,
+    check_new_acl, check_new_quota, counted, create_acls, delete_acls, delete_credential, format_quota,
+    list_acls, list_users, parse_acl_host, parse_acl_operation, parse_principal, parse_quota,
+    parse_resource_type, quota_key, review_new_acls, set_password,
 };
 use chronik_client::{Client, Deadline};
 use chronik_security::{
@@ -14,7 +14,7 @@ use chronik_security::{
 };
 use serde::Deserialize;
 
-use crate::changes::parse_body;
+use crate::changes::{parse_body, with_warnings};
 
 /// ACLs that differ only in their operation.
 #[derive(Deserialize)]
@@ -62,11 +62,19 @@ pub(crate) fn apply(
     Ok(Some(match segments {
         ["acls"] => {
             let acls = parse_body::<Acls>(body)?.checked().map_err(AdminError::Invalid)?;
+            let warnings = review_new_acls(client, &acls, deadline)?;
             create_acls(client, &acls, deadline)?;
-            format!("Created {}.", describe(&acls))
+            with_warnings(&format!("Created {}.", describe(&acls)), &warnings)
         }
         ["acls", "delete"] => {
-            let acls = parse_body::<Acls>(body)?.bindings().map_err(AdminError::Invalid)?;
+            let mut acls = parse_body::<Acls>(body)?.bindings().map_err(AdminError::Invalid)?;
+            let existing = list_acls(client, deadline)?;
+            acls.retain(|acl| existing.contains(acl));
+            if acls.is_empty() {
+                return Err(AdminError::Invalid(
+                    "nothing was deleted: the cluster has no such ACL".to_owned(),
+                ));
+            }
             delete_acls(client, &acls, deadline)?;
             format!("Deleted {}.", describe(&acls))
         }
@@ -178,7 +186,9 @@ fn change_quotas(client: &Client, change: &QuotaChange, deadline: Deadline) -> R
     let QuotaChange { entity, values } = change;
     let parse = |(name, text): (&String, &Option<String>)| {
         let key = quota_key(name)?;
-        check_quota_entity(entity, key)?;
+        if text.is_some() {
+            check_new_quota(entity, key, "set the default for every user, client id or address instead")?;
+        }
         Ok((key.to_owned(), text.as_deref().map(|text| parse_quota(key, text)).transpose()?))
     };
     let changes: BTreeMap<_, _> =

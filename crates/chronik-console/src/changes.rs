@@ -8,7 +8,8 @@ use std::time::Duration;
 use chronik_admin::{
     AdminError, Layout, OffsetSpec, Offsets, Resource, active_members_error, add_partitions, alter_configs,
     commit_offsets, counted, create_topics, delete_group, delete_topics, describe_group, offsets_at,
-    parse_timestamp, plan_replication_factor, reassign, reassignments, reset_share_offsets, trim,
+    parse_timestamp, plan_replication_factor, reassign, reassignments, reset_share_offsets, review_configs,
+    trim,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
@@ -100,8 +101,10 @@ impl Change {
                     None => format!("Reset {name} of {topic} to the cluster default."),
                 };
                 let resource = Resource::Topic((*topic).to_owned());
-                alter_configs(client, &resource, &[(name, value)], false, deadline)?;
-                done
+                let changes = [(name, value)];
+                let review = review_configs(client, &resource, &changes, deadline)?;
+                alter_configs(client, &resource, &changes, false, deadline)?;
+                with_warnings(&done, &review.warnings)
             }
             ["topics", topic, "partitions"] => {
                 let Count { count } = parse_body(body)?;
@@ -112,6 +115,9 @@ impl Change {
                 let Count { count } = parse_body(body)?;
                 let layout = Layout::fetch_all(client, deadline)?;
                 let targets = plan_replication_factor(&layout, topic, usize::try_from(count).unwrap_or(0))?;
+                if targets.is_empty() {
+                    return Ok(Some(format!("{topic} already has the replication factor {count}.")));
+                }
                 let targets = targets.into_iter().map(|(id, nodes)| (id, Some(nodes)));
                 reassign(client, &targets.collect(), deadline)?;
                 format!(
@@ -234,6 +240,11 @@ impl Change {
         reset(&self.client, group, &offsets, self.deadline)?;
         Ok(format!("Reset {group} to {} in {}.", wanted.to.trim(), counted(offsets.len(), "partition")))
     }
+}
+
+/// Appends warnings to the description of a result.
+pub(crate) fn with_warnings(done: &str, warnings: &[String]) -> String {
+    if warnings.is_empty() { done.to_owned() } else { format!("{done} Warning: {}.", warnings.join("; ")) }
 }
 
 pub(crate) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {

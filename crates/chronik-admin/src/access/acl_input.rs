@@ -1,8 +1,8 @@
 //! Parses the parts of an ACL from user input, and rejects ACLs that a broker would store but never match.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use chronik_security::{Acl, Operation, PatternType, ResourceType};
+use chronik_security::{Acl, Network, Operation, Pattern, PatternType, ResourceType};
 
 use super::is_same_name;
 
@@ -18,7 +18,8 @@ pub fn parse_resource_type(text: &str) -> Result<ResourceType, String> {
     found.ok_or_else(|| format!("unknown resource type '{text}'"))
 }
 
-/// Parses a principal. A name without a type, such as `alice` or `CN=app,O=example`, gets the type `User`.
+/// Parses a principal. A name without a type, such as `alice` or `CN=app,O=example`, gets the type `User`. Letters
+/// before a colon are a type, so that ACLs of any type can be selected.
 pub fn parse_principal(text: &str) -> Result<String, String> {
     let text = text.trim();
     let typed = text.split_once(':').filter(|(kind, _)| kind.chars().all(|char| char.is_ascii_alphabetic()));
@@ -33,30 +34,26 @@ pub fn parse_principal(text: &str) -> Result<String, String> {
 /// IPv6 address is written as Java prints it.
 pub fn parse_acl_host(text: &str) -> Result<String, String> {
     let text = text.trim();
-    let invalid = || {
-        format!(
-            "invalid host '{text}': ACLs match IP addresses, not host names; use '*', an address or a range such as \
-             10.0.0.0/8"
-        )
-    };
     if text == "*" {
         return Ok(text.to_owned());
     }
-    if let Some((address, bits)) = text.split_once('/') {
-        let bits_max = if address.parse::<IpAddr>().map_err(|_| invalid())?.is_ipv4() { 32 } else { 128 };
-        return bits
-            .parse::<u8>()
-            .ok()
-            .filter(|bits| *bits <= bits_max)
-            .map(|_| text.to_owned())
-            .ok_or_else(invalid);
+    if text.contains('/') {
+        Network::parse(text).map_err(|cause| format!("invalid host '{text}': {cause}"))?;
+        return Ok(text.to_owned());
     }
     let address: IpAddr =
-        text.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| invalid())?;
+        text.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| invalid_host(text))?;
     Ok(match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),
         IpAddr::V6(address) => address.segments().map(|segment| format!("{segment:x}")).join(":"),
     })
+}
+
+fn invalid_host(text: &str) -> String {
+    format!(
+        "invalid host '{text}': ACLs match IP addresses, not host names; use '*', an address or a range such as \
+         10.0.0.0/8"
+    )
 }
 
 /// Returns whether two ACL hosts are equal, or spell the same address.
@@ -64,24 +61,49 @@ pub fn same_acl_host(left: &str, right: &str) -> bool {
     left == right || parse_acl_host(left).is_ok_and(|left| parse_acl_host(right) == Ok(left))
 }
 
-/// Fails if the ACL could never match a request.
+/// Fails if a new ACL could never match a request, in any cluster.
 pub fn check_new_acl(acl: &Acl) -> Result<(), String> {
-    let Acl { pattern, entry } = acl;
-    let (resource_type, name) = (pattern.resource_type, &*pattern.name);
+    let (resource_type, operation) = (acl.pattern.resource_type, acl.entry.operation);
     let operations = operations_of(resource_type);
-    if entry.operation != Operation::All && !operations.contains(&entry.operation) {
-        let (operation, resource_type) = (entry.operation.name(), resource_type.name());
+    if operation != Operation::All && !operations.contains(&operation) {
+        let (operation, resource_type) = (operation.name(), resource_type.name());
         return Err(format!(
             "operation {operation} does not apply to resource type {resource_type}; use ALL, {}",
             names(operations)
         ));
     }
-    if let Some((kind, user)) = entry.principal.split_once(':')
-        && kind != "User"
-        && kind.eq_ignore_ascii_case("user")
-    {
-        return Err(format!("principal types are case-sensitive; use User:{user}"));
+    check_match(acl)
+}
+
+/// Fails if an ACL's principal, host or resource matches nothing. The operation is not checked, because one that does
+/// not apply may still imply DESCRIBE.
+pub(super) fn check_match(acl: &Acl) -> Result<(), String> {
+    if let Some((kind, user)) = acl.entry.principal.split_once(':') {
+        if user.is_empty() {
+            return Err(format!("the principal '{kind}:' has no name"));
+        }
+        if kind != "User" && kind.eq_ignore_ascii_case("user") {
+            return Err(format!("principal types are case-sensitive; use User:{user}"));
+        }
     }
+    check_host(&acl.entry.host)?;
+    check_pattern(&acl.pattern)
+}
+
+fn check_host(host: &str) -> Result<(), String> {
+    if host == "*" || Network::parse(host).is_ok() {
+        return Ok(());
+    }
+    let without_zone = host.split_once('%').map_or(host, |(address, _)| address);
+    let address: IpAddr = without_zone.parse().map_err(|_| invalid_host(host))?;
+    if address.is_unspecified() || address.is_multicast() || address == Ipv4Addr::BROADCAST {
+        return Err(format!("no client connects from the host {host}; use '*' for all hosts"));
+    }
+    Ok(())
+}
+
+fn check_pattern(pattern: &Pattern) -> Result<(), String> {
+    let (resource_type, name) = (pattern.resource_type, &*pattern.name);
     if name.is_empty() {
         return Err("the resource name is empty; use '*' for all resources of a type".to_owned());
     }
@@ -90,6 +112,10 @@ pub fn check_new_acl(acl: &Acl) -> Result<(), String> {
             PatternType::Literal => Ok(()),
             PatternType::Prefixed => Err("'*' matches all resources only as a literal pattern".to_owned()),
         };
+    }
+    let is_part_of_type = pattern.pattern_type == PatternType::Prefixed && "User".starts_with(name);
+    if resource_type == ResourceType::User && !name.contains(':') && !is_part_of_type {
+        return Err(format!("'{name}' matches no user: the resource is a principal; use User:{name}"));
     }
     let is_legal = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);
     // A name that starts with `@` is a subject of the schema registry.
@@ -158,7 +184,7 @@ mod tests {
         ] {
             assert_eq!(parse_acl_host(text).as_deref(), Ok(expected));
         }
-        for text in ["localhost", "10.0.0.*", "10.0.0.0/33", "10.0.0.1:9092", ""] {
+        for text in ["localhost", "10.0.0.*", "10.0.0.0/33", "10.0.0.1:9092", "::ffff:10.0.0.0/104", ""] {
             parse_acl_host(text).unwrap_err();
         }
         assert!(same_acl_host("::1", "0:0:0:0:0:0:0:1") && same_acl_host("db", "db"));

@@ -7,6 +7,7 @@ use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use chronik_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use chronik_security::{Acl, Entry, Operation, Pattern, PatternType, Permission, ResourceType};
+use chronik_types::ErrorCode;
 use serde::ser::SerializeStruct as _;
 use serde::{Serialize, Serializer};
 
@@ -155,6 +156,27 @@ pub fn delete_acls(client: &Client, acls: &[AclBinding], deadline: Deadline) -> 
         }
     }
     Ok(())
+}
+
+/// Turns a creation into one that a broker rejects with `INVALID_REQUEST`, once it has checked everything else.
+pub(crate) fn acl_probe(creation: AclCreation) -> AclCreation {
+    AclCreation { resource_name: String::new(), principal: String::new(), ..creation }
+}
+
+/// Fails if the user may not create or delete these ACLs, and changes nothing. `verb` names the change in the error.
+pub fn validate_acl_change(
+    client: &Client,
+    verb: &str,
+    acls: &[AclBinding],
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let Some(acl) = acls.first() else { return Ok(()) };
+    let request = CreateAclsRequest { creations: vec![acl_probe(acl.creation())] };
+    let results = send_to_controller(client, &request, deadline)?.results;
+    results.iter().filter(|it| it.error_code != ErrorCode::InvalidRequest.code()).try_for_each(|result| {
+        let operation = format!("cannot {verb} ACL {acl}");
+        check_cluster_response(operation, "ALTER", result.error_code, result.error_message.as_deref())
+    })
 }
 
 fn with_permission(acls: &[AclBinding], permission: Permission) -> Vec<&AclBinding> {

@@ -1,6 +1,7 @@
 //! ACLs, SCRAM users and client quotas.
 
 mod acl_input;
+mod acl_review;
 mod acls;
 mod quota_input;
 mod quotas;
@@ -11,11 +12,17 @@ use chronik_types::ErrorCode;
 pub use acl_input::{
     check_new_acl, parse_acl_host, parse_acl_operation, parse_principal, parse_resource_type, same_acl_host,
 };
-pub use acls::{AclBinding, CLUSTER_RESOURCE, create_acls, delete_acls, list_acls};
-pub use quota_input::{check_quota_entity, format_quota, parse_quota, quota_key};
+pub(crate) use acl_review::review_acl;
+pub use acl_review::{ineffective_acls, review_new_acls};
+pub(crate) use acls::acl_probe;
+pub use acls::{AclBinding, CLUSTER_RESOURCE, create_acls, delete_acls, list_acls, validate_acl_change};
+pub use quota_input::{check_new_quota, format_quota, parse_quota, quota_key};
 pub use quotas::{Quota, QuotaEntity, QuotaEntityType, alter_quotas, list_quotas};
-pub(crate) use users::upsertion;
-pub use users::{ScramUser, UserCredential, delete_credential, list_users, parse_mechanism, set_password};
+pub use users::{
+    ScramUser, UserCredential, delete_credential, list_users, parse_mechanism, set_password,
+    validate_user_change,
+};
+pub(crate) use users::{credential_probe, upsertion};
 
 use crate::error::{AdminError, reason, to_error};
 

@@ -1,5 +1,7 @@
 //! Converts quota names and values with units, such as `produce=10MB/s`, to and from Kafka's keys and numbers.
 
+use std::net::IpAddr;
+
 use chronik_security::CONNECTION_RATE;
 
 use super::{QuotaEntity, QuotaEntityType, is_same_name};
@@ -32,14 +34,30 @@ pub fn quota_key(name: &str) -> Result<&'static str, String> {
     })
 }
 
-/// Fails if the quota with Kafka's key `key` does not apply to this kind of entity.
-pub fn check_quota_entity(entity: &QuotaEntity, key: &str) -> Result<(), String> {
+/// Fails if a new quota with Kafka's key `key` would apply to no client. `default_remedy` says how to select a default
+/// entity.
+pub fn check_new_quota(entity: &QuotaEntity, key: &str, default_remedy: &str) -> Result<(), String> {
+    for (kind, name) in entity.0.iter().filter_map(|(kind, name)| Some((*kind, name.as_deref()?))) {
+        check_name(kind, name, default_remedy)?;
+    }
     match (entity.0.contains_key(&QuotaEntityType::Ip), key == CONNECTION_RATE) {
         (true, false) => {
             Err(format!("{key} applies to users and client ids; IP addresses have only {CONNECTION_RATE}"))
         }
         (false, true) => Err(format!("{key} applies only to IP addresses")),
         _ => Ok(()),
+    }
+}
+
+fn check_name(kind: QuotaEntityType, name: &str, default_remedy: &str) -> Result<(), String> {
+    let is_any_address =
+        kind == QuotaEntityType::Ip && name.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
+    if matches!(name, "*" | "<default>") || is_any_address {
+        return Err(format!("'{name}' is not a wildcard; {default_remedy}"));
+    }
+    match name.strip_prefix("User:").filter(|_| kind == QuotaEntityType::User) {
+        Some(bare) => Err(format!("'{name}' is a principal; the user name is '{bare}'")),
+        None => Ok(()),
     }
 }
 

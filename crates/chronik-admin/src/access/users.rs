@@ -7,13 +7,16 @@ use chronik_protocol::messages::alter_user_scram_credentials_request::{
 };
 use chronik_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use chronik_security::{ScramMechanism, Secret};
+use chronik_types::ErrorCode;
 use serde::{Serialize, Serializer};
 
 use super::{check_cluster_response, is_same_name};
 use crate::changes::send_to_controller;
-use crate::error::AdminError;
+use crate::error::{AdminError, to_error};
 
 const SALT_BYTES: usize = 32;
+/// The code of no SCRAM mechanism.
+const UNKNOWN_MECHANISM: i8 = 0;
 
 /// A user with SCRAM credentials.
 #[derive(Clone, Debug, Serialize)]
@@ -118,13 +121,28 @@ pub fn delete_credential(
     )
 }
 
+/// Returns a deletion that a broker rejects with `UNSUPPORTED_SASL_MECHANISM`, once it has checked everything else.
+pub(crate) fn credential_probe(user: &str) -> ScramCredentialDeletion {
+    ScramCredentialDeletion { name: user.to_owned(), mechanism: UNKNOWN_MECHANISM }
+}
+
+/// Fails if the caller may not change this user's credentials, and changes nothing.
+pub fn validate_user_change(client: &Client, user: &str, deadline: Deadline) -> Result<(), AdminError> {
+    let request =
+        AlterUserScramCredentialsRequest { deletions: vec![credential_probe(user)], upsertions: Vec::new() };
+    alter(client, &request, &format!("cannot change user {user}"), deadline)
+}
+
 fn alter(
     client: &Client,
     request: &AlterUserScramCredentialsRequest,
     operation: &str,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
-    send_to_controller(client, request, deadline)?.results.iter().try_for_each(|result| {
+    let results = send_to_controller(client, request, deadline)?.results;
+    let is_probe = request.deletions.iter().any(|it| it.mechanism == UNKNOWN_MECHANISM);
+    let expected = is_probe.then_some(ErrorCode::UnsupportedSaslMechanism);
+    results.iter().filter(|it| to_error(it.error_code) != expected).try_for_each(|result| {
         check_cluster_response(operation, "ALTER", result.error_code, result.error_message.as_deref())
     })
 }

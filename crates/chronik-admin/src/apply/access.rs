@@ -6,9 +6,10 @@ use std::time::Duration;
 use chronik_client::{Client, Deadline};
 use chronik_security::{Permission, ResourceType};
 
-use super::{ApplyPlan, Declared, PlannedChange, Request};
-use crate::access::{AclBinding, format_quota, list_acls, list_quotas};
+use super::{ApplyPlan, Declared, LineError, PlannedChange, Request};
+use crate::access::{AclBinding, format_quota, list_acls, list_quotas, review_acl};
 use crate::error::AdminError;
+use crate::probe::is_chronik;
 use crate::text::{counted, shell_quote};
 
 pub(super) fn plan_quotas(
@@ -66,10 +67,14 @@ pub(super) fn plan_acls(
         });
         plan.add(steps.collect(), Request::Acls);
     }
-    let names: BTreeSet<&str> = declared.acls.keys().map(|acl| &*acl.0.pattern.name).collect();
-    for name in names.into_iter().filter(|name| name.len() > 1 && name.ends_with('*')) {
-        plan.notes
-            .push(format!("the '*' in '{name}' is not a wildcard; use 'patternType: prefixed' without it"));
+    let is_chronik = is_chronik(client, Deadline::after(timeout))?;
+    for (acl, line) in &declared.acls {
+        match review_acl(&acl.0, is_chronik) {
+            Ok(warnings) => plan.warnings.extend(warnings),
+            // An ACL that is already stored must not block the file's other changes.
+            Err(message) if existing.contains(acl) => plan.warnings.extend([message]),
+            Err(message) => plan.errors.push(LineError::new(*line, message)),
+        }
     }
     let principals: BTreeSet<&str> = declared.acls.keys().map(|acl| &*acl.0.entry.principal).collect();
     let mut undeclared: BTreeMap<&str, usize> = BTreeMap::new();

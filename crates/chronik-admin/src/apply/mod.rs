@@ -9,6 +9,7 @@ mod requests;
 mod topics;
 mod users;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_client::{Client, Deadline};
@@ -86,6 +87,7 @@ pub struct ApplyPlan {
     batches: Vec<(Vec<PlannedChange>, Request)>,
     errors: Vec<LineError>,
     notes: Vec<String>,
+    warnings: BTreeSet<String>,
 }
 
 type Planner = fn(&mut ApplyPlan, &Client, &Declared, Duration) -> Result<(), AdminError>;
@@ -139,6 +141,11 @@ impl ApplyPlan {
     /// Returns remarks on differences that the plan cannot detect or does not remove.
     pub fn notes(&self) -> &[String] {
         &self.notes
+    }
+
+    /// Returns the warnings about declarations that have no effect, or probably not the intended one.
+    pub fn warnings(&self) -> impl Iterator<Item = &str> {
+        self.warnings.iter().map(String::as_str)
     }
 
     /// Applies the changes, and stops after the first request that fails in any part.

@@ -19,12 +19,9 @@ use chronik_protocol::messages::{
 use chronik_security::{ScramMechanism, Secret};
 use chronik_types::ErrorCode;
 
-use crate::access::{UserCredential, upsertion};
+use crate::access::{UserCredential, acl_probe, credential_probe, upsertion};
 use crate::changes::{send_to_controller, timeout_ms};
 use crate::error::{AdminError, reason, to_error};
-
-/// The code of no SCRAM mechanism.
-const UNKNOWN_MECHANISM: i8 = 0;
 
 pub(super) enum Request {
     Topics(Vec<CreatableTopic>),
@@ -99,13 +96,11 @@ impl Request {
                 in_order(keys, results.collect(), None)
             }
             Self::Acls(items) => {
-                let mut creations = items.clone();
-                if validate_only {
-                    for creation in &mut creations {
-                        creation.resource_name.clear();
-                        creation.principal.clear();
-                    }
-                }
+                let creations = if validate_only {
+                    items.iter().cloned().map(acl_probe).collect()
+                } else {
+                    items.clone()
+                };
                 let results = send_to_controller(client, &CreateAclsRequest { creations }, deadline)?.results;
                 let results = results.into_iter().map(|it| (it.error_code, it.error_message)).enumerate();
                 in_order(
@@ -135,7 +130,7 @@ fn credentials_request(
     for (user, change) in items {
         let deletion = |mechanism| ScramCredentialDeletion { name: user.clone(), mechanism };
         match change {
-            _ if validate_only => deletions.push(deletion(UNKNOWN_MECHANISM)),
+            _ if validate_only => deletions.push(credential_probe(user)),
             CredentialChange::Delete(mechanism) => deletions.push(deletion(mechanism.code())),
             CredentialChange::Set(credential, password) => {
                 upsertions.push(upsertion(user, *credential, password)?);

@@ -12,7 +12,7 @@ use chronik_types::ErrorCode;
 use super::{
     ApplyPlan, BATCH_ITEMS_MAX, Declared, DeclaredTopic, LineError, Located, PlannedChange, Request,
 };
-use crate::configs::{Config, Resource, Source, describe_configs};
+use crate::configs::{Config, Resource, Source, describe_configs, ignored_warnings, topic_warnings};
 use crate::error::AdminError;
 use crate::layout::{Layout, Topic};
 use crate::reassignments::list_reassignments;
@@ -37,6 +37,11 @@ pub(super) fn plan(
                 let managed = topic.value.configs.get(MANAGED).and_then(|it| it.value.as_deref());
                 if !managed.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
                     creations.push(creation(name, topic));
+                    plan.warnings.extend(topic_warnings(
+                        name,
+                        &declared_configs(&topic.value),
+                        std::iter::empty(),
+                    ));
                 }
                 continue;
             };
@@ -56,7 +61,12 @@ pub(super) fn plan(
         let mut described = describe_configs(client, &resources, None, Deadline::after(timeout))?.into_iter();
         for (name, topic) in configured {
             match described.next().unwrap_or_else(|| Err("the response has no result".to_owned())) {
-                Ok(current) => updates.extend(config_update(name, topic, &current)),
+                Ok(current) => {
+                    updates.extend(config_update(name, topic, &current));
+                    let values =
+                        current.iter().filter_map(|it| Some((it.name.as_str(), it.value.as_deref()?)));
+                    plan.warnings.extend(topic_warnings(name, &declared_configs(&topic.value), values));
+                }
                 Err(reason) => {
                     let message = format!("cannot describe the configs of topic {name}: {reason}");
                     plan.errors.push(LineError::new(topic.line, message));
@@ -64,6 +74,8 @@ pub(super) fn plan(
             }
         }
     }
+    let configs: Vec<_> = declared.topics.values().flat_map(|topic| declared_configs(&topic.value)).collect();
+    plan.warnings.extend(ignored_warnings(client, &configs, Deadline::after(timeout)));
     // The cluster validates each new name only against the existing ones.
     let mut metric_names = BTreeMap::new();
     for (change, _) in &creations {
@@ -80,6 +92,10 @@ pub(super) fn plan(
     plan.add(updates, Request::Configs);
     plan.add(expansions, Request::Partitions);
     Ok(())
+}
+
+fn declared_configs(topic: &DeclaredTopic) -> Vec<(String, Option<String>)> {
+    topic.configs.iter().map(|(key, it)| (key.clone(), it.value.clone())).collect()
 }
 
 fn creation(name: &str, topic: &Located<DeclaredTopic>) -> (PlannedChange, CreatableTopic) {

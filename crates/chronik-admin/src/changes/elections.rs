@@ -8,6 +8,7 @@ use chronik_types::{ErrorCode, TopicPartition};
 use super::{send_to_controller, timeout_ms};
 use crate::access::check_cluster_response;
 use crate::error::{AdminError, reason, to_error};
+use crate::layout::Layout;
 use crate::text::{abbreviated_list, counted};
 
 /// The maximum number of elections per request.
@@ -53,11 +54,42 @@ pub fn elect_leaders(
             }
         }
     }
+    check_failures(&failures, ids.len(), "failed")
+}
+
+/// Fails if the user may not elect leaders, or if `layout` shows that an election would fail. It elects no leader.
+pub fn validate_elections(
+    client: &Client,
+    election: ElectionType,
+    layout: &Layout,
+    ids: &[TopicPartition],
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let Some(first) = ids.first() else { return Ok(()) };
+    // The API cannot validate, so this names a partition that does not exist.
+    let probe = TopicPartition::new(&*first.topic, -1);
+    match elect_leaders(client, election, &[probe], deadline) {
+        Ok(()) | Err(AdminError::Rejected { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    let failures = ids.iter().filter_map(|id| {
+        let partition = layout.partition(id)?;
+        if partition.leader.is_none() {
+            let is_hopeless = !partition.replicas.iter().any(|node| layout.has_node(*node));
+            return is_hopeless.then(|| format!("{id}: no node with a replica is online"));
+        }
+        let preferred = partition.replicas.first().filter(|node| !partition.in_sync.contains(node))?;
+        (election == ElectionType::Preferred).then(|| format!("{id}: node {preferred} is not in sync"))
+    });
+    check_failures(&failures.collect::<Vec<_>>(), ids.len(), "would fail")
+}
+
+fn check_failures(failures: &[String], count: usize, verb: &str) -> Result<(), AdminError> {
     if failures.is_empty() {
         return Ok(());
     }
     Err(AdminError::Rejected {
-        operation: format!("{} of {} failed", failures.len(), counted(ids.len(), "election")),
-        reason: abbreviated_list(&failures),
+        operation: format!("{} of {} {verb}", failures.len(), counted(count, "election")),
+        reason: abbreviated_list(failures),
     })
 }

@@ -12,7 +12,9 @@ use chronik_client::{Ask, Client, Deadline};
 
 pub use groups::{commit_offsets, delete_group};
 pub(crate) use groups::{commit_request, coordinator};
-pub use topics::{Creation, NewTopic, add_partitions, create_each_topic, create_topics, delete_topics, trim};
+pub use topics::{
+    Creation, NewTopic, add_partitions, create_each_topic, create_topics, delete_topics, trim, validate_trim,
+};
 
 use crate::error::AdminError;
 use crate::layout::Layout;

@@ -14,6 +14,7 @@ use chronik_types::{ErrorCode, TopicPartition};
 use serde::Serialize;
 
 use super::{send_to_controller, timeout_ms};
+use crate::configs::{ignored_warnings, topic_warnings};
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
 
@@ -26,6 +27,9 @@ pub struct NewTopic {
     pub partition_count: Option<i32>,
     /// The replication factor.
     pub replica_count: Option<i16>,
+    /// The warnings about configs that have no effect.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 /// The result of creating one topic.
@@ -69,15 +73,16 @@ pub fn create_each_topic(
     validate_only: bool,
     deadline: Deadline,
 ) -> Result<Vec<Creation>, AdminError> {
-    let configs =
+    let ignored = ignored_warnings(client, configs, deadline);
+    let requested =
         configs.iter().map(|(name, value)| CreatableTopicConfig { name: name.clone(), value: value.clone() });
-    let configs: Vec<_> = configs.collect();
+    let requested: Vec<_> = requested.collect();
     let topic = |name: &String| CreatableTopic {
         name: name.clone(),
         num_partitions: partition_count.unwrap_or(-1),
         replication_factor: replica_count.unwrap_or(-1),
         assignments: Vec::new(),
-        configs: configs.clone(),
+        configs: requested.clone(),
     };
     let request = CreateTopicsRequest {
         topics: names.iter().map(topic).collect(),
@@ -94,7 +99,12 @@ pub fn create_each_topic(
                 if code == ErrorCode::TopicAlreadyExists { Creation::Exists } else { Creation::Failed };
             return result(topic.name, error);
         }
+        let effective = topic.configs.iter().flatten();
+        let effective = effective.filter_map(|it| Some((it.name.as_str(), it.value.as_deref()?)));
+        let mut warnings = topic_warnings(&topic.name, configs, effective);
+        warnings.extend_from_slice(&ignored);
         Creation::Created(NewTopic {
+            warnings,
             topic: topic.name,
             partition_count: Some(topic.num_partitions).filter(|count| *count > 0),
             replica_count: Some(topic.replication_factor).filter(|count| *count > 0),
@@ -152,6 +162,29 @@ pub fn trim(
     offsets: &BTreeMap<TopicPartition, i64>,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
+    delete_records(client, layout, offsets, None, deadline)
+}
+
+/// Fails if [`trim`] would, and deletes nothing.
+pub fn validate_trim(
+    client: &Client,
+    layout: &Layout,
+    offsets: &BTreeMap<TopicPartition, i64>,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    // The API cannot validate, but a broker checks the offset last. Only -1 has a meaning below 0.
+    let invalid = offsets.keys().map(|id| (id.clone(), -2)).collect();
+    delete_records(client, layout, &invalid, Some(ErrorCode::OffsetOutOfRange), deadline)
+}
+
+/// The error `expected` counts as a success.
+fn delete_records(
+    client: &Client,
+    layout: &Layout,
+    offsets: &BTreeMap<TopicPartition, i64>,
+    expected: Option<ErrorCode>,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
     let mut requests: BTreeMap<i32, DeleteRecordsRequest> = BTreeMap::new();
     for (id, offset) in offsets {
         let leader = layout.partition(id).and_then(|partition| partition.leader).ok_or_else(|| {
@@ -175,9 +208,14 @@ pub fn trim(
     for response in client.each(requests, deadline).into_values() {
         for topic in response?.topics {
             for partition in topic.partitions {
-                if to_error(partition.error_code).is_some() {
+                if let Some(error) = to_error(partition.error_code).filter(|it| Some(*it) != expected) {
                     let operation = format!("cannot trim {}-{}", topic.name, partition.partition_index);
-                    return Err(AdminError::rejected(operation, partition.error_code, None));
+                    // The response has no message.
+                    let cause = (error == ErrorCode::PolicyViolation).then_some(
+                        "the topic lacks 'delete' in cleanup.policy, is a read-only mirror, or belongs to the schema \
+                         registry",
+                    );
+                    return Err(AdminError::rejected(operation, partition.error_code, cause));
                 }
             }
         }

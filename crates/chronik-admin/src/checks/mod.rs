@@ -1,9 +1,11 @@
 //! The health checks behind `status` and `doctor`. Each check detects one kind of problem and suggests a remedy.
 
+pub(crate) mod acls;
 mod advertised;
 mod balance;
 mod client_limits;
 mod clusters;
+pub(crate) mod configs;
 mod data;
 mod dead_letters;
 mod disks;

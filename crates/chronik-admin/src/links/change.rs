@@ -9,6 +9,7 @@ use chronik_protocol::messages::AlterLinkRequestV1;
 use chronik_protocol::messages::alter_link_request_v1::{LinkSetting, LinkTopicConfig};
 use chronik_types::ErrorCode;
 
+use super::denied_writes::destination_warning;
 use super::{cause, send};
 use crate::error::AdminError;
 
@@ -184,5 +185,10 @@ pub fn alter_link(
         }
         return Err(AdminError::Rejected { operation, reason });
     }
-    Ok(LinkOutcome { topics: response.topics, warnings: response.warnings })
+    // This comes first, because it blocks all producers.
+    let denied = destination_warning(client, &response.topics, deadline);
+    Ok(LinkOutcome {
+        topics: response.topics,
+        warnings: denied.into_iter().chain(response.warnings).collect(),
+    })
 }

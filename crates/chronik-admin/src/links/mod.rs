@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod change;
+mod denied_writes;
 mod mirrors;
 
 use chronik_client::{Ask, Client, ClientError, Deadline};
@@ -12,6 +13,8 @@ use serde::Serialize;
 
 pub use catch_up::CatchUp;
 pub use change::{LinkChange, LinkOptions, LinkOutcome, Promotion, alter_link};
+pub use denied_writes::source_deny_notice;
+pub(crate) use denied_writes::{denied_topics, removal_command};
 pub(crate) use mirrors::mirror_links;
 
 use crate::error::{AdminError, reason, to_error};

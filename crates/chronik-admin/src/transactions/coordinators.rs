@@ -157,6 +157,26 @@ pub fn terminate_transaction(
     }
 }
 
+/// Fails if the user may not terminate a transaction, and changes nothing.
+pub fn validate_termination(
+    client: &Client,
+    transaction: &Transaction,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let id = &transaction.transactional_id;
+    // The API cannot validate, but a coordinator rejects this timeout after the authorization, and before any change.
+    let request = InitProducerIdRequest {
+        transactional_id: Some(id.clone()),
+        transaction_timeout_ms: -1,
+        ..Default::default()
+    };
+    let code = client.node(coordinator(client, id, deadline)?, &request, deadline)?.error_code;
+    if to_error(code) == Some(ErrorCode::TransactionalIdAuthorizationFailed) {
+        return Err(AdminError::rejected(format!("cannot terminate transaction {id}"), code, None));
+    }
+    Ok(())
+}
+
 fn coordinator(client: &Client, id: &str, deadline: Deadline) -> Result<i32, AdminError> {
     let request =
         FindCoordinatorRequest { key: id.to_owned(), key_type: TRANSACTION_KEY, ..Default::default() };

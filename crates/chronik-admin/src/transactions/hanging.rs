@@ -61,10 +61,35 @@ pub fn abort_transaction(
     producer: &ActiveProducer,
     deadline: Deadline,
 ) -> Result<(), AdminError> {
+    write_abort_marker(client, layout, producer, producer.partition, deadline)
+}
+
+/// Fails if the user may not abort a transaction, and writes nothing.
+pub fn validate_abort(
+    client: &Client,
+    layout: &Layout,
+    producer: &ActiveProducer,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    // The API cannot validate, so this names a partition that does not exist.
+    match write_abort_marker(client, layout, producer, -1, deadline) {
+        Err(AdminError::Rejected { .. }) => Ok(()),
+        result => result,
+    }
+}
+
+/// Sends the leader of the producer's partition a marker for the partition `index`.
+fn write_abort_marker(
+    client: &Client,
+    layout: &Layout,
+    producer: &ActiveProducer,
+    index: i32,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
     let id = TopicPartition::new(producer.topic.as_str(), producer.partition);
     let topic = WritableTxnMarkerTopic {
         name: producer.topic.clone(),
-        partition_indexes: vec![producer.partition],
+        partition_indexes: vec![index],
         ..Default::default()
     };
     let marker = WritableTxnMarker {

@@ -6,6 +6,7 @@ mod producers;
 
 pub use coordinators::{
     Transaction, TransactionPartitions, describe_transaction, list_transactions, terminate_transaction,
+    validate_termination,
 };
-pub use hanging::{abort_transaction, find_hanging, owning_transaction};
+pub use hanging::{abort_transaction, find_hanging, owning_transaction, validate_abort};
 pub use producers::{ActiveProducer, describe_producers};

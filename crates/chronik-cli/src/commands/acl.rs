@@ -2,15 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use chronik_admin::{AclBinding, counted, create_acls, delete_acls, list_acls};
+use chronik_admin::{
+    AclBinding, counted, create_acls, delete_acls, ineffective_acls, list_acls, review_new_acls, shell_quote,
+    validate_acl_change,
+};
 use clap::{Args, Subcommand};
 
 use super::acl_options::{AclOptions, PatternChoice};
 use super::immediate::Immediate;
 use super::{listing, user};
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
-use crate::output::Table;
+use crate::output::{Table, note, warn};
 use crate::session::Session;
 
 /// List, create and delete ACLs.
@@ -36,6 +39,9 @@ pub(crate) enum Command {
 pub(crate) struct ListArguments {
     #[command(flatten)]
     options: AclOptions,
+    /// Select only the ACLs that can match no request.
+    #[arg(long)]
+    ineffective: bool,
 }
 
 /// Create an ACL for each combination of principal, host, operation and resource.
@@ -65,6 +71,9 @@ pub(crate) struct CreateArguments {
 pub(crate) struct DeleteArguments {
     #[command(flatten)]
     options: AclOptions,
+    /// Select only the ACLs that can match no request.
+    #[arg(long)]
+    ineffective: bool,
     /// Delete every ACL in the cluster.
     #[arg(long, conflicts_with = "AclOptions")]
     all: bool,
@@ -73,7 +82,7 @@ pub(crate) struct DeleteArguments {
 }
 
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
-    if let Command::List(ListArguments { options })
+    if let Command::List(ListArguments { options, .. })
     | Command::Create(CreateArguments { options, .. })
     | Command::Delete(DeleteArguments { options, .. }) = &command
     {
@@ -87,11 +96,29 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
     }
 }
 
+/// Returns all ACLs or the ineffective ones, and mentions the users whose names the options took for typed principals.
+fn candidates(
+    session: &mut Session,
+    options: &AclOptions,
+    ineffective: bool,
+) -> Result<Vec<AclBinding>, CliError> {
+    let acls = session.execute(if ineffective { ineffective_acls } else { list_acls })?;
+    for user in options.principals().map(|principal| format!("User:{principal}")) {
+        if acls.iter().any(|acl| *acl.0.entry.principal == user) {
+            note(&format!("to select the ACLs of the user with that name, write {}", shell_quote(&user)));
+        }
+    }
+    Ok(acls)
+}
+
 fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliError> {
     let selection = arguments.options.selection(PatternChoice::Any, false).map_err(CliError::Usage)?;
-    let mut acls = session.execute(list_acls)?;
-    let if_empty =
-        if acls.is_empty() { "no ACLs found; add one with 'chronik acl create'" } else { "no ACLs match" };
+    let mut acls = candidates(session, &arguments.options, arguments.ineffective)?;
+    let if_empty = if acls.is_empty() && !arguments.ineffective {
+        "no ACLs found; add one with 'chronik acl create'"
+    } else {
+        "no ACLs match"
+    };
     acls.retain(|acl| selection.matches(&acl.0));
     listing::print(session, "acls", &acls, &table(&acls), if_empty)
 }
@@ -99,6 +126,7 @@ fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliErr
 fn create(session: &mut Session, arguments: &CreateArguments) -> Result<Exit, CliError> {
     let mut acls = arguments.options.new_acls().map_err(CliError::Usage)?;
     let existing: BTreeSet<AclBinding> = session.execute(list_acls)?.into_iter().collect();
+    warn(session.execute(|client, deadline| review_new_acls(client, &acls, deadline))?);
     let requested = acls.len();
     acls.retain(|acl| !existing.contains(acl));
     if acls.len() < requested {
@@ -107,35 +135,26 @@ fn create(session: &mut Session, arguments: &CreateArguments) -> Result<Exit, Cl
     if acls.is_empty() {
         return Confirmation::nothing_to_do(session);
     }
-    let names: BTreeSet<&str> = acls.iter().map(|acl| &*acl.0.pattern.name).collect();
-    // A distinguished name contains commas too.
-    let principals: BTreeSet<&str> = acls.iter().map(|acl| &*acl.0.entry.principal).collect();
-    for name in names.union(&principals).filter(|name| name.contains(',') && !name.contains('=')) {
-        session
-            .output
-            .remark(&format!("'{name}' is one name, not a list; repeat the option for each name"))?;
-    }
-    for name in names.into_iter().filter(|name| name.len() > 1 && name.ends_with('*')) {
-        session
-            .output
-            .remark(&format!("the '*' in '{name}' is not a wildcard; use --prefixed to match a prefix"))?;
-    }
     arguments.immediate.apply(session, &acls, &table(&acls), |session| {
         session.execute(|client, deadline| create_acls(client, &acls, deadline))
+    })?;
+    finish_dry_run(session, arguments.immediate.dry_run, |client, deadline| {
+        validate_acl_change(client, "create", &acls, deadline)
     })
 }
 
 fn delete(session: &mut Session, arguments: &DeleteArguments) -> Result<Exit, CliError> {
     let options = &arguments.options;
-    if !arguments.all && !options.has_subject() {
+    if !arguments.all && !arguments.ineffective && !options.has_subject() {
         return Err(CliError::Usage(
             "name a principal, host or resource whose ACLs to delete, or use --all".to_owned(),
         ));
     }
     let selection = options.selection(PatternChoice::Literal, true).map_err(CliError::Usage)?;
     let wider = options.selection(PatternChoice::Any, false).map_err(CliError::Usage)?;
-    let (acls, kept): (Vec<_>, Vec<_>) =
-        session.execute(list_acls)?.into_iter().partition(|acl| selection.matches(&acl.0));
+    let (acls, kept): (Vec<_>, Vec<_>) = candidates(session, options, arguments.ineffective)?
+        .into_iter()
+        .partition(|acl| selection.matches(&acl.0));
     if acls.is_empty() {
         session.output.remark("no ACLs match")?;
     }
@@ -153,6 +172,9 @@ fn delete(session: &mut Session, arguments: &DeleteArguments) -> Result<Exit, Cl
     let plan = Plan { table: table(&acls), deletes: vec![counted(acls.len(), "ACL")], changes: acls };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| delete_acls(client, &plan.changes, deadline))
+    })?;
+    finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
+        validate_acl_change(client, "delete", &plan.changes, deadline)
     })
 }
 

@@ -20,7 +20,7 @@ use crate::completion::{groups, topics, users};
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct AclOptions {
-    /// Name a principal that is allowed, such as alice, User:alice or '*'.
+    /// Name a principal that is allowed, such as alice, User:alice or '*'. A name with a colon needs 'User:'.
     #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal, add = ArgValueCompleter::new(users))]
     allow_principal: Vec<String>,
     /// Name a principal that is denied.
@@ -134,10 +134,14 @@ pub(crate) struct AclSelection {
 impl AclSelection {
     pub(crate) fn matches(&self, acl: &Acl) -> bool {
         let entry = &acl.entry;
+        // Another tool may have stored a principal in a spelling that the options change, such as `k8s:app`.
+        let parsed = parse_principal(&entry.principal).unwrap_or_default();
         let is_subject = self.subjects.iter().any(|(permission, principals, hosts)| {
             permission.is_none_or(|permission| permission == entry.permission)
                 && (principals.is_empty()
-                    || principals.iter().any(|principal| **principal == *entry.principal))
+                    || principals
+                        .iter()
+                        .any(|principal| **principal == *entry.principal || *principal == parsed))
                 && (hosts.is_empty() || hosts.iter().any(|host| same_acl_host(host.trim(), &entry.host)))
         });
         (is_subject || self.subjects.is_empty()) && self.filters.iter().any(|filter| filter.matches(acl))
@@ -262,6 +266,11 @@ impl AclOptions {
             subjects.push((None, self.principal.clone(), Vec::new()));
         }
         Ok(AclSelection { filters, subjects })
+    }
+
+    /// Iterates over the named principals.
+    pub(crate) fn principals(&self) -> impl Iterator<Item = &String> {
+        self.principal.iter().chain(&self.allow_principal).chain(&self.deny_principal)
     }
 
     /// Returns whether a principal, a host or a resource is named.

@@ -1,6 +1,8 @@
 //! `config`: shows and changes the dynamic configuration of nodes, topics and groups.
 
-use chronik_admin::{Config, Resource, Source, alter_configs, describe_configs};
+use chronik_admin::{
+    Config, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs, review_configs,
+};
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -8,16 +10,9 @@ use serde::Serialize;
 use crate::completion::{groups, nodes, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash};
+use crate::output::{Table, dash, warn};
 use crate::session::Session;
 use crate::settings::{Change, format_value, full_name, parse};
-
-/// The node settings that `DescribeConfigs` omits while they have no value.
-const LISTED_ONLY_IF_SET: [&str; 3] = [
-    "follower.replication.throttled.rate",
-    "leader.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
 
 /// Show and change node, topic and group settings at runtime.
 #[derive(Debug, Subcommand)]
@@ -48,8 +43,9 @@ pub(crate) struct Get {
 /// Change settings.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A cluster-wide value applies to every node that does not override it.\n\nExamples:\n  chronik config \
-     set log.retention.ms=14d --yes\n  chronik config set retention.ms=1d --topic orders --dry-run"
+    after_help = "A cluster-wide value applies to every node that does not override it. A name that is no broker \
+     setting is refused; topic configs need --topic. A setting without an effect gets a warning.\n\nExamples:\n  \
+     chronik config set log.retention.ms=14d --yes\n  chronik config set retention.ms=1d --topic orders --dry-run"
 )]
 pub(crate) struct Set {
     /// Set these values; units such as 30d and 10GB are accepted.
@@ -128,11 +124,24 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
             change(session, &set.target.resource(), &changes.map_err(CliError::Usage)?, set.confirmation)
         }
         Command::Unset(unset) => {
-            let changes: Vec<Change> =
-                unset.names.iter().map(|name| (full_name(name).to_owned(), None)).collect();
-            change(session, &unset.target.resource(), &changes, unset.confirmation)
+            let resource = unset.target.resource();
+            let changes = unset.names.iter().map(|name| Ok((stored_name(session, &resource, name)?, None)));
+            let changes = changes.collect::<Result<Vec<Change>, CliError>>()?;
+            change(session, &resource, &changes, unset.confirmation)
         }
     }
+}
+
+/// Expands a short name, unless another tool has stored a setting under that name.
+fn stored_name(session: &mut Session, resource: &Resource, name: &str) -> Result<String, CliError> {
+    if full_name(name) == name {
+        return Ok(name.to_owned());
+    }
+    let resources = std::slice::from_ref(resource);
+    let described =
+        session.execute(|client, deadline| describe_configs(client, resources, None, deadline))?;
+    let is_stored = described.iter().flatten().flatten().any(|config| config.name == name);
+    Ok(if is_stored { name } else { full_name(name) }.to_owned())
 }
 
 fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
@@ -190,7 +199,7 @@ fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Resu
     })?;
     for name in names.unwrap_or_default() {
         let is_listed = described.iter().any(|config| config.name == *name);
-        if !is_listed && matches!(resource, Resource::Node(_)) && LISTED_ONLY_IF_SET.contains(name) {
+        if !is_listed && matches!(resource, Resource::Node(_)) && THROTTLE_RATES.contains(name) {
             let (name, source) = ((*name).to_owned(), Source::Default);
             described.push(Config { name, value: None, source, is_read_only: false, documentation: None });
         }
@@ -212,11 +221,9 @@ fn change(
     changes: &[Change],
     confirmation: Confirmation,
 ) -> Result<Exit, CliError> {
-    let names: Vec<&str> = changes.iter().map(|(name, _)| name.as_str()).collect();
-    let resources = std::slice::from_ref(resource);
-    let before =
-        session.execute(|client, deadline| describe_configs(client, resources, Some(&names), deadline))?;
-    let before = before.into_iter().next().and_then(Result::ok).unwrap_or_default();
+    let review = session.execute(|client, deadline| review_configs(client, resource, changes, deadline))?;
+    warn(review.warnings);
+    let before = review.current;
     let mut plan = Plan {
         changes: Vec::new(),
         table: Table::new(&["RESOURCE", "SETTING", "CURRENT", "NEW"]),
@@ -230,8 +237,6 @@ fn change(
         let (setting, becomes) = (setting.clone(), becomes.clone());
         plan.changes.push(ConfigChange { of: resource.display_name(), setting, is, becomes });
     }
-    // Validate first, so that an invalid change fails before the confirmation prompt.
-    session.execute(|client, deadline| alter_configs(client, resource, changes, true, deadline))?;
     confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| alter_configs(client, resource, changes, false, deadline))
     })

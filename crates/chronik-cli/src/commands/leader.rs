@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_admin::{AdminError, ElectionType, Layout, elect_leaders};
+use chronik_admin::{AdminError, ElectionType, Layout, elect_leaders, validate_elections};
 use chronik_types::TopicPartition;
 use clap::{ArgGroup, Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::position::Selection;
 use crate::completion::topics;
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash, ids};
 use crate::session::Session;
@@ -119,6 +119,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     };
     arguments.confirmation.confirm_and_apply(session, &Plan { changes, table, deletes }, |session| {
         session.execute(|client, deadline| elect_leaders(client, election, &elections, deadline))
+    })?;
+    finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
+        validate_elections(client, election, &layout, &elections, deadline)
     })
 }
 

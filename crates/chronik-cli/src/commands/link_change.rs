@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use chronik_admin::{LinkChange, LinkOutcome, alter_link};
+use chronik_admin::{
+    AdminError, LinkChange, LinkOptions, LinkOutcome, Promotion, alter_link, describe_link,
+    source_deny_notice,
+};
 use chronik_client::Deadline;
 use serde::Serialize;
 
@@ -43,7 +46,14 @@ pub(super) fn run(
     // A plan takes a round trip to the source, which would lengthen the pause of a promotion.
     let mut plan = None;
     if !confirmation.is_given(session, &deletes) {
-        let planned = send(session, name, change, true)?;
+        let planned = match send(session, name, change, true) {
+            Err(CliError::Rejected(error)) if confirmation.dry_run && session.is_json() => {
+                let refused = refused_plan(session, name, change, &error);
+                finish(session, name, change, &refused, false)?;
+                return Err(CliError::Rejected(error));
+            }
+            planned => planned?,
+        };
         show(session, name, change, &planned, None)?;
         if !confirmation.confirm(session, &cluster, &deletes)? {
             return finish(session, name, change, &planned, false);
@@ -52,7 +62,30 @@ pub(super) fn run(
     }
     let outcome = apply(session, name, change)?;
     show(session, name, change, &outcome, plan.as_ref())?;
+    if matches!(change, LinkChange::Promote { promotion: Promotion::DenyingWrites, .. })
+        && !outcome.topics.is_empty()
+    {
+        note(&source_deny_notice(&session.connect()?, name, &outcome.topics, session.deadline()));
+    }
     finish(session, name, change, &outcome, true)
+}
+
+/// Returns the plan of a dry run that the cluster has refused with `error`, as far as it is known.
+fn refused_plan(session: &mut Session, name: &str, change: &LinkChange, error: &AdminError) -> LinkOutcome {
+    let preview = |options: &LinkOptions| LinkOptions { is_preview: true, ..options.clone() };
+    let with_error = |topics: Vec<String>| LinkOutcome { topics, warnings: vec![error.to_string()] };
+    let planned = match change {
+        LinkChange::Create(options) => send(session, name, &LinkChange::Create(preview(options)), true),
+        LinkChange::Alter(options) => send(session, name, &LinkChange::Alter(preview(options)), true),
+        LinkChange::Promote { topics, .. } if topics.is_empty() => session
+            .execute(|client, deadline| describe_link(client, name, false, deadline))
+            .map(|link| with_error(link.topics.into_iter().map(|topic| topic.name).collect())),
+        LinkChange::Promote { topics, .. } | LinkChange::Resume { topics, .. } => {
+            Ok(with_error(topics.clone()))
+        }
+        LinkChange::Delete => Ok(with_error(Vec::new())),
+    };
+    planned.unwrap_or_else(|_| with_error(Vec::new()))
 }
 
 /// Applies the change. Only a promotion is requested again after the loss of a broker, because repeating it is harmless.
@@ -110,6 +143,12 @@ fn show(
             add(of_topics, topic);
         }
         session.output.table(&table)?;
+    }
+    if plan.is_none()
+        && outcome.topics.is_empty()
+        && matches!(change, LinkChange::Promote { .. } | LinkChange::Resume { .. })
+    {
+        session.output.remark(&format!("link {name} has no topic to {}", change.action()))?;
     }
     for warning in outcome.warnings.iter().filter(|it| plan.is_none_or(|plan| !plan.warnings.contains(it))) {
         session.output.remark(&format!("warning: {warning}"))?;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{Reassignment, reassign, reassignments};
+use chronik_admin::{Reassignment, reassign, reassignments, validate_cancellations};
 use chronik_types::TopicPartition;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 
 use crate::completion::topics;
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, bytes, dash, ids};
 use crate::session::Session;
@@ -97,5 +97,8 @@ fn cancel(session: &mut Session, arguments: &CancelArguments) -> Result<Exit, Cl
     let plan = Plan { table: table(&found), changes: found, deletes: Vec::new() };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| reassign(client, &cancellations, deadline))
+    })?;
+    finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
+        validate_cancellations(client, &plan.changes, deadline)
     })
 }

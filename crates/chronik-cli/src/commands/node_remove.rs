@@ -58,7 +58,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let plan = Plan { changes: found, table, deletes: vec![format!("node {node}")] };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| remove_node(client, node, false, deadline))?;
-        if arguments.no_wait { Ok(()) } else { wait(session, node) }
+        if arguments.no_wait {
+            note(&format!(
+                "the removal has started; it is complete when 'chronik node list' omits node {node}"
+            ));
+            return Ok(());
+        }
+        wait(session, node)
     })
 }
 

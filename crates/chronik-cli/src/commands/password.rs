@@ -36,6 +36,11 @@ fn secret(text: &str) -> Result<Secret, String> {
 }
 
 impl PasswordSource {
+    /// Returns whether an option names the source.
+    pub(crate) const fn is_named(&self) -> bool {
+        self.stdin || self.file.is_some() || self.variable.is_some() || self.text.is_some()
+    }
+
     /// Returns whether reading the password would prompt for it.
     pub(crate) fn prompts(&self) -> bool {
         self.file.as_deref().is_none_or(|path| path == "-")

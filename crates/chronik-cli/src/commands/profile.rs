@@ -1,5 +1,6 @@
 //! `profile`: lists, saves, selects and deletes connection profiles.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use chronik_client::{DEFAULT_PORT, parse_addresses};
@@ -7,9 +8,10 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use toml_edit::{table, value};
 
+use crate::arguments::Common;
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
-use crate::profile::DEFAULT_PROFILE;
+use crate::profile::{BOOTSTRAP_VARIABLE, DEFAULT_PROFILE, PROFILE_VARIABLE};
 use crate::profiles::Profiles;
 use crate::session::Session;
 
@@ -77,6 +79,24 @@ struct ProfileOutput {
     properties: Option<String>,
     is_production: bool,
     is_current: bool,
+}
+
+impl Command {
+    /// Returns a warning if common options or variables defeat the command.
+    pub(crate) fn warning(&self, common: &Common, variables: &BTreeMap<String, String>) -> Option<String> {
+        match self {
+            Self::Set(_) if !common.command_properties.is_empty() || common.schema_registry.is_some() => Some(
+                "--command-property and --schema-registry are not saved; put these settings into the file of \
+                 --command-config"
+                    .to_owned(),
+            ),
+            Self::Use(_) => [BOOTSTRAP_VARIABLE, PROFILE_VARIABLE]
+                .into_iter()
+                .find(|name| variables.get(*name).is_some_and(|value| !value.trim().is_empty()))
+                .map(|name| format!("{name} takes precedence over the current profile; unset it")),
+            Self::Set(_) | Self::List | Self::Delete(_) => None,
+        }
+    }
 }
 
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {

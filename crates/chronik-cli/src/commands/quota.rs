@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chronik_admin::{
-    QuotaEntity, QuotaEntityType, alter_quotas, check_quota_entity, format_quota, list_quotas, parse_quota,
+    QuotaEntity, QuotaEntityType, alter_quotas, check_new_quota, format_quota, list_quotas, parse_quota,
     quota_key,
 };
 use clap::{Args, Subcommand};
@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::immediate::Immediate;
 use super::listing;
 use super::quota_entity::EntityOptions;
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
@@ -112,22 +112,8 @@ fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliErr
     listing::print(session, "quotas", &quotas, &table, if_empty)
 }
 
-/// Rejects names that are meant as a principal or a default. A quota for such a name would apply to no client.
-fn check_names(entity: &QuotaEntity) -> Result<(), String> {
-    for (kind, name) in entity.0.iter().filter_map(|(kind, name)| Some((kind, name.as_deref()?))) {
-        if matches!(name, "*" | "<default>") {
-            return Err(format!("'{name}' is not a wildcard; use one of the --default options"));
-        }
-        if let Some(bare) = name.strip_prefix("User:").filter(|_| *kind == QuotaEntityType::User) {
-            return Err(format!("'{name}' is a principal; the user name is '{bare}'"));
-        }
-    }
-    Ok(())
-}
-
 fn set(session: &mut Session, arguments: &SetArguments) -> Result<Exit, CliError> {
     let entity = arguments.entity.entity().map_err(CliError::Usage)?;
-    check_names(&entity).map_err(CliError::Usage)?;
     let wanted = parse_changes(arguments, &entity).map_err(CliError::Usage)?;
     let plan = plan(&entity, &current(session, &entity)?, &wanted);
     let dry_run = arguments.immediate.dry_run;
@@ -145,7 +131,7 @@ fn parse_changes(
             .split_once('=')
             .ok_or_else(|| format!("invalid quota '{text}'; expected QUOTA=VALUE, such as produce=1.5MB"))?;
         let key = quota_key(name)?;
-        check_quota_entity(entity, key)?;
+        check_new_quota(entity, key, "use one of the --default options")?;
         if changes.insert(key.to_owned(), Some(parse_quota(key, value)?)).is_some() {
             return Err(format!("{key} is named more than once"));
         }
@@ -167,6 +153,9 @@ fn delete(session: &mut Session, arguments: &DeleteArguments) -> Result<Exit, Cl
     }
     arguments.confirmation.confirm_and_apply(session, &plan(&entity, &values, &wanted), |session| {
         session.execute(|client, deadline| alter_quotas(client, &entity, &wanted, false, deadline))
+    })?;
+    finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
+        alter_quotas(client, &entity, &wanted, true, deadline)
     })
 }
 

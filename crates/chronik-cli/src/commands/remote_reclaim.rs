@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::remote_request::RemoteRequest;
 use crate::arguments::span;
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, note};
 use crate::session::Session;
@@ -48,5 +48,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             Some(cause) => Err(CliError::Rejected(RECLAIM.rejected(cause))),
             None => Ok(()),
         }
+    })?;
+    finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
+        RECLAIM.validate(client, deadline)
     })
 }

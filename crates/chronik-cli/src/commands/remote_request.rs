@@ -64,11 +64,24 @@ impl RemoteRequest {
     }
 
     fn set(&self, session: &mut Session, name: &str, value: Option<&str>) -> Result<(), CliError> {
+        session.execute(|client, deadline| self.alter(client, (name, value), false, deadline))
+    }
+
+    /// Fails if the user may not send the request.
+    pub(super) fn validate(&self, client: &Client, deadline: Deadline) -> Result<(), AdminError> {
+        self.alter(client, (self.config, None), true, deadline)
+    }
+
+    fn alter(
+        &self,
+        client: &Client,
+        (name, value): (&str, Option<&str>),
+        validate_only: bool,
+        deadline: Deadline,
+    ) -> Result<(), AdminError> {
         let changes = [(name.to_owned(), value.map(str::to_owned))];
-        session.execute(|client, deadline| {
-            alter_configs(client, &Resource::AllNodes, &changes, false, deadline).map_err(|error| {
-                if let AdminError::Rejected { reason, .. } = &error { self.rejected(reason) } else { error }
-            })
+        alter_configs(client, &Resource::AllNodes, &changes, validate_only, deadline).map_err(|error| {
+            if let AdminError::Rejected { reason, .. } = &error { self.rejected(reason) } else { error }
         })
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use chronik_admin::{
     Layout, Resource, add_partitions, alter_configs, describe_topics, plan_replication_factor, reassign,
+    review_configs, validate_reassignments,
 };
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -13,7 +14,7 @@ use super::topic_delete::existing;
 use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash, note};
+use crate::output::{Table, dash, note, warn};
 use crate::session::Session;
 use crate::settings::{format_value, split, take_count};
 
@@ -103,9 +104,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     // This runs as a dry run first, so that an invalid value fails before the prompt and before any change is applied.
     let apply = |session: &mut Session, validate_only: bool| {
         session.execute(|client, deadline| {
+            let mut warnings = Vec::new();
             for name in &names {
-                if !changes.is_empty() {
-                    alter_configs(client, &Resource::Topic(name.clone()), &changes, validate_only, deadline)?;
+                let resource = Resource::Topic(name.clone());
+                if !changes.is_empty() && validate_only {
+                    warnings.extend(review_configs(client, &resource, &changes, deadline)?.warnings);
+                } else if !changes.is_empty() {
+                    alter_configs(client, &resource, &changes, false, deadline)?;
                 }
                 if let Some(count) = partitions {
                     add_partitions(client, name, count, validate_only, deadline)?;
@@ -119,11 +124,14 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                     let assignments = plan_replication_factor(&layout, name, count)?;
                     targets.extend(assignments.into_iter().map(|(id, nodes)| (id, Some(nodes))));
                 }
-                if !validate_only && !targets.is_empty() {
+                if !targets.is_empty() && validate_only {
+                    validate_reassignments(client, &targets, deadline)?;
+                } else if !targets.is_empty() {
                     reassign(client, &targets, deadline)?;
                     note("reassignment started; follow it with 'chronik move list --watch'");
                 }
             }
+            warn(warnings);
             Ok(())
         })
     };

@@ -7,9 +7,9 @@ use serde::Serialize;
 
 use crate::completion::topics;
 use crate::error::{CliError, Exit};
-use crate::output::note;
+use crate::output::{note, warn};
 use crate::session::Session;
-use crate::settings::{split, take_count};
+use crate::settings::{Change, split, take_count};
 
 /// Create topics.
 #[derive(Debug, Args)]
@@ -56,9 +56,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             "a topic name is required, for example: chronik topic create refunds -p 6".to_owned(),
         ));
     }
-    let partitions =
-        arguments.partitions.or(take_count(&mut configs, "partitions").map_err(CliError::Usage)?);
-    let replicas = arguments.replicas.or(take_count(&mut configs, "replicas").map_err(CliError::Usage)?);
+    let partitions = count(&mut configs, "partitions", arguments.partitions).map_err(CliError::Usage)?;
+    let replicas = count(&mut configs, "replicas", arguments.replicas).map_err(CliError::Usage)?;
     let dry_run = arguments.dry_run;
     let results = session.execute(|client, deadline| {
         create_each_topic(client, &names, partitions, replicas, &configs, dry_run, deadline)
@@ -74,6 +73,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             }
         }
     }
+    warn(outcome.topics.iter().flat_map(|topic| topic.warnings.iter().cloned()));
     if !session.is_json() {
         print(session, &outcome, dry_run)?;
     } else if errors.len() < names.len() {
@@ -85,6 +85,20 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         note(&format!("chronik: {error}"));
     }
     Err(CliError::Rejected(last))
+}
+
+/// Returns the count that `NAME=N` or its flag gives.
+fn count<N: TryFrom<u32> + PartialEq>(
+    configs: &mut Vec<Change>,
+    name: &str,
+    flag: Option<N>,
+) -> Result<Option<N>, String> {
+    match (take_count::<N>(configs, name)?, flag) {
+        (Some(word), Some(flag)) if word != flag => {
+            Err(format!("{name}=N differs from --{name}; remove one of them"))
+        }
+        (word, flag) => Ok(flag.or(word)),
+    }
 }
 
 fn print(session: &mut Session, outcome: &CreateOutput, dry_run: bool) -> Result<(), CliError> {

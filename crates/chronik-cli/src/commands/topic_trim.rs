@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{counted, trim, with_separators};
+use chronik_admin::{counted, trim, validate_trim, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
 use super::position::{Position, Selection};
 use crate::completion::topics;
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, note};
 use crate::session::Session;
@@ -78,11 +78,17 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         plan.changes.push(Change { partition: id.partition.0, start, becomes });
         offsets.insert(id.clone(), becomes);
     }
-    if offsets.is_empty() && !session.is_json() {
+    if offsets.is_empty() && session.is_json() {
+        return Confirmation::nothing_to_do(session);
+    }
+    if offsets.is_empty() {
         session.output.line(&format!("{} has no records before that position.", arguments.topic))?;
         return Ok(Exit::Success);
     }
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| trim(client, &layout, &offsets, deadline))
+    })?;
+    finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
+        validate_trim(client, &layout, &offsets, deadline)
     })
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use chronik_admin::{Transaction, describe_transaction, list_transactions, terminate_transaction};
+use chronik_admin::{
+    Transaction, describe_transaction, list_transactions, terminate_transaction, validate_termination,
+};
 use chronik_types::TimestampMs;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -12,7 +14,7 @@ use super::{listing, transaction_producers};
 use crate::arguments::span;
 use crate::clock::now;
 use crate::completion::transactions;
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash, ids};
 use crate::session::Session;
@@ -175,6 +177,9 @@ fn terminate(
         Plan { changes: vec![transaction], table, deletes: vec![transaction.transactional_id.clone()] };
     confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| terminate_transaction(client, transaction, deadline))
+    })?;
+    finish_dry_run(session, confirmation.dry_run, |client, deadline| {
+        validate_termination(client, transaction, deadline)
     })
 }
 

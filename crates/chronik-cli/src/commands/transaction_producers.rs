@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chronik_admin::{
     ActiveProducer, AdminError, Layout, abort_transaction, describe_producers, find_hanging,
-    owning_transaction, shell_quote, short_time,
+    owning_transaction, shell_quote, short_time, validate_abort,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
@@ -17,7 +17,7 @@ use super::transaction::ago;
 use crate::arguments::span;
 use crate::clock::now;
 use crate::completion::{nodes, topics, transactions};
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
@@ -189,12 +189,22 @@ pub(super) fn abort(session: &mut Session, arguments: &AbortArguments) -> Result
         }
         Ok((layout, producer))
     })?;
+    let current_epoch = producer.coordinator_epoch;
     producer.coordinator_epoch =
         arguments.coordinator_epoch.filter(|epoch| *epoch >= 0).or(producer.coordinator_epoch);
     let table = table(std::slice::from_ref(&producer));
     let plan = Plan { changes: vec![&producer], table, deletes: vec![producer.producer_id.to_string()] };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| abort_transaction(client, &layout, &producer, deadline))
+    })?;
+    finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
+        validate_abort(client, &layout, &producer, deadline)?;
+        match current_epoch.filter(|_| producer.coordinator_epoch < current_epoch) {
+            Some(epoch) => Err(AdminError::Invalid(format!(
+                "cannot abort the transaction: --coordinator-epoch is below the partition's {epoch}; omit it"
+            ))),
+            None => Ok(()),
+        }
     })
 }
 

@@ -2,7 +2,7 @@
 
 use chronik_admin::{
     AdminError, ScramUser, UserCredential, counted, delete_credential, list_acls, list_users,
-    parse_mechanism, set_password, shell_quote,
+    parse_mechanism, set_password, shell_quote, validate_user_change,
 };
 use chronik_security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism};
 use clap::{Args, Subcommand};
@@ -12,7 +12,7 @@ use super::immediate::Immediate;
 use super::listing;
 use super::password::PasswordSource;
 use crate::completion::users;
-use crate::confirm::{Confirmation, Plan};
+use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::Table;
 use crate::session::Session;
@@ -187,6 +187,12 @@ impl Credentials {
                     set_password(client, &self.user, *credential, &password, deadline)
                 })
             })
+        })?;
+        if self.immediate.dry_run && self.source.is_named() && !self.source.prompts() {
+            self.source.read(&self.user)?;
+        }
+        finish_dry_run(session, self.immediate.dry_run, |client, deadline| {
+            validate_user_change(client, &self.user, deadline)
         })
     }
 }
@@ -230,6 +236,9 @@ fn delete(session: &mut Session, arguments: &DeleteArguments) -> Result<Exit, Cl
             }
         }
         Ok(())
+    })?;
+    finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
+        plan.changes.iter().try_for_each(|it| validate_user_change(client, &it.user, deadline))
     })
 }
 

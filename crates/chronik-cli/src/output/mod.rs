@@ -8,6 +8,7 @@ mod records;
 mod table;
 mod units;
 
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write as _};
 
 use chronik_admin::{Finding, Level};
@@ -127,6 +128,14 @@ impl Output {
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.raw(b"")?;
         self.stdout.flush()
+    }
+}
+
+/// Writes each distinct warning to standard error.
+pub(crate) fn warn(warnings: impl IntoIterator<Item = String>) {
+    let mut seen = BTreeSet::new();
+    for warning in warnings.into_iter().filter(|warning| seen.insert(warning.clone())) {
+        note(&format!("warning: {warning}"));
     }
 }
 

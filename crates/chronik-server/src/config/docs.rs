@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
+use chronik_admin::similar_name;
 use chronik_broker::config::Scope;
 use chronik_broker::config::is_kafka_broker_config;
 use clap::builder::NonEmptyStringValueParser;
@@ -10,7 +11,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::health;
-use super::load::{ConfigError, nearest, translated_names};
+use super::load::{ConfigError, translated_names};
 use super::options::{OPTIONS, OptionSpec, flag_name, option};
 use super::sources::Flags;
 use super::value::ValueType;
@@ -251,7 +252,7 @@ fn one_line(error: &clap::Error) -> ConfigError {
         };
     if matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand) {
         let flags = OPTIONS.iter().map(|spec| format!("--{}", spec.flag_name()));
-        let suggestion = nearest(&argument, flags.chain(["--config".to_owned(), "--help".to_owned()]));
+        let suggestion = similar_name(&argument, flags.chain(["--config".to_owned(), "--help".to_owned()]));
         return ConfigError::Unknown { written: argument, suggestion };
     }
     let text = error.to_string();

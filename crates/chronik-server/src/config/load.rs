@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use chronik_admin::similar_name;
 use chronik_broker::config::is_kafka_broker_config;
 use thiserror::Error;
 
@@ -481,7 +482,7 @@ fn unknown_in_file(written: &SettingSource) -> ConfigError {
         return ConfigError::Unsupported { written: written.to_string() };
     }
     let names = OPTIONS.iter().map(|spec| spec.name.to_owned());
-    ConfigError::Unknown { written: written.to_string(), suggestion: nearest(&written.name, names) }
+    ConfigError::Unknown { written: written.to_string(), suggestion: similar_name(&written.name, names) }
 }
 
 /// Reads the settings from a TOML file. Dotted names need no quotes (`log.segment.bytes = 1`), even if one is a prefix
@@ -548,16 +549,6 @@ fn quote_names(text: &str) -> String {
         }
     }
     quoted
-}
-
-/// The candidate with the smallest edit distance from `name`, if that distance is small.
-pub(super) fn nearest(name: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
-    let distance_max = (name.len() / 4).clamp(2, 6);
-    candidates
-        .map(|candidate| (strsim::levenshtein(name, &candidate), candidate))
-        .filter(|(distance, _)| *distance <= distance_max)
-        .min()
-        .map(|(_, candidate)| candidate)
 }
 
 #[cfg(test)]

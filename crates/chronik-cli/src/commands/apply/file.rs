@@ -7,11 +7,11 @@ use std::str::FromStr;
 
 use chronik_admin::{
     AclBinding, CLUSTER_RESOURCE, Declared, DeclaredTopic, DeclaredUser, DeclaredValues, LineError, Located,
-    QuotaEntity, QuotaEntityType, check_new_acl, check_quota_entity, is_same_name, parse_acl_host,
+    QuotaEntity, QuotaEntityType, check_new_acl, check_new_quota, is_same_name, parse_acl_host,
     parse_acl_operation, parse_mechanism, parse_principal, parse_quota, quota_key,
 };
 use chronik_security::{
-    Acl, Entry, ITERATIONS_MAX, ITERATIONS_MIN, Network, Pattern, PatternType, Permission, ResourceType,
+    Acl, Entry, ITERATIONS_MAX, ITERATIONS_MIN, Pattern, PatternType, Permission, ResourceType,
     ScramMechanism, Secret,
 };
 
@@ -222,7 +222,7 @@ fn acl(entry: &Node, declared: &mut Declared) -> Result<(), LineError> {
     let pattern_type =
         choice(pattern_type, [("literal", PatternType::Literal), ("prefixed", PatternType::Prefixed)])?;
     let permission = choice(permission, [("allow", Permission::Allow), ("deny", Permission::Deny)])?;
-    let hosts = hosts.map_or_else(|| Ok(vec!["*".to_owned()]), |it| it.parse_each(parse_host))?;
+    let hosts = hosts.map_or_else(|| Ok(vec!["*".to_owned()]), |it| it.parse_each(parse_acl_host))?;
     let mut patterns = Vec::new();
     for (resource_type, node) in
         [(ResourceType::Topic, topics), (ResourceType::Group, groups), (ResourceType::TransactionalId, ids)]
@@ -260,14 +260,6 @@ fn acl(entry: &Node, declared: &mut Declared) -> Result<(), LineError> {
     Ok(())
 }
 
-fn parse_host(text: &str) -> Result<String, String> {
-    let host = parse_acl_host(text)?;
-    if host.contains('/') {
-        Network::parse(&host).map_err(|cause| format!("invalid host '{host}': {cause}"))?;
-    }
-    Ok(host)
-}
-
 fn quota(entry: &Node, declared: &mut Declared) -> Result<(), LineError> {
     let (mut entity, mut values) = (QuotaEntity::default(), BTreeMap::new());
     for (key, node) in entry.entries()? {
@@ -286,23 +278,22 @@ fn quota(entry: &Node, declared: &mut Declared) -> Result<(), LineError> {
     if entity.0.is_empty() || values.is_empty() {
         return Err(entry.error("a quota needs user, clientId or ip, and a limit such as 'produce: 10MB'"));
     }
+    let default_remedy = format!("write {DEFAULT_ENTITY}");
     for (key, value) in &values {
-        check_quota_entity(&entity, key).map_err(|message| LineError::new(value.line, message))?;
+        check_new_quota(&entity, key, &default_remedy)
+            .map_err(|message| LineError::new(value.line, message))?;
     }
     insert(&mut declared.quotas, entity, entry, values)
 }
 
 fn entity_name(kind: QuotaEntityType, text: &str) -> Result<Option<String>, String> {
-    match text {
-        DEFAULT_ENTITY => Ok(None),
-        "*" => Err(format!("quotas have no wildcard; write {DEFAULT_ENTITY}")),
-        _ if kind == QuotaEntityType::User && text.starts_with("User:") => {
-            Err("this is a principal; remove 'User:' from the name".to_owned())
-        }
-        _ if kind == QuotaEntityType::Ip => {
-            let address: IpAddr = text.parse().map_err(|_| format!("'{text}' is not an IP address"))?;
-            Ok(Some(address.to_canonical().to_string()))
-        }
-        _ => parse_name(text).map(Some),
+    if text == DEFAULT_ENTITY {
+        return Ok(None);
     }
+    // `check_new_quota` explains the wildcard.
+    if kind == QuotaEntityType::Ip && text != "*" {
+        let address: IpAddr = text.parse().map_err(|_| format!("'{text}' is not an IP address"))?;
+        return Ok(Some(address.to_canonical().to_string()));
+    }
+    parse_name(text).map(Some)
 }

@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::immediate::Immediate;
 use super::password;
 use crate::error::{CliError, Exit};
-use crate::output::{Table, note};
+use crate::output::{Table, note, warn};
 use crate::session::Session;
 use crate::text_file::decode_unicode;
 use file::PasswordLocation;
@@ -70,6 +70,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let (client, timeout) = (session.connect()?, session.timeout());
     let mut plan = ApplyPlan::new(&client, &declared, timeout)
         .map_err(|error| failure(session, &name, error, UNCHANGED))?;
+    warn(plan.warnings().map(str::to_owned));
     for text in plan.notes() {
         note(text);
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use chronik_admin::similar_name;
 use chronik_broker::config::kafka_broker_configs;
 
 use super::{Scope, Setting};
-use crate::config::load::{ConfigError, Origin, nearest, translated_names};
+use crate::config::load::{ConfigError, Origin, translated_names};
 use crate::config::options::{OPTIONS, env_name};
 use crate::config::{CONFIG_VARIABLE, PROPERTIES_VARIABLE};
 
@@ -106,7 +107,7 @@ impl Environment {
                 if kafka_broker_configs().iter().any(|name| env_name(name) == variable) {
                     return Err(ConfigError::Unsupported { written: variable.to_owned() });
                 }
-                let suggestion = nearest(variable, names.keys().cloned());
+                let suggestion = similar_name(variable, names.keys().cloned());
                 return Err(ConfigError::Unknown { written: variable.to_owned(), suggestion });
             }
         }

@@ -6,10 +6,11 @@ mod table;
 
 use std::fmt::Write as _;
 
+use chronik_admin::similar_name;
 use chronik_broker::config::{is_kafka_broker_config, kafka_broker_configs, kafka_broker_default};
 use chronik_client::is_provider_setting;
 
-use super::load::{Origin, SettingSource, nearest, translated_names};
+use super::load::{Origin, SettingSource, translated_names};
 use super::options::{OPTIONS, option};
 use super::secured::is_jaas;
 use super::security::{LISTENER_PREFIX, is_for_listener};
@@ -159,7 +160,7 @@ pub(super) fn judge<'a>(name: &str, text: &str, value_of: impl Fn(&str) -> Optio
         }
         None => {
             let known = OPTIONS.iter().map(|spec| spec.name).chain(kafka_broker_configs().iter().copied());
-            let suggestion = nearest(name, known.map(str::to_owned));
+            let suggestion = similar_name(name, known.map(str::to_owned));
             let suggestion = suggestion.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
             Outcome::Ignored(format!("it is not a setting of Chronik or Kafka 4.4{suggestion}"))
         }

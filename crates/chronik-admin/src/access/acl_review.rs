@@ -1,0 +1,135 @@
+//! Finds the ACLs, new or stored, that match no request in a given cluster, or probably not the intended ones.
+
+use std::collections::BTreeSet;
+
+use chronik_client::{Client, Deadline};
+use chronik_security::{Acl, Principal};
+
+use super::acl_input::check_match;
+use super::{AclBinding, list_acls};
+use crate::error::AdminError;
+use crate::probe::is_chronik;
+
+/// The principal with which the import of a Kafka volume keeps a resource closed. It matches no client on purpose.
+const PLACEHOLDER: &str = "Placeholder:no-client";
+
+/// Fails if an ACL matches no request. Otherwise returns the warnings about names that are probably mistakes.
+pub(crate) fn review_acl(acl: &Acl, is_chronik: bool) -> Result<Vec<String>, String> {
+    if &*acl.entry.principal == PLACEHOLDER {
+        return Ok(Vec::new());
+    }
+    check_match(acl)?;
+    let (principal, resource) = (&*acl.entry.principal, &*acl.pattern.name);
+    let (kind, user) = principal.split_once(':').unwrap_or(("", principal));
+    let mut warnings = Vec::new();
+    if kind != Principal::USER {
+        let cause = format!("the principal '{principal}' has the type '{kind}'");
+        let remedy = format!("for a user of that name, write User:{principal}");
+        if is_chronik {
+            return Err(format!("{cause}, but every client has the type User; {remedy}"));
+        }
+        warnings.push(format!("{cause}, which only a plug-in gives to a client; {remedy}"));
+    }
+    if user.starts_with("User:") {
+        warnings.push(format!("'{principal}' is the user named '{user}'; write 'User:' once"));
+    }
+    // A comma within a value of a distinguished name is escaped.
+    if user.trim() != user || user.contains('=') && user.replace("\\,", "").contains(", ") {
+        warnings.push(format!("the spaces in '{principal}' are part of the name, which must match exactly"));
+    }
+    if user.len() > 1 && user.ends_with('*') {
+        warnings.push(format!("the '*' in '{principal}' is not a wildcard; name each user, or '*' for all"));
+    }
+    if resource.len() > 1 && resource.ends_with('*') {
+        warnings
+            .push(format!("the '*' in '{resource}' is not a wildcard; use a prefixed pattern without it"));
+    }
+    for name in [principal, resource].into_iter().filter(|name| name.contains(',') && !name.contains('=')) {
+        warnings.push(format!("'{name}' is one name, not a list; give each name separately"));
+    }
+    Ok(warnings)
+}
+
+/// Fails if a new ACL would match no request in this cluster. Otherwise returns the warnings.
+pub fn review_new_acls(
+    client: &Client,
+    acls: &[AclBinding],
+    deadline: Deadline,
+) -> Result<Vec<String>, AdminError> {
+    let (is_chronik, mut warnings) = (is_chronik(client, deadline)?, BTreeSet::new());
+    for acl in acls {
+        warnings.extend(review_acl(&acl.0, is_chronik).map_err(AdminError::Invalid)?);
+    }
+    Ok(warnings.into_iter().collect())
+}
+
+/// Returns the stored ACLs that match no request.
+pub fn ineffective_acls(client: &Client, deadline: Deadline) -> Result<Vec<AclBinding>, AdminError> {
+    let (mut acls, is_chronik) = (list_acls(client, deadline)?, is_chronik(client, deadline)?);
+    acls.retain(|acl| review_acl(&acl.0, is_chronik).is_err());
+    Ok(acls)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_security::{Entry, Operation, Pattern, PatternType, Permission, ResourceType};
+
+    use super::*;
+
+    fn acl(principal: &str, host: &str, resource_type: ResourceType, name: &str) -> Acl {
+        let (operation, permission) = (Operation::All, Permission::Deny);
+        Acl {
+            pattern: Pattern { resource_type, pattern_type: PatternType::Literal, name: name.into() },
+            entry: Entry { principal: principal.into(), host: host.into(), operation, permission },
+        }
+    }
+
+    #[test]
+    fn other_principal_types_fail_on_chronik_and_get_a_warning_on_kafka() {
+        for principal in ["system:serviceaccount:shop:api", "spiffe://example.org/shop", "Group:x"] {
+            let (remedy, denied) =
+                (format!("User:{principal}"), acl(principal, "*", ResourceType::Topic, "t"));
+            assert!(review_acl(&denied, true).unwrap_err().ends_with(&remedy));
+            assert!(review_acl(&denied, false).unwrap().concat().ends_with(&remedy));
+            assert_eq!(review_acl(&acl(&remedy, "*", ResourceType::Topic, "t"), true), Ok(Vec::new()));
+        }
+    }
+
+    #[test]
+    fn principals_hosts_and_resources_that_match_nothing_fail_everywhere() {
+        for (principal, host, resource_type, name) in [
+            ("user:alice", "*", ResourceType::Topic, "t"),
+            ("User:", "*", ResourceType::Topic, "t"),
+            ("User:a", "db.example", ResourceType::Topic, "t"),
+            ("User:a", "0.0.0.0", ResourceType::Topic, "t"),
+            ("User:a", "0:0:0:0:0:0:0:0", ResourceType::Topic, "t"),
+            ("User:a", "[::1]", ResourceType::Topic, "t"),
+            ("User:a", "*", ResourceType::Topic, "a,b"),
+            ("User:a", "*", ResourceType::User, "bob"),
+        ] {
+            review_acl(&acl(principal, host, resource_type, name), false).unwrap_err();
+        }
+        for host in ["0.0.0.0/0", "10.0.0.1", "fe80::1%2"] {
+            assert_eq!(
+                review_acl(&acl("User:*", host, ResourceType::User, "User:bob"), true),
+                Ok(Vec::new())
+            );
+        }
+    }
+
+    #[test]
+    fn names_that_are_probably_mistakes_get_a_warning() {
+        for (principal, group, count) in [
+            (PLACEHOLDER, "g", 0),
+            ("User:app-*", "g", 1),
+            ("User:User:a", "g", 1),
+            ("User: a", "g", 1),
+            ("User:CN=a, O=b", "g", 1),
+            ("User:a,b", "g*", 2),
+            ("User:CN=*.a,O=b\\, Inc.", "*", 0),
+        ] {
+            let warnings = review_acl(&acl(principal, "*", ResourceType::Group, group), true).unwrap();
+            assert_eq!(warnings.len(), count, "{warnings:?}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Warns of valid configs that have no effect: in Chronik, until a restart, or without another config of their topic.
+
+use std::collections::BTreeMap;
+
+use chronik_client::{Client, Deadline};
+use chronik_controller::configs::{TOPIC_CONFIGS, TopicConfigDef, VALIDATION_SWITCHES, list_items};
+
+use super::names::suggestion;
+use crate::probe::is_chronik;
+
+/// The dynamic configs of brokers, topics and groups that Chronik accepts only for compatibility, by reason.
+const IGNORED: [(&[&str], &str); 10] = [
+    (
+        &[
+            "background.threads",
+            "num.io.threads",
+            "remote.log.manager.copier.thread.pool.size",
+            "remote.log.manager.expiration.thread.pool.size",
+            "remote.log.manager.follower.thread.pool.size",
+            "remote.log.reader.threads",
+        ],
+        "Chronik sizes its own thread pools",
+    ),
+    (&["num.network.threads", "config.providers"], "Chronik reads it only from a node's own configuration"),
+    (&["group.coordinator.cached.buffer.max.bytes"], "Chronik sizes its own buffers"),
+    (
+        &["remote.log.index.file.cache.total.size.bytes"],
+        "remote.cache.bytes limits the cache of remote indexes",
+    ),
+    (&["metric.reporters"], "Chronik serves its metrics at /metrics"),
+    (&["transaction.partition.verification.enable"], "Chronik always verifies transactional writes"),
+    (&["compression.lz4.level"], "Chronik's LZ4 encoder has a single level"),
+    (&["preallocate", "log.preallocate"], "Chronik's segments grow as records are appended"),
+    (
+        &[
+            "consumer.assignor.offload.enable",
+            "share.assignor.offload.enable",
+            "streams.assignor.offload.enable",
+        ],
+        "Chronik decides on which thread assignors run",
+    ),
+    (&["streams.num.warmup.replicas"], "Chronik's sticky assignor assigns no warm-up tasks"),
+];
+
+/// The values of those configs that describe what Chronik does anyway.
+const EQUIVALENT: [(&str, &str); 3] = [
+    ("preallocate", "false"),
+    ("log.preallocate", "false"),
+    ("transaction.partition.verification.enable", "true"),
+];
+
+/// The dynamic broker settings that a Chronik node reads when it starts.
+const READ_AT_STARTUP: [&str; 3] =
+    ["log.cleaner.threads", "num.recovery.threads.per.data.dir", "producer.id.expiration.ms"];
+
+/// Returns why Chronik ignores a config with this value.
+pub(crate) fn ignored_reason(name: &str, value: &str) -> Option<&'static str> {
+    let is_equivalent = EQUIVALENT.iter().any(|it| it.0 == name && it.1.eq_ignore_ascii_case(value));
+    IGNORED.iter().find(|it| !is_equivalent && it.0.contains(&name)).map(|it| it.1)
+}
+
+/// Returns the warnings about the new values that Chronik ignores, or ignores until a restart. Kafka gets none.
+pub(crate) fn ignored_warnings(
+    client: &Client,
+    changes: &[(String, Option<String>)],
+    deadline: Deadline,
+) -> Vec<String> {
+    let warnings = changes.iter().filter_map(|(name, value)| {
+        if READ_AT_STARTUP.contains(&name.as_str()) {
+            return Some(format!("a change of {name} takes effect when a node restarts"));
+        }
+        ignored_reason(name, value.as_deref()?).map(|reason| format!("{name} has no effect: {reason}"))
+    });
+    let warnings: Vec<String> = warnings.collect();
+    if warnings.is_empty() || is_chronik(client, deadline).unwrap_or(false) { warnings } else { Vec::new() }
+}
+
+/// Returns the warnings about a change of a topic's configs. `current` has its effective values, as far as they are
+/// known.
+pub(crate) fn topic_warnings<'a>(
+    topic: &str,
+    changes: &'a [(String, Option<String>)],
+    current: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<String> {
+    let mut values: BTreeMap<&str, &str> = current.collect();
+    let mut warnings = Vec::new();
+    for (name, value) in changes {
+        if let Some(value) = value {
+            values.insert(name.as_str(), value.as_str());
+        } else if values.remove(name.as_str()).is_none() && TopicConfigDef::find(name).is_none() {
+            // A broker unsets any name without an error.
+            let similar = suggestion(name, TOPIC_CONFIGS.iter().map(|def| def.name));
+            warnings.push(format!("{name} is not a topic config{}", similar.unwrap_or_default()));
+        }
+    }
+    warnings.extend(changes.iter().filter_map(|(name, value)| {
+        let value = value.as_deref()?;
+        let is_neutral =
+            TopicConfigDef::find(name)?.default == value || name == "retention.ms" && value == "-1";
+        let requirement = unmet_requirement(name, &values).filter(|_| !is_neutral)?;
+        Some(format!("{name} has no effect on {topic} without {requirement}"))
+    }));
+    warnings
+}
+
+/// Returns what a topic with these values lacks for a config to apply.
+fn unmet_requirement(name: &str, values: &BTreeMap<&str, &str>) -> Option<&'static str> {
+    let is_on = |switch: &str| values.get(switch).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    // An unknown value may be the broker's default.
+    let lacks = |config: &str, item: &str| {
+        values.get(config).is_some_and(|value| list_items(value).all(|listed| listed != item))
+    };
+    let (is_unmet, requirement) = match name {
+        "retention.ms" | "retention.bytes" => {
+            (lacks("cleanup.policy", "delete"), "'delete' in cleanup.policy")
+        }
+        "delete.retention.ms"
+        | "max.compaction.lag.ms"
+        | "min.compaction.lag.ms"
+        | "min.cleanable.dirty.ratio" => (lacks("cleanup.policy", "compact"), "'compact' in cleanup.policy"),
+        "local.retention.ms"
+        | "local.retention.bytes"
+        | "remote.copy.lag.ms"
+        | "remote.copy.lag.bytes"
+        | "remote.log.copy.disable" => (!is_on("remote.storage.enable"), "remote.storage.enable=true"),
+        "compression.gzip.level" => (lacks("compression.type", "gzip"), "compression.type=gzip"),
+        "compression.zstd.level" => (lacks("compression.type", "zstd"), "compression.type=zstd"),
+        "schema.validation.payload" => {
+            (!VALIDATION_SWITCHES.into_iter().any(is_on), "confluent.value.schema.validation=true")
+        }
+        _ => return None,
+    };
+    is_unmet.then_some(requirement)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_controller::configs::GROUP_CONFIGS;
+
+    use super::*;
+
+    #[test]
+    fn topic_and_group_configs_are_ignored_as_their_documentation_says() {
+        let topics = TOPIC_CONFIGS.iter().map(|def| (def.name, def.documentation));
+        for (name, documentation) in
+            topics.chain(GROUP_CONFIGS.iter().map(|def| (def.name, def.documentation)))
+        {
+            assert_eq!(
+                ignored_reason(name, "1").is_some(),
+                documentation.contains("Has no effect"),
+                "{name}"
+            );
+        }
+        assert_eq!(ignored_reason("preallocate", "False"), None);
+    }
+
+    #[test]
+    fn config_that_depends_on_another_gets_a_warning_only_without_it() {
+        for (words, expected) in [
+            ("retention.ms=5", "'delete' in cleanup.policy"),
+            ("retention.ms=-1", ""),
+            ("retention.ms=5 cleanup.policy=compact,delete", ""),
+            ("retention.ms=5 cleanup.policy", ""),
+            ("min.compaction.lag.ms=5", ""),
+            ("min.compaction.lag.ms=5 cleanup.policy=delete", "'compact' in cleanup.policy"),
+            ("local.retention.ms=5", "remote.storage.enable=true"),
+            ("local.retention.ms=5 remote.storage.enable=True", ""),
+            ("schema.validation.payload=true", "schema.validation=true"),
+            ("schema.validation.payload=true redpanda.key.schema.id.validation=true", ""),
+            ("retenton.ms", "did you mean retention.ms?"),
+            ("segment.ms", ""),
+        ] {
+            let changes = words.split(' ').map(|word| match word.split_once('=') {
+                Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+                None => (word.to_owned(), None),
+            });
+            let changes: Vec<_> = changes.collect();
+            let warnings =
+                topic_warnings("t", &changes, [("cleanup.policy", "compact")].into_iter()).concat();
+            assert!(warnings.ends_with(expected), "{words}: {warnings}");
+            assert_eq!(warnings.is_empty(), expected.is_empty(), "{words}: {warnings}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Validates a change of configs. The broker checks the values; this adds the checks for changes without an effect,
+//! which Kafka's protocol accepts.
+
+use chronik_client::{Client, Deadline};
+use chronik_controller::configs::GROUP_CONFIGS;
+
+use super::names::{BrokerSettings, is_always_known};
+use super::{Config, Resource, Source, alter_configs, describe_configs, ignored_warnings, topic_warnings};
+use crate::error::AdminError;
+use crate::probe::is_chronik;
+
+/// A valid change of one resource's configs.
+#[derive(Clone, Debug)]
+pub struct ConfigReview {
+    /// The configs before the change. It is empty if the user may not describe them.
+    pub current: Vec<Config>,
+    /// The parts of the change that have no effect, or not yet.
+    pub warnings: Vec<String>,
+}
+
+/// Fails if [`alter_configs`] would, or if the change sets a name that no node reads. A stored name can always be unset.
+pub fn review_configs(
+    client: &Client,
+    resource: &Resource,
+    changes: &[(String, Option<String>)],
+    deadline: Deadline,
+) -> Result<ConfigReview, AdminError> {
+    // This comes first, because a Chronik node then describes all earlier changes.
+    alter_configs(client, resource, changes, true, deadline)?;
+    let mut warnings = ignored_warnings(client, changes, deadline);
+    let Some(Ok(current)) = describe_configs(client, std::slice::from_ref(resource), None, deadline)?.pop()
+    else {
+        return Ok(ConfigReview { current: Vec::new(), warnings });
+    };
+    let own_source = match resource {
+        Resource::Topic(_) => Source::Topic,
+        Resource::Node(_) => Source::Node,
+        Resource::AllNodes => Source::Cluster,
+        Resource::Group(_) => Source::Group,
+    };
+    let is_set = |name: &str| current.iter().any(|config| config.name == name && config.source == own_source);
+    if matches!(resource, Resource::Node(_) | Resource::AllNodes) {
+        let new = changes.iter().filter(|(name, value)| value.is_some() || !is_set(name));
+        let names: Vec<&str> = new.map(|(name, _)| name.as_str()).collect();
+        warnings.extend(check_broker_names(client, resource, &names, deadline)?);
+    }
+    if let Resource::Topic(topic) = resource {
+        let values =
+            current.iter().filter_map(|config| Some((config.name.as_str(), config.value.as_deref()?)));
+        warnings.extend(topic_warnings(topic, changes, values));
+    }
+    for (name, _) in changes.iter().filter(|(name, value)| value.is_none() && !is_set(name)) {
+        // A topic can have configs of an older Kafka, which it does not list.
+        if own_source == Source::Topic && current.iter().all(|config| config.name != *name) {
+            continue;
+        }
+        warnings.push(
+            if own_source == Source::Group && GROUP_CONFIGS.iter().all(|def| def.name != name.as_str()) {
+                format!("{name} is not a group config")
+            } else {
+                format!("{name} is not set for {}, so unsetting it changes nothing", resource.display_name())
+            },
+        );
+    }
+    Ok(ConfigReview { current, warnings })
+}
+
+/// Refuses names that are no broker settings, and returns the warnings about those that may be.
+fn check_broker_names(
+    client: &Client,
+    resource: &Resource,
+    names: &[&str],
+    deadline: Deadline,
+) -> Result<Vec<String>, AdminError> {
+    if names.iter().all(|name| is_always_known(name) && !name.starts_with("listener.name.")) {
+        return Ok(Vec::new());
+    }
+    let (settings, mut warnings) = (BrokerSettings::fetch(client, deadline), Vec::new());
+    for name in names {
+        let Some(unknown) = settings.unknown(name) else {
+            warnings.extend(
+                settings.unknown_listener(name).map(|reason| format!("{name} has no effect: {reason}")),
+            );
+            continue;
+        };
+        if unknown.may_be_of_plugin && settings.0.is_empty() {
+            warnings.push(format!(
+                "cannot check that {name} is a broker setting: no node has described its settings"
+            ));
+        } else if unknown.may_be_of_plugin && !is_chronik(client, deadline)? {
+            warnings.push(format!(
+                "{name} is not a setting of Kafka, and has no effect unless a plug-in reads it"
+            ));
+        } else {
+            let operation = format!("cannot change {name} for {}", resource.display_name());
+            return Err(AdminError::Rejected { operation, reason: unknown.reason });
+        }
+    }
+    Ok(warnings)
+}
