@@ -20,7 +20,8 @@ use crate::kafka_flags;
     name = "chronik",
     version = crate::version(),
     max_term_width = 110,
-    after_help = "Exit codes: 0 success, 1 rejected, 2 invalid arguments, 3 unreachable or timed out, 10 \
+    after_help = "To start a node, run 'chronik-server'. For a throwaway one, run 'chronik dev'.\n\n\
+     Exit codes: 0 success, 1 rejected, 2 invalid arguments, 3 unreachable or timed out, 10 \
      unhealthy.\n\nExamples:\n  chronik status\n  chronik topic list"
 )]
 pub(crate) struct Arguments {

@@ -1,9 +1,10 @@
 //! The state that all commands share: the client, the timeout and the output.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use chronik_admin::{AdminError, Layout};
-use chronik_client::{Bootstrap, CONNECT_MAX, Client, Deadline};
+use chronik_client::{Bootstrap, CONNECT_MAX, Client, ClientError, Deadline};
 
 use crate::ConsoleServer;
 use crate::arguments::Format;
@@ -106,10 +107,23 @@ impl Session {
     pub(crate) fn failure(&mut self, error: AdminError) -> CliError {
         if error.is_unavailable() {
             // Mention the address's source only if the connection never succeeded.
-            let origin = self.client.take().is_none().then(|| self.target.bootstrap.origin.clone());
+            let origin = self.client.take().is_none().then(|| self.address_advice(&error));
             CliError::Unreachable { origin, source: error }
         } else {
             CliError::Rejected(error)
+        }
+    }
+
+    /// Names the source of the bootstrap addresses. If nothing listens on this machine, it says how to start a node.
+    fn address_advice(&self, error: &AdminError) -> String {
+        let origin = &self.target.bootstrap.origin;
+        let is_local =
+            |host: &str| host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+        if matches!(error, AdminError::Client(ClientError::Connect { address, .. }) if is_local(&address.host))
+        {
+            format!("{origin}. To start a node, run 'chronik-server', or 'chronik dev' for a throwaway one")
+        } else {
+            origin.clone()
         }
     }
 

@@ -818,8 +818,9 @@ impl Banner {
                      Address  {listening}\n  \
                      {console}{registry}\
                      Data     {data}\n  \
-                     Try      kcat -b {address} -L\n           \
-                     kafka-topics.sh --bootstrap-server {address} --create --topic hello\n\n",
+                     Try      chronik status -b {address}\n           \
+                     chronik topic create hello -b {address}\n           \
+                     kcat -b {address} -L\n\n",
                     version = env!("CARGO_PKG_VERSION"),
                     data = data_dir.display(),
                 );

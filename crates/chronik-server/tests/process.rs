@@ -169,6 +169,7 @@ fn prints_its_address_and_shuts_down_gracefully_on_sigterm_and_sigint() {
         process.read_to("node 7, is ready");
         let address = process.address();
         assert!(process.read_to("Data ").contains(dir.path().to_str().unwrap()));
+        assert!(process.read_to("Try ").contains(&format!("chronik status -b {address}")));
         assert!(process.read_to("kcat -b ").contains(&address.to_string()));
         let line = process.read_to("Transitioning from RECOVERY to RUNNING");
         assert!(line.starts_with("[2") && line.contains("] INFO [BrokerLifecycleManager id=7]"), "{line}");
