@@ -203,6 +203,30 @@ impl RuleSet {
     }
 }
 
+/// Whether a version was given metadata and a rule set. Empty ones leave the schema the same, but change its GUID.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Presence {
+    pub(crate) metadata: bool,
+    pub(crate) rule_set: bool,
+}
+
+impl Presence {
+    pub(crate) const ALL: [Self; 4] = [
+        Self { metadata: false, rule_set: false },
+        Self { metadata: true, rule_set: false },
+        Self { metadata: false, rule_set: true },
+        Self { metadata: true, rule_set: true },
+    ];
+
+    /// Adds the annotations that are not empty.
+    pub(crate) fn including(self, annotations: &Annotations) -> Self {
+        Self {
+            metadata: self.metadata || !annotations.metadata.is_empty(),
+            rule_set: self.rule_set || !annotations.rule_set.is_empty(),
+        }
+    }
+}
+
 /// The metadata and the rule set of a schema.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Annotations {
@@ -211,15 +235,29 @@ pub(crate) struct Annotations {
 }
 
 impl Annotations {
-    /// The texts that a GUID covers, in order.
-    pub(crate) fn parts(&self) -> impl Iterator<Item = &str> {
+    /// The texts that a GUID covers, in order. The byte 1 precedes the metadata and the rule set if `marked` has them.
+    pub(crate) fn parts(&self, marked: Presence) -> impl Iterator<Item = &str> {
         let Metadata { tags, properties, sensitive } = &self.metadata;
         let tags = tags.iter().flat_map(|(path, tags)| [path.as_str()].into_iter().chain(items(tags)));
         let rules = self.rule_set.phases().into_iter().flatten().flat_map(Rule::parts);
-        tags.chain(pairs(properties))
+        marked
+            .metadata
+            .then_some("\x01")
+            .into_iter()
+            .chain(tags)
+            .chain(pairs(properties))
             .chain(items(sensitive))
+            .chain(marked.rule_set.then_some("\x01"))
             .chain(rules)
             .chain(self.rule_set.enable_at.as_deref())
+    }
+
+    /// Removes the version property, unless `requested` has it.
+    pub(crate) fn without_version(mut self, requested: &Self) -> Self {
+        if !requested.metadata.has_version() {
+            self.metadata.properties.remove(VERSION_PROPERTY);
+        }
+        self
     }
 
     /// Whether a request with these annotations finds a schema with `stored`. It need not give the version property.

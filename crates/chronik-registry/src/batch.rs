@@ -9,7 +9,7 @@ use crate::counters::Counters;
 use crate::error::Error;
 use crate::record::{self, Key, SchemaValue, to_json};
 use crate::state::{Filter, State, Version};
-use crate::{Environment, Outcome, RECORD_BYTES_MAX, Record, Response, Writer};
+use crate::{Environment, Outcome, REQUEST_BYTES_MAX, Record, Response, TEXT_BYTES_MAX, Writer};
 
 /// The size of the repairs that one change takes along, in bytes. The next change continues them.
 const REPAIR_BYTES_MAX: usize = 256 << 10;
@@ -79,8 +79,10 @@ impl<'a> Batch<'a> {
         let mut state = self.environment.state.clone();
         for (key, value) in &self.entries {
             let size_bytes = value.as_ref().map_or(0, Bytes::len);
-            if RECORD_BYTES_MAX < size_bytes {
-                return Err(Error::too_large(what, size_bytes, RECORD_BYTES_MAX, remedy));
+            // A schema's record escapes the text again, and has its references and annotations too.
+            let bytes_max = if matches!(key, Key::Schema(..)) { REQUEST_BYTES_MAX } else { TEXT_BYTES_MAX };
+            if bytes_max < size_bytes {
+                return Err(Error::too_large(what, size_bytes, bytes_max, remedy));
             }
             let applied = state.apply(state.next_offset, key.encode().as_bytes(), value.as_deref());
             applied.map_err(|cause| Error::new(422, format!("{what} cannot be stored, because {cause}")))?;
@@ -138,6 +140,7 @@ fn rewrite(version: &Version, is_deleted: bool) -> Entry {
         version.number,
         version.id,
         &version.content,
+        version.presence,
         version.timestamp_ms,
     );
     value.deleted = is_deleted;

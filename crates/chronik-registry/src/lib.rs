@@ -31,8 +31,8 @@ pub use state::State;
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The size of a list of schemas in a response, in bytes.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// The size of a new record's value, in bytes.
-pub const RECORD_BYTES_MAX: usize = 1_000_000;
+/// The size of a new schema's stored text, and of a config, in bytes.
+pub const TEXT_BYTES_MAX: usize = 1_000_000;
 /// The size of a new subject's qualified name, in bytes.
 pub const SUBJECT_BYTES_MAX: usize = 1_024;
 /// The ids that each context skips after the log may have lost records.
@@ -154,6 +154,8 @@ pub struct Environment<'a> {
     pub writer: &'a Writer,
     /// Called with the `stored_bytes` that a change would lead to, if it adds any. The error names the limit.
     pub check_size: &'a dyn Fn(u64) -> Result<(), String>,
+    /// Whether a node runs release 4. Responses then have the GUIDs that it resolves too.
+    pub has_release_4_node: bool,
     /// For `/v1/metadata/id`.
     pub cluster_id: &'a str,
     /// The wall-clock time.

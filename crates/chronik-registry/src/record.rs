@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::DEFAULT_CONTEXT;
-use crate::annotations::{Annotations, Metadata, RuleSet};
+use crate::annotations::{Annotations, Metadata, Presence, RuleSet};
 use crate::config::Mode;
 use crate::content::{Content, Reference};
 use crate::error::excerpt;
@@ -128,10 +128,10 @@ pub(crate) struct SchemaValue<'a> {
     schema_type: Option<Cow<'a, str>>,
     #[serde(default, deserialize_with = "nullable", skip_serializing_if = "<[_]>::is_empty")]
     references: Cow<'a, [Reference]>,
-    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Metadata::is_empty")]
-    metadata: Cow<'a, Metadata>,
-    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "RuleSet::is_empty")]
-    rule_set: Cow<'a, RuleSet>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata: Option<Cow<'a, Metadata>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule_set: Option<Cow<'a, RuleSet>>,
     schema: Cow<'a, str>,
     #[serde(default, deserialize_with = "nullable")]
     pub(crate) deleted: bool,
@@ -146,28 +146,36 @@ impl<'a> SchemaValue<'a> {
         version: i32,
         id: i32,
         content: &'a Content,
+        presence: Presence,
         ts: Option<i64>,
     ) -> Self {
+        let presence = presence.including(&content.annotations);
         Self {
             subject,
             version,
             id,
             schema_type: Some(content.format.name().into()),
             references: Cow::Borrowed(&content.references),
-            metadata: Cow::Borrowed(&content.annotations.metadata),
-            rule_set: Cow::Borrowed(&content.annotations.rule_set),
+            metadata: presence.metadata.then_some(Cow::Borrowed(&content.annotations.metadata)),
+            rule_set: presence.rule_set.then_some(Cow::Borrowed(&content.annotations.rule_set)),
             schema: Cow::Borrowed(&content.text),
             deleted: false,
             ts,
         }
     }
 
+    pub(crate) fn presence(&self) -> Presence {
+        Presence { metadata: self.metadata.is_some(), rule_set: self.rule_set.is_some() }
+    }
+
     pub(crate) fn into_content(self) -> Result<Content, String> {
         let name = self.schema_type.as_deref().filter(|name| !name.is_empty());
         let format =
             name.map_or(Some(Format::Avro), Format::from_name).ok_or("its schema type is unknown")?;
-        let annotations =
-            Annotations { metadata: self.metadata.into_owned(), rule_set: self.rule_set.into_owned() };
+        let annotations = Annotations {
+            metadata: self.metadata.unwrap_or_default().into_owned(),
+            rule_set: self.rule_set.unwrap_or_default().into_owned(),
+        };
         Ok(Content::new(format, self.schema.into(), self.references.into_owned(), annotations))
     }
 }

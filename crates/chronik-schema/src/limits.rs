@@ -2,8 +2,8 @@
 
 use crate::{Import, SchemaError};
 
-/// The size of a schema's text, in bytes.
-pub const SCHEMA_BYTES_MAX: usize = 1_000_000;
+/// The size of a schema's text with its indentation and comments, in bytes.
+pub const SCHEMA_BYTES_MAX: usize = 4 << 20;
 /// The nesting of JSON text, and of the values in a payload.
 pub const DEPTH_MAX: usize = 100;
 /// The nesting of Protobuf message definitions.
@@ -14,7 +14,7 @@ pub const REFERENCES_MAX: usize = 1_000;
 pub const REFERENCE_BYTES_MAX: usize = 16 << 20;
 /// The size of a payload as JSON text, in bytes.
 pub const OUTPUT_BYTES_MAX: usize = 64 << 20;
-/// The steps of all comparisons for one request.
+/// The steps of one comparison of a reader's schema with a writer's.
 const COMPARISON_STEPS_MAX: u64 = 5_000_000;
 /// The steps that any payload may take.
 const PAYLOAD_STEPS: u64 = 10_000;
@@ -60,7 +60,7 @@ impl Budget {
         Self { left: steps, total: steps }
     }
 
-    /// The budget for the comparisons of one request.
+    /// The budget for one comparison of two schemas.
     pub const fn for_comparison() -> Self {
         Self::new(COMPARISON_STEPS_MAX)
     }

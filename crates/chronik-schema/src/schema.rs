@@ -127,6 +127,15 @@ impl Schema {
         ProtobufSchema::is_serialized(text)
     }
 
+    /// Whether the message indexes in records mean the same with both. Only Protobuf has them.
+    pub fn has_same_indexes(&self, other: &Self) -> bool {
+        if let (Parsed::Protobuf(own), Parsed::Protobuf(other)) = (&self.0, &other.0) {
+            own.has_same_indexes(other)
+        } else {
+            true
+        }
+    }
+
     /// Checks whether a consumer with this schema can read data that was written with `writer`.
     pub fn can_read(
         &self,

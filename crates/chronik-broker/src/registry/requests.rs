@@ -11,6 +11,8 @@ use super::{Registry, RegistryCaller, Unavailable, WAIT_MS_MAX};
 /// The requests that may wait at once, and their combined size. Schemas that are found by id never wait.
 const WAITING_MAX: usize = 2_048;
 const WAITING_BYTES_MAX: usize = 64 << 20;
+/// The start of the version of release 4.
+const RELEASE_4: &str = "0.4.";
 /// The name in metrics of a request that has no route.
 const NO_ROUTE: &str = "invalid";
 
@@ -204,6 +206,9 @@ impl Registry {
             permissions: &self.permissions(caller),
             writer,
             check_size: &check_size,
+            has_release_4_node: image
+                .brokers()
+                .any(|node| node.build().is_some_and(|build| build.version.starts_with(RELEASE_4))),
             cluster_id: image.cluster_id().unwrap_or_default(),
             now_ms: now.wall.get(),
         })

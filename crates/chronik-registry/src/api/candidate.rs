@@ -4,19 +4,20 @@ use std::cell::OnceCell;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use chronik_schema::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use chronik_schema::limits::REFERENCES_MAX;
 use chronik_schema::{Format, Schema, SchemaError, Strictness};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::Call;
-use crate::annotations::{Annotations, Metadata, RuleSet};
+use crate::annotations::{Annotations, Metadata, Presence, RuleSet};
 use crate::content::{Content, Reference};
 use crate::error::{Error, excerpt};
 use crate::lenient::{nullable, optional_integer};
 use crate::names::{self, Name};
 use crate::references::{self, Closure};
 use crate::state::{Filter, Version};
-use crate::{Action, Response};
+use crate::{Action, Response, TEXT_BYTES_MAX};
 
 pub(super) const TOO_LARGE_REMEDY: &str = "Move some of its types into other subjects, and reference them.";
 /// The newest versions of a subject that are compared with a request. Older ones are found only by their stored text.
@@ -38,6 +39,10 @@ pub(super) struct Body {
     #[serde(deserialize_with = "optional_integer")]
     pub(super) version: Option<i32>,
     pub(super) guid: Option<String>,
+    #[serde(deserialize_with = "nullable")]
+    schema_tags_to_add: Vec<IgnoredAny>,
+    #[serde(deserialize_with = "nullable")]
+    schema_tags_to_remove: Vec<IgnoredAny>,
 }
 
 pub(super) struct Parsed {
@@ -93,6 +98,11 @@ fn sorted(references: &[Reference]) -> Vec<Reference> {
 impl<'a> Candidate<'a> {
     pub(super) fn new(call: &'a Call<'a>, subject: Name) -> Result<Self, Error> {
         let mut body: Body = call.body(Error::INVALID_SCHEMA)?;
+        if !body.schema_tags_to_add.is_empty() || !body.schema_tags_to_remove.is_empty() {
+            return Err(Error::invalid_schema(
+                "schemaTagsToAdd and schemaTagsToRemove are not supported; edit the tags in the schema or its metadata",
+            ));
+        }
         if body.schema.trim().is_empty() {
             // A request may change only the metadata or the rules of the latest version.
             let latest = call.state.version(&subject, -1, Filter::Live);
@@ -164,7 +174,7 @@ impl<'a> Candidate<'a> {
 
     /// Whether the request has a Protobuf descriptor, rather than source text.
     pub(super) fn is_serialized(&self) -> bool {
-        self.format == Format::Protobuf && Schema::is_serialized(&self.body.schema)
+        self.format == Format::Protobuf && Schema::is_serialized(&self.body.schema) && self.parsed().is_ok()
     }
 
     pub(super) fn parsed(&self) -> Result<&Parsed, Error> {
@@ -173,9 +183,6 @@ impl<'a> Candidate<'a> {
 
     fn parse(&self) -> Result<Parsed, Error> {
         let text = &self.body.schema;
-        if SCHEMA_BYTES_MAX < text.len() {
-            return Err(Error::too_large("Schema", text.len(), SCHEMA_BYTES_MAX, TOO_LARGE_REMEDY));
-        }
         let closure = Closure::resolve(self.call.state, self.context(), self.format, &self.body.references);
         let closure = closure.map_err(Error::invalid_schema)?;
         let (schema, flaw) = match closure.parse(self.format, text, Strictness::New) {
@@ -185,14 +192,35 @@ impl<'a> Candidate<'a> {
                 Err(_) => return Err(Error::invalid_schema(flaw)),
             },
         };
-        let text = if self.normalizes { schema.normalized() } else { schema.canonical() };
+        // Normalization drops the entry types of maps, which records count in the indexes of the messages after them.
+        let keeps_indexes = |text: &String| {
+            self.format != Format::Protobuf
+                || closure
+                    .parse(self.format, text, Strictness::Stored)
+                    .is_ok_and(|it| it.has_same_indexes(&schema))
+        };
+        let normalized = self.normalizes.then(|| schema.normalized()).filter(keeps_indexes);
+        let text = normalized.unwrap_or_else(|| schema.canonical());
         Ok(Parsed { schema, text, flaw })
     }
 
     /// Checks that it is valid as a new schema, and returns the warning if it is accepted although it is not. The
     /// applications of an adopted schema with an invalid name or default could otherwise not evolve or reuse it.
     pub(super) fn check_valid(&self) -> Result<Option<String>, Error> {
-        let Some(flaw) = &self.parsed()?.flaw else { return Ok(None) };
+        let holder = || self.holder(&self.new_annotations());
+        let parsed = match self.parsed() {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                let id = holder().ok_or(error)?.id;
+                return Ok(Some(format!(
+                    "The schema cannot be parsed, and is accepted only because it has the id {id}"
+                )));
+            }
+        };
+        if TEXT_BYTES_MAX < parsed.text.len() && holder().is_none() {
+            return Err(Error::too_large("Schema", parsed.text.len(), TEXT_BYTES_MAX, TOO_LARGE_REMEDY));
+        }
+        let Some(flaw) = &parsed.flaw else { return Ok(None) };
         let state = self.call.state;
         let is_invalid = |version: &&Arc<Version>| {
             let Content { format, text, references, .. } = &*version.content;
@@ -201,7 +229,7 @@ impl<'a> Candidate<'a> {
         };
         let cause = if !state.config(&self.subject).validates_new_schemas() {
             "the config validateNewSchemas is false".to_owned()
-        } else if let Some(holder) = self.holder(&self.new_annotations())? {
+        } else if let Some(holder) = holder() {
             format!("it already has the id {}", holder.id)
         } else if let Some(latest) = state.version(&self.subject, -1, Filter::Live).filter(is_invalid) {
             format!("version {} is invalid too", latest.number)
@@ -212,14 +240,25 @@ impl<'a> Candidate<'a> {
         Ok(Some(format!("The schema is accepted only because {cause}: {flaw}")))
     }
 
+    /// The printed texts that a registry may have stored: the current one, and that of release 4.
+    pub(super) fn printed_contents(&self, annotations: &Annotations) -> Vec<Content> {
+        let printed = self.content(annotations).ok();
+        let earlier = printed.as_ref().and_then(Content::in_release_4);
+        printed.into_iter().chain(earlier).collect()
+    }
+
     /// A version in the context that has the text to store, or else that of the request.
-    pub(super) fn holder(&self, annotations: &Annotations) -> Result<Option<&'a Arc<Version>>, Error> {
-        let stored = |content: Content| {
+    pub(super) fn holder(&self, annotations: &Annotations) -> Option<&'a Arc<Version>> {
+        let as_sent = (!self.normalizes || self.parsed().is_err()).then(|| self.content_as_sent(annotations));
+        self.printed_contents(annotations).into_iter().chain(as_sent).find_map(|content| {
             let found = self.call.state.find_guid(self.context(), content.guid, content.format);
             found.filter(|found| *found.content == content)
-        };
-        let found = stored(self.content(annotations)?);
-        Ok(found.or_else(|| (!self.normalizes).then(|| stored(self.content_as_sent(annotations)))?))
+        })
+    }
+
+    /// Which annotations the request has, even empty ones.
+    pub(super) fn own_presence(&self) -> Presence {
+        Presence { metadata: self.body.metadata.is_some(), rule_set: self.body.rule_set.is_some() }
     }
 
     /// The annotations in the request.
@@ -268,13 +307,14 @@ impl<'a> Candidate<'a> {
         annotations: &Annotations,
         is_lenient: bool,
         is_wanted: impl Fn(&Version) -> bool,
-    ) -> Result<Option<&'a Arc<Version>>, Error> {
+    ) -> Option<&'a Arc<Version>> {
         let state = self.call.state;
-        let Some(subject) = state.subject(&self.subject) else { return Ok(None) };
+        let subject = state.subject(&self.subject)?;
         let mut versions = subject.newest_first(filter);
         let mut compared: Vec<_> = versions.by_ref().take(COMPARED_VERSIONS_MAX).collect();
         if versions.next().is_some() {
-            for content in [Ok(self.content_as_sent(annotations)), self.content(annotations)].iter().flatten()
+            for content in
+                self.printed_contents(annotations).into_iter().chain([self.content_as_sent(annotations)])
             {
                 let holders = state.guid_holders_in(&self.subject, content.fingerprint());
                 compared.extend(holders.filter(|found| subject.get(found.number, filter).is_some()));
@@ -284,8 +324,8 @@ impl<'a> Candidate<'a> {
             }
         }
         compared.retain(|version| is_wanted(version));
-        let found = self.find(compared.iter().copied(), annotations, is_lenient)?;
-        Ok(found.or_else(|| self.find_resolved(&compared, annotations)))
+        let found = self.find(compared.iter().copied(), annotations, is_lenient);
+        found.or_else(|| self.find_resolved(&compared, annotations))
     }
 
     /// The id that the request asks for.
@@ -316,13 +356,14 @@ impl<'a> Candidate<'a> {
         referring.find(|version| self.prints_as(version, Form::Resolved, &text, wanted))
     }
 
-    /// The first of `versions` that holds this schema. If none does and `is_lenient`, both sides are normalized.
+    /// The first of `versions` that holds this schema. If none does and `is_lenient`, both sides are normalized, but
+    /// each message must have the same indexes in both.
     pub(super) fn find(
         &self,
         versions: impl IntoIterator<Item = &'a Arc<Version>>,
         annotations: &Annotations,
         is_lenient: bool,
-    ) -> Result<Option<&'a Arc<Version>>, Error> {
+    ) -> Option<&'a Arc<Version>> {
         let (references, sorted_references) = (&self.body.references, sorted(&self.body.references));
         let similar = versions.into_iter().filter(|version| {
             let stored = &version.content;
@@ -334,17 +375,24 @@ impl<'a> Candidate<'a> {
         let similar: Vec<_> = similar.collect();
         let with_text = |text: &str| similar.iter().copied().find(|version| *version.content.text == *text);
         let as_sent = with_text(&self.body.schema);
-        if similar.is_empty() || (as_sent.is_some() && (!self.normalizes || self.parsed().is_err())) {
-            return Ok(as_sent);
+        if similar.is_empty() || (as_sent.is_some() && !self.normalizes) {
+            return as_sent;
         }
-        let parsed = self.parsed()?;
+        let Ok(parsed) = self.parsed() else { return as_sent };
+        let has_same_indexes = |version: &Version| {
+            let stored = self.call.environment.cache.of(self.call.state, version);
+            stored.is_ok_and(|stored| stored.has_same_indexes(&parsed.schema))
+        };
         let with_form = |form: Form, text: &str| {
             let wanted = hash(text);
-            similar.iter().copied().find(|version| self.prints_as(version, form, text, wanted))
+            similar
+                .iter()
+                .copied()
+                .find(|version| self.prints_as(version, form, text, wanted) && has_same_indexes(version))
         };
-        // Another registry may have stored a text that is not canonical.
+        // Another registry, or release 4, may have stored a text that is not canonical.
         let found = with_text(&parsed.text).or_else(|| with_form(Form::Canonical, &parsed.text));
-        Ok(found.or_else(|| is_lenient.then(|| with_form(Form::Normalized, &parsed.schema.normalized()))?))
+        found.or_else(|| is_lenient.then(|| with_form(Form::Normalized, &parsed.schema.normalized()))?)
     }
 
     fn prints_as(&self, version: &Version, form: Form, text: &str, text_hash: u64) -> bool {
@@ -368,8 +416,12 @@ impl Call<'_> {
         let is_lenient = candidate.normalizes || candidate.format == Format::Protobuf;
         let own = candidate.own_annotations();
         let configured = self.state.config(&candidate.subject).annotate(&own);
-        for annotations in [Some(&own), (configured != own).then_some(&configured)].into_iter().flatten() {
-            if let Some(version) = candidate.find_in_subject(filter, annotations, is_lenient, |_| true)? {
+        // An earlier version has inherited everything but the version property.
+        let inherited = candidate.new_annotations().without_version(&own);
+        let mut tried = vec![own, configured, inherited];
+        tried.dedup();
+        for annotations in &tried {
+            if let Some(version) = candidate.find_in_subject(filter, annotations, is_lenient, |_| true) {
                 return self.version_response(version);
             }
         }

@@ -9,14 +9,12 @@ use super::candidate::Candidate;
 use super::{Call, ok};
 use crate::annotations::Annotations;
 use crate::error::Error;
-use crate::names::Name;
+use crate::names::{self, Name};
 use crate::state::{Filter, Version};
 use crate::{Action, Response};
 
 /// The warnings in a response.
 const WARNINGS_MAX: usize = 20;
-/// The bytes of an old schema whose parsing counts as one step.
-const TEXT_BYTES_PER_STEP: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Verdict {
@@ -40,10 +38,9 @@ fn describe(difference: &Difference, version: i32, is_new_the_reader: bool) -> S
     )
 }
 
-fn too_complex(cause: BudgetExceeded) -> Error {
+fn too_complex(version: i32, cause: BudgetExceeded) -> Error {
     Error::invalid_schema(format!(
-        "it is too complex to compare with the earlier versions: {cause}; simplify it, or use a level that is not \
-         transitive, or NONE"
+        "it is too complex to compare with version {version}: {cause}; simplify it, or set the compatibility level NONE"
     ))
 }
 
@@ -60,9 +57,9 @@ impl<'a> Call<'a> {
         annotations: &Annotations,
         versions: impl IntoIterator<Item = &'a Arc<Version>>,
     ) -> Result<Verdict, Error> {
-        let (new, config) = (&candidate.parsed()?.schema, self.state.config(&candidate.subject));
+        let config = self.state.config(&candidate.subject);
         let (level, policy, group) = (config.level(), config.policy(), config.group());
-        let (mut verdict, mut budget) = (Verdict::default(), Budget::for_comparison());
+        let mut verdict = Verdict::default();
         if !level.is_backward() && !level.is_forward() {
             return Ok(verdict);
         }
@@ -72,13 +69,13 @@ impl<'a> Call<'a> {
             })
         });
         for version in in_group.take(if level.is_transitive() { usize::MAX } else { 1 }) {
-            let number = version.number;
-            budget.spend((version.content.text.len() / TEXT_BYTES_PER_STEP) as u64).map_err(too_complex)?;
+            let (new, number) = (&candidate.parsed()?.schema, version.number);
             match self.environment.cache.of(self.state, version) {
                 Ok(old) => {
                     let directions = [(level.is_backward(), new, &*old, true), (level.is_forward(), &*old, new, false)];
                     for (_, reader, writer, is_new_the_reader) in directions.into_iter().filter(|found| found.0) {
-                        let comparison = reader.can_read(writer, policy, &mut budget).map_err(too_complex)?;
+                        let comparison = reader.can_read(writer, policy, &mut Budget::for_comparison());
+                        let comparison = comparison.map_err(|cause| too_complex(number, cause))?;
                         let describe = |difference| describe(difference, number, is_new_the_reader);
                         verdict.messages.extend(comparison.incompatibilities.iter().map(describe));
                         let room = WARNINGS_MAX - verdict.warnings.len();
@@ -87,7 +84,7 @@ impl<'a> Call<'a> {
                 }
                 Err(cause) => verdict.messages.push(format!(
                     "OLD_SCHEMA_INVALID at /, compared with version {number}: the old schema cannot be parsed: {cause}. \
-                     Remedy: delete that version."
+                     Remedy: delete that version, or set the compatibility level NONE for this registration."
                 )),
             }
             if !verdict.messages.is_empty() {
@@ -103,7 +100,7 @@ impl<'a> Call<'a> {
         Ok(verdict)
     }
 
-    pub(super) fn test_compatibility(&self, name: &Name, number: Option<i32>) -> Result<Response, Error> {
+    pub(super) fn test_compatibility(&'a self, name: &Name, number: Option<i32>) -> Result<Response, Error> {
         let subject = self.enter(Action::Read, name)?;
         // Any schema may be the first, so only a numbered version must exist.
         let requested = number.and_then(|number| self.state.version(&subject, number, Filter::Live));
@@ -112,7 +109,11 @@ impl<'a> Call<'a> {
         }
         let versions = self.live_versions(&subject).take_while(|_| number.is_none()).chain(requested);
         let verdict = Candidate::new(self, subject).and_then(|candidate| {
-            candidate.check_rules()?;
+            if self.registered(&candidate).is_none() {
+                self.check_name(&candidate.subject, names::check_subject)?;
+                candidate.check_new_references(Filter::Live)?;
+                candidate.check_rules()?;
+            }
             let warning = candidate.check_valid()?;
             let mut verdict = self.compare(&candidate, &candidate.new_annotations(), versions)?;
             verdict.warnings.extend(warning);

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::error::Error;
+use crate::names;
 use crate::record::to_json;
 use crate::route::{Query, Route};
 use crate::state::State;
@@ -146,6 +147,15 @@ impl<'a> Call<'a> {
                 Error::new(400, format!("The request's body is not valid JSON: {cause}"))
             }
         })
+    }
+
+    /// Checks a name, unless it is in use. Another registry may have accepted it.
+    fn check_name(&self, name: &str, check: fn(&str) -> Result<(), Error>) -> Result<(), Error> {
+        let state = self.state;
+        let is_used = state.subject(name).is_some()
+            || (!names::is_scope(name)
+                && (state.own_config(name).is_some() || state.own_mode(name).is_some()));
+        if is_used { Ok(()) } else { check(name) }
     }
 
     /// Refuses to change a subject or scope that is in a read-only mode.

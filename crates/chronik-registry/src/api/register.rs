@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use chronik_schema::Guid;
+
 use super::candidate::{Candidate, TOO_LARGE_REMEDY};
 use super::view::{View, other_format};
 use super::{Call, ok};
-use crate::annotations::Annotations;
+use crate::annotations::{Annotations, Presence};
 use crate::batch::Batch;
 use crate::config::Mode;
 use crate::content::Content;
@@ -20,6 +22,7 @@ struct NewVersion {
     number: i32,
     id: i32,
     content: Arc<Content>,
+    presence: Presence,
     warnings: Vec<String>,
 }
 
@@ -31,7 +34,7 @@ fn requested_number(candidate: &Candidate<'_>) -> Option<i32> {
 impl<'a> Call<'a> {
     pub(super) fn register(&'a self, name: &Name) -> Result<Outcome, Error> {
         let candidate = Candidate::new(self, self.enter(Action::Register, name)?)?;
-        if let Some(version) = self.registered(&candidate)? {
+        if let Some(version) = self.registered(&candidate) {
             let mut view = self.view(version)?.without_version();
             view.version = Some(version.number);
             if candidate.is_serialized() {
@@ -40,9 +43,11 @@ impl<'a> Call<'a> {
             return Ok(Outcome::Respond(ok(&view)));
         }
         let subject = &candidate.subject;
-        names::check_subject(subject)?;
-        candidate.parsed()?;
-        candidate.check_rules()?;
+        // An import keeps what another registry has accepted: names, rules and texts.
+        if candidate.requested_id().is_none() || names::is_scope(subject) {
+            self.check_name(subject, names::check_subject)?;
+            candidate.check_rules()?;
+        }
         self.require_writable(subject)?;
         match (candidate.requested_id(), self.state.mode(subject) == Mode::Import) {
             (None, false) => {
@@ -69,7 +74,7 @@ impl<'a> Call<'a> {
     }
 
     /// The live version that already is what the request asks for.
-    fn registered(&self, candidate: &Candidate<'a>) -> Result<Option<&'a Arc<Version>>, Error> {
+    pub(super) fn registered(&self, candidate: &Candidate<'a>) -> Option<&'a Arc<Version>> {
         let latest = self.state.version(&candidate.subject, -1, Filter::Live).map(|found| found.number);
         let number = if candidate.body.version == Some(-1) { latest } else { requested_number(candidate) };
         let id = candidate.requested_id();
@@ -84,9 +89,9 @@ impl<'a> Call<'a> {
         }
         let (configured, inherited) =
             (self.state.config(&candidate.subject).annotate(&own), candidate.new_annotations());
-        match find(&configured)? {
+        match find(&configured) {
             None if inherited != configured => find(&inherited),
-            found => Ok(found),
+            found => found,
         }
     }
 
@@ -124,10 +129,10 @@ impl<'a> Call<'a> {
         let deleted =
             candidate.find_in_subject(Filter::Deleted, &annotations, candidate.is_serialized(), |found| {
                 found.content.annotations == annotations
-            })?;
-        let holder = if deleted.is_some() { deleted } else { candidate.holder(&annotations)? };
-        let (id, content) = if let Some(holder) = holder {
-            (holder.id, holder.content.clone())
+            });
+        let (id, content, presence) = if let Some(holder) = deleted.or_else(|| candidate.holder(&annotations))
+        {
+            (holder.id, holder.content.clone(), holder.presence)
         } else {
             let context = candidate.context();
             let exhausted = || {
@@ -136,9 +141,10 @@ impl<'a> Call<'a> {
             (
                 batch.counters().next_id(context).ok_or_else(exhausted)?,
                 candidate.content(&annotations)?.into(),
+                candidate.own_presence(),
             )
         };
-        Ok(NewVersion { number, id, content, warnings: verdict.warnings })
+        Ok(NewVersion { number, id, content, presence, warnings: verdict.warnings })
     }
 
     /// The schema to store under an imported id. If the id has or had one, it must be the same.
@@ -147,35 +153,41 @@ impl<'a> Call<'a> {
         candidate: &Candidate<'a>,
         annotations: &Annotations,
         id: i32,
-    ) -> Result<Arc<Content>, Error> {
+    ) -> Result<(Arc<Content>, Presence), Error> {
         let taken = |cause: &str| {
             Error::not_permitted(format!(
                 "Overwrite new schema with id {id} is not permitted. {cause}; import into an unused context instead."
             ))
         };
         if let Some(holder) = self.state.holders(candidate.context(), id).next() {
-            let holder = candidate.find([holder], annotations, candidate.is_serialized())?;
-            return Ok(holder.ok_or_else(|| taken("The id names another schema"))?.content.clone());
+            let holder = candidate.find([holder], annotations, candidate.is_serialized());
+            let holder = holder.ok_or_else(|| taken("The id names another schema"))?;
+            return Ok((holder.content.clone(), holder.presence));
         }
-        let (as_sent, printed) = (candidate.content_as_sent(annotations), candidate.content(annotations)?);
-        if let Some(fingerprint) = self.state.deleted_id(candidate.context(), id) {
-            let content = [printed, as_sent].into_iter().find(|content| content.fingerprint() == fingerprint);
-            let cause =
-                "The id named another schema, which was deleted permanently, and records may still use it";
-            return Ok(content.ok_or_else(|| taken(cause))?.into());
-        }
-        // Records may name the schema by the GUID of its old text.
-        let keeps_guid = candidate.body.guid.as_ref().is_some_and(|guid| guid.parse() == Ok(as_sent.guid));
-        Ok(Arc::new(if keeps_guid { as_sent } else { printed }))
+        let (as_sent, mut contents) =
+            (candidate.content_as_sent(annotations), candidate.printed_contents(annotations));
+        // Records may name the schema by the GUID of its old text. That also tells of empty annotations, which
+        // responses leave out.
+        let guid = candidate.body.guid.as_ref().and_then(|guid| guid.parse::<Guid>().ok());
+        let marked =
+            guid.and_then(|guid| Presence::ALL.into_iter().find(|it| as_sent.marked_guid(*it) == guid));
+        let keeps_text = marked.is_some() || guid == Some(as_sent.guid);
+        contents.insert(if keeps_text { 0 } else { contents.len() }, as_sent);
+        let deleted = self.state.deleted_id(candidate.context(), id);
+        let content =
+            contents.into_iter().find(|content| deleted.is_none_or(|it| it == content.fingerprint()));
+        let cause =
+            "The id named another schema, which was deleted permanently, and records may still use it";
+        Ok((content.ok_or_else(|| taken(cause))?.into(), marked.unwrap_or_else(|| candidate.own_presence())))
     }
 
     /// The version that an import asks for, unless that would change what an id or a live version means.
     fn import(&self, candidate: &Candidate<'a>, id: i32) -> Result<NewVersion, Error> {
         let (subject, annotations) = (&candidate.subject, candidate.own_annotations());
-        let content = self.imported_content(candidate, &annotations, id)?;
+        let (content, presence) = self.imported_content(candidate, &annotations, id)?;
         let requested = requested_number(candidate);
         let is_rival = |found: &Version| requested.is_none_or(|number| number == found.number);
-        if let Some(rival) = candidate.find_in_subject(Filter::Live, &annotations, false, is_rival)? {
+        if let Some(rival) = candidate.find_in_subject(Filter::Live, &annotations, false, is_rival) {
             let remedy = "Import it as another version, or delete that version first.";
             let message =
                 format!("Schema already registered with id {} instead of input id {id}. {remedy}", rival.id);
@@ -191,7 +203,15 @@ impl<'a> Call<'a> {
                 taken.id
             )));
         }
-        Ok(NewVersion { number, id, content, warnings: Vec::new() })
+        let warnings = match candidate.parsed() {
+            Err(Error::Refused { message, .. }) => {
+                vec![format!(
+                    "It is stored as text, and Chronik cannot decode or validate its records. {message}"
+                )]
+            }
+            Ok(_) | Err(Error::NeedsWriter) => Vec::new(),
+        };
+        Ok(NewVersion { number, id, content, presence, warnings })
     }
 
     fn store(
@@ -202,15 +222,20 @@ impl<'a> Call<'a> {
         verb: &str,
     ) -> Result<Outcome, Error> {
         let (subject, content, number, id) = (&candidate.subject, &new.content, new.number, new.id);
-        if self.state.content(content.guid, content.format).is_some_and(|stored| stored != content) {
-            let cause = format!("another schema has the GUID {}; change a name or a doc", content.guid);
-            return Err(Error::invalid_schema(cause));
+        let marked_guid = content.marked_guid(new.presence);
+        for guid in [marked_guid, content.guid] {
+            if self.state.content(guid, content.format).is_some_and(|stored| stored != content) {
+                return Err(Error::invalid_schema(format!(
+                    "another schema has the GUID {guid}; change a name or a doc"
+                )));
+            }
         }
         let context_name = candidate.context();
         if context_name != DEFAULT_CONTEXT && !self.state.declared_contexts().contains(context_name) {
             batch.put(Key::Context(context_name.into()), record::context_value(context_name));
         }
-        let value = SchemaValue::new(subject, number, id, content, Some(self.environment.now_ms));
+        let value =
+            SchemaValue::new(subject, number, id, content, new.presence, Some(self.environment.now_ms));
         batch.put(Key::Schema(subject.clone(), number), to_json(&value));
         if let Some(overwritten) = self.state.version(subject, number, Filter::All).filter(|old| old.id != id)
         {
@@ -224,7 +249,7 @@ impl<'a> Call<'a> {
         }
         batch.check_size("Schema", TOO_LARGE_REMEDY)?;
 
-        let mut view = View::new(content);
+        let mut view = View::new(content, self.issued_guid(content, marked_guid));
         (view.id, view.version, view.warnings) = (Some(id), Some(number), new.warnings);
         // Clients cache the schema in the response, so one that sent a descriptor must get a descriptor.
         if candidate.is_serialized() || self.needs_printing(content) {

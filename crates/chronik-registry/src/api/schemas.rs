@@ -122,6 +122,10 @@ impl<'a> Call<'a> {
         }
         // Python's client caches the response as that version, so it needs the id too.
         let mut view = self.view(version)?;
+        // Clients also cache it under the GUID in the response.
+        if let SchemaId::Guid(guid) = located.id {
+            view.guid = guid.to_string();
+        }
         view.max_id = self.query.flag("fetchMaxId").then(|| self.state.counters.max_id(&version.context));
         Ok(ok(&if visible.is_some() { view } else { view.without_version() }))
     }

@@ -109,7 +109,7 @@ impl Call<'_> {
         }
         if let Some(alias) = settings.alias.filter(|alias| !alias.is_empty()) {
             let target = names::qualify(names::context_of(name), &alias);
-            names::check_subject(&target)?;
+            self.check_name(&target, names::check_subject)?;
             self.require(Action::Read, &target)?;
         }
         Ok(members)
@@ -118,7 +118,7 @@ impl Call<'_> {
     /// Sets the members of the request, and keeps the others.
     pub(super) fn set_config(&self, name: &Name) -> Result<Outcome, Error> {
         self.require_configure(name)?;
-        names::check_scope(name)?;
+        self.check_name(name, names::check_scope)?;
         let mut update = self.config_update(name)?;
         self.require_writable(name)?;
         let mut batch = Batch::begin(self.environment)?;
@@ -179,7 +179,7 @@ impl Call<'_> {
         } else {
             self.require_configure(name)?;
         }
-        names::check_scope(name)?;
+        self.check_name(name, names::check_scope)?;
         body?;
         let mode = mode.ok_or_else(|| {
             Error::new(42204, "Invalid mode. Use READWRITE, READONLY, READONLY_OVERRIDE or IMPORT.")

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use chronik_schema::{Format, Schema, SchemaError};
+use chronik_schema::{Format, Guid, Schema, SchemaError};
 use serde::Serialize;
 
 use super::{Call, ok};
@@ -24,7 +24,7 @@ pub(super) struct View<'a> {
     pub(super) version: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) id: Option<i32>,
-    guid: String,
+    pub(super) guid: String,
     schema_type: &'static str,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     references: Cow<'a, [Reference]>,
@@ -44,12 +44,12 @@ pub(super) struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    pub(super) fn new(content: &'a Content) -> Self {
+    pub(super) fn new(content: &'a Content, guid: Guid) -> Self {
         Self {
             subject: None,
             version: None,
             id: None,
-            guid: content.guid.to_string(),
+            guid: guid.to_string(),
             schema_type: content.format.name(),
             references: Cow::Borrowed(&content.references),
             metadata: &content.annotations.metadata,
@@ -74,6 +74,11 @@ pub(super) fn other_format(schema: &Schema) -> Result<String, SchemaError> {
 }
 
 impl<'a> Call<'a> {
+    /// The GUID for clients: Confluent's, if every node resolves it.
+    pub(super) fn issued_guid(&self, content: &Content, marked: Guid) -> Guid {
+        if self.environment.has_release_4_node { content.guid } else { marked }
+    }
+
     /// Whether `format` asks for another text than the stored one.
     pub(super) fn needs_printing(&self, content: &Content) -> bool {
         match content.format {
@@ -111,7 +116,7 @@ impl<'a> Call<'a> {
             schema: self.text(version)?,
             ts: version.timestamp_ms,
             deleted: Some(!self.state.is_live(version)),
-            ..View::new(&version.content)
+            ..View::new(&version.content, self.issued_guid(&version.content, version.guid))
         };
         if self.query.is("referenceFormat", "qualified") || self.query.is("reference_format", "qualified") {
             for reference in view.references.to_mut() {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use chronik_schema::{Format, Guid, SchemaId};
 use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 
+use crate::annotations::Presence;
 use crate::batch;
 use crate::config::{Config, Effective, Mode};
 use crate::content::Content;
@@ -25,6 +26,9 @@ pub(crate) struct Version {
     pub(crate) number: i32,
     pub(crate) id: i32,
     pub(crate) content: Arc<Content>,
+    pub(crate) presence: Presence,
+    /// The GUID that Confluent's registry gives it. That of its content names it too.
+    pub(crate) guid: Guid,
     pub(crate) timestamp_ms: Option<i64>,
     pub(crate) offset: i64,
     /// Whether its own record soft-deletes it. A `DELETE_SUBJECT` record may do so too.
@@ -120,7 +124,7 @@ pub struct State {
     subjects: Map<Name, Subject>,
     /// By id, context, subject and version.
     by_id: Map<(i32, Name, Name, i32), Arc<Version>>,
-    /// By GUID, format, context, subject and version. A GUID does not cover the format.
+    /// By each of its GUIDs, and format, context, subject and version. A GUID does not cover the format.
     by_guid: Map<(Guid, Format, Name, Name, i32), Arc<Version>>,
     /// By the subject and version that are referenced, and then their own.
     by_reference: Map<(Name, i32, Name, i32), Arc<Version>>,

@@ -215,6 +215,7 @@ impl State {
     fn put_schema(&mut self, offset: i64, subject: &Name, number: i32, value: &[u8]) -> Result<(), String> {
         let value: SchemaValue<'_> = parse(value)?;
         let (id, has_deleted_flag, timestamp_ms) = (value.id, value.deleted, value.ts);
+        let presence = value.presence();
         let schema = value.into_content()?;
         let context = Name::from(names::context_of(subject));
         if id < 0 {
@@ -256,7 +257,9 @@ impl State {
             subject,
             number,
             id,
+            guid: schema.marked_guid(presence),
             content: schema,
+            presence,
             timestamp_ms,
             offset,
             has_deleted_flag,
@@ -267,7 +270,9 @@ impl State {
 
     fn add_version(&mut self, version: &Arc<Version>) {
         self.by_id.insert_mut(id_key(version), version.clone());
-        self.by_guid.insert_mut(guid_key(version), version.clone());
+        for key in guid_keys(version) {
+            self.by_guid.insert_mut(key, version.clone());
+        }
         for key in reference_keys(version) {
             self.by_reference.insert_mut(key, version.clone());
         }
@@ -281,7 +286,9 @@ impl State {
     fn remove_version(&mut self, name: &Name, number: i32) -> Option<Arc<Version>> {
         let version = self.version(name, number, Filter::All)?.clone();
         self.by_id.remove_mut(&id_key(&version));
-        self.by_guid.remove_mut(&guid_key(&version));
+        for key in guid_keys(&version) {
+            self.by_guid.remove_mut(&key);
+        }
         for key in reference_keys(&version) {
             self.by_reference.remove_mut(&key);
         }
@@ -352,9 +359,12 @@ fn id_key(version: &Version) -> (i32, Name, Name, i32) {
     (version.id, version.context.clone(), version.subject.clone(), version.number)
 }
 
-fn guid_key(version: &Version) -> (Guid, Format, Name, Name, i32) {
+fn guid_keys(version: &Version) -> impl Iterator<Item = (Guid, Format, Name, Name, i32)> {
     let content = &version.content;
-    (content.guid, content.format, version.context.clone(), version.subject.clone(), version.number)
+    let guids = (version.guid != content.guid).then_some(version.guid).into_iter().chain([content.guid]);
+    guids.map(move |guid| {
+        (guid, version.content.format, version.context.clone(), version.subject.clone(), version.number)
+    })
 }
 
 fn reference_keys(version: &Version) -> impl Iterator<Item = (Name, i32, Name, i32)> {

@@ -138,3 +138,18 @@ fn the_policy_lenient_lets_an_open_json_object_gain_a_property() {
     registry.register("a", &grown);
     assert_error(&registry.post("a", &numbered(1)), 409, "SCHEMA_TYPE_CHANGED");
 }
+
+#[test]
+fn a_long_history_of_cheap_comparisons_does_not_exhaust_the_budget() {
+    let mut registry = Registry::new();
+    // Each comparison takes one step for each symbol, and all of them take 6 million.
+    let symbols: Vec<_> = (0..20_000).map(|number| format!("S{number}")).collect();
+    let schema =
+        avro(&json!({ "type": "enum", "name": "E", "symbols": symbols, "default": "S0" }).to_string());
+    for number in 1..=150 {
+        registry.foreign_schema("a", number, 1, schema.clone());
+    }
+    registry.configure("a", &json!({ "compatibility": "FULL_TRANSITIVE" }));
+    let changed = with(schema, &json!({ "metadata": { "properties": { "owner": "x" } } }));
+    assert_eq!(registry.post("a", &changed)["version"], 151);
+}

@@ -129,6 +129,61 @@ fn protobuf_that_is_registered_as_text_is_found_by_its_descriptor() {
     assert_eq!(registry.register("a", &descriptor()), 1);
 }
 
+/// Records count the entry type of a map in the indexes of the messages that follow it in a descriptor.
+#[test]
+fn two_forms_share_an_id_only_if_their_messages_have_the_same_indexes() {
+    let (map, nested) =
+        ("map<string,string> labels = 1;", "message Credit { int64 a = 1; } message Debit { int64 b = 1; }");
+    let entry = "repeated LabelsEntry labels = 1; \
+                 message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }";
+    let file = |members: [&str; 2]| {
+        protobuf(&format!("syntax = \"proto3\"; message Account {{ {} }}", members.join(" ")))
+    };
+    for query in ["", "?normalize=true"] {
+        let mut registry = Registry::new();
+        let register = |registry: &mut Registry, subject: &str, body: &Value| {
+            registry.send(&format!("POST /subjects/{subject}/versions{query}"), body)["id"].clone()
+        };
+        assert_eq!(register(&mut registry, "a", &file([map, nested])), 1);
+        let compiled = protobuf(registry.get("/schemas/ids/1?format=serialized")["schema"].as_str().unwrap());
+        // Java's serializer sends the descriptor as text.
+        let (printed, lookup) = (file([entry, nested]), format!("a{query}"));
+        for body in [&compiled, &printed] {
+            assert_eq!(code(&registry.lookup(&lookup, body)), 40403, "{query}");
+        }
+        assert_eq!([0; 2].map(|_| register(&mut registry, "a", &compiled)), [2, 2], "{query}");
+        let found = [&file([map, nested]), &compiled, &printed]
+            .map(|body| registry.lookup(&lookup, body)["id"].clone());
+        assert_eq!(found, [1, 2, 2], "{query}");
+        let schema = registry.cache.parsed(&registry.state, ".", SchemaId::Id(2)).unwrap().unwrap();
+        let frame = Frame::parse(None, &[0, 0, 0, 0, 2, 4, 0, 2, 8, 7]).unwrap();
+        assert_eq!(schema.record_name(&frame).unwrap(), "Account.Credit");
+
+        // An entry type after the other messages changes no index.
+        let id = register(&mut registry, "b", &file([nested, map]));
+        assert_eq!(registry.lookup(&format!("b{query}"), &file([nested, entry]))["id"], id);
+    }
+}
+
+#[test]
+fn a_protobuf_text_of_release_4_is_found_in_every_subject_and_keeps_its_id() {
+    let source = protobuf("syntax = \"proto3\"; message A { message B { int32 x = 1; enum E { Z = 0; } } }");
+    let stored = "syntax = \"proto3\";\n\nmessage A {\n  message B {\n    int32 x = 1;\n\n    enum E {\n      Z = 0;\n    }\n  }\n}\n";
+    for query in ["", "?normalize=true"] {
+        let mut registry = Registry::new();
+        registry.foreign_schema("a", 1, 7, protobuf(stored));
+        for subject in ["a", "b"] {
+            let response = registry.send(&format!("POST /subjects/{subject}/versions{query}"), &source);
+            assert_eq!((&response["id"], &response["version"]), (&json!(7), &json!(1)));
+            assert_eq!(registry.lookup(&format!("{subject}{query}"), &source)["schema"], stored);
+        }
+        registry.purge("/subjects/a");
+        registry.purge("/subjects/b");
+        registry.set_mode("", "IMPORT");
+        assert_eq!(registry.post("a", &with(source.clone(), &json!({ "id": 7 })))["schema"], stored);
+    }
+}
+
 /// Case 21: a deserializer that shares the client expects a descriptor in its cache.
 #[test]
 fn registering_a_descriptor_returns_a_descriptor() {

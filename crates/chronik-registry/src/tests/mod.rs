@@ -6,7 +6,9 @@ mod compatibility;
 mod contexts;
 mod deletion;
 mod formats;
+mod guids;
 mod ids;
+mod imports;
 mod references;
 mod replay;
 mod routes;
@@ -70,6 +72,7 @@ struct Registry {
     writer: Writer,
     acls: Acls,
     stored_bytes_max: u64,
+    has_release_4_node: bool,
 }
 
 impl Registry {
@@ -82,6 +85,7 @@ impl Registry {
             writer: Writer::Local(Losses::default()),
             acls: Acls::default(),
             stored_bytes_max: u64::MAX,
+            has_release_4_node: false,
         }
     }
 
@@ -133,6 +137,7 @@ impl Registry {
             permissions: &self.acls,
             writer: &self.writer,
             check_size: &check_size,
+            has_release_4_node: self.has_release_4_node,
             cluster_id: "cluster",
             now_ms: 1_000,
         })

@@ -18,6 +18,9 @@ fn a_referenced_version_cannot_be_deleted() {
     assert_eq!(registry.get("/subjects/Part/versions/1/referencedby"), json!([]));
     assert_eq!(registry.delete("/subjects/Part"), json!([1]));
     assert_error(&registry.post("Other", &referring("Other", &[("Part", 1)])), 42201, "does not exist");
+    let check =
+        registry.send("POST /compatibility/subjects/Other/versions", &referring("Other", &[("Part", 1)]));
+    assert_error(&check, 42201, "does not exist");
     assert_error(&registry.delete("/subjects/Part?permanent=true"), 42206, "subject 'User' permanently");
     registry.purge("/subjects/User");
     registry.purge("/subjects/Part");

@@ -173,9 +173,13 @@ fn invalid_subjects_and_large_schemas_are_refused() {
     registry.register(&"x".repeat(SUBJECT_BYTES_MAX), &numbered(1));
     let documented =
         |doc: String| avro(&json!({ "type": "fixed", "name": "F", "size": 1, "doc": doc }).to_string());
-    assert_error(&registry.post("a", &documented("x".repeat(1_000_000))), 42209, "1000000");
-    // The record escapes the text again.
-    assert_error(&registry.post("a", &documented("\"".repeat(300_000))), 42209, "1000000");
+    for line in ["POST /subjects/a/versions", "POST /compatibility/subjects/a/versions"] {
+        assert_error(&registry.send(line, &documented("x".repeat(1_000_000))), 42209, "1000000");
+    }
+    assert_eq!(code(&registry.send("POST /compatibility/subjects/__GLOBAL/versions", &numbered(1))), 42208);
+    // The limit applies to the stored text, not to the request's or to the record that escapes it again.
+    registry.register("a", &documented("\"".repeat(490_000)));
+    registry.register("b", &avro(&format!("{}\"int\"", " ".repeat(1_500_000))));
 }
 
 #[test]

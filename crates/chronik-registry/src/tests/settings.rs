@@ -93,8 +93,9 @@ fn a_rule_gets_its_default_kind_and_mode_and_the_guid_that_confluent_gives_it() 
     let response = registry.post("a", &body(&short));
     let full = with(short, &json!({ "kind": "TRANSFORM", "mode": "WRITEREAD" }));
     assert_eq!(response["ruleSet"]["domainRules"][0], full);
-    // The MD5 of `"int"rTRANSFORMWRITEREADCELtrue`.
-    assert_eq!(response["guid"], "8b7774f3-be69-e6c4-5bce-12d7814fd0fc");
+    // The MD5 of `"int"`, the byte 1, and `rTRANSFORMWRITEREADCELtrue`. Release 4 left out that byte.
+    assert_eq!(response["guid"], "b7b2880d-294f-62a4-0ef8-ce3025c56e79");
+    assert_eq!(registry.get("/schemas/guids/8b7774f3-be69-e6c4-5bce-12d7814fd0fc")["id"], 1);
     assert_eq!(registry.register("a", &body(&with(full, &json!({ "doc": "", "disabled": false })))), 1);
     registry.register("b", &numbered(1));
     assert_eq!(registry.get("/schemas?ruleType=CEL"), json!([registry.get("/schemas/ids/1")]));
@@ -202,6 +203,31 @@ fn annotations_are_inherited_and_merged_between_defaults_and_overrides() {
     }
     assert_eq!(registry.lookup("a", &first)["version"], 1);
     assert_eq!(registry.compacted().get("/schemas"), registry.get("/schemas"));
+}
+
+#[test]
+fn a_lookup_of_the_text_alone_tries_the_latest_versions_metadata_and_rules() {
+    for members in [
+        json!({ "metadata": properties(&json!({ "owner": "billing" })) }),
+        json!({ "ruleSet": rules(&[("r", "true")]) }),
+        json!({ "metadata": properties(&json!({ "owner": "billing" })), "version": 1 }),
+    ] {
+        let mut registry = Registry::new();
+        registry.register("a", &with(numbered(1), &members));
+        registry.register("a", &numbered(2));
+        assert_eq!([1, 2].map(|number| registry.lookup("a", &numbered(number))["version"].clone()), [1, 2]);
+        let other = with(numbered(1), &json!({ "metadata": properties(&json!({ "owner": "other" })) }));
+        assert_eq!(code(&registry.lookup("a", &other)), 40403);
+    }
+}
+
+#[test]
+fn a_request_to_edit_tags_is_refused() {
+    let tags = json!([{ "schemaEntity": { "entityPath": "R.f1" }, "tags": ["PII"] }]);
+    let mut registry = Registry::new();
+    let response = registry.post("a", &with(numbered(1), &json!({ "schemaTagsToAdd": tags })));
+    assert_error(&response, 42201, "not supported");
+    registry.register("a", &with(numbered(1), &json!({ "schemaTagsToAdd": [], "schemaTagsToRemove": null })));
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod decode;
 mod descriptor;
 mod encode;
 mod imports;
+mod indexes;
 mod lexer;
 mod link;
 mod mistakes;

@@ -112,7 +112,7 @@ fn schemas_beyond_the_limits_are_refused() {
     let nested = |depth| "{'type':'array','items':".repeat(depth) + "'int'" + &"}".repeat(depth);
     assert_eq!(parse(&nested(100)).canonical(), json(&nested(100)));
     assert_fails(try_parse(&nested(101), Strictness::Stored), "100 levels");
-    assert_fails(try_parse(&" ".repeat(1_000_001), Strictness::Stored), "1000000 bytes");
+    assert_fails(try_parse(&" ".repeat(4_194_305), Strictness::Stored), "4194304 bytes");
     assert_fails(try_parse(&record(&"a".repeat(1_025), ""), Strictness::Stored), "1024 bytes");
     assert_fails(with_imports("'int'", &["'int'"; 1_001]), "1000 schemas");
     let links = chain(2_000, "", "{'name':'a','type':'PREVIOUS'}");

@@ -153,7 +153,7 @@ fn object_with_2000_properties_is_evolved_and_validated() {
 
 #[test]
 fn text_or_references_beyond_the_limits_are_refused() {
-    assert!(refusal(&json!({"title": "a".repeat(1_000_000)})).contains("limit of 1000000 bytes"));
+    assert!(refusal(&json!({"title": "a".repeat(4 << 20)})).contains("limit of 4194304 bytes"));
     let error =
         super::parse_with(&json!({}), &vec![("a", json!({})); 1_001], crate::Strictness::New).unwrap_err();
     assert!(error.contains("limit of 1000 schemas"), "{error}");

@@ -48,7 +48,7 @@ fn deep_options_and_packages_are_refused() {
 /// Case 27.
 #[test]
 fn long_texts_and_names_are_refused() {
-    assert_fails(try_new(&" ".repeat(SCHEMA_BYTES_MAX + 1)), "the schema exceeds the limit of 1000000 bytes");
+    assert_fails(try_new(&" ".repeat(SCHEMA_BYTES_MAX + 1)), "the schema exceeds the limit of 4194304 bytes");
     assert_fails(try_new(&format!("message {} {{}}", "M".repeat(2_000))), "the name exceeds the limit");
     let spaced = format!("message M {{ optional {}a f = 1; }}", "a . ".repeat(2_000));
     for text in [spaced, nested(&format!("message {} {{", "M".repeat(600)), "", "}", 2)] {
