@@ -1,16 +1,21 @@
 //! Adds an export to a registry, with its ids and versions. It plans only what is missing, so it can be repeated.
+//!
+//! A plan for Chronik's registry is first carried out on a copy in memory, which finds every problem before any change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_client::Deadline;
+use serde_json::{Map, Value};
 
 use super::concurrent::read_each;
 use super::error::RegistryError;
 use super::export::{Export, GLOBAL_CONTEXT, Settings};
 use super::model::{Definition, RegistryConfig, SchemaVersion};
-use super::names::{context_of, qualify, scope_name};
+use super::names::{context_of, is_scope, qualify, scope_name};
 use super::registry::Registry;
+use super::replica::Replica;
 use super::stored::StoredSettings;
 use crate::error::AdminError;
 
@@ -22,6 +27,8 @@ const PLACEHOLDER_SCHEMA: &str = r#"{"type":"fixed","name":"ChronikImportPlaceho
 
 /// A subject or context, or `None` for the registry.
 type Scope = Option<String>;
+/// Receives the failure of a change. An error ends the import.
+type Report<'a> = &'a mut dyn FnMut(AdminError) -> Result<(), AdminError>;
 
 /// What an import has yet to do.
 #[derive(Clone, Debug, Default)]
@@ -36,13 +43,19 @@ pub struct ImportPlan {
     pub configs: Vec<(Scope, RegistryConfig)>,
     /// The modes to set.
     pub modes: BTreeMap<Scope, String>,
+    /// Why the import cannot succeed, each with its remedy.
+    pub problems: Vec<String>,
+    /// The versions that the registry stores, but cannot use fully.
+    pub warnings: Vec<String>,
+    /// The subjects and versions that are left out because of a problem.
+    refused: BTreeSet<(String, i32)>,
     /// The current modes that the import suspends.
     suspended: BTreeMap<Scope, String>,
 }
 
 impl ImportPlan {
-    /// Compares an export with a registry. Fails if an id or a version names different schemas in them.
-    /// `stored` tells which ids the registry has assigned in contexts without a version.
+    /// Compares an export with a registry. `stored` tells which ids the registry has assigned to schemas that it no longer
+    /// has.
     pub fn new(
         registry: &Registry,
         stored: Option<&StoredSettings>,
@@ -57,19 +70,38 @@ impl ImportPlan {
             current.versions.iter().map(|it| ((&*it.subject, it.version), it)).collect();
         let ids: BTreeMap<_, _> =
             current.versions.iter().map(|it| ((context_of(&it.subject), it.id), it)).collect();
+        let exported: BTreeSet<_> = export.versions.iter().map(|it| (&*it.subject, it.version)).collect();
+        let is_missing = |(subject, number): &(String, i32)| {
+            let key = (subject.as_str(), *number);
+            0 < *number && !exported.contains(&key) && !versions.contains_key(&key)
+        };
         let mut plan = Self::default();
         for new in in_reference_order(&export.versions) {
             let (subject, context) = (&*new.subject, context_of(&new.subject));
             let existing = versions.get(&(subject, new.version));
-            if let Some(old) = existing.or_else(|| ids.get(&(context, new.id)))
-                && (old.id != new.id
-                    || !is_same(registry, context, [&old.definition, &new.definition], timeout))
-            {
-                return Err(AdminError::Invalid(format!(
-                    "{OPERATION}: version {} of subject {subject} with id {} conflicts with the registry's version {} of \
-                     subject {} with id {}. Nothing was changed; import into an empty registry",
-                    new.version, new.id, old.version, old.subject, old.id
-                )));
+            let conflicting = existing.or_else(|| ids.get(&(context, new.id))).filter(|old| {
+                old.id != new.id || !is_same(registry, context, [&old.definition, &new.definition], timeout)
+            });
+            let cause = if let Some(old) = conflicting {
+                Some(format!(
+                    "conflicts with the registry's version {} of subject {} with id {}; import into an empty registry",
+                    old.version, old.subject, old.id
+                ))
+            } else if existing.is_some() {
+                None
+            } else if is_scope(subject) {
+                Some("has an empty subject name; give it a name in the file, which keeps the id".to_owned())
+            } else {
+                new.references().into_iter().find(is_missing).map(|(target, number)| {
+                    format!("refers to version {number} of subject {target}, which is missing; add that to the file")
+                })
+            };
+            if let Some(cause) = cause {
+                let name = if subject.is_empty() { "''" } else { subject };
+                plan.problems
+                    .push(format!("version {} of subject {name} with id {} {cause}", new.version, new.id));
+                plan.refused.insert((new.subject.clone(), new.version));
+                continue;
             }
             if existing.is_none() {
                 plan.additions.push(new.clone());
@@ -89,7 +121,41 @@ impl ImportPlan {
             plan.max_ids.extend(id.map(|id| (context.clone(), id)));
         }
         plan.add_settings(export, &current);
+        if !plan.is_empty() {
+            plan.try_out(registry, (&current, stored), export, timeout)?;
+        }
         Ok(plan)
+    }
+
+    /// Adds the problems and warnings that Chronik's registry would report. Those of another one are unknown.
+    fn try_out(
+        &mut self,
+        registry: &Registry,
+        (current, stored): (&Export, Option<&StoredSettings>),
+        export: &Export,
+        timeout: Duration,
+    ) -> Result<(), AdminError> {
+        let (deadline, failed) = (Deadline::after(timeout), |error: RegistryError| error.during(OPERATION));
+        let Some(status) = registry.status_if_chronik(deadline).map_err(failed)? else { return Ok(()) };
+        if !self.suspended.is_empty() {
+            registry.authorized_status(deadline).map_err(failed)?;
+        }
+        let replica = Arc::new(Replica::new(current, stored));
+        let (copy, mut problems) = (Registry::new(replica.clone()), Vec::from_iter(status.obstacle()));
+        let mut report = |error: AdminError| -> Result<(), AdminError> {
+            problems.push(error.to_string());
+            Ok(())
+        };
+        self.warnings = self.write(&copy, export, timeout, &mut report)?;
+        set_modes(&copy, &self.final_modes(), timeout, &mut report)?;
+        let needed_bytes = replica.needed_bytes();
+        if let Some(bytes_max) = status.stored_bytes_max.filter(|bytes_max| *bytes_max < needed_bytes) {
+            problems.push(format!(
+                "the schemas need {needed_bytes} bytes, but max.schemas.bytes is {bytes_max}; raise it on every node"
+            ));
+        }
+        self.problems.extend(problems);
+        Ok(())
     }
 
     fn add_settings(&mut self, export: &Export, current: &Export) {
@@ -141,68 +207,102 @@ impl ImportPlan {
 
     /// Whether the registry already has everything.
     pub fn is_empty(&self) -> bool {
-        self.suspended.is_empty() && self.modes.is_empty()
+        self.suspended.is_empty() && self.modes.is_empty() && self.problems.is_empty()
     }
 
-    /// Carries out the plan. The registry is in the mode IMPORT meanwhile. After an error, it gets its previous modes.
+    fn final_modes(&self) -> BTreeMap<Scope, String> {
+        self.suspended.clone().into_iter().chain(self.modes.clone()).collect()
+    }
+
+    /// Carries out the plan, unless it has problems. The registry is in the mode IMPORT meanwhile. After an error, it
+    /// gets its previous modes.
     pub fn apply(&self, registry: &Registry, export: &Export, timeout: Duration) -> Result<(), AdminError> {
-        let mut modes = self.suspended.clone();
-        if let Err(error) = self.write(registry, export, timeout) {
+        if !self.problems.is_empty() {
+            return Err(AdminError::Invalid(format!("{OPERATION}: {}", self.problems.join(". "))));
+        }
+        if let Err(error) = self.write(registry, export, timeout, &mut Err) {
             // Restoring fails if the registry is unavailable. The repeated import then sets the modes.
-            drop(set_modes(registry, &modes, timeout));
+            drop(set_modes(registry, &self.suspended, timeout, &mut Err));
             return Err(error);
         }
-        modes.extend(self.modes.clone());
-        set_modes(registry, &modes, timeout)
+        set_modes(registry, &self.final_modes(), timeout, &mut Err)
     }
 
-    fn write(&self, registry: &Registry, export: &Export, timeout: Duration) -> Result<(), AdminError> {
+    /// Makes all changes except those of the modes. Returns the registry's warnings.
+    fn write(
+        &self,
+        registry: &Registry,
+        export: &Export,
+        timeout: Duration,
+        report: Report<'_>,
+    ) -> Result<Vec<String>, AdminError> {
         let deadline = || Deadline::after(timeout);
-        let failed = |operation: String| move |error: RegistryError| error.during(operation);
         let importing = self.suspended.keys().map(|scope| (scope.clone(), IMPORT.to_owned()));
-        set_modes(registry, &importing.collect(), timeout)?;
+        set_modes(registry, &importing.collect(), timeout, report)?;
+        let (mut refused, mut warnings) = (self.refused.clone(), Vec::new());
         for new in &self.additions {
-            let operation = format!("cannot import version {} of subject {}", new.version, new.subject);
-            let id = registry.import(new, deadline()).map_err(failed(operation.clone()))?.id;
-            if id != new.id {
-                let reason = format!("the registry has given it the id {id} instead of {}", new.id);
-                return Err(AdminError::Rejected { operation, reason });
+            let object = format!("version {} of subject {}", new.version, new.subject);
+            let error = match registry.import(new, deadline()) {
+                Ok(imported) if imported.id == new.id => {
+                    warnings.extend(imported.warnings.iter().map(|warning| format!("{object}: {warning}")));
+                    continue;
+                }
+                Ok(imported) => RegistryError::Invalid(format!(
+                    "the registry has given it the id {} instead of {}",
+                    imported.id, new.id
+                )),
+                Err(error) => error,
+            };
+            refused.insert((new.subject.clone(), new.version));
+            report(error.during(format!("cannot import {object}")))?;
+        }
+        for (subject, version) in self.deletions.iter().filter(|it| !refused.contains(*it)) {
+            if let Err(error) = registry.delete(subject, Some(*version), false, deadline()) {
+                report(error.during(format!("cannot delete version {version} of subject {subject}")))?;
             }
         }
-        for (subject, version) in &self.deletions {
-            let operation = format!("cannot delete version {version} of subject {subject}");
-            registry.delete(subject, Some(*version), false, deadline()).map_err(failed(operation))?;
+        for it in self.missing(registry, export, &refused, timeout)? {
+            report(AdminError::Rejected {
+                operation: format!("cannot import version {} of subject {}", it.version, it.subject),
+                reason: format!("the registry has not kept it with the id {}", it.id),
+            })?;
         }
-        self.verify(registry, export, timeout)?;
         for placeholder in self.placeholders() {
             let delete = |permanent| registry.delete(&placeholder.subject, None, permanent, deadline());
             let result = registry
                 .import(&placeholder, deadline())
                 .and_then(|_| delete(false))
                 .and_then(|()| delete(true));
-            result.map_err(failed(format!("cannot reserve the ids up to {}", placeholder.id)))?;
+            if let Err(error) = result {
+                report(error.during(format!("cannot reserve the ids up to {}", placeholder.id)))?;
+            }
         }
-        self.configs.iter().try_for_each(|(scope, config)| {
-            let operation = format!("cannot set the config of {}", scope_name(scope.as_deref()));
-            registry.set_config(scope.as_deref(), config, deadline()).map_err(failed(operation))
-        })
+        for (scope, config) in &self.configs {
+            if let Err(error) = registry.set_config(scope.as_deref(), config, deadline()) {
+                report(error.during(format!("cannot set the config of {}", scope_name(scope.as_deref()))))?;
+            }
+        }
+        Ok(warnings)
     }
 
-    /// Reads the changed subjects back. A registry may renumber a version, or drop a soft-deleted one with the same id.
-    fn verify(&self, registry: &Registry, export: &Export, timeout: Duration) -> Result<(), AdminError> {
-        let subjects: BTreeSet<&str> = self.additions.iter().map(|it| &*it.subject).collect();
+    /// Reads the changed subjects back, and returns the versions that they lack. A registry may renumber a version, or
+    /// drop a soft-deleted one with the same id.
+    fn missing<'a>(
+        &self,
+        registry: &Registry,
+        export: &'a Export,
+        refused: &BTreeSet<(String, i32)>,
+        timeout: Duration,
+    ) -> Result<Vec<&'a SchemaVersion>, AdminError> {
+        let is_accepted = |it: &&SchemaVersion| !refused.contains(&(it.subject.clone(), it.version));
+        let subjects: BTreeSet<&str> =
+            self.additions.iter().filter(is_accepted).map(|it| &*it.subject).collect();
         let histories = read_each(&Vec::from_iter(&subjects), |subject| registry.history(subject, timeout));
         let histories = histories.map_err(|error| error.during("cannot verify the imported schemas"))?;
         let key = |it: &SchemaVersion| (it.subject.clone(), it.version, it.id);
         let stored: BTreeSet<_> = histories.iter().flatten().map(key).collect();
-        match export.versions.iter().find(|it| subjects.contains(&*it.subject) && !stored.contains(&key(it)))
-        {
-            Some(it) => Err(AdminError::Rejected {
-                operation: format!("cannot import version {} of subject {}", it.version, it.subject),
-                reason: format!("the registry has not kept it with the id {}", it.id),
-            }),
-            None => Ok(()),
-        }
+        let accepted = export.versions.iter().filter(is_accepted);
+        Ok(accepted.filter(|it| subjects.contains(&*it.subject) && !stored.contains(&key(it))).collect())
     }
 }
 
@@ -211,20 +311,44 @@ fn set_modes(
     registry: &Registry,
     modes: &BTreeMap<Scope, String>,
     timeout: Duration,
+    report: Report<'_>,
 ) -> Result<(), AdminError> {
-    modes.iter().rev().try_for_each(|(scope, mode)| {
-        let result = registry.set_mode(scope.as_deref(), mode, true, Deadline::after(timeout));
-        result.map_err(|error| {
-            error.during(format!("cannot set the mode of {} to {mode}", scope_name(scope.as_deref())))
-        })
-    })
+    for (scope, mode) in modes.iter().rev() {
+        if let Err(error) = registry.set_mode(scope.as_deref(), mode, true, Deadline::after(timeout)) {
+            report(
+                error.during(format!("cannot set the mode of {} to {mode}", scope_name(scope.as_deref()))),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// A value without its null and empty members, which registries differ in reporting.
+fn without_empty(value: &Value) -> Option<Value> {
+    match value {
+        Value::Null => None,
+        Value::Array(items) => (!items.is_empty()).then(|| items.iter().filter_map(without_empty).collect()),
+        Value::Object(members) => {
+            let kept = members.iter().filter_map(|(name, value)| Some((name.clone(), without_empty(value)?)));
+            let kept: Map<String, Value> = kept.collect();
+            (!kept.is_empty()).then_some(Value::Object(kept))
+        }
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => Some(value.clone()),
+    }
 }
 
 /// Whether two definitions differ at most in their spelling. Registries print schemas differently.
 fn is_same(registry: &Registry, context: &str, [old, new]: [&Definition; 2], timeout: Duration) -> bool {
-    let normalized = |it| Some(registry.parse(it, context, Deadline::after(timeout)).ok()?.0.normalized());
-    let rest = |it: &Definition| Definition { schema: String::new(), ..it.clone() };
-    old == new || (rest(old) == rest(new) && normalized(old).is_some_and(|old| Some(old) == normalized(new)))
+    let parse = |it| Some(registry.parse(it, context, Deadline::after(timeout)).ok()?.0);
+    let rest = |it: &Definition| {
+        let annotations = [&it.metadata, &it.rule_set].map(|value| value.as_ref().and_then(without_empty));
+        (it.format, it.references.clone(), annotations)
+    };
+    rest(old) == rest(new)
+        && (old.schema == new.schema
+            || parse(old)
+                .zip(parse(new))
+                .is_some_and(|(old, new)| old.normalized() == new.normalized() && old.has_same_indexes(&new)))
 }
 
 /// Sorts versions by id, except that each comes after those that it refers to.

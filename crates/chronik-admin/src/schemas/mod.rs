@@ -10,8 +10,10 @@ mod external;
 mod import;
 mod model;
 mod names;
+mod obstacles;
 mod references;
 mod registry;
+mod replica;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -27,7 +29,7 @@ pub use model::{
     Compatibility, Definition, LEVEL, Reference, Registered, RegistryConfig, RegistryStatus, SchemaVersion,
     Version,
 };
-pub use names::{acl_topic, context_of, qualify, scope_name};
+pub use names::{acl_topic, context_of, is_scope, qualify, scope_name};
 pub use registry::Registry;
 pub use stored::StoredSettings;
 pub use transport::Transport;

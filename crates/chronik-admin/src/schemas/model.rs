@@ -175,6 +175,15 @@ pub struct RegistryStatus {
     pub schemas: u64,
     /// The number of records in the topic that were skipped.
     pub skipped_records: u64,
+    /// Why it accepts no changes, with the remedy. Release 4 reports neither this nor the following members.
+    #[serde(skip_serializing)]
+    pub write_obstacle: Option<String>,
+    /// Why the topic cannot be adopted, with the remedy.
+    #[serde(skip_serializing)]
+    pub adoption_obstacle: Option<String>,
+    /// The value of `max.schemas.bytes`.
+    #[serde(skip_serializing)]
+    pub stored_bytes_max: Option<u64>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]

@@ -18,6 +18,11 @@ pub fn context_of(subject: &str) -> &str {
     split(subject).0
 }
 
+/// Whether a name stands for a context or the registry, rather than a subject.
+pub fn is_scope(name: &str) -> bool {
+    split(name).1.is_empty()
+}
+
 /// Places a subject in a context, unless it names one. The context's leading dot is optional.
 pub fn qualify(context: &str, subject: &str) -> String {
     let context = context.trim_matches(':');

@@ -73,7 +73,7 @@ impl Registry {
         })
     }
 
-    fn get<T: DeserializeOwned>(&self, target: &str, deadline: Deadline) -> Result<T> {
+    pub(super) fn get<T: DeserializeOwned>(&self, target: &str, deadline: Deadline) -> Result<T> {
         self.call("GET", target, None, deadline)
     }
 
@@ -322,6 +322,11 @@ impl Registry {
         self.get("/chronik/status", deadline)
     }
 
+    /// Like [`Self::status`], but fails unless the user may adopt or release the topic, and import schemas.
+    pub fn authorized_status(&self, deadline: Deadline) -> Result<RegistryStatus> {
+        self.get("/chronik/status?authorize=true", deadline)
+    }
+
     /// Makes Chronik the only writer of the registry's topic.
     pub fn adopt(&self, deadline: Deadline) -> Result<RegistryStatus> {
         self.call("POST", "/chronik/adopt", None, deadline)
@@ -346,7 +351,7 @@ const fn normalization(normalize: bool) -> &'static str {
     if normalize { "normalize=true" } else { "" }
 }
 
-fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+pub(super) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.is_not_found() => Ok(None),
         result => result.map(Some),

@@ -19,6 +19,8 @@ pub struct StoredSettings {
     pub(super) names: BTreeMap<String, Stored>,
     /// By context, an id up to which all are taken. It is the highest if the context has no version left.
     pub(super) max_ids: BTreeMap<String, i32>,
+    /// The records that tell which schemas the permanently deleted ids had, by their keys.
+    pub(super) deleted_ids: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 /// The settings of a name in which the REST API cannot tell its own from the inherited ones.
@@ -59,18 +61,23 @@ impl StoredSettings {
 
         let (mut reader, mut stored) = (Reader::new(client.clone(), layout, ranges), Self::default());
         while let Some(record) = reader.next(timeout)? {
-            if let Some(key) = record.key.and_then(|key| serde_json::from_slice(&key).ok()) {
-                stored.apply(key, record.value.as_deref().unwrap_or_default());
-            }
+            stored.apply(
+                record.key.as_deref().unwrap_or_default(),
+                record.value.as_deref().unwrap_or_default(),
+            );
         }
         Ok(stored)
     }
 
-    fn apply(&mut self, key: Key, value: &[u8]) {
+    fn apply(&mut self, key_bytes: &[u8], value: &[u8]) {
+        let Ok(key) = serde_json::from_slice::<Key>(key_bytes) else { return };
         let settings = || serde_json::from_slice::<Stored>(value).unwrap_or_default();
         match (&*key.keytype, key.subject) {
             ("CONFIG", Some(name)) => self.names.entry(name).or_default().level = settings().level,
             ("MODE", Some(name)) => self.names.entry(name).or_default().mode = settings().mode,
+            ("NOOP", Some(name)) if name.contains("deleted-id-") => {
+                self.deleted_ids.insert(key_bytes.to_vec(), value.to_vec());
+            }
             ("NOOP", _) => {
                 let Ok(Counters { next_ids, first_id }) = serde_json::from_slice(value) else { return };
                 for (context, next_id) in next_ids.into_iter().chain([(".".to_owned(), first_id)]) {

@@ -275,3 +275,97 @@ fn an_export_without_a_referenced_version_is_incomplete() {
     export.versions.pop();
     assert!(export.dangling_reference().unwrap().contains("version 1 of subject b"));
 }
+
+/// Chronik's registry, in memory.
+#[derive(Debug)]
+struct Own {
+    replica: replica::Replica,
+    status: Value,
+}
+
+impl Transport for Own {
+    fn send(
+        &self,
+        method: &str,
+        target: &str,
+        body: &[u8],
+        deadline: Deadline,
+    ) -> Result<(u16, Bytes), RegistryError> {
+        if target.starts_with("/chronik/status") {
+            return Ok((200, self.status.to_string().into()));
+        }
+        self.replica.send(method, target, body, deadline)
+    }
+}
+
+fn own_registry(writable: bool, stored_bytes_max: u64) -> Registry {
+    let mut status = json!(RegistryStatus { writable, ..RegistryStatus::default() });
+    status["stored_bytes_max"] = json!(stored_bytes_max);
+    Registry::new(Arc::new(Own { replica: replica::Replica::new(&Export::default(), None), status }))
+}
+
+fn export_of(versions: &Value, settings: &Value) -> Export {
+    serde_json::from_value(json!({ "versions": versions, "settings": settings })).unwrap()
+}
+
+#[test]
+fn a_plan_lists_every_problem_and_changes_nothing() {
+    let absent = json!([{"name": "A", "subject": "absent", "version": 1}]);
+    let export = export_of(
+        &json!([
+            {"subject": "", "version": 1, "id": 1, "schema": "\"int\""},
+            {"subject": "dangling", "version": 1, "id": 2, "schema": "\"A\"", "references": absent},
+            {"subject": "first", "version": 1, "id": 3, "schema": "\"long\""},
+            {"subject": "second", "version": 1, "id": 3, "deleted": true, "schema": "\"string\""},
+        ]),
+        &json!([{"subject": "first", "config": {"compatibilityLevel": "SOME"}, "mode": "FORWARD"}]),
+    );
+    let registry = own_registry(false, 100);
+    let plan = ImportPlan::new(&registry, None, &export, TIMEOUT).unwrap();
+    let expected = [
+        "empty subject name",
+        "subject absent, which is missing",
+        "read-only",
+        "subject second: Overwrite",
+        "config of subject first",
+        "mode of subject first",
+        "max.schemas.bytes is 100",
+    ];
+    assert_eq!(plan.problems.len(), expected.len(), "{:#?}", plan.problems);
+    for (problem, part) in plan.problems.iter().zip(expected) {
+        assert!(problem.contains(part), "{problem}");
+    }
+    assert!(plan.apply(&registry, &export, TIMEOUT).is_err());
+    assert!(registry.subjects(true, Deadline::after(TIMEOUT)).unwrap().is_empty());
+}
+
+#[test]
+fn a_schema_that_cannot_be_parsed_is_imported_once_with_a_warning() {
+    let versions = json!([{"subject": "a", "version": 1, "id": 1, "schema": "{", "metadata": {"tags": {}}}]);
+    let (export, registry) = (export_of(&versions, &json!([])), own_registry(true, u64::MAX));
+    let plan = ImportPlan::new(&registry, None, &export, TIMEOUT).unwrap();
+    assert!(plan.warnings[0].starts_with("version 1 of subject a: It is stored as text"), "{plan:?}");
+    plan.apply(&registry, &export, TIMEOUT).unwrap();
+    assert!(ImportPlan::new(&registry, None, &export, TIMEOUT).unwrap().is_empty());
+}
+
+#[test]
+fn a_deletion_is_obstructed_by_references_from_what_remains_and_by_the_mode() {
+    let part = json!([{"name": "P", "subject": "part", "version": 1}]);
+    let export = export_of(
+        &json!([
+            {"subject": "part", "version": 1, "id": 1, "schema": r#"{"type":"fixed","name":"P","size":1}"#},
+            {"subject": "part", "version": 2, "id": 2, "schema": "[\"P\"]", "references": part},
+            {"subject": "user", "version": 1, "id": 3, "deleted": true, "schema": "\"P\"", "references": part},
+        ]),
+        &json!([{"subject": "user", "mode": "READONLY"}]),
+    );
+    let registry = Registry::new(Arc::new(replica::Replica::new(&export, None)));
+    let obstacle = |range: std::ops::Range<usize>, permanent| {
+        registry.deletion_obstacle(&export.versions[range], permanent, TIMEOUT).unwrap()
+    };
+    assert_eq!(obstacle(0..2, false), None);
+    assert!(obstacle(0..1, false).unwrap().contains("id 2"));
+    assert!(obstacle(0..2, true).unwrap().contains("id 3"));
+    assert!(obstacle(2..3, true).unwrap().contains("READONLY"));
+}

@@ -17,6 +17,8 @@ use crate::controller::MANAGED_SCHEMA_TOPIC_CONFIGS;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OwnRoute {
     Status,
+    /// The status, if the caller may adopt, release and import. Dry runs request it.
+    AuthorizedStatus,
     Adopt,
     Release,
 }
@@ -24,6 +26,7 @@ pub(super) enum OwnRoute {
 impl OwnRoute {
     pub(super) fn of(request: &Request) -> Option<Self> {
         match (request.method.as_str(), request.target.strip_prefix("/chronik/")?.split('?').next()?) {
+            ("GET", "status") if request.target.ends_with("?authorize=true") => Some(Self::AuthorizedStatus),
             ("GET", "status") => Some(Self::Status),
             ("POST", "adopt") => Some(Self::Adopt),
             ("POST", "release") => Some(Self::Release),
@@ -33,7 +36,7 @@ impl OwnRoute {
 
     pub(super) const fn name(self) -> &'static str {
         match self {
-            Self::Status => "status",
+            Self::Status | Self::AuthorizedStatus => "status",
             Self::Adopt => "adopt",
             Self::Release => "release",
         }
@@ -47,11 +50,9 @@ impl Registry {
         caller: &RegistryCaller,
     ) -> Result<Response, Response> {
         if route != OwnRoute::Status && !self.permissions(caller).authorize_cluster() {
-            let text = format!(
-                "To {} the registry's topic, a user needs ALTER_CONFIGS on the cluster.",
-                route.name()
-            );
-            return Err(Response::error(codes::DENIED, &text));
+            let text = "To adopt or release the registry's topic, or to import schemas, a user needs ALTER_CONFIGS on the \
+                        cluster.";
+            return Err(Response::error(codes::DENIED, text));
         }
         let snapshot = self.current(self.now().plus_ms(WAIT_MS_MAX)).await?;
         let image = self.cluster.metadata.image();
@@ -78,7 +79,7 @@ impl Registry {
             SetConfig::new(&resource, key, value.map(str::to_owned)).expecting(current).into()
         };
         match (route, located.owner) {
-            (OwnRoute::Status, _)
+            (OwnRoute::Status | OwnRoute::AuthorizedStatus, _)
             | (OwnRoute::Adopt, TopicOwner::Managed)
             | (OwnRoute::Release, TopicOwner::External) => Ok(Vec::new()),
             (_, TopicOwner::Missing) => {
@@ -146,6 +147,9 @@ impl Registry {
             "topic": name,
             "owner": located.owner.name(),
             "writable": located.write_obstacle().is_none(),
+            "write_obstacle": located.write_obstacle(),
+            "adoption_obstacle": self.plan(OwnRoute::Adopt, &located).err(),
+            "stored_bytes_max": self.limit.max(),
             "problems": problems,
             "subjects": counts.subjects,
             "schemas": counts.schemas,

@@ -1,12 +1,12 @@
 //! `schema create`, `schema check` and `schema delete`.
 
 use chronik_admin::AdminError;
-use chronik_admin::schemas::{Compatibility, Definition, Reference, Version, context_of, qualify};
+use chronik_admin::schemas::{Compatibility, Definition, LEVEL, Reference, Version, context_of, qualify};
 use chronik_schema::Format;
 use clap::Args;
 use serde_json::json;
 
-use super::{file, read};
+use super::{file, read, warn};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::session::Session;
@@ -85,16 +85,15 @@ impl Candidate {
             }
         })?;
         for (name, subject, version) in self.references.iter().cloned() {
+            if definition.references.iter().any(|it| it.name == name) {
+                return Err(CliError::Usage(format!("--reference {name} is given twice; remove one")));
+            }
             let version =
                 read::version(session, &qualify(context_of(&self.subject), &subject), version)?.version;
             definition.references.push(Reference { name, subject, version });
         }
         Ok(definition)
     }
-}
-
-fn warn(session: &mut Session, warnings: &[String]) -> Result<(), CliError> {
-    Ok(warnings.iter().try_for_each(|warning| session.output.remark(&format!("warning: {warning}")))?)
 }
 
 pub(super) fn create(session: &mut Session, candidate: &Candidate) -> Result<Exit, CliError> {
@@ -152,6 +151,17 @@ pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<Exit, Cl
             .remark(&format!("subject {subject} has no versions yet; check its spelling if it should"))?;
     }
     warn(session, &result.warnings)?;
+    let caveats = session.call_registry(&operation, |registry, deadline| {
+        let config = registry.config(Some(subject), true, deadline)?.unwrap_or_default();
+        let is_unchecked = exists && config.get(LEVEL).is_some_and(|level| level == "NONE");
+        let unchecked =
+            is_unchecked.then(|| "nothing was compared, because the compatibility level is NONE".to_owned());
+        let obstacle = registry.write_obstacle(subject, deadline)?;
+        let refused = obstacle.map(|cause| format!("subject {subject} accepts no new version now: {cause}"));
+        Ok(unchecked.into_iter().chain(refused).collect::<Vec<_>>())
+    });
+    // Another registry may not let the user read configs and modes.
+    warn(session, &caveats.unwrap_or_default())?;
     if session.is_json() {
         session.output.json(&result)?;
     } else {
@@ -175,8 +185,10 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<Exit, 
         arguments.version.map(|it| read::version(session, subject, it)).transpose()?.map(|it| it.version);
     let object = version.map(|version| format!("version {version} of ")).unwrap_or_default();
     let operation = format!("cannot delete {object}subject {subject}");
-    let mut rows = read::history(session, &operation, subject)?;
-    rows.retain(|row| version.is_none_or(|it| it == row.version) && (*permanent || !row.deleted));
+    let timeout = session.timeout();
+    let mut versions = session.call_registry(&operation, |registry, _| registry.history(subject, timeout))?;
+    versions.retain(|found| version.is_none_or(|it| it == found.version) && (*permanent || !found.deleted));
+    let rows: Vec<_> = versions.iter().cloned().map(read::Row::from).collect();
     if rows.is_empty() {
         let reason = "it is already soft-deleted; add --permanent to delete it permanently".to_owned();
         return Err(CliError::Rejected(AdminError::Rejected { operation, reason }));
@@ -186,6 +198,11 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<Exit, 
     {
         let reason =
             format!("it is an alias of {}; name that subject, or reset the alias's config", row.subject);
+        return Err(CliError::Rejected(AdminError::Rejected { operation, reason }));
+    }
+    if let Some(reason) = session
+        .call_registry(&operation, |registry, _| registry.deletion_obstacle(&versions, *permanent, timeout))?
+    {
         return Err(CliError::Rejected(AdminError::Rejected { operation, reason }));
     }
     if *permanent {

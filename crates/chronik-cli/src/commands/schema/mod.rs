@@ -67,6 +67,10 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
     }
 }
 
+fn warn(session: &mut Session, warnings: &[String]) -> Result<(), CliError> {
+    Ok(warnings.iter().try_for_each(|warning| session.output.remark(&format!("warning: {warning}")))?)
+}
+
 /// Parses a subject. An empty one would address the whole registry.
 fn subject(text: &str) -> Result<String, String> {
     if text.is_empty() { Err("the subject is empty".to_owned()) } else { Ok(text.to_owned()) }

@@ -47,8 +47,18 @@ fn call(
     })
 }
 
+/// Reads the status of the cluster's own registry, and warns if the command line names another.
+fn read_status(session: &mut Session, operation: &str) -> Result<RegistryStatus, CliError> {
+    if session.target.registry.as_ref().is_some_and(|it| it.origin == "--schema-registry") {
+        session
+            .output
+            .remark("warning: --schema-registry is ignored; this command uses the cluster's own registry")?;
+    }
+    call(session, operation, Registry::status)
+}
+
 pub(super) fn status(session: &mut Session) -> Result<Exit, CliError> {
-    let status = call(session, "cannot read the status of the schema registry", Registry::status)?;
+    let status = read_status(session, "cannot read the status of the schema registry")?;
     if session.is_json() {
         session.output.json(&status)?;
     } else {
@@ -93,7 +103,7 @@ fn rival(groups: &GroupList) -> Option<String> {
 }
 
 pub(super) fn adopt(session: &mut Session, arguments: &Adopt) -> Result<Exit, CliError> {
-    let status = call(session, "cannot adopt the registry's topic", Registry::status)?;
+    let status = read_status(session, "cannot adopt the registry's topic")?;
     let operation = format!("cannot adopt topic {}", status.topic);
     if status.owner == MANAGED {
         session.output.remark(&format!("this registry already writes to topic {}", status.topic))?;
@@ -105,11 +115,12 @@ pub(super) fn adopt(session: &mut Session, arguments: &Adopt) -> Result<Exit, Cl
             Some("it does not exist; correct schema.registry.topic, or let the first change create it")
         }
         "mirror" => Some("it is a mirror; promote it with 'chronik link promote' first"),
-        _ => None,
+        _ => status.adoption_obstacle.as_deref(),
     };
     if let Some(reason) = obstacle.map(ToOwned::to_owned) {
         return Err(CliError::Rejected(AdminError::Rejected { operation, reason }));
     }
+    call(session, &operation, Registry::authorized_status)?;
     status.problems.iter().try_for_each(|problem| session.output.remark(&format!("warning: {problem}")))?;
     let check = |session: &mut Session| {
         session.execute(|client, deadline| {
@@ -128,13 +139,15 @@ pub(super) fn adopt(session: &mut Session, arguments: &Adopt) -> Result<Exit, Cl
 }
 
 pub(super) fn release(session: &mut Session, confirmation: Confirmation) -> Result<Exit, CliError> {
-    let status = call(session, "cannot release the registry's topic", Registry::status)?;
+    let status = read_status(session, "cannot release the registry's topic")?;
     if status.owner != MANAGED {
         session.output.remark(&format!("this registry does not own topic {}", status.topic))?;
         return Confirmation::nothing_to_do(session);
     }
+    let operation = format!("cannot release topic {}", status.topic);
+    call(session, &operation, Registry::authorized_status)?;
     confirmation.confirm_and_apply(session, &plan(&status, "external"), |session| {
-        call(session, &format!("cannot release topic {}", status.topic), Registry::release).map(drop)
+        call(session, &operation, Registry::release).map(drop)
     })
 }
 

@@ -84,7 +84,7 @@ pub(super) fn table(rows: &[Row]) -> Table {
 }
 
 /// Returns all versions of a subject.
-pub(super) fn history(session: &mut Session, operation: &str, subject: &str) -> Result<Vec<Row>, CliError> {
+fn history(session: &mut Session, operation: &str, subject: &str) -> Result<Vec<Row>, CliError> {
     let timeout = session.timeout();
     let versions = session.call_registry(operation, |registry, _| registry.history(subject, timeout))?;
     Ok(versions.into_iter().map(Row::from).collect())

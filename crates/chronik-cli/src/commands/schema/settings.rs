@@ -1,9 +1,11 @@
 //! `schema config` and `schema mode`.
 
-use chronik_admin::schemas::{LEVEL, RegistryConfig, scope_name};
+use chronik_admin::schemas::{LEVEL, Registry, RegistryConfig, RegistryError, is_scope, scope_name};
+use chronik_client::Deadline;
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::warn;
 use crate::error::{CliError, Exit};
 use crate::output::Table;
 use crate::session::Session;
@@ -20,6 +22,11 @@ const JSON_MEMBERS: [&str; 8] = [
     "defaultRuleSet",
     "overrideRuleSet",
 ];
+/// The members of metadata, of a rule set and of a rule.
+const METADATA_MEMBERS: &[&str] = &["properties", "tags", "sensitive"];
+const RULE_SET_MEMBERS: &[&str] = &["domainRules", "migrationRules", "encodingRules", "enableAt"];
+const RULE_MEMBERS: &[&str] =
+    &["name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure", "disabled"];
 
 /// Show or change the compatibility level and the other configs of a subject or the registry.
 #[derive(Debug, Args)]
@@ -67,18 +74,76 @@ fn constant(text: &str) -> String {
     text.to_ascii_uppercase().replace('-', "_")
 }
 
+fn check_members(name: &str, value: &Value, known: &[&str]) -> Result<(), String> {
+    match value.as_object().into_iter().flatten().find(|(member, _)| !known.contains(&member.as_str())) {
+        Some((member, _)) => {
+            Err(format!("{name} has the unknown member '{member}'; use {}", known.join(", ")))
+        }
+        None => Ok(()),
+    }
+}
+
 fn member(text: &str) -> Result<(String, Value), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     match name {
         LEVEL | "compatibility" => Ok((LEVEL.to_owned(), json!(constant(value)))),
         _ if TEXT_MEMBERS.contains(&name) => Ok((name.to_owned(), json!(value))),
         _ if JSON_MEMBERS.contains(&name) => {
-            let value =
+            let value: Value =
                 serde_json::from_str(value).map_err(|_| format!("{name} requires true, false or JSON"))?;
+            if name.ends_with("Metadata") {
+                check_members(name, &value, METADATA_MEMBERS)?;
+            } else if name.ends_with("RuleSet") {
+                check_members(name, &value, RULE_SET_MEMBERS)?;
+                for rule in RULE_SET_MEMBERS.iter().filter_map(|phase| value[*phase].as_array()).flatten() {
+                    check_members("a rule", rule, RULE_MEMBERS)?;
+                }
+            }
             Ok((name.to_owned(), value))
         }
         _ => Err(format!("expected one of {}, {}", TEXT_MEMBERS.join(", "), JSON_MEMBERS.join(", "))),
     }
+}
+
+/// Why the settings of a name may have no effect. `sets_only_alias` is true if the change does nothing else.
+fn subject_warning(
+    registry: &Registry,
+    subject: Option<&str>,
+    sets_only_alias: bool,
+    deadline: Deadline,
+) -> Result<Option<String>, RegistryError> {
+    let Some(subject) = subject.filter(|subject| !is_scope(subject)) else { return Ok(None) };
+    let config = registry.config(Some(subject), false, deadline)?.unwrap_or_default();
+    let target = config.get("alias").and_then(Value::as_str).filter(|target| !target.is_empty());
+    if let Some(target) = target.filter(|_| !sets_only_alias) {
+        return Ok(Some(format!(
+            "{subject} is an alias, so only the settings of subject {target} apply; change those"
+        )));
+    }
+    match registry.versions(subject, false, deadline) {
+        Err(error) if error.is_not_found() => Ok(Some(format!(
+            "subject {} has no versions yet; check its spelling if it should",
+            target.unwrap_or(subject)
+        ))),
+        versions => versions.map(|_| None),
+    }
+}
+
+/// Why parts of a config that has been set have no effect.
+fn config_warnings(
+    registry: &Registry,
+    subject: Option<&str>,
+    changes: &RegistryConfig,
+    deadline: Deadline,
+) -> Result<Vec<String>, RegistryError> {
+    let sets_only_alias = changes.keys().all(|name| name == "alias");
+    let mut warnings = Vec::from_iter(subject_warning(registry, subject, sets_only_alias, deadline)?);
+    for name in ["validateFields", "validateRules"] {
+        if changes.get(name) == Some(&Value::Bool(true)) && registry.status_if_chronik(deadline)?.is_some() {
+            warnings.push(format!("{name} has no effect; Chronik only stores it for other registries"));
+        }
+    }
+    Ok(warnings)
 }
 
 pub(super) fn config(session: &mut Session, arguments: &Config) -> Result<Exit, CliError> {
@@ -88,6 +153,16 @@ pub(super) fn config(session: &mut Session, arguments: &Config) -> Result<Exit, 
     }
     let level = arguments.compatibility.as_deref().map(|level| (LEVEL.to_owned(), json!(constant(level))));
     let changes: RegistryConfig = arguments.set.iter().cloned().chain(level).collect();
+    if changes.len() < arguments.set.len() + usize::from(arguments.compatibility.is_some()) {
+        return Err(CliError::Usage("nothing was changed: a config is given twice; remove one".to_owned()));
+    }
+    if subject.is_none_or(is_scope)
+        && changes.get("alias").and_then(Value::as_str).is_some_and(|target| !target.is_empty())
+    {
+        return Err(CliError::Usage(
+            "nothing was changed: only a subject can be an alias; name one".to_owned(),
+        ));
+    }
     if arguments.reset || !changes.is_empty() {
         session.call_registry(&format!("cannot change the config of {scope}"), |registry, deadline| {
             if arguments.reset {
@@ -96,6 +171,11 @@ pub(super) fn config(session: &mut Session, arguments: &Config) -> Result<Exit, 
                 registry.set_config(subject, &changes, deadline)
             }
         })?;
+    }
+    if !changes.is_empty() {
+        // The change has succeeded, whether or not the user may read what these checks need.
+        let warnings = config_warnings(&session.registry()?, subject, &changes, session.deadline());
+        warn(session, &warnings.unwrap_or_default())?;
     }
     let (config, own) =
         session.call_registry(&format!("cannot read the config of {scope}"), |it, deadline| {
@@ -133,6 +213,19 @@ pub(super) fn mode(session: &mut Session, arguments: &Mode) -> Result<Exit, CliE
     let operation = format!("cannot read the mode of {scope}");
     let mode =
         session.call_registry(&operation, |registry, deadline| registry.mode(subject, true, deadline))?;
+    if let Some(wanted) = arguments.set.as_deref().map(constant) {
+        let warning = subject_warning(&session.registry()?, subject, false, session.deadline());
+        let mut warnings = Vec::from_iter(warning.unwrap_or_default());
+        if arguments.force && wanted != "IMPORT" {
+            warnings.push("--force has an effect only with --set import".to_owned());
+        }
+        if mode.as_deref() == Some("READONLY_OVERRIDE") && wanted != "READONLY_OVERRIDE" {
+            warnings.push(format!(
+                "the mode {wanted} has no effect while the context or the registry is in the mode READONLY_OVERRIDE"
+            ));
+        }
+        warn(session, &warnings)?;
+    }
     if session.is_json() {
         session.output.json(&json!({ "subject": subject, "mode": mode }))?;
     } else {

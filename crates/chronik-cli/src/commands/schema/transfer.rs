@@ -36,8 +36,9 @@ pub(crate) struct Export {
 /// Add an export to the registry, with the same ids and versions.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The command changes nothing if an id or a version already names another schema. It also reserves \
-    the ids of permanently deleted schemas. While it runs, the \
+    after_help = "The command first lists all problems, such as an id or a version that already names another \
+    schema, and changes nothing if there are any. A schema that Chronik cannot parse is stored as text, with a warning. \
+    The command also reserves the ids of permanently deleted schemas. While it runs, the \
     registry is in the mode IMPORT and rejects other registrations; afterwards it has the export's modes. After an \
     interruption, run it again.\n\nExamples:\n  chronik schema import schemas.json --yes"
 )]
@@ -62,6 +63,11 @@ pub(super) fn export(session: &mut Session, arguments: &Export) -> Result<Exit, 
     let (versions, subjects) =
         (counted(export.versions.len(), "version"), counted(subjects.len(), "subject"));
     session.output.remark(&format!("exported {versions} of {subjects}"))?;
+    for name in
+        names.iter().filter(|name| export.settings.iter().all(|it| it.subject.as_ref() != Some(*name)))
+    {
+        note(&format!("warning: --also {name} adds nothing, because that name has no config or mode"));
+    }
     if is_external {
         note(
             "an external registry does not list aliases and other names without a version; add them with --also",
@@ -138,14 +144,26 @@ pub(super) fn import(session: &mut Session, arguments: &Import) -> Result<Exit, 
             ))
         })?;
     let (registry, timeout) = (session.registry()?, session.timeout());
-    // Without the topic, the plan may reserve ids again, which the registry accepts or refuses.
-    let stored = if export.max_ids.is_empty() || session.external_registry()?.is_some() {
+    // Without the topic, the plan does not know the permanently deleted ids, which the registry may refuse.
+    let stored = if session.external_registry()?.is_some() {
         None
     } else {
         let status = session.call_registry("cannot import the schemas", Registry::status)?;
         read_stored(&session.connect()?, &status, timeout).ok()
     };
     let import = ImportPlan::new(&registry, stored.as_ref(), &export, timeout).map_err(registry_failure)?;
+    for warning in &import.warnings {
+        note(&format!("warning: {warning}"));
+    }
+    if !import.problems.is_empty() {
+        for problem in &import.problems {
+            note(&format!("problem: {problem}"));
+        }
+        return Err(CliError::Rejected(AdminError::Invalid(format!(
+            "cannot import the schemas because of the {} above. Nothing was changed",
+            counted(import.problems.len(), "problem")
+        ))));
+    }
     if import.is_empty() {
         session.output.remark("the registry already has everything in the export")?;
         return Confirmation::nothing_to_do(session);
