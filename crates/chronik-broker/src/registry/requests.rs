@@ -132,10 +132,13 @@ impl Registry {
 
     /// Runs a request on current contents, and then on the writer if it changes them.
     async fn run(self: &Arc<Self>, call: &Arc<Call>) -> Result<Response, Response> {
-        if let Some(response) = self.respond_locally(call).await {
+        if let Some(response) = self.respond_locally(call, self.follower.is_current()).await {
             return Ok(response);
         }
-        let snapshot = self.current(call.deadline).await?;
+        let snapshot = match self.current(call.deadline).await {
+            Ok(snapshot) => snapshot,
+            Err(cause) => return self.respond_locally(call, false).await.ok_or_else(|| cause.into()),
+        };
         let obstacle = self.locate(&self.cluster.metadata.image()).write_obstacle();
         match self.execute(call, snapshot.state, obstacle.map_or(Writer::Remote, Writer::ReadOnly)).await? {
             Outcome::Respond(response) => Ok(response),
@@ -143,15 +146,15 @@ impl Registry {
         }
     }
 
-    /// Serves a known schema that must be parsed for its response. Like any schema by id, it needs no leader.
-    async fn respond_locally(self: &Arc<Self>, call: &Arc<Call>) -> Option<Response> {
+    /// Serves a known schema without a leader, also if it must be parsed for its response.
+    async fn respond_locally(self: &Arc<Self>, call: &Arc<Call>, can_catch_up: bool) -> Option<Response> {
         if call.request.method != "GET" {
             return None;
         }
         let (registry, call) = (Arc::clone(self), Arc::clone(call));
         let job = move || {
             registry.with_environment(&registry.state(), &call.caller, &Writer::Remote, |environment| {
-                call.operation.respond_locally(environment)
+                call.operation.respond_locally(environment, can_catch_up)
             })
         };
         self.on_worker(true, job).await.flatten()

@@ -47,12 +47,13 @@ impl Operation {
     /// Responds from a state that may be outdated, if that is correct and cheap: to a constant route, or with a schema
     /// that is found by its id or GUID. It parses no schema.
     pub fn respond_at_once(&self, environment: &Environment<'_>) -> Option<Response> {
-        Call { scanned_max: SCANNED_AT_ONCE_MAX, ..Call::new(self, environment) }.respond_locally(false)
+        Call { scanned_max: SCANNED_AT_ONCE_MAX, ..Call::new(self, environment) }.respond_locally(false, true)
     }
 
-    /// Like [`Self::respond_at_once`], but it may parse a schema to print it as `format` asks.
-    pub fn respond_locally(&self, environment: &Environment<'_>) -> Option<Response> {
-        Call::new(self, environment).respond_locally(true)
+    /// Like [`Self::respond_at_once`], but it may parse a schema to print it as `format` asks. Unless
+    /// `can_catch_up`, it also serves an id that the parameter `subject` does not have, if there are no contexts.
+    pub fn respond_locally(&self, environment: &Environment<'_>, can_catch_up: bool) -> Option<Response> {
+        Call::new(self, environment).respond_locally(true, can_catch_up)
     }
 
     /// Runs the operation on a current state. It may parse and compare schemas, within their limits.
@@ -73,10 +74,10 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn respond_locally(&self, may_parse: bool) -> Option<Response> {
+    fn respond_locally(&self, may_parse: bool, can_catch_up: bool) -> Option<Response> {
         let route = &self.operation.route;
         if let Route::Schema(id) | Route::SchemaText(id) = route {
-            return self.schema_if_known(*id, may_parse);
+            return self.schema_if_known(*id, may_parse, can_catch_up);
         }
         let is_constant = matches!(
             route,

@@ -46,21 +46,19 @@ impl<'a> Call<'a> {
         if has_context || parameter.is_empty() {
             return state.find(names::context_of(&subject), id).map(found);
         }
-        let mut contexts = state.contexts_with(number);
+        let (mut contexts, ambiguous) =
+            (state.contexts_with(number), |version| Located { is_ambiguous: true, ..found(version) });
         if let Some(version) =
             contexts.find_map(|context| state.holders_in(&names::qualify(context, &subject), number).next())
         {
-            return Some(found(version));
+            return Some(ambiguous(version));
         }
         let context = if in_any_context.is_some() {
             state.contexts_with(number).next()?
         } else {
             names::context_of(&subject)
         };
-        Some(Located {
-            is_ambiguous: state.used_contexts().next().is_some(),
-            ..found(state.find(context, id)?)
-        })
+        state.find(context, id).map(ambiguous)
     }
 
     fn holders(&self, located: &Located<'a>) -> Box<dyn Iterator<Item = &'a Arc<Version>> + 'a> {
@@ -105,10 +103,19 @@ impl<'a> Call<'a> {
         self.schema_response(&self.readable(id)?)
     }
 
-    /// The response to a read, if no newer state could give another schema.
-    pub(super) fn schema_if_known(&self, id: SchemaId, may_parse: bool) -> Option<Response> {
+    /// The response to a read, if no newer state could give another schema. A node that cannot catch up assumes that
+    /// a registry without contexts still has none.
+    pub(super) fn schema_if_known(
+        &self,
+        id: SchemaId,
+        may_parse: bool,
+        can_catch_up: bool,
+    ) -> Option<Response> {
+        let is_certain = |located: &Located<'a>| {
+            !located.is_ambiguous || (!can_catch_up && self.state.used_contexts().next().is_none())
+        };
         let located =
-            self.locate(id).filter(|located| !located.is_ambiguous && !self.query.flag("fetchMaxId"))?;
+            self.locate(id).filter(|located| is_certain(located) && !self.query.flag("fetchMaxId"))?;
         let is_cheap = !self.needs_printing(&located.version.content);
         ((is_cheap || may_parse) && self.is_readable(&located))
             .then(|| self.schema_response(&located).ok())?

@@ -46,8 +46,26 @@ fn the_parameter_subject_selects_the_context_of_an_id() {
     }
     assert_eq!(code(&registry.get("/schemas/ids/2")), 40403);
     assert_eq!(code(&registry.get("/contexts/./schemas/ids/2?subject=a")), 40403);
-    // A newer state may have the subject in the other context.
-    assert_eq!(registry.at_once("/schemas/ids/1?subject=other"), None);
+}
+
+#[test]
+fn an_id_that_the_subject_lacks_in_its_own_context_is_served_only_after_catching_up() {
+    let locally = |registry: &Registry, subject: &str| {
+        let read = operation(&format!("GET /schemas/ids/1?subject={subject}"), "").unwrap();
+        let is_served = |can_catch_up| {
+            registry.with_environment(|environment| read.respond_locally(environment, can_catch_up)).is_some()
+        };
+        [true, false].map(is_served)
+    };
+    let mut registry = Registry::new();
+    registry.register("a", &numbered(1));
+    // A newer state may have the subject in a first context.
+    assert_eq!([locally(&registry, "a"), locally(&registry, "b")], [[true, true], [false, true]]);
+    registry.register(":.c:b", &numbered(2));
+    for (subject, expected) in [("a", true), (":.c:b", true), (":.c:", true), ("b", false), ("other", false)]
+    {
+        assert_eq!(locally(&registry, subject), [expected; 2], "{subject}");
+    }
 }
 
 #[test]

@@ -198,6 +198,9 @@ fn registering_a_descriptor_returns_a_descriptor() {
     let read = operation("GET /schemas/ids/1?format=serialized", "").unwrap();
     registry.with_environment(|environment| {
         assert_eq!(read.respond_at_once(environment), None);
-        assert_eq!(parse(&read.respond_locally(environment).unwrap())["schema"], descriptor()["schema"]);
+        assert_eq!(
+            parse(&read.respond_locally(environment, true).unwrap())["schema"],
+            descriptor()["schema"]
+        );
     });
 }

@@ -42,7 +42,7 @@ fn constant_routes_and_known_ids_are_served_at_once() {
     assert_eq!(registry.at_once("/associations/resources/-/orders?resourceType=topic"), Some(json!([])));
     assert_eq!(registry.at_once("/v1/metadata/id").unwrap()["scope"]["clusters"]["kafka-cluster"], "cluster");
     assert!(registry.at_once("/v1/metadata/version").unwrap()["version"].is_string());
-    for target in ["/schemas/ids/1", "/schemas/ids/1?subject=b", &format!("/schemas/guids/{STRING_GUID}")] {
+    for target in ["/schemas/ids/1", "/schemas/ids/1?subject=a", &format!("/schemas/guids/{STRING_GUID}")] {
         assert_eq!(registry.at_once(target), Some(registry.get(target)));
     }
     for target in ["/schemas/ids/2", "/schemas/ids/1?fetchMaxId=true", "/schemas/ids/1/versions", "/subjects"]
