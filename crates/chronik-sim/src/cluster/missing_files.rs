@@ -316,7 +316,11 @@ impl World {
             return;
         };
         let is_short = |log: Arc<Log>| log.log_end_offset() < damaged.end;
+        // A link may copy a compacted partition again from its start.
+        let is_mirror =
+            image.topic_by_id(damaged.topic_id).and_then(|it| image.read_only_mirror(it)).is_some();
         if self.nodes.iter().all(|node| node.serving().is_some() || node.membership.is_gone())
+            && !(is_mirror && self.plan.is_compacted)
             && self.nodes.iter().filter_map(|node| damaged.log_on(node)).all(is_short)
             && !damaged.is_uploaded(&image)
             && state.leader.is_some()
