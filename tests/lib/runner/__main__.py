@@ -38,7 +38,7 @@ RUNS = CACHE / "runs"
 ALL_TOOLCHAINS = ("clippy", "rustfmt", "python", "kafka", "kafkajs", "go", "minio", "console", "prometheus")
 # What a run of the default tier leaves out.
 LEFT_OUT = {
-    "clients": "linters, and Java, Go, Node.js and other clients and tools, which you must install (see README.md)",
+    "clients": "linters, Kafka's tools, other clients, the chart and Kerberos; needs Java, Go, Node.js and micromamba",
     "full": "all other cases of each feature, chaos and upgrades",
     "long": "full sizes, Docker and packages",
 }
