@@ -84,8 +84,25 @@ def test_throttled_reassignment_is_listed_and_cancelled(tool: Tool) -> None:
         return True
 
     eventually("the reassignment is listed", is_listed)
+    expect("a dry run", len(tool.json("move", "cancel", "slow", "--dry-run")["changes"]), 1)
     tool.text("move", "cancel", "slow", "--yes")
     eventually("the reassignment is cancelled", lambda: (tool.json("move", "list"), replicas()) == ([], [origin]))
+
+
+@pytest.mark.chronik_only
+def test_dry_run_of_a_replication_factor_follows_the_topic_policy(tool: Tool) -> None:
+    def replica_counts() -> list[int]:
+        return [len(it["replicas"]) for it in tool.json("topic", "describe", "kept")["topics"][0]["partitions"]]
+
+    tool.text("topic", "create", "kept", "-p", "1", "-r", "2", *LONG_TIMEOUTS)
+    tool.text("config", "set", "topic.policy.ranges=replicas:2..", "--yes", *LONG_TIMEOUTS)
+    try:
+        shrink = ("topic", "alter", "kept", "replicas=1", "--dry-run")
+        eventually("the policy is named", lambda: b"POLICY_VIOLATION" in tool.run(*shrink).stderr)
+        tool.text("topic", "alter", "kept", "replicas=3", "--dry-run", *LONG_TIMEOUTS)
+        expect("replicas", replica_counts(), [2])
+    finally:
+        tool.text("config", "unset", "topic.policy.ranges", "--yes", *LONG_TIMEOUTS)
 
 
 def test_node_remove_is_rejected_with_the_reason(is_kafka: bool, tool: Tool) -> None:

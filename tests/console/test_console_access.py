@@ -89,6 +89,24 @@ def test_acls_are_created_and_deleted(secured: Site) -> None:
         expect("the ACLs", secured.acls(), denied[1:])
 
 
+def test_changes_without_an_effect_are_refused_or_get_a_warning(secured: Site) -> None:
+    acl = {"principal": "spiffe://example.org/shop", "host": "*", "permission": "DENY", "operations": ["READ"]}
+    acl |= {"resource_type": "TOPIC", "resource_name": "orders", "pattern_type": "LITERAL"}
+    changes: list[tuple[str, Any, int, str]] = [
+        ("acls", acl, 409, "User:spiffe://example.org/shop"),
+        ("acls/delete", acl, 409, "no such ACL"),
+        ("acls", acl | {"principal": "app-*"}, 200, "not a wildcard"),
+        ("quotas", {"entity": {"user": "*"}, "values": {"produce": "1MB"}}, 409, "not a wildcard"),
+        ("topics", {"topic": "latest", "is_compacted": True}, 200, "Created"),
+        ("topics/latest/configs", {"name": "retention.ms", "value": "60000"}, 200, "no effect"),
+        ("topics/latest/replicas", {"count": 1}, 200, "already has"),
+    ]
+    with secured.page("") as page:
+        for path, body, status, part in changes:
+            response = post(page, path, body)
+            assert response[0] == status and part in response[1], (path, response)
+
+
 def test_ten_thousand_acls_are_paged_and_searched(secured: Site) -> None:
     acls = [admin.AclBinding("TOPIC", f"t{n}", "LITERAL", f"User:u{n:05}", "*", "READ", "ALLOW") for n in range(10_000)]
     for start in range(0, len(acls), 500):

@@ -163,6 +163,15 @@ def test_page_runs_as_shown(environment: dict[str, str], is_long: bool, page: st
     run_steps(steps_of(runnable_blocks(page, is_long) or runnable_blocks(page, is_long=True)), environment)
 
 
+@pytest.mark.namespaces
+def test_registry_example_runs_on_the_data_of_getting_started(environment: dict[str, str]) -> None:
+    first = [it for it in blocks("docs/getting-started.md") if "chronik produce orders" in it.text]
+    second = runnable_blocks("docs/schema-registry.md", is_long=False)
+    steps: list[Step] = [("a node with the registry", "CHRONIK_SCHEMA_REGISTRY_PORT=8081 one_node", "")]
+    expect("blocks of Getting started", len(first), 1)
+    run_steps(steps + [(it.place, *each) for it in first + second for each in it.commands()], environment)
+
+
 @pytest.mark.default
 def test_every_block_is_run_or_assigned_to_a_suite() -> None:
     """A block that cannot run has a `suite` or `file` rule, and blocks.toml has no unused entry."""
