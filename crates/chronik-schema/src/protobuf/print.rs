@@ -61,7 +61,8 @@ struct Printer {
 impl Printer {
     fn line(&mut self, text: &str) {
         if !self.is_separated {
-            self.out.push('\n');
+            // Confluent indents a nested block as a whole, including its empty lines.
+            self.out.extend([&indent(self.depth.saturating_sub(1)), "\n"]);
         }
         self.is_separated = true;
         self.out.extend([&indent(self.depth), text, "\n"]);

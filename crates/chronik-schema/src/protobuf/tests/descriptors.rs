@@ -3,7 +3,7 @@
 use super::*;
 
 /// As Confluent's serializer for Java registers `map<string, int32> tags = 1; message A {} message B {}`.
-const JAVA_TEXT: &str = r#"syntax = "proto3";
+const JAVA_TEXT: &str = "syntax = \"proto3\";
 package p;
 
 message M {
@@ -11,7 +11,7 @@ message M {
 
   message TagsEntry {
     option map_entry = true;
-
+\x20\x20
     string key = 1;
     int32 value = 2;
   }
@@ -22,7 +22,7 @@ message M {
     int32 b = 1;
   }
 }
-"#;
+";
 const MAP_TEXT: &str =
     "message M { map<string, int32> tags = 1; message A { string a = 1; } message B { int32 b = 1; } }";
 

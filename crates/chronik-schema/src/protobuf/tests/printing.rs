@@ -171,6 +171,14 @@ fn normalization_keeps_the_order_of_messages_and_the_leading_zero_of_an_enum() {
     assert!(normalized.ends_with("message B {}\nmessage A {}\nenum E {\n  Z = 0;\n  N = -1;\n}\n"));
 }
 
+/// Confluent's registry gives this text the GUID `3cef166b-fff8-aaba-5922-00dfc5647286`.
+#[test]
+fn an_empty_line_in_a_nested_message_has_that_messages_indentation() {
+    let schema = parse("syntax = 'proto3'; message A { message B { int32 x = 1; enum E { Z = 0; } } }");
+    let inner = "  message B {\n    int32 x = 1;\n  \n    enum E {\n      Z = 0;\n    }\n  }\n";
+    assert_eq!(schema.canonical(), format!("syntax = \"proto3\";\n\nmessage A {{\n{inner}}}\n"));
+}
+
 #[test]
 fn a_file_with_only_its_syntax_keeps_it() {
     assert_eq!(parse("syntax = 'proto2';").normalized(), "syntax = \"proto2\";\n");
