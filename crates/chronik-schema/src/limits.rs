@@ -70,6 +70,22 @@ impl Budget {
         Self::new(PAYLOAD_STEPS.saturating_add(STEPS_PER_BYTE.saturating_mul(size_bytes as u64)))
     }
 
+    /// The steps that may still be taken.
+    pub const fn left(&self) -> u64 {
+        self.left
+    }
+
+    /// The steps that have been taken.
+    pub const fn used(&self) -> u64 {
+        self.total - self.left
+    }
+
+    /// Adds steps to the budget.
+    pub(crate) const fn grant(&mut self, steps: u64) {
+        self.left = self.left.saturating_add(steps);
+        self.total = self.total.saturating_add(steps);
+    }
+
     /// Takes steps from the budget.
     pub fn spend(&mut self, steps: u64) -> Result<(), BudgetExceeded> {
         self.left = self.left.checked_sub(steps).ok_or(BudgetExceeded(self.total))?;

@@ -1,10 +1,9 @@
 //! Client metrics subscriptions (KIP-714): which clients push which metrics, and how often.
 
 use chronik_metadata::ConfigMap;
+use chronik_regex::Regex;
 use chronik_types::ErrorCode;
-use regex::Regex;
 
-use super::topic_policy::whole_match;
 use super::{AllowedValues, list_items};
 use crate::api_error::ApiError;
 
@@ -12,6 +11,10 @@ use crate::api_error::ApiError;
 pub const PUSH_INTERVAL_MS: i32 = 300_000;
 /// The maximum number of subscriptions. Each new client is matched against all of them.
 pub(super) const SUBSCRIPTIONS_MAX: usize = 100;
+/// The size of one compiled pattern, in bytes.
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// The steps for matching one pattern. A property that needs more does not match.
+const MATCH_STEPS_MAX: u64 = 100_000;
 
 /// The configs of a subscription: name, default, valid values and description.
 pub const SUBSCRIPTION_CONFIGS: [(&str, &str, AllowedValues, &str); 3] = [
@@ -74,7 +77,7 @@ impl Subscription {
             let parsed = parsed.and_then(|(name, pattern)| {
                 Some((
                     SELECTORS.into_iter().find(|it| *it == name.trim())?,
-                    whole_match(pattern.trim()).ok()?,
+                    Regex::java_whole(pattern.trim()).filter(|it| it.size_bytes() <= PATTERN_BYTES_MAX)?,
                 ))
             });
             parsed.ok_or_else(|| invalid_config(format!("Illegal client matching pattern: {text}")))
@@ -86,7 +89,26 @@ impl Subscription {
     /// Whether the subscription applies to a client with these properties.
     pub fn matches(&self, properties: &[(&str, String)]) -> bool {
         self.patterns.iter().all(|(selector, pattern)| {
-            properties.iter().any(|(name, value)| name == selector && pattern.is_match(value))
+            let mut steps_left = MATCH_STEPS_MAX;
+            let mut values = properties.iter().filter(|(name, _)| name == selector);
+            values.any(|(_, value)| pattern.is_match(value, &mut steps_left) == Ok(true))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_have_javas_syntax() {
+        for (pattern, matching, other) in
+            [("client_id=(?!test).*", "app", "test-1"), (r"client_id=\Qa.b\E-\d", "a.b-1", "axb-1")]
+        {
+            let configs = ConfigMap::from([("match".to_owned(), pattern.to_owned())]);
+            let subscription = Subscription::parse(&configs).unwrap();
+            let matches = |id: &str| subscription.matches(&[("client_id", id.to_owned())]);
+            assert!(matches(matching) && !matches(other), "{pattern}");
+        }
     }
 }

@@ -19,7 +19,7 @@ const REPLICAS: &str = "replicas";
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Compiles a pattern that must match a whole text.
-pub(super) fn whole_match(pattern: &str) -> Result<Regex, regex::Error> {
+fn whole_match(pattern: &str) -> Result<Regex, regex::Error> {
     let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
     // By itself first, because `a)|(b` is valid only inside the group.
     compile(pattern)?;

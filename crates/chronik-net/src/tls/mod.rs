@@ -2,7 +2,6 @@
 
 pub mod console_handshake;
 mod files;
-mod java_regex;
 mod kerberos_rules;
 mod live;
 mod node_login;

@@ -2,10 +2,9 @@
 
 use std::str::FromStr;
 
+use chronik_regex::java::{self, Translation};
 use chronik_security::Principal;
 use fancy_regex::{Regex, RegexBuilder};
-
-use super::java_regex::{self, Translation};
 
 /// The most backtracking steps of one search. A subject that needs more is rejected.
 const BACKTRACKS_MAX: usize = 500_000;
@@ -82,7 +81,7 @@ impl PatternRule {
     /// Compiles a pattern and a replacement in Java's syntax.
     pub(super) fn new(pattern: &str, replacement: &str, case: Case) -> Result<Self, String> {
         let invalid = |cause: String| format!("the pattern '{pattern}' is invalid or unsupported: {cause}");
-        let Translation { pattern, groups } = java_regex::translate(pattern).map_err(invalid)?;
+        let Translation { pattern, groups } = java::translate(pattern).map_err(invalid)?;
         let compile = |pattern: &str| {
             RegexBuilder::new(pattern)
                 .backtrack_limit(BACKTRACKS_MAX)
@@ -206,7 +205,7 @@ fn parse_replacement(java: &str, groups: &[Option<String>]) -> Result<Vec<Piece>
             pieces.push(Piece::Group(index + 1));
             chars = rest.chars();
         } else {
-            match java_regex::group_number(&mut rest, groups.len()) {
+            match java::group_number(&mut rest, groups.len()) {
                 Some(group) if group <= groups.len() => {
                     pieces.push(Piece::Group(group));
                     chars = rest.chars();

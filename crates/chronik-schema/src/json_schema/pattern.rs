@@ -4,24 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use jsonschema::error::ValidationErrorKind;
-use jsonschema::{Draft, PatternOptions, PatternSyntax, Validator};
-use serde_json::{Value, json};
+use chronik_regex::Regex;
 
 use super::stack::with_large_stack;
 use crate::limits::{Budget, BudgetExceeded};
 
-/// The sum of the size limits with which the patterns of one schema are compiled, in bytes.
+/// The size of all compiled patterns of one schema, in bytes.
 const COMPILED_BYTES_MAX: usize = 128 << 20;
-/// The size limits, in bytes. The engine does not report sizes, so a pattern counts as the first limit that it fits.
-const SMALL_BYTES: usize = 32 << 10;
-const MEDIUM_BYTES: usize = 512 << 10;
-const LARGE_BYTES: usize = 8 << 20;
-/// The backtracking of one match. The engine does not report that either, so a match first runs with the low limit.
-const BACKTRACKS_LOW: usize = 200;
-const BACKTRACKS_MAX: usize = 20_000;
-/// The steps of a match with the low limit, and with the high limit.
-const BACKTRACKING_STEPS: [u64; 2] = [32, 4_000];
+/// The size that a refused pattern counts as.
+const REFUSED_BYTES: usize = 1 << 20;
+/// The steps of the matcher that take about as long as one step of a [`Budget`].
+const MATCHER_STEPS_PER_STEP: u64 = 8;
 
 /// The position of a pattern among those of its schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,17 +40,9 @@ pub(super) enum Match {
 }
 
 #[derive(Debug)]
-enum Compiled {
-    /// The pattern needs no backtracking, and fits this size.
-    Linear(Validator, usize),
-    /// The pattern with each of the two limits on backtracking.
-    Backtracking([Validator; 2]),
-}
-
-#[derive(Debug)]
 struct Pattern {
     text: Arc<str>,
-    compiled: OnceLock<Result<Box<Compiled>, Unusable>>,
+    compiled: OnceLock<Result<Regex, Unusable>>,
 }
 
 /// The distinct patterns of a schema. Each is compiled on its first use.
@@ -84,76 +69,37 @@ impl Patterns {
         self.compiled(id).map(drop)
     }
 
-    /// Searches a text for a pattern.
+    /// Searches a text for a pattern, and spends the steps that this has taken.
     pub(super) fn search(
         &self,
         id: PatternId,
         text: &str,
         budget: &mut Budget,
     ) -> Result<Match, BudgetExceeded> {
-        // At worst, each byte advances every active state, and these grow with the text up to the pattern's size.
-        let steps = |size_bytes: usize| {
-            let states = (text.len() / 256).min(size_bytes / SMALL_BYTES);
-            (1 + text.len() as u64 / 4).saturating_mul(1 + 4 * states as u64)
-        };
         budget.spend(1)?;
-        match self.compiled(id) {
-            Err(_) => Ok(Match::Unusable),
-            Ok(Compiled::Linear(validator, size_bytes)) => {
-                budget.spend(steps(*size_bytes))?;
-                Ok(if validator.is_valid(&text.into()) { Match::Yes } else { Match::No })
-            }
-            Ok(Compiled::Backtracking(validators)) => {
-                for (validator, backtracking_steps) in validators.iter().zip(BACKTRACKING_STEPS) {
-                    budget.spend(steps(LARGE_BYTES).saturating_add(backtracking_steps))?;
-                    match validator.validate(&text.into()) {
-                        Ok(()) => return Ok(Match::Yes),
-                        Err(error) if matches!(error.kind(), ValidationErrorKind::Pattern { .. }) => {
-                            return Ok(Match::No);
-                        }
-                        Err(_) => {}
-                    }
-                }
-                Ok(Match::Abandoned)
-            }
-        }
+        let Ok(regex) = self.compiled(id) else { return Ok(Match::Unusable) };
+        // One search may take the steps of a payload of its size. If the budget has fewer, the search exceeds it.
+        let allowed = Budget::for_payload(text.len()).left().min(budget.left() + 1) * MATCHER_STEPS_PER_STEP;
+        let mut steps_left = allowed;
+        let found = regex.is_match(text, &mut steps_left);
+        budget.spend((allowed - steps_left) / MATCHER_STEPS_PER_STEP)?;
+        Ok(found.map_or(Match::Abandoned, |is_match| if is_match { Match::Yes } else { Match::No }))
     }
 
-    fn compiled(&self, id: PatternId) -> Result<&Compiled, Unusable> {
+    fn compiled(&self, id: PatternId) -> Result<&Regex, Unusable> {
         let pattern = &self.by_id[id.0];
         // The compiler recurses for each nested group and quantifier.
-        let compile = || with_large_stack(|| self.compile(&pattern.text).map(Box::new));
-        let compiled = pattern.compiled.get_or_init(|| compile().unwrap_or(Err(Unusable::TooMany)));
-        compiled.as_deref().map_err(|why| *why)
+        let compile = || with_large_stack(|| self.compile(&pattern.text)).unwrap_or(Err(Unusable::TooMany));
+        pattern.compiled.get_or_init(compile).as_ref().map_err(|why| *why)
     }
 
-    fn compile(&self, text: &str) -> Result<Compiled, Unusable> {
-        let schema = json!({ "pattern": text });
+    fn compile(&self, text: &str) -> Result<Regex, Unusable> {
         // The translation from ECMA 262 may parse a pattern again after each escape sequence.
         self.reserve(text.len().saturating_mul(1 + text.matches('\\').count()).saturating_mul(8))?;
-        let linear = |size_bytes| {
-            self.reserve(size_bytes)?;
-            let options = PatternOptions::regex().size_limit(size_bytes).dfa_size_limit(4 * size_bytes);
-            Ok(build(&schema, options).map(|validator| Compiled::Linear(validator, size_bytes)))
-        };
-        let backtracking = |syntax, size_bytes: usize| {
-            // Each group may be compiled on its own.
-            self.reserve(size_bytes.saturating_mul(2 + 2 * text.matches(['(', '|']).count()))?;
-            let options = || PatternOptions::fancy_regex().syntax(syntax).size_limit(size_bytes);
-            let limited = |limit| build(&schema, options().dfa_size_limit(size_bytes).backtrack_limit(limit));
-            Ok(limited(BACKTRACKS_LOW)
-                .and_then(|low| Some(Compiled::Backtracking([low, limited(BACKTRACKS_MAX)?]))))
-        };
-        let attempts: [&dyn Fn() -> Result<Option<Compiled>, Unusable>; 6] = [
-            &|| linear(SMALL_BYTES),
-            &|| linear(MEDIUM_BYTES),
-            &|| backtracking(PatternSyntax::Ecma262, SMALL_BYTES),
-            &|| linear(LARGE_BYTES),
-            &|| backtracking(PatternSyntax::Ecma262, MEDIUM_BYTES),
-            // Confluent's registry accepts Java's syntax, which is close to the engine's own.
-            &|| backtracking(PatternSyntax::Engine, MEDIUM_BYTES),
-        ];
-        attempts.iter().find_map(|attempt| attempt().transpose()).unwrap_or(Err(Unusable::Invalid))
+        let regex = Regex::json_schema(text);
+        // A pattern that repeats too much takes time before it is refused.
+        self.reserve(regex.as_ref().map_or(REFUSED_BYTES, Regex::size_bytes))?;
+        regex.ok_or(Unusable::Invalid)
     }
 
     fn reserve(&self, size_bytes: usize) -> Result<(), Unusable> {
@@ -161,9 +107,4 @@ impl Patterns {
         let reserved = self.compiled_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
         reserved.map(drop).map_err(|_| Unusable::TooMany)
     }
-}
-
-fn build<Engine>(schema: &Value, patterns: PatternOptions<Engine>) -> Option<Validator> {
-    let options = jsonschema::options().offline().with_draft(Draft::Draft7).should_validate_formats(false);
-    options.with_pattern_options(patterns).build(schema).ok()
 }

@@ -6,6 +6,8 @@
 /// The deepest nesting of groups and classes.
 const DEPTH_MAX: usize = 20;
 const LINE_BREAKS: &str = r"\n\r\x{85}\x{2028}\x{2029}";
+/// A flag that no pattern can set or clear: `$` is the end of the text.
+const STRICT_END: char = '$';
 const ASCII_WORD: &str = "0-9A-Za-z_";
 
 /// The POSIX classes: their name, their ASCII members, and their members with `(?U)`.
@@ -35,16 +37,26 @@ const JAVA_CLASSES: [(&str, &str); 6] = [
 ];
 
 /// A translated pattern.
-pub(super) struct Translation {
-    pub(super) pattern: String,
+pub struct Translation {
+    /// The pattern in the syntax of `fancy-regex`.
+    pub pattern: String,
     /// The name of each capturing group, from group 1. The translated groups have no names.
-    pub(super) groups: Vec<Option<String>>,
+    pub groups: Vec<Option<String>>,
 }
 
 /// Translates a pattern. The error says which construct is invalid or unsupported.
-pub(super) fn translate(java: &str) -> Result<Translation, String> {
+pub fn translate(java: &str) -> Result<Translation, String> {
+    translate_with(java, String::new())
+}
+
+/// Translates a pattern of JSON Schema. As in its other patterns, `$` does not match before a final line break.
+pub(crate) fn translate_for_schema(java: &str) -> Result<Translation, String> {
+    translate_with(java, STRICT_END.into())
+}
+
+fn translate_with(java: &str, flags: String) -> Result<Translation, String> {
     let unquoted = unquote(java);
-    let mut parser = Parser { rest: &unquoted, flags: String::new(), groups: Vec::new() };
+    let mut parser = Parser { rest: &unquoted, flags, groups: Vec::new() };
     let pattern = parser.sequence(0)?;
     if parser.rest.is_empty() {
         Ok(Translation { pattern, groups: parser.groups })
@@ -150,6 +162,7 @@ impl<'a> Parser<'a> {
                 '^' if self.has('m') => format!(r"(?:(?<![^{breaks}])(?!\z))"),
                 '^' => r"\A".to_owned(),
                 '$' if self.has('m') => format!("(?![^{breaks}])"),
+                '$' if self.has(STRICT_END) => r"\z".to_owned(),
                 '$' => self.end(),
                 '\\' => self.escaped_atom()?,
                 char @ ('*' | '+' | '?' | '{') => return Err(format!("'{char}' has nothing to repeat")),
@@ -395,7 +408,7 @@ impl<'a> Parser<'a> {
 }
 
 /// Takes the number of a group reference: the first digit, and further digits while such a group exists.
-pub(super) fn group_number(text: &mut &str, group_count: usize) -> Option<usize> {
+pub fn group_number(text: &mut &str, group_count: usize) -> Option<usize> {
     let mut number = None;
     while let Some(digit) = text.chars().next().and_then(|char| char.to_digit(10)) {
         let longer = number.unwrap_or(0) * 10 + digit as usize;
