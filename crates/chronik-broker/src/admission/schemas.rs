@@ -10,10 +10,16 @@ use super::{Admissions, Batch, Key, Waiting};
 use crate::schema_validation::{Verdict, check};
 
 impl Admissions {
-    /// Each batch is a job of its own, so that senders take turns.
+    /// Each batch is a job of its own, or several if it takes long, so that senders take turns.
     pub(super) fn check_schemas(self: &Arc<Self>, head: Waiting) {
-        Job { admissions: Arc::clone(self), key: head.batch.key(), head: Some(head), is_over: false }
-            .submit(None);
+        Job {
+            admissions: Arc::clone(self),
+            key: head.batch.key(),
+            head: Some(head),
+            checked: 0,
+            is_over: false,
+        }
+        .submit(None);
     }
 }
 
@@ -22,6 +28,8 @@ struct Job {
     admissions: Arc<Admissions>,
     key: Key,
     head: Option<Waiting>,
+    /// The number of the head's records that earlier turns have accepted.
+    checked: i32,
     /// Whether the queue has been passed on or removed.
     is_over: bool,
 }
@@ -44,13 +52,17 @@ impl Job {
             &mut self.head
             && let Some(Ok(batch)) = records
         {
-            match check(partition, rules, (&state, &registry.cache), batch, is_current) {
+            match check(partition, rules, (&state, &registry.cache), batch, self.checked, is_current) {
                 Verdict::Valid => {}
                 // A retry of a batch that is in the log gets its offset, whatever the rules are now.
                 Verdict::Invalid(error) => {
                     *records = records.take().map(|it| it?.reject_unless_duplicate(error));
                 }
                 Verdict::Unknown => return self.catch_up(),
+                Verdict::Paused(checked) => {
+                    self.checked = checked;
+                    return self.submit(is_current.then_some(state));
+                }
             }
         }
         let next = self.head.take().and_then(|head| self.admissions.complete(self.now(), head));

@@ -18,8 +18,10 @@ use crate::partition::Partition;
 
 const PARTS: [&str; 2] = ["key", "value"];
 const HEADERS: [&str; 2] = [KEY_HEADER, VALUE_HEADER];
-/// The steps for the payloads of one batch are those for its uncompressed size, up to this size.
-const BUDGET_BYTES_MAX: usize = 4 << 20;
+/// The steps after which the check of a batch pauses, so that other senders get their turn.
+const TURN_STEPS: u64 = 500_000;
+/// The bytes of records that take about as long to read as one step.
+const BYTES_PER_STEP: usize = 16;
 /// The uncompressed size of one record, unless `max.message.bytes` is larger. A worker holds the record in memory.
 const RECORD_BYTES_MAX: usize = 8 << 20;
 /// The ids that the check of one batch remembers. Each keeps its parsed schema in memory.
@@ -96,6 +98,8 @@ pub(crate) enum Verdict {
     Invalid(AppendError),
     /// The state lacks an id, but may be outdated.
     Unknown,
+    /// The records before this index are valid, and the turn is over.
+    Paused(i32),
 }
 
 /// Why a key or value is invalid, and the remedy.
@@ -104,25 +108,27 @@ enum Fault {
     Malformed(String),
 }
 
-/// Checks all records. `is_current` tells that the state has every schema that the producer can have registered.
+/// Checks the records from the index `start`, for one turn. Each key and value has a budget of its own, so its result
+/// does not depend on the batch. `is_current` tells that the state has every schema that the producer can have registered.
 pub(crate) fn check(
     partition: &Partition,
     rules: &SchemaRules,
     (state, cache): (&State, &SchemaCache),
     batch: &ValidatedBatch,
+    start: i32,
     is_current: bool,
 ) -> Verdict {
-    let (topic, budget) =
-        (&*partition.topic, Budget::for_payload(batch.records_bytes().min(BUDGET_BYTES_MAX)));
+    let topic = &*partition.topic;
     let bytes_max = partition.log().config().max_message_bytes.max(RECORD_BYTES_MAX);
-    let mut check = FullCheck { topic, rules, state, cache, budget, registered: Default::default() };
-    let mut violations = Vec::new();
+    let mut check = FullCheck { topic, rules, state, cache, steps: 0, registered: Default::default() };
+    let (mut violations, mut turn_steps) = (Vec::new(), TURN_STEPS);
     let mut records = match RecordIter::new(batch.bytes(), RECORDS_INFLATED_BYTES_MAX) {
         Ok(records) => records,
         Err(error) => return Verdict::Invalid(AppendError::Batch(error)),
     };
     for index in 0..=i32::MAX {
-        if let Some(size_bytes) = records.next_record_bytes().filter(|size_bytes| bytes_max < *size_bytes) {
+        let size_bytes = records.next_record_bytes().unwrap_or(0);
+        if bytes_max < size_bytes {
             let message = format!(
                 "Topic '{topic}' rejects the record: it has {size_bytes} bytes when decompressed, but validation reads \
                  at most {bytes_max}; split it, or raise max.message.bytes"
@@ -135,15 +141,27 @@ pub(crate) fn check(
             Ok(None) => break,
             Err(error) => return Verdict::Invalid(AppendError::Batch(error)),
         };
+        let read_steps = 1 + (size_bytes / BYTES_PER_STEP) as u64;
+        if index < start {
+            // Each turn decompresses these records again, so it also checks that much more.
+            turn_steps += read_steps;
+            continue;
+        }
+        if turn_steps <= check.steps {
+            if violations.is_empty() {
+                return Verdict::Paused(index);
+            }
+            break;
+        }
+        check.steps += read_steps;
         match (0..2).find_map(|part| Some((PARTS[part], check.part(&record, part).err()?))) {
-            None => continue,
+            None => {}
             Some((_, Fault::Unregistered(_))) if !is_current => return Verdict::Unknown,
             Some((part, Fault::Unregistered(cause) | Fault::Malformed(cause))) => {
                 violations.push((index, format!("Topic '{topic}' rejects the record's {part}: {cause}")));
             }
         }
-        // Without steps, valid records would be reported too.
-        if violations.len() == RECORD_FAULTS_MAX || check.budget.spend(1).is_err() {
+        if violations.len() == RECORD_FAULTS_MAX {
             break;
         }
     }
@@ -168,7 +186,8 @@ struct FullCheck<'a> {
     rules: &'a SchemaRules,
     state: &'a State,
     cache: &'a SchemaCache,
-    budget: Budget,
+    /// The steps of this turn so far.
+    steps: u64,
     /// For keys and for values, at most [`REMEMBERED_IDS_MAX`] each.
     registered: [BTreeMap<SchemaId, Registered>; 2],
 }
@@ -195,7 +214,10 @@ impl FullCheck<'_> {
         else {
             return Ok(());
         };
-        schema.validate(&frame, &mut self.budget).map_err(|cause| {
+        let mut budget = Budget::for_payload([record.key, record.value][part].map_or(0, <[u8]>::len));
+        let validated = schema.validate(&frame, &mut budget);
+        self.steps += budget.used();
+        validated.map_err(|cause| {
             Fault::Malformed(format!(
                 "it does not match schema {} of subject '{}': {}; serialize it with that schema",
                 frame.id,

@@ -8,6 +8,7 @@ use jsonschema::Validator;
 use serde_json::Number;
 
 use super::pattern::{PatternId, Patterns};
+use super::selector::Selector;
 use super::values::Types;
 
 /// The position of a subschema in its graph.
@@ -26,6 +27,8 @@ pub(super) struct Graph {
     pub(super) root: Id,
     pub(super) nodes: Vec<Node>,
     pub(super) patterns: Patterns,
+    /// The steps for applying every subschema to one value.
+    pub(super) steps: u64,
 }
 
 impl Graph {
@@ -143,6 +146,8 @@ pub(super) struct Node {
     pub(super) steps: u64,
     /// The keywords without subschemas, compiled for the first payload.
     pub(super) assertions: OnceLock<Option<Box<Assertions>>>,
+    /// For `anyOf` and for `oneOf`, built for the first payload.
+    pub(super) selectors: [OnceLock<Option<Box<Selector>>>; 2],
 }
 
 /// The compiled keywords of a node that have no subschemas.

@@ -8,6 +8,7 @@ mod graph;
 mod keywords;
 mod parse;
 mod pattern;
+mod selector;
 mod stack;
 #[cfg(test)]
 mod tests;

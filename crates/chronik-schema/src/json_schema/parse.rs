@@ -141,7 +141,8 @@ pub(super) fn parse(
         }
     }
     parser.nodes.shrink_to_fit();
-    Ok(Graph { root, nodes: parser.nodes, patterns: parser.patterns })
+    let steps = parser.nodes.iter().map(|node| 2 + node.steps).sum();
+    Ok(Graph { root, nodes: parser.nodes, patterns: parser.patterns, steps })
 }
 
 impl<'a> Parser<'a> {

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::graph::{Assertions, Contains, Graph, Id, Node, text_steps};
 use super::pattern::{Match, PatternId};
+use super::selector::Selector;
 use super::stack::with_large_stack;
 use super::values::{self, Types};
 use crate::error::PayloadError;
@@ -25,13 +26,14 @@ const SHALLOW_NESTING_MAX: usize = 64;
 const RESTART_STEPS: u64 = 1_000;
 /// The results that are remembered for the targets of references.
 const RESULTS_MAX: usize = 50_000;
-/// The alternatives of a long union whose constants are compared with a value in one step.
-const CONSTANTS_PER_STEP: usize = 16;
+/// The further steps for a large schema, which may apply all its subschemas to each value.
+const SCHEMA_STEPS_MAX: u64 = 2_000_000;
 
 pub(super) fn validate(graph: &Graph, payload: &Value, budget: &mut Budget) -> Result<(), PayloadError> {
     if DEPTH_MAX < depth(payload) {
         return Err(PayloadError(format!("the payload's nesting exceeds the limit of {DEPTH_MAX} levels")));
     }
+    budget.grant(size_steps(payload).saturating_mul(graph.steps).min(SCHEMA_STEPS_MAX));
     let walk = |budget: &mut Budget, nesting_left| {
         Walk { graph, budget, nesting_left, results: HashMap::new() }.apply(graph.root, payload, None)
     };
@@ -283,10 +285,11 @@ impl Walk<'_> {
         for schema in &node.all_of {
             self.apply(*schema, value, evaluated.as_deref_mut())?;
         }
-        for (keyword, alternatives) in [("anyOf", &node.any_of), ("oneOf", &node.one_of)] {
-            if !alternatives.is_empty() {
-                self.apply_union(keyword, alternatives, value, evaluated.as_deref_mut())?;
-            }
+        let unions = [("anyOf", &node.any_of), ("oneOf", &node.one_of)].into_iter().zip(&node.selectors);
+        for ((keyword, all), selector) in unions.filter(|((_, all), _)| !all.is_empty()) {
+            let selector = selector.get_or_init(|| Selector::new(self.graph, all).map(Box::new));
+            let selected = self.select(selector.as_deref(), value)?;
+            self.apply_union(keyword, selected.as_ref().unwrap_or(all), value, evaluated.as_deref_mut())?;
         }
         if let Some(schema) = node.not
             && self.attempt(schema, value, None)?.is_none()
@@ -298,6 +301,16 @@ impl Walk<'_> {
         self.apply(if is_met { condition.then } else { condition.otherwise }, value, evaluated)
     }
 
+    /// The alternatives that a value can match, unless it can match all.
+    fn select(&mut self, selector: Option<&Selector>, value: &Value) -> Result<Option<Vec<Id>>, Stop> {
+        let Some((selector, tag)) = selector.and_then(|it| Some((it, it.tag(value)?))) else {
+            return Ok(None);
+        };
+        let candidates = selector.candidates(tag);
+        self.budget.spend(size_steps(tag) + text_steps(candidates.len()))?;
+        Ok(Some(candidates))
+    }
+
     fn apply_union(
         &mut self,
         keyword: &'static str,
@@ -306,17 +319,7 @@ impl Walk<'_> {
         mut evaluated: Evaluated<'_>,
     ) -> Result<(), Stop> {
         let (mut matches, mut candidates, mut last) = (0, 0, None);
-        let mut key = None;
-        if CONSTANTS_PER_STEP < alternatives.len() && !value.is_object() && !value.is_array() {
-            self.budget.spend((alternatives.len() / CONSTANTS_PER_STEP) as u64 + size_steps(value))?;
-            key = Some(values::key(value));
-        }
         for schema in alternatives {
-            if let (Some(key), Some(allowed)) = (&key, &self.graph[*schema].values)
-                && !allowed.contains(key)
-            {
-                continue;
-            }
             match self.attempt(*schema, value, evaluated.as_deref_mut())? {
                 None if keyword == "anyOf" && evaluated.is_none() => return Ok(()),
                 None => matches += 1,
@@ -407,7 +410,10 @@ fn describe(graph: &Graph, payload: &Value, stop: Stop) -> PayloadError {
             "the payload is too complex: it needs more than the limit of {NESTING_MAX} nested subschemas"
         )),
         Stop::Backtracking(address, id) => at(address, &|_| {
-            format!("the pattern {} exceeds the limit on backtracking; simplify it", pattern(id))
+            format!(
+                "the pattern {} is too complex: it exceeds the limit on backtracking; simplify it",
+                pattern(id)
+            )
         }),
         Stop::Mismatch(address, cause) => at(address, &|value| match cause {
             Cause::Type(Types::NONE) => "the schema does not allow it".to_owned(),

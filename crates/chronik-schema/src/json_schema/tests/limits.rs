@@ -139,6 +139,44 @@ fn long_union_of_constants_fits_the_budget() {
 }
 
 #[test]
+fn long_text_fits_the_budget_of_patterns_with_look_around_or_large_repetitions() {
+    let patterns =
+        [r"^(?!\s*$).+", r"^(?=.*\d).{8,}$", r"^((?!secret).)*$", r"(?<!\s)$", r"^[\p{L}\d ]{1,200000}$"];
+    let schema = parse(&json!({"allOf": patterns.map(|pattern| json!({"pattern": pattern}))}));
+    assert_eq!(validate(&schema, &json!(" Some text 1".repeat(10_000))), Ok(()));
+    assert!(validate(&schema, &json!(" ".repeat(120_000))).unwrap_err().contains("does not match"));
+}
+
+#[test]
+fn long_union_of_tagged_objects_tries_only_the_alternative_with_the_tag() {
+    let event = |at: usize| {
+        let properties =
+            json!({"a": {"const": 1}, "id": {"type": "integer"}, "type": {"const": format!("e{at}")}});
+        json!({"allOf": [{"required": ["id"]}, {"properties": properties}]})
+    };
+    let schema = parse(&json!({"items": {"oneOf": (0..300).map(event).collect::<Vec<_>>()}}));
+    let events = json!(vec![json!({"a": 1, "id": 7, "type": "e299"}); 300]).to_string();
+    let mut budget = Budget::for_payload(events.len());
+    assert_eq!(schema.validate(events.as_bytes(), &mut budget), Ok(()));
+    assert!(budget.used() < 300 * 30, "{budget:?}");
+    for (event, expected) in [
+        (json!({"id": "7", "type": "e1"}), "field [0].id: expected integer, but found string"),
+        (json!({"id": 7, "type": "e300"}), "field [0]: the value matches no alternative of oneOf"),
+        (json!({"id": 7}), "field [0]: the value matches several alternatives of oneOf"),
+    ] {
+        assert_eq!(validate(&schema, &json!([event])).unwrap_err(), expected);
+    }
+}
+
+#[test]
+fn small_payload_may_try_every_subschema_of_a_large_schema() {
+    let rule =
+        |at: usize| json!({"if": {"properties": {"type": {"const": at}}}, "then": {"required": ["id"]}});
+    let schema = parse(&json!({"allOf": (0..3_000).map(rule).collect::<Vec<_>>()}));
+    assert_eq!(validate(&schema, &json!({"id": 1, "type": 7})), Ok(()));
+}
+
+#[test]
 fn object_with_2000_properties_is_evolved_and_validated() {
     let version = |count: usize| {
         let property = json!({"oneOf": [{"type": "null"}, {"type": "string", "maxLength": 9}]});
