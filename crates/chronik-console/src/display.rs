@@ -90,6 +90,9 @@ enum Decoding {
     Done {
         format: &'static str,
         decoded: Excerpt,
+        /// The Protobuf message, if the schema has several.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        message: Option<String>,
     },
     Failed {
         error: String,
@@ -101,9 +104,13 @@ impl SchemaUse {
     pub(crate) fn of(decoded: &Decoded, subject: impl FnOnce() -> String, max: usize) -> Option<Box<Self>> {
         let (id, result) = match decoded {
             Decoded::Absent | Decoded::Plain(_) => return None,
-            Decoded::Json { id, format, text } => (
+            Decoded::Json { id, format, text, .. } => (
                 id,
-                Decoding::Done { format: format.name(), decoded: Excerpt::of_bytes(text.as_bytes(), max) },
+                Decoding::Done {
+                    format: format.name(),
+                    decoded: Excerpt::of_bytes(text.as_bytes(), max),
+                    message: decoded.message_name().map(str::to_owned),
+                },
             ),
             Decoded::Failed { id, reason, .. } => (id, Decoding::Failed { error: reason.clone() }),
         };

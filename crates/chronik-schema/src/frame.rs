@@ -96,6 +96,11 @@ impl<'a> Frame<'a> {
         })
     }
 
+    /// The size of the key or value without the id.
+    pub const fn size_bytes(&self) -> usize {
+        self.rest.len()
+    }
+
     /// The payload of an Avro or JSON record.
     pub(crate) fn payload(&self) -> &'a [u8] {
         self.rest

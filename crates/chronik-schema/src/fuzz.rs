@@ -26,7 +26,7 @@ const AVRO: Seeds = Seeds {
             {"name":"id","type":"Id"},{"name":"next","type":["null","A"],"default":null,"aliases":["n"]},
             {"name":"e","type":{"type":"enum","name":"m.E","symbols":["X","Y"],"default":"X"},"default":"Y"},
             {"name":"f","type":"float","default":1.5e3,"order":"ignore","x":{"b":1,"a":[2.0]}}]}"#,
-            r#"{"id":"095d71cf-1255-6b9d-5e33-0ad575b3df5d","next":{"id":"0123456789abcdef"}}"#,
+            r#"{"id":"095d71cf-1255-6b9d-5e33-0ad575b3df5d","next":{"id":{"bytes":"0123456789abcdef"}}}"#,
         ),
         (
             r#"{"type":"map","values":{"type":"array","items":["double","string","boolean",

@@ -6,6 +6,7 @@
 
 mod avro;
 mod comparison;
+mod copy;
 mod error;
 mod frame;
 #[cfg(test)]
@@ -22,4 +23,5 @@ pub use comparison::{Comparison, Difference, Policy};
 pub use error::{PayloadError, SchemaError};
 pub use frame::{Frame, Guid, KEY_HEADER, NotFramed, SchemaId, VALUE_HEADER};
 pub use limits::{Budget, BudgetExceeded};
+pub use protobuf::naming::Message;
 pub use schema::{Format, Import, Schema, Strictness};

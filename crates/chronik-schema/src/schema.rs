@@ -2,12 +2,14 @@
 
 use crate::avro::AvroSchema;
 use crate::comparison::{Comparison, Difference, Policy};
+use crate::copy::Scalars;
 use crate::error::{PayloadError, SchemaError};
 use crate::frame::{Frame, prefix};
 use crate::json::Json;
 use crate::json_schema::JsonSchema;
 use crate::limits::{Budget, BudgetExceeded};
 use crate::protobuf::ProtobufSchema;
+use crate::protobuf::naming::Message;
 
 /// The language of a schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -195,8 +197,43 @@ impl Schema {
         }
     }
 
-    /// Encodes JSON text as a key or value with the schema id `id`. `message` names a Protobuf message, and defaults to
-    /// the first.
+    /// The Protobuf message of a payload that decodes to `text`, unless the schema has only one.
+    pub fn message(&self, frame: &Frame<'_>, text: &str) -> Option<Message> {
+        let Parsed::Protobuf(schema) = &self.0 else { return None };
+        let (indexes, payload) = frame.message().ok()?;
+        schema.message(&indexes, payload, text)
+    }
+
+    /// Whether [`Self::encode`] accepts the name of this Protobuf message.
+    pub fn has_message(&self, name: &str) -> bool {
+        matches!(&self.0, Parsed::Protobuf(schema) if schema.has_message(name))
+    }
+
+    /// An excerpt of a string, binary value or number that a payload has, but its copy in another schema has not.
+    /// Payloads of different formats are not compared.
+    pub fn lost_value(&self, frame: &Frame<'_>, copy_schema: &Self, copy: &Frame<'_>) -> Option<String> {
+        if self.format() != copy_schema.format() {
+            return None;
+        }
+        self.scalars(frame, true)?.lost_in(&copy_schema.scalars(copy, false)?)
+    }
+
+    fn scalars(&self, frame: &Frame<'_>, is_original: bool) -> Option<Scalars> {
+        let mut scalars = Scalars::new(is_original);
+        match &self.0 {
+            Parsed::Avro(schema) => schema.collect(frame.payload(), &mut scalars).ok()?,
+            // Its copy is the same text.
+            Parsed::Json(_) => {}
+            Parsed::Protobuf(schema) => {
+                let (indexes, payload) = frame.message().ok()?;
+                schema.collect(&indexes, payload, &mut scalars).ok()?;
+            }
+        }
+        Some(scalars)
+    }
+
+    /// Encodes JSON text as a key or value with the schema id `id`. `message` names a Protobuf message. It defaults to
+    /// the one that the member `@type` names, or else to the first.
     pub fn encode(&self, id: i32, message: Option<&str>, json: &str) -> Result<Vec<u8>, PayloadError> {
         let value = Json::parse(json).map_err(|cause| PayloadError(format!("it is not JSON: {cause}")))?;
         let (indexes, payload) = match &self.0 {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_client::{Client, Deadline};
-use chronik_schema::{Budget, Format, Frame, KEY_HEADER, NotFramed, Schema, SchemaId, VALUE_HEADER};
+use chronik_schema::{Budget, Format, Frame, KEY_HEADER, Message, NotFramed, Schema, SchemaId, VALUE_HEADER};
 
 use super::error::RegistryError;
 use super::names::qualify;
 use super::registry::Registry;
 use crate::configs::{Resource, describe_configs};
-use crate::records::Record;
+use crate::records::{Record, RecordHeader};
 
 /// The topic config that names the context of the topic's schemas.
 const CONTEXT_CONFIG: &str = "schema.validation.context";
@@ -52,6 +52,12 @@ impl Part {
         }
     }
 
+    /// Finds the schema id of this part, in its bytes or in the record's headers.
+    pub fn frame<'a>(self, bytes: &'a [u8], headers: &'a [RecordHeader]) -> Result<Frame<'a>, NotFramed> {
+        let header = headers.iter().rfind(|(name, _)| **name == *self.header().as_bytes());
+        Frame::parse(header.and_then(|(_, value)| value.as_deref()), bytes)
+    }
+
     /// This part of a record.
     pub const fn of(self, record: &Record) -> Option<&Bytes> {
         match self {
@@ -75,8 +81,10 @@ pub enum Decoded {
         id: SchemaId,
         /// The schema's format.
         format: Format,
-        /// Compact JSON.
+        /// Compact JSON. It names a Protobuf message whose fields alone are ambiguous.
         text: String,
+        /// The Protobuf message, if the schema has several.
+        message: Option<Message>,
     },
     /// It seems to name a schema, but only its raw bytes can be shown.
     Failed {
@@ -93,6 +101,11 @@ impl Decoded {
     /// The JSON text, if decoding has succeeded.
     pub fn text(&self) -> Option<&str> {
         if let Self::Json { text, .. } = self { Some(text) } else { None }
+    }
+
+    /// The name of the Protobuf message, if the schema has several.
+    pub fn message_name(&self) -> Option<&str> {
+        if let Self::Json { message: Some(message), .. } = self { Some(&message.name) } else { None }
     }
 }
 
@@ -206,8 +219,7 @@ impl Decoder {
     /// Decodes a record's key or value.
     pub fn decode(&mut self, record: &Record, part: Part) -> Decoded {
         let Some(bytes) = part.of(record) else { return Decoded::Absent };
-        let header = record.headers.iter().rfind(|(name, _)| **name == *part.header().as_bytes());
-        let frame = match Frame::parse(header.and_then(|(_, value)| value.as_deref()), bytes) {
+        let frame = match part.frame(bytes, &record.headers) {
             Ok(frame) => frame,
             Err(cause) => return Decoded::Plain(cause),
         };
@@ -216,9 +228,19 @@ impl Decoder {
             let text = schema.decode(&frame, &mut Budget::for_payload(bytes.len()));
             let mismatch = |error| format!("it does not match schema {id}: {error}");
             let text = text.map_err(|error| Miss { reason: mismatch(error), is_blocked: false })?;
-            Ok(Decoded::Json { id, format: schema.format(), text })
+            let message = schema.message(&frame, &text);
+            let text = match &message {
+                Some(message) => message.label(text),
+                None => text,
+            };
+            Ok(Decoded::Json { id, format: schema.format(), text, message })
         });
         decoded.unwrap_or_else(|Miss { reason, is_blocked }| Decoded::Failed { id, reason, is_blocked })
+    }
+
+    /// The schema that an id names in a topic, if it can be read.
+    pub fn find_schema(&mut self, topic: &str, part: Part, id: SchemaId) -> Option<Arc<Schema>> {
+        self.schema(&topic.into(), part, id).ok()
     }
 
     /// The subject of a topic's keys or values, in the topic's context.

@@ -90,7 +90,8 @@ impl<'a> Selector<'a> {
 fn contains(DecodedRecord { record, key, value }: &DecodedRecord, text: &str) -> bool {
     let headers = record.headers.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]);
     let stored = [record.key.as_ref(), record.value.as_ref()].into_iter().chain(headers).flatten();
-    let decoded = [key.text(), value.text()].into_iter().flatten().map(str::as_bytes);
+    let decoded = [key.text(), value.text(), key.message_name(), value.message_name()];
+    let decoded = decoded.into_iter().flatten().map(str::as_bytes);
     stored
         .map(|bytes| &**bytes)
         .chain(decoded)

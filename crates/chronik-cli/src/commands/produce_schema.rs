@@ -1,11 +1,15 @@
 //! Encodes the JSON keys and values of `produce` with the schemas of a registry.
 
+use std::cell::RefCell;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use chronik_admin::NewRecord;
-use chronik_admin::schemas::{Part, Version, context_of};
-use chronik_schema::{Format, Schema, SchemaId};
+use chronik_admin::schemas::{Decoder, Part, Version, context_of};
+use chronik_schema::json::Json;
+use chronik_schema::{Budget, Format, Frame, Schema, SchemaId};
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::schema::file::read_schema;
@@ -20,7 +24,7 @@ pub(crate) struct SchemaOptions {
     /// Encode JSON values with the latest schema of the subject TOPIC-value, a schema id, or a file to register there.
     #[arg(long, value_name = "latest|ID|FILE")]
     value_schema: Option<String>,
-    /// Encode values as this Protobuf message. [default: the first]
+    /// Encode values as this Protobuf message. [default: the one that the input names, or the first]
     #[arg(long, alias = "value-message", value_name = "NAME", requires = "value_schema")]
     message: Option<String>,
     /// Encode JSON keys in the same way, with the subject TOPIC-key.
@@ -46,6 +50,9 @@ struct Encoder {
     id: i32,
     schema: Schema,
     message: Option<String>,
+    topic: String,
+    /// Finds the schemas of the records that are copied.
+    decoder: RefCell<Decoder>,
 }
 
 /// Encodes the parts that have a schema.
@@ -54,8 +61,72 @@ pub(super) struct Encoders(Vec<Encoder>);
 /// The members that `consume --format json` adds.
 #[derive(Default, Deserialize)]
 struct DecodedMembers {
+    #[serde(default, deserialize_with = "present")]
     key_decoded: Option<Box<RawValue>>,
+    #[serde(default)]
+    key_schema: serde_json::Value,
+    key_error: Option<String>,
+    #[serde(default, deserialize_with = "present")]
     value_decoded: Option<Box<RawValue>>,
+    #[serde(default)]
+    value_schema: serde_json::Value,
+    value_error: Option<String>,
+}
+
+/// A payload can decode to `null`.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(deserializer).map(Some)
+}
+
+impl Encoder {
+    fn encode(&self, message: Option<&str>, text: &str) -> Result<Vec<u8>, String> {
+        self.schema.encode(self.id, self.message.as_deref().or(message), text).map_err(|error| error.0)
+    }
+
+    /// Encodes the decoded text of a record that `consume` has printed with the stored bytes in `original`.
+    fn copy(
+        &self,
+        text: &str,
+        described: &serde_json::Value,
+        original: Option<Frame<'_>>,
+    ) -> Result<Vec<u8>, String> {
+        let value = Json::parse(text).map_err(|cause| format!("it is not JSON: {cause}"))?;
+        let source = original.and_then(|frame| Some((self.source_schema(&frame, &value)?, frame)));
+        let is_unnamed = self.message.is_none() && value.get("@type").is_none();
+        let message = described["message"].as_str().map(str::to_owned).filter(|_| is_unnamed).or_else(|| {
+            let (schema, frame) = source.as_ref()?;
+            schema.record_name(frame).filter(|name| self.schema.has_message(name))
+        });
+        let bytes = self.encode(message.as_deref(), text)?;
+        let copy = Frame::parse(None, &bytes).map_err(|cause| cause.to_string())?;
+        if is_unnamed
+            && message.is_none()
+            && described["type"] == Format::Protobuf.name()
+            && self.schema.message(&copy, text).is_some_and(|it| it.is_ambiguous)
+        {
+            let option = if self.part == Part::Key { "--key-message" } else { "--message" };
+            return Err(format!("it fits several messages; choose one with {option}"));
+        }
+        match source.and_then(|(schema, frame)| schema.lost_value(&frame, &self.schema, &copy)) {
+            Some(lost) => Err(format!(
+                "its field with {lost} has another type there, which would change the value; edit {0}_decoded, or \
+                 omit --{0}-schema to copy the stored bytes",
+                self.part.name()
+            )),
+            None => Ok(bytes),
+        }
+    }
+
+    /// The schema that decodes the stored bytes to this value. There is none if the value was edited, or if the record
+    /// is from a registry with other ids.
+    fn source_schema(&self, frame: &Frame<'_>, value: &Json) -> Option<Arc<Schema>> {
+        if frame.id == SchemaId::Id(self.id) {
+            return None;
+        }
+        let schema = self.decoder.borrow_mut().find_schema(&self.topic, self.part, frame.id)?;
+        let text = schema.decode(frame, &mut Budget::for_payload(frame.size_bytes())).ok()?;
+        (Json::parse(&text).ok()? == *value).then_some(schema)
+    }
 }
 
 impl Encoders {
@@ -66,7 +137,8 @@ impl Encoders {
             (Part::Value, &options.value_schema, &options.message),
         ] {
             let Some(choice) = choice else { continue };
-            let subject = session.decoder()?.subject(topic, part);
+            let mut decoder = session.decoder()?;
+            let subject = decoder.subject(topic, part);
             let (id, schema) = resolve(session, &subject, choice)?;
             if let Some(message) = message.as_ref().filter(|_| schema.format() != Format::Protobuf) {
                 let format = schema.format().name();
@@ -74,7 +146,8 @@ impl Encoders {
                     "the message {message} requires Protobuf, but schema {id} is {format}"
                 )));
             }
-            encoders.push(Encoder { part, id, schema, message: message.clone() });
+            let (message, decoder) = (message.clone(), RefCell::new(decoder));
+            encoders.push(Encoder { part, id, schema, message, topic: topic.to_owned(), decoder });
         }
         Ok(Self(encoders))
     }
@@ -89,18 +162,25 @@ impl Encoders {
         let document = document.filter(|_| !self.0.is_empty());
         let decoded: DecodedMembers =
             document.and_then(|it| serde_json::from_slice(it).ok()).unwrap_or_default();
-        for Encoder { part, id, schema, message } in &self.0 {
-            let (bytes, decoded) = match part {
-                Part::Key => (&mut record.key, &decoded.key_decoded),
-                Part::Value => (&mut record.value, &decoded.value_decoded),
+        for encoder in &self.0 {
+            let Encoder { part, id, .. } = encoder;
+            let (bytes, text, described, error) = match part {
+                Part::Key => (&mut record.key, &decoded.key_decoded, &decoded.key_schema, &decoded.key_error),
+                Part::Value => {
+                    (&mut record.value, &decoded.value_decoded, &decoded.value_schema, &decoded.value_error)
+                }
             };
             let Some(bytes) = bytes else { continue };
-            let text = match decoded {
-                Some(decoded) => Ok(decoded.get().to_owned()),
-                None => decode_unicode(bytes).map_err(|_| "it is not JSON in UTF-8".to_owned()),
+            let encoded = match (text, error, part.frame(bytes, &record.headers).ok()) {
+                (Some(text), _, original) => encoder.copy(text.get(), described, original),
+                // With the id in a header, binary data can look like JSON.
+                (None, Some(error), Some(_)) => {
+                    Err(format!("'consume' could not decode it: {}", error.escape_debug()))
+                }
+                (None, ..) => decode_unicode(bytes)
+                    .map_err(|_| "it is not JSON in UTF-8".to_owned())
+                    .and_then(|text| encoder.encode(None, &text)),
             };
-            let encoded =
-                text.and_then(|text| schema.encode(*id, message.as_deref(), &text).map_err(|it| it.0));
             *bytes = encoded.map(Bytes::from).map_err(|cause| {
                 CliError::Usage(format!(
                     "the {} in line {line} does not match schema {id}: {cause}",

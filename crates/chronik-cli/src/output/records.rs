@@ -151,13 +151,19 @@ impl<'a> JsonRecord<'a> {
                 );
             };
             match result {
-                Decoded::Json { id, format, text } => {
-                    let schema = match id {
+                Decoded::Json { id, format, text, message } => {
+                    let mut schema = match id {
                         SchemaId::Id(id) => json!({ "id": id, "type": format.name() }),
                         SchemaId::Guid(guid) => json!({ "guid": guid.to_string(), "type": format.name() }),
                     };
+                    if let Some(message) = message {
+                        schema["message"] = json!(message.name);
+                    }
                     add("schema", schema.to_string());
-                    add("decoded", text.clone());
+                    add(
+                        "decoded",
+                        message.as_ref().map_or_else(|| text.clone(), |it| it.without_label(text)),
+                    );
                 }
                 Decoded::Failed { reason, .. } => add("error", quote(reason)),
                 Decoded::Plain(cause) if payloads.of(part).is_some() => {

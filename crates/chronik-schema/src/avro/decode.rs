@@ -6,7 +6,7 @@ use super::text::Path;
 use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX};
 use crate::{Budget, BudgetExceeded, PayloadError};
 
-/// A part of a payload. A union is only its value.
+/// A part of a payload.
 #[derive(Clone, Copy)]
 pub(super) enum Event<'a> {
     Null,
@@ -23,6 +23,9 @@ pub(super) enum Event<'a> {
     StartObject,
     Key(&'a str),
     EndObject,
+    StartUnion,
+    /// The end of a union's value, with the union and the position of the branch.
+    EndUnion(TypeId, usize),
 }
 
 pub(super) trait Visitor {
@@ -135,10 +138,14 @@ impl<'a, V: Visitor> Decoder<'a, V> {
             Kind::Bytes => Event::Bytes(self.bytes()?, expected),
             Kind::Fixed(size) => Event::Bytes(self.take(*size)?, expected),
             Kind::String => Event::Text(self.string()?),
-            Kind::Enum(enumeration) => Event::Text(self.select(&enumeration.symbols, "symbols of the enum")?),
+            Kind::Enum(enumeration) => {
+                Event::Text(self.select(&enumeration.symbols, "symbols of the enum")?.1)
+            }
             Kind::Union(branches) => {
-                let branch = *self.select(branches, "types of the union")?;
-                return self.value(branch, depth);
+                let (position, branch) = self.select(branches, "types of the union")?;
+                self.visitor.visit(Event::StartUnion);
+                self.value(*branch, depth)?;
+                Event::EndUnion(id, position)
             }
             Kind::Array(_) | Kind::Map(_) | Kind::Record(_) if DEPTH_MAX <= depth => {
                 return Err(Failure::new(format!("the nesting exceeds the limit of {DEPTH_MAX} levels")));
@@ -197,9 +204,9 @@ impl<'a, V: Visitor> Decoder<'a, V> {
         }
     }
 
-    fn select<T>(&mut self, options: &'a [T], noun: &str) -> Result<&'a T, Failure> {
+    fn select<T>(&mut self, options: &'a [T], noun: &str) -> Result<(usize, &'a T), Failure> {
         let index = self.long()?;
-        let option = usize::try_from(index).ok().and_then(|index| options.get(index));
+        let option = usize::try_from(index).ok().and_then(|index| Some((index, options.get(index)?)));
         option
             .ok_or_else(|| Failure::new(format!("the index {index} is none of the {} {noun}", options.len())))
     }

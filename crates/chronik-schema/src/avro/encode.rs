@@ -3,32 +3,34 @@
 use std::collections::BTreeMap;
 
 use super::AvroSchema;
-use super::decimal::{self, Unscaled};
+use super::decimal::Unscaled;
 use super::logical::{Decimal, Logical};
 use super::model::{Kind, Record, Type, TypeId, Types};
-use super::output::OVERSIZED_DECIMAL;
+use super::output::{OVERSIZED_DECIMAL, RAW_BYTES};
 use super::text::{Path, describe, is_integer, parse_non_finite};
 use crate::json::Json;
 use crate::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX};
-use crate::text::excerpt;
+use crate::text::{excerpt, shorten};
 use crate::{Budget, BudgetExceeded, Guid, PayloadError};
 
 /// The steps that any value may take, mostly for defaults.
 const BASE_STEPS: u64 = 200_000;
 /// The further steps for each JSON value, which may be tried with every branch of a union.
 const STEPS_PER_VALUE: u64 = 256;
+/// The further steps for each JSON value and each field or branch of the widest type, and their limit.
+const STEPS_PER_PART: u64 = 8;
+const PART_STEPS_MAX: u64 = 50_000_000;
 /// The bytes of a text that count as a step.
 const BYTES_PER_STEP: usize = 64;
 /// The branches of a union that a message lists.
 const LABELS_MAX: usize = 10;
 
 pub(super) fn encode(schema: &AvroSchema, value: &Json) -> Result<Vec<u8>, PayloadError> {
-    let mut encoder = Encoder {
-        types: &schema.types,
-        out: Vec::new(),
-        choices: BTreeMap::new(),
-        budget: Budget::new(BASE_STEPS + STEPS_PER_VALUE * total_weight(value)),
-    };
+    let weight = total_weight(value);
+    let width = schema.types.iter().map(part_count).max().unwrap_or(0) as u64;
+    let part_steps = (STEPS_PER_PART * width).saturating_mul(weight).min(PART_STEPS_MAX);
+    let mut budget = Budget::new(BASE_STEPS + STEPS_PER_VALUE * weight + part_steps);
+    let mut encoder = Encoder::new(&schema.types, &mut budget);
     let root = &schema.types[schema.root];
     let result = if matches!(root.kind, Kind::Bytes) {
         // Confluent's serializers omit the length.
@@ -37,6 +39,30 @@ pub(super) fn encode(schema: &AvroSchema, value: &Json) -> Result<Vec<u8>, Paylo
         encoder.value(schema.root, value, Form::Readable, 0).map(|()| encoder.out)
     };
     result.map_err(|failure| PayloadError(failure.path.message(failure.cause)))
+}
+
+/// Whether the encoder needs the name of a union's branch to choose it for a value that the decoder has printed.
+pub(super) fn needs_name(
+    types: &Types,
+    id: TypeId,
+    position: usize,
+    text: &str,
+    budget: &mut Budget,
+) -> bool {
+    if budget.spend(1 + text.len() as u64 / 4).is_err() {
+        return true;
+    }
+    let Ok(value) = Json::parse(text) else { return true };
+    Encoder::new(types, budget).needs_name(id, position, &value, 0).unwrap_or(true)
+}
+
+/// The number of a type's fields or branches.
+fn part_count(of: &Type) -> usize {
+    if let Kind::Record(record) = &of.kind { record.fields.len() } else { branches_of(of).len() }
+}
+
+fn branches_of(of: &Type) -> &[TypeId] {
+    if let Kind::Union(branches) = &of.kind { branches } else { &[] }
 }
 
 /// The steps for a value without its parts.
@@ -57,7 +83,7 @@ fn total_weight(value: &Json) -> u64 {
 enum Form {
     /// In either form.
     Readable,
-    /// Inside the name of a union's branch, so a decimal's string is its bytes.
+    /// Inside the name of a union's branch, so the string of a decimal is its bytes.
     Wrapped,
     /// As the default of a field, which has no wrapped unions, and may have unknown fields.
     Default,
@@ -66,8 +92,11 @@ enum Form {
 /// How closely a value matches a branch of a union. The best match that encodes is used.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Match {
+    /// The value names the branch, and would be ambiguous without that name.
+    Required,
     /// The decoder prints values of the branch in this way.
     Exact,
+    /// The value names the branch.
     Wrapped,
     Converted,
     /// A double may lose digits.
@@ -76,14 +105,30 @@ enum Match {
     Rounded,
 }
 
+impl Match {
+    const fn is_named(self) -> bool {
+        matches!(self, Self::Required | Self::Wrapped)
+    }
+}
+
 /// A match, and the position of its branch.
-type Choice = (Match, usize);
+type Candidate = (Match, usize);
+
+/// The branch that a value is encoded with.
+#[derive(Clone, Copy)]
+struct Choice {
+    candidate: Candidate,
+    /// Whether a later branch matches as closely.
+    is_tied: bool,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     /// The value is of another JSON type.
     WrongType,
     Invalid,
+    /// The value fits several branches of a union, so no other branch of an enclosing union is tried.
+    Ambiguous,
     /// A limit is exceeded, so no other branch is tried.
     Fatal,
 }
@@ -129,17 +174,23 @@ struct Encoder<'a> {
     out: Vec<u8>,
     /// The outcome for each union and object or array. Without it, nested unions take exponential time.
     choices: BTreeMap<(TypeId, *const Json), Result<Choice, Failure>>,
-    budget: Budget,
+    budget: &'a mut Budget,
 }
 
 impl<'a> Encoder<'a> {
+    const fn new(types: &'a Types, budget: &'a mut Budget) -> Self {
+        Self { types, out: Vec::new(), choices: BTreeMap::new(), budget }
+    }
+
     fn value(&mut self, id: TypeId, value: &'a Json, form: Form, depth: usize) -> Result<(), Failure> {
         self.budget.spend(weight(value))?;
         let expected = &self.types[id];
         let inner_form = if form == Form::Default { form } else { Form::Readable };
         match (&expected.kind, value) {
-            (Kind::Union(branches), _) => self.union(id, branches, value, form, depth)?,
-            (Kind::Array(_) | Kind::Map(_) | Kind::Record(_), _) if DEPTH_MAX <= depth => {
+            (Kind::Union(_), _) => _ = self.union(id, value, form, depth)?,
+            (Kind::Array(_) | Kind::Map(_) | Kind::Record(_), Json::Array(_) | Json::Object(_))
+                if DEPTH_MAX <= depth =>
+            {
                 let cause = format!("the nesting exceeds the limit of {DEPTH_MAX} levels");
                 return Err(Failure::new(Severity::Fatal, cause));
             }
@@ -260,61 +311,138 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    fn union(
-        &mut self,
-        id: TypeId,
-        branches: &[TypeId],
-        value: &'a Json,
-        form: Form,
-        depth: usize,
-    ) -> Result<(), Failure> {
+    fn union(&mut self, id: TypeId, value: &'a Json, form: Form, depth: usize) -> Result<Choice, Failure> {
         let key = (id, std::ptr::from_ref(value));
         if let Some(known) = self.choices.get(&key) {
-            return self.branch(branches, known.clone()?, value, form, depth);
+            let choice = known.clone()?;
+            return self.branch(id, choice.candidate, value, form, depth).map(|()| choice);
         }
-        let outcome = self.choose(branches, value, form, depth);
+        let outcome = self.choose(id, value, form, depth);
         if matches!(value, Json::Array(_) | Json::Object(_)) {
             self.choices.insert(key, outcome.clone());
         }
-        outcome.map(drop)
+        outcome
     }
 
-    /// Encodes the value with the best branch. The error is that of the branch that came furthest.
-    fn choose(
+    fn branches(&self, id: TypeId) -> &'a [TypeId] {
+        branches_of(&self.types[id])
+    }
+
+    fn branch_type(&self, id: TypeId, position: usize) -> &'a Type {
+        &self.types[self.branches(id)[position]]
+    }
+
+    /// Whether a value alone does not lead to this branch, and to no other.
+    fn needs_name(
         &mut self,
-        branches: &[TypeId],
+        id: TypeId,
+        position: usize,
+        value: &'a Json,
+        depth: usize,
+    ) -> Result<bool, Failure> {
+        let start = self.out.len();
+        let outcome = self.union(id, value, Form::Readable, depth);
+        self.out.truncate(start);
+        match outcome {
+            Ok(Choice { candidate: (closeness, chosen), is_tied }) => {
+                Ok(is_tied || closeness.is_named() || chosen != position)
+            }
+            Err(failure) if failure.severity == Severity::Fatal => Err(failure),
+            Err(_) => Ok(true),
+        }
+    }
+
+    /// The ways to read a value as a branch, the best first.
+    fn candidates(
+        &mut self,
+        id: TypeId,
         value: &'a Json,
         form: Form,
         depth: usize,
-    ) -> Result<Choice, Failure> {
-        self.budget.spend(branches.len() as u64)?;
-        let mut choices = Vec::new();
-        for (position, branch) in branches.iter().map(|id| &self.types[*id]).enumerate() {
-            choices.push((
-                if form == Form::Default { Match::Exact } else { plain_match(branch, value) },
-                position,
-            ));
-            if form != Form::Default
-                && matches!(value.as_object(), Some([(label, _)]) if has_label(branch, label))
-            {
-                choices.push((Match::Wrapped, position));
+    ) -> Result<Vec<Candidate>, Failure> {
+        let types: Vec<_> =
+            (0..self.branches(id).len()).map(|position| self.branch_type(id, position)).collect();
+        self.budget.spend(types.len() as u64)?;
+        let closeness =
+            |branch| if form == Form::Default { Match::Exact } else { plain_match(branch, value) };
+        let mut candidates: Vec<Candidate> = types.iter().copied().map(closeness).zip(0..).collect();
+        if form != Form::Default
+            && let Some([(label, inner)]) = value.as_object()
+        {
+            // A map or a record can have the same member, and takes precedence unless the name is needed.
+            let has_rival = types.iter().any(|it| matches!(it.kind, Kind::Map(_)) || part_count(it) == 1);
+            for position in labelled(&types, label) {
+                let is_required = has_rival && self.needs_name(id, position, inner, depth)?;
+                candidates.push((if is_required { Match::Required } else { Match::Wrapped }, position));
             }
         }
-        choices.sort_unstable();
-        let start = self.out.len();
+        candidates.sort_unstable();
+        Ok(candidates)
+    }
+
+    /// Encodes the value with the best branch. The error is that of the branch that came furthest.
+    fn choose(&mut self, id: TypeId, value: &'a Json, form: Form, depth: usize) -> Result<Choice, Failure> {
+        let (candidates, start) = (self.candidates(id, value, form, depth)?, self.out.len());
         let mut best: Option<((bool, usize, Severity), Failure)> = None;
-        for choice in choices {
-            let Err(failure) = self.branch(branches, choice, value, form, depth) else { return Ok(choice) };
-            if failure.severity == Severity::Fatal {
+        for (at, &candidate) in candidates.iter().enumerate() {
+            let Err(failure) = self.branch(id, candidate, value, form, depth) else {
+                let later: &[Candidate] = if form == Form::Default { &[] } else { &candidates[at + 1..] };
+                return match self.rival(id, candidate, later, value, depth)? {
+                    Some(rival) if value.as_object().is_some() => {
+                        Err(self.ambiguous(id, [candidate.1, rival]))
+                    }
+                    rival => Ok(Choice { candidate, is_tied: rival.is_some() }),
+                };
+            };
+            if Severity::Ambiguous <= failure.severity {
                 return Err(failure);
             }
             self.out.truncate(start);
-            let progress = (choice.0 == Match::Wrapped, failure.path.depth(), failure.severity);
+            let progress = (candidate.0.is_named(), failure.path.depth(), failure.severity);
             if best.as_ref().map_or((false, 0, Severity::WrongType), |(progress, _)| *progress) < progress {
                 best = Some((progress, failure));
             }
         }
-        Err(best.map_or_else(|| self.no_branch(branches, value), |(_, failure)| failure))
+        Err(best.map_or_else(|| self.no_branch(self.branches(id), value), |(_, failure)| failure))
+    }
+
+    /// The position of another branch that an object fits too, or that prints any other value in the same way.
+    fn rival(
+        &mut self,
+        id: TypeId,
+        (chosen, _): Candidate,
+        later: &[Candidate],
+        value: &'a Json,
+        depth: usize,
+    ) -> Result<Option<usize>, Failure> {
+        let end = self.out.len();
+        for &(closeness, position) in later {
+            let branch = self.branch_type(id, position);
+            let competes = if value.as_object().is_some() {
+                closeness.is_named() == chosen.is_named()
+            } else {
+                closeness == chosen && !is_respelled(branch, value)
+            };
+            if !competes || matches!(branch.kind, Kind::Null) {
+                continue;
+            }
+            let outcome = self.branch(id, (closeness, position), value, Form::Readable, depth);
+            self.out.truncate(end);
+            match outcome {
+                Ok(()) => return Ok(Some(position)),
+                Err(failure) if Severity::Ambiguous <= failure.severity => return Err(failure),
+                Err(_) => {}
+            }
+        }
+        Ok(None)
+    }
+
+    fn ambiguous(&self, id: TypeId, positions: [usize; 2]) -> Failure {
+        let [first, second] = positions.map(|position| shorten(&self.branch_type(id, position).label()));
+        let cause = format!(
+            "the object fits both '{first}' and '{second}'; name its type, as in {{\"{second}\": {{...}}}}"
+        );
+        Failure::new(Severity::Ambiguous, cause)
     }
 
     fn no_branch(&self, branches: &[TypeId], value: &Json) -> Failure {
@@ -326,18 +454,17 @@ impl<'a> Encoder<'a> {
 
     fn branch(
         &mut self,
-        branches: &[TypeId],
-        (closeness, position): Choice,
+        id: TypeId,
+        (closeness, position): Candidate,
         value: &'a Json,
         form: Form,
         depth: usize,
     ) -> Result<(), Failure> {
         self.count(position);
-        match (closeness, value.as_object()) {
-            (Match::Wrapped, Some([(_, inner)])) => {
-                self.value(branches[position], inner, Form::Wrapped, depth)
-            }
-            _ => self.value(branches[position], value, form, depth),
+        let branch = self.branches(id)[position];
+        match value.as_object() {
+            Some([(_, inner)]) if closeness.is_named() => self.value(branch, inner, Form::Wrapped, depth),
+            _ => self.value(branch, value, form, depth),
         }
     }
 
@@ -361,11 +488,28 @@ impl<'a> Encoder<'a> {
     }
 }
 
-fn has_label(branch: &Type, label: &str) -> bool {
-    match (branch.name(), label.rsplit_once('.')) {
-        (Some(name), Some((space, simple))) => name.simple == simple && *name.space == *space,
-        (Some(name), None) => name.simple == label,
-        (None, _) => branch.kind.keyword() == label,
+/// The positions of the branches with a full name, or else of those with this simple name.
+fn labelled(branches: &[&Type], label: &str) -> Vec<usize> {
+    let (space, simple) = label.rsplit_once('.').unwrap_or(("", label));
+    let is_exact = |branch: &&Type| match branch.name() {
+        Some(name) => name.simple == simple && *name.space == *space,
+        None => branch.kind.keyword() == label,
+    };
+    let has_simple_name =
+        |position: &usize| branches[*position].name().is_some_and(|name| name.simple == label);
+    match branches.iter().position(is_exact) {
+        Some(position) => vec![position],
+        None => (0..branches.len()).filter(has_simple_name).collect(),
+    }
+}
+
+/// Whether a string is a time or a UUID that the decoder would print differently.
+fn is_respelled(branch: &Type, value: &Json) -> bool {
+    let Json::String(text) = value else { return false };
+    match branch.logical {
+        Some(Logical::Time(time)) => time.parse(text).and_then(|it| time.to_text(it)).as_ref() != Some(text),
+        Some(Logical::Uuid) => text.bytes().any(|byte| byte.is_ascii_uppercase()),
+        Some(Logical::Decimal(_)) | None => false,
     }
 }
 
@@ -376,6 +520,7 @@ fn plain_match(branch: &Type, value: &Json) -> Match {
         }
         (_, Some(Logical::Decimal(_)), _)
         | (_, Some(Logical::Time(_)), Json::Number(_))
+        | (_, Some(Logical::Uuid), Json::Object(_))
         | (Kind::Float | Kind::Double, _, Json::String(_)) => false,
         (Kind::Int | Kind::Long, _, Json::Number(digits)) => is_integer(digits),
         (Kind::Float, _, Json::Number(digits)) => {
@@ -419,14 +564,37 @@ fn bytes(expected: &Type, value: &Json, form: Form) -> Result<Vec<u8>, Failure> 
     {
         return Ok(unscaled.to_bytes(if let Kind::Fixed(size) = expected.kind { size } else { 1 }));
     }
-    let text = value.as_str().ok_or_else(|| wrong_type(&name_of(expected), value))?;
-    if let Some(Logical::Uuid) = expected.logical
-        && let Ok(Guid(uuid)) = text.parse()
-    {
-        return Ok(uuid.into());
+    let text = match (expected.logical, value, value.as_object()) {
+        (Some(_), _, Some([(name, Json::String(text))])) if name == RAW_BYTES => text,
+        (Some(Logical::Uuid), Json::String(text), _)
+            if form == Form::Readable || text.chars().count() != 16 =>
+        {
+            let not_uuid = |()| invalid(value, format!("is not a UUID; write it like '{}'", Guid([0; 16])));
+            return text.parse().map(|Guid(uuid)| uuid.to_vec()).map_err(not_uuid);
+        }
+        (_, Json::String(text), _) => text,
+        _ => return Err(wrong_type(&name_of(expected), value)),
+    };
+    let bytes: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();
+    let bytes = bytes.map_err(|_| {
+        invalid(value, "is not bytes; write each byte as a character from \\u0000 to \\u00FF")
+    })?;
+    let is_named =
+        |(name, json): &(String, Json)| name == "logicalType" && json.as_str() == Some("big-decimal");
+    if form == Form::Readable && expected.properties.iter().any(is_named) && !is_big_decimal(&bytes) {
+        return Err(invalid(
+            value,
+            "is not a 'big-decimal'; write the bytes of its unscaled value and its scale",
+        ));
     }
-    let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
-    bytes.map_err(|_| invalid(value, "is not bytes; write each byte as a character from \\u0000 to \\u00FF"))
+    Ok(bytes)
+}
+
+/// Whether bytes are a length, that many bytes, and a scale.
+fn is_big_decimal(mut bytes: &[u8]) -> bool {
+    let zigzag = prost::encoding::decode_varint(&mut bytes).ok().filter(|zigzag| zigzag & 1 == 0);
+    let scale = zigzag.and_then(|zigzag| bytes.get(usize::try_from(zigzag >> 1).ok()?..));
+    scale.is_some_and(|mut scale| prost::encoding::decode_varint(&mut scale).is_ok() && scale.is_empty())
 }
 
 /// `None` if the value is not the digits of a decimal.
@@ -435,16 +603,12 @@ fn unscaled(decimal: Decimal, value: &Json, form: Form) -> Result<Option<Unscale
     let (digits, precision) = match (value, value.as_object()) {
         (Json::Number(digits), _) => (digits, decimal.precision),
         (_, Some([(name, Json::Number(digits))])) if name == OVERSIZED_DECIMAL => (digits, usize::MAX),
-        (Json::String(text), _) if form == Form::Readable && text.len() <= decimal::BYTES_MAX => {
-            let unsigned = text.strip_prefix('-').unwrap_or(text);
-            if is_digits(unsigned) {
-                return Err(invalid(value, "could be a decimal or its bytes; write a number without quotes"));
-            }
-            if !unsigned
-                .split_once('.')
-                .is_some_and(|(whole, fraction)| is_digits(whole) && is_digits(fraction))
-            {
-                return Ok(None);
+        (Json::String(text), _) if form == Form::Readable => {
+            let parts = text.strip_prefix('-').unwrap_or(text).split_once('.');
+            if !parts.is_some_and(|(whole, fraction)| is_digits(whole) && is_digits(fraction)) {
+                let remedy =
+                    format!("write a number without quotes, or its bytes as {{\"{RAW_BYTES}\": \"...\"}}");
+                return Err(invalid(value, format!("is not a {}; {remedy}", Logical::Decimal(decimal))));
             }
             (text, decimal.precision)
         }

@@ -11,12 +11,14 @@ mod model;
 mod output;
 mod parse;
 mod print;
+mod scalars;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
 
 use self::model::{TypeId, Types};
 use self::print::Style;
+use crate::copy::Scalars;
 use crate::json::Json;
 use crate::{Budget, BudgetExceeded, Comparison, Import, PayloadError, SchemaError, Strictness};
 
@@ -76,9 +78,13 @@ impl AvroSchema {
     }
 
     pub(crate) fn decode(&self, payload: &[u8], budget: &mut Budget) -> Result<String, PayloadError> {
-        let mut output = output::JsonOutput::default();
+        let mut output = output::JsonOutput::new(&self.types);
         decode::decode(self, payload, budget, &mut output)?;
         Ok(output.into_text())
+    }
+
+    pub(crate) fn collect(&self, payload: &[u8], scalars: &mut Scalars) -> Result<(), PayloadError> {
+        decode::decode(self, payload, &mut Budget::for_payload(payload.len()), scalars)
     }
 
     pub(crate) fn encode(&self, value: &Json) -> Result<Vec<u8>, PayloadError> {

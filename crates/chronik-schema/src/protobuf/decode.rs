@@ -1,6 +1,7 @@
 //! Writes a valid payload as JSON: Protobuf's mapping, but with the schema's field names and unquoted integers.
 //!
 //! A field without presence is written even if the payload omits its default value, so that filters can match it.
+//! What that mapping would lose is written in base64, as the member `@bytes`.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,10 @@ use super::well_known::{self, NULL_VALUE, WellKnown};
 use super::wire::{self, Raw};
 use crate::json::quote;
 use crate::limits::{Budget, OUTPUT_BYTES_MAX};
+
+/// The member with a message's unknown fields, with all fields of a well-known type whose JSON form would change its
+/// value, or with a string that is not UTF-8.
+pub(super) const RAW_MEMBER: &str = "@bytes";
 
 type Fields<'a> = [(&'a FieldType, Vec<Raw<'a>>)];
 
@@ -51,17 +56,22 @@ impl Decoder<'_> {
     /// Several parts are merged, as Protobuf specifies.
     fn message(&mut self, message: &MessageType, parts: &[Raw<'_>]) -> Result<(), Mismatch> {
         let mut fields = message.gather(parts)?;
-        match (WellKnown::of(message), &fields[..]) {
-            (Some(WellKnown::Wrapper | WellKnown::Value), [(field, raws)]) => return self.field(field, raws),
-            (Some(WellKnown::Wrapper), []) => return self.field(&message.fields[0], &[]),
-            (Some(WellKnown::Value), []) => return self.write("null"),
-            (Some(kind), _) => {
+        let unknown = message.unknown_fields(parts)?;
+        match WellKnown::of(message) {
+            Some(kind @ (WellKnown::Wrapper | WellKnown::Value)) if fields.len() <= 1 => {
+                if unknown.is_empty() && self.bare(kind, message, &fields)? {
+                    return Ok(());
+                }
+                let bytes: Vec<u8> = parts.iter().flat_map(|part| part.bytes()).copied().collect();
+                return self.write(&format!("{{{}}}", raw_member(&bytes)));
+            }
+            Some(kind) => {
                 // A value outside the range of its JSON form is shown as an object.
-                if let Some(text) = as_string(kind, &fields) {
+                if let Some(text) = as_string(kind, &fields).filter(|_| unknown.is_empty()) {
                     return self.write(&quote(&text));
                 }
             }
-            (None, _) => add_defaults(message, &mut fields),
+            None => add_defaults(message, &mut fields),
         }
         self.write("{")?;
         for (at, (field, raws)) in fields.iter().enumerate() {
@@ -69,11 +79,44 @@ impl Decoder<'_> {
             self.write(&(quote(&field.name) + ":"))?;
             self.field(field, raws).map_err(|mismatch| mismatch.within(&field.name))?;
         }
+        if !unknown.is_empty() {
+            self.separate(fields.len())?;
+            self.write(&raw_member(&unknown))?;
+        }
         self.write("}")
     }
 
+    /// Writes a message as its only field, unless the encoder would read that as another value. Returns whether it did.
+    fn bare(
+        &mut self,
+        kind: WellKnown,
+        message: &MessageType,
+        fields: &Fields<'_>,
+    ) -> Result<bool, Mismatch> {
+        let (field, raws): (&FieldType, &[Raw<'_>]) = match fields.first() {
+            Some((field, raws)) => (*field, raws.as_slice()),
+            None if kind == WellKnown::Wrapper => (&message.fields[0], [].as_slice()),
+            None => return Ok(false),
+        };
+        let start = self.out.len();
+        self.field(field, raws)?;
+        let text = &self.out[start..];
+        let is_other_member = kind == WellKnown::Value
+            && ((field.kind == Type::Double && text.starts_with('"'))
+                || (field.kind == Type::Enum && text != "null"));
+        let is_raw = text.strip_prefix("{\"").is_some_and(|rest| rest.starts_with(RAW_MEMBER));
+        if is_other_member || is_raw {
+            self.out.truncate(start);
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
     fn field(&mut self, field: &FieldType, raws: &[Raw<'_>]) -> Result<(), Mismatch> {
-        if let Some((entry, types)) = self.types.message_of(field).zip(self.types.map_of(field)) {
+        // A map with a key that is not UTF-8 is written as a list of entries.
+        if let Some((entry, types)) = self.types.message_of(field).zip(self.types.map_of(field))
+            && has_text_keys(entry, &types[0], raws)
+        {
             return self.map(entry, types, raws);
         }
         if !field.is_repeated() {
@@ -126,7 +169,7 @@ impl Decoder<'_> {
         }
         let raw = parts.last().copied().unwrap_or(Raw::zero(field.kind));
         let text = match raw {
-            _ if field.type_name == NULL_VALUE => "null".to_owned(),
+            Raw::Varint(0) if field.type_name == NULL_VALUE => "null".to_owned(),
             Raw::Bytes(_) if field.kind == Type::String => string(raw),
             Raw::Bytes(bytes) | Raw::Group(bytes) => quote(&STANDARD.encode(bytes)),
             Raw::Varint(_) | Raw::Fixed64(_) | Raw::Fixed32(_) => match self.types.value_name(field, raw) {
@@ -152,8 +195,21 @@ fn add_defaults<'a>(message: &'a MessageType, fields: &mut Vec<(&'a FieldType, V
     fields.dedup_by_key(|(field, _)| field.number);
 }
 
+fn raw_member(bytes: &[u8]) -> String {
+    format!("\"{RAW_MEMBER}\":\"{}\"", STANDARD.encode(bytes))
+}
+
+/// Only proto2 allows a string that is not UTF-8.
 fn string(raw: Raw<'_>) -> String {
-    quote(&String::from_utf8_lossy(raw.bytes()))
+    str::from_utf8(raw.bytes()).map_or_else(|_| format!("{{{}}}", raw_member(raw.bytes())), quote)
+}
+
+fn has_text_keys(entry: &MessageType, key: &FieldType, raws: &[Raw<'_>]) -> bool {
+    key.is_proto3
+        || raws.chunks(1).all(|parts| {
+            let name = last(&entry.gather(parts).unwrap_or_default(), key.number);
+            name.is_none_or(|name| str::from_utf8(name.bytes()).is_ok())
+        })
 }
 
 fn last<'a>(fields: &[(&FieldType, Vec<Raw<'a>>)], number: u32) -> Option<Raw<'a>> {

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use super::decode::RAW_MEMBER;
 use super::descriptor::Type;
+use super::naming::TYPE_MEMBER;
 use super::read::from_base64;
 use super::types::{FieldType, MessageType, Types};
 use super::validate::{Mismatch, inner_depth};
 use super::well_known::{self, NULL_VALUE, VALUE, WellKnown};
-use super::wire::{self, Raw};
+use super::wire::{self, Raw, Reader};
 use crate::json::{Json, quote};
 
 /// The names that an error lists.
@@ -23,6 +25,9 @@ pub(super) fn encode(
 ) -> Result<Vec<u8>, Mismatch> {
     let encoder = Encoder { types, depth: inner_depth(depth)? };
     match (WellKnown::of(message), json) {
+        (Some(WellKnown::Wrapper | WellKnown::Value), _) if raw_only(json).is_some() => {
+            encoder.fields(message, raw_only(json).map(|raw| (RAW_MEMBER, raw)))
+        }
         (Some(WellKnown::Wrapper), _) => encoder.fields(message, [(&*message.fields[0].name, json)]),
         (Some(WellKnown::Value), _) => encoder.fields(message, [(value_member(json), json)]),
         (Some(kind @ (WellKnown::Timestamp | WellKnown::Duration)), Json::String(text)) => {
@@ -39,14 +44,25 @@ pub(super) fn encode(
             let paths = text.split_terminator(',').map(|path| Json::String(well_known::parse_mask(path)));
             encoder.fields(message, [("paths", &Json::Array(paths.collect()))])
         }
-        (Some(WellKnown::Any), Json::Object(members)) if json.get("@type").is_some() => {
+        (Some(WellKnown::Any), Json::Object(members)) if json.get(TYPE_MEMBER).is_some() => {
             encoder.any(json, members)
         }
         (_, Json::Object(members)) => {
-            encoder.fields(message, members.iter().map(|(name, json)| (&**name, json)))
+            // The caller has chosen the outermost message.
+            let members = members.iter().filter(|(name, _)| 0 < depth || name != TYPE_MEMBER);
+            encoder.fields(message, members.map(|(name, json)| (&**name, json)))
         }
         _ => Err(expected("an object", json)),
     }
+}
+
+/// The value of an object's only member, if that is [`RAW_MEMBER`].
+fn raw_only(json: &Json) -> Option<&Json> {
+    json.get(RAW_MEMBER).filter(|_| json.as_object().is_some_and(|members| members.len() == 1))
+}
+
+fn base64(json: &Json) -> Result<Vec<u8>, Mismatch> {
+    json.as_str().and_then(from_base64).ok_or_else(|| expected("bytes in base64", json))
 }
 
 /// The member of `google.protobuf.Value` that holds this JSON value.
@@ -82,8 +98,12 @@ impl Encoder<'_> {
         message: &MessageType,
         members: impl IntoIterator<Item = (&'j str, &'j Json)>,
     ) -> Result<Vec<u8>, Mismatch> {
-        let (mut fields, mut oneofs) = (BTreeMap::new(), BTreeMap::new());
+        let (mut fields, mut oneofs, mut encoded) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         for (name, json) in members {
+            if name == RAW_MEMBER {
+                encoded = base64(json).map_err(|mismatch| mismatch.within(name))?;
+                continue;
+            }
             let field = message.field_named(name).ok_or_else(|| {
                 let known = listed(message.fields.iter().map(|field| &field.name));
                 format!("the field {} is unknown; the fields are: {known}", quote(name))
@@ -101,15 +121,25 @@ impl Encoder<'_> {
                 );
             }
         }
+        let mut reader = Reader(&encoded);
+        while let Some((number, _)) =
+            reader.field().map_err(|cause| Mismatch::from(cause).within(RAW_MEMBER))?
+        {
+            if let Some((field, _)) = fields.get(&number) {
+                let cause = format!("`{RAW_MEMBER}` has a field with the same number; remove one of them");
+                return Err(Mismatch::from(cause).within(&field.name));
+            }
+        }
         let mut out = Vec::new();
         for (field, json) in fields.into_values() {
             self.field(field, json, &mut out).map_err(|mismatch| mismatch.within(&field.name))?;
         }
+        out.extend(encoded);
         Ok(out)
     }
 
     fn field(&self, field: &FieldType, json: &Json, out: &mut Vec<u8>) -> Result<(), Mismatch> {
-        if let Some([key, value]) = self.types.map_of(field) {
+        if let Some([key, value]) = self.types.map_of(field).filter(|_| json.as_array().is_none()) {
             for (name, json) in json.as_object().ok_or_else(|| expected("an object", json))? {
                 let name = match name.parse() {
                     Ok(name) if key.kind == Type::Bool => Json::Bool(name),
@@ -153,12 +183,10 @@ impl Encoder<'_> {
         } else if let (Type::Message, Json::Number(text)) = (field.kind, json) {
             // The undefined type of a stored schema may be an enum.
             put(Raw::Varint(text.parse().map_err(|_| expected("an unsigned integer", json))?));
-        } else if field.kind == Type::String {
+        } else if field.kind == Type::String && raw_only(json).is_none() {
             put(Raw::Bytes(json.as_str().ok_or_else(|| expected("a string", json))?.as_bytes()));
         } else {
-            put(field.wrap(
-                &json.as_str().and_then(from_base64).ok_or_else(|| expected("bytes in base64", json))?,
-            ));
+            put(field.wrap(&base64(raw_only(json).unwrap_or(json))?));
         }
         Ok(())
     }
@@ -187,14 +215,14 @@ impl Encoder<'_> {
     }
 
     fn any(&self, json: &Json, members: &[(String, Json)]) -> Result<Vec<u8>, Mismatch> {
-        let url = json.get("@type").and_then(Json::as_str).unwrap_or_default();
+        let url = json.get(TYPE_MEMBER).and_then(Json::as_str).unwrap_or_default();
         let message = self.types.named(url.rsplit('/').next().unwrap_or_default()).ok_or_else(|| {
             format!("the schema does not define {}; give `type_url`, and `value` in base64", quote(url))
         })?;
         let body = if let Some(value) = WellKnown::of(message).and(json.get("value")) {
             encode(self.types, message, value, self.depth)?
         } else {
-            let members = members.iter().filter(|(name, _)| name != "@type");
+            let members = members.iter().filter(|(name, _)| name != TYPE_MEMBER);
             self.fields(message, members.map(|(name, json)| (&**name, json)))?
         };
         let mut out = Vec::new();

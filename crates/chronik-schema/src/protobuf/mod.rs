@@ -15,9 +15,11 @@ mod indexes;
 mod lexer;
 mod link;
 mod mistakes;
+pub(crate) mod naming;
 mod options;
 mod print;
 mod read;
+mod scalars;
 mod setting;
 mod source;
 #[cfg(test)]
@@ -32,9 +34,12 @@ use base64::engine::general_purpose::STANDARD;
 use prost::Message as _;
 
 use self::descriptor::File;
+use self::naming::{Message, TYPE_MEMBER};
 use self::types::{Expansion, MessageType, Nested, Types};
 use self::validate::validate;
+use self::wire::Raw;
 use crate::comparison::Comparison;
+use crate::copy::Scalars;
 use crate::error::{PayloadError, SchemaError};
 use crate::json::{Json, quote};
 use crate::limits::{self, Budget, BudgetExceeded};
@@ -136,12 +141,32 @@ impl ProtobufSchema {
         decode::decode(&self.types, message, payload, budget).map_err(|mismatch| mismatch.into_error(message))
     }
 
+    pub(crate) fn message(&self, indexes: &[usize], payload: &[u8], text: &str) -> Option<Message> {
+        let message = self.validated(indexes, payload, &mut Budget::for_payload(payload.len())).ok()?;
+        naming::describe(&self.types, message, text)
+    }
+
+    pub(crate) fn has_message(&self, name: &str) -> bool {
+        self.find(Some(name)).is_ok()
+    }
+
+    pub(crate) fn collect(
+        &self,
+        indexes: &[usize],
+        payload: &[u8],
+        into: &mut Scalars,
+    ) -> Result<(), PayloadError> {
+        let message = self.validated(indexes, payload, &mut Budget::for_payload(payload.len()))?;
+        scalars::collect(&self.types, message, &[Raw::Bytes(payload)], into);
+        Ok(())
+    }
+
     pub(crate) fn encode(
         &self,
         message: Option<&str>,
         value: &Json,
     ) -> Result<(Vec<usize>, Vec<u8>), PayloadError> {
-        let (indexes, message) = self.find(message)?;
+        let (indexes, message) = self.find(message.or_else(|| value.get(TYPE_MEMBER)?.as_str()))?;
         let payload = encode::encode(&self.types, message, value, 0).and_then(|payload| {
             // This finds missing required fields.
             validate(&self.types, message, &payload, 0, &mut Budget::for_payload(payload.len()))?;

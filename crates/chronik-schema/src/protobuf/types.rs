@@ -207,6 +207,20 @@ impl MessageType {
         }
         Ok(fields.into_values().filter(|(_, values)| !values.is_empty()).collect())
     }
+
+    /// The encoding of the fields that [`Self::gather`] skips.
+    pub(super) fn unknown_fields(&self, parts: &[Raw<'_>]) -> Result<Vec<u8>, &'static str> {
+        let mut unknown = Vec::new();
+        for part in parts {
+            let mut reader = Reader(part.bytes());
+            while let Some((number, raw)) = reader.field()? {
+                if self.field(number).is_none() {
+                    wire::put(number, raw, &mut unknown);
+                }
+            }
+        }
+        Ok(unknown)
+    }
 }
 
 impl FieldType {

@@ -32,7 +32,7 @@ fn values_have_a_readable_form_that_encodes_to_the_same_bytes() {
         (DECIMAL, &[0, 0x80], "1.28"),
         (DECIMAL, &[0], "0.00"),
         (DECIMAL, &[0x27, 0x10], "{'decimal':100.00}"),
-        (DECIMAL, &[], "''"),
+        (DECIMAL, &[], "{'bytes':''}"),
         (fixed_decimal, &[0xff; 3], "-1"),
         (uuid, &[0xab; 16], "'abababab-abab-abab-abab-abababababab'"),
         (&logical("int", "date"), &[1], "'1969-12-31'"),
@@ -63,6 +63,7 @@ fn other_spellings_and_defaults_are_encoded() {
         (&optional, "{'n.U':{'a':{'int':1}}}", "{'a':1,'b':7}"),
         (&optional, "{}", "{'a':null,'b':7}"),
         ("['float','double']", "16777217", "16777217.0"),
+        ("['int','long']", "1", "{'int':1}"),
         ("'int'", "1.0e2", "100"),
         (&timestamp, "1000", "'1970-01-01T00:00:01.000Z'"),
         (&timestamp, "'2026-01-31T12:30:00+01:00'", "'2026-01-31T11:30:00.000Z'"),
@@ -70,7 +71,7 @@ fn other_spellings_and_defaults_are_encoded() {
         (&timestamp, "'9999-12-31T23:59:59.999Z'", "'9999-12-31T23:59:59.999Z'"),
         (DECIMAL, "12", "12.00"),
         (DECIMAL, "'-1.5'", "-1.50"),
-        (DECIMAL, r"'\u0004\u00ce'", "12.30"),
+        (DECIMAL, r"{'bytes':'\u0004\u00ce'}", "12.30"),
         (&format!("['null',{DECIMAL}]"), "{'bytes':'1'}", "0.49"),
         (&record("R", &format!("{{'name':'d','type':{DECIMAL},'default':'1'}}")), "{}", "{'d':0.49}"),
     ] {
@@ -101,6 +102,71 @@ fn a_value_that_does_not_match_is_refused_with_its_field() {
         (&timestamp, "'2026-01-31T12:30:00.0001Z'", "is not a 'timestamp-millis'"),
     ] {
         assert_fails(encode(&parse(schema), given), expected);
+    }
+}
+
+#[test]
+fn a_string_is_not_taken_as_the_bytes_of_a_decimal_or_a_uuid() {
+    let fixed = "{'type':'fixed','name':'D','size':5,'logicalType':'decimal','precision':9,'scale':2}";
+    for schema in [DECIMAL, fixed, &format!("['null',{DECIMAL}]")] {
+        for given in ["'12,50'", "'+5.00'", "'.5'", "' 1.50'", "'$5'", "'1e3'", "'n/a'", "''"] {
+            assert_fails(encode(&parse(schema), given), "write a number without quotes");
+        }
+    }
+    let uuid = parse("{'type':'fixed','name':'U','size':16,'logicalType':'uuid'}");
+    assert_fails(encode(&uuid, "'0123456789abcdef'"), "is not a UUID");
+    let big = parse(&logical("bytes", "big-decimal"));
+    assert_fails(encode(&big, "'12.50'"), "is not a 'big-decimal'");
+    assert_eq!(encode(&big, r"'\u0002\u0007\u0004'").unwrap(), [2, 7, 4]);
+}
+
+#[test]
+fn a_branch_is_named_only_if_its_value_is_ambiguous() {
+    let event = |name| record(name, "{'name':'id','type':'long'}");
+    let other = record("Other", "{'name':'name','type':'long'}");
+    let events = format!("['null',{},{},{other}]", event("n.Paid"), event("Paid"));
+    let with_map = format!("[{},{{'type':'map','values':'long'}},'int','long']", event("R"));
+    let texts = format!("['string',{},{{'type':'enum','name':'E','symbols':['A']}}]", logical("int", "date"));
+    let cases: &[(&str, &[u8], &str)] = &[
+        (&events, &[0], "null"),
+        (&events, &[2, 14], "{'n.Paid':{'id':7}}"),
+        (&events, &[4, 14], "{'Paid':{'id':7}}"),
+        (&events, &[6, 14], "{'name':7}"),
+        (&with_map, &[0, 14], "{'R':{'id':7}}"),
+        (&with_map, b"\x02\x02\x04id\x0e\0", "{'map':{'id':7}}"),
+        (&with_map, b"\x02\x02\x02x\x0e\0", "{'x':7}"),
+        (&with_map, b"\x02\x02\x08long\x0e\0", "{'map':{'long':7}}"),
+        (&with_map, &[6, 14], "{'long':7}"),
+        (&with_map, &[6, 0x80, 0x80, 0x80, 0x80, 0x10], "2147483648"),
+        (&texts, b"\0\x02B", "'B'"),
+        (&texts, b"\0\x02A", "{'string':'A'}"),
+        (&texts, &[2, 0], "{'int':'1970-01-01'}"),
+        (&texts, &[4, 0], "{'E':'A'}"),
+        ("['float','double']", &[2, 0, 0, 0, 0, 0, 0, 0xf8, 0x3f], "{'double':1.5}"),
+        ("['string','double']", &[2, 0, 0, 0, 0, 0, 0, 0xf8, 0x7f], "{'double':'NaN'}"),
+        ("['string','bytes']", b"\x02\x02a", "{'bytes':'a'}"),
+    ];
+    for (schema, payload, text) in cases {
+        let schema = parse(schema);
+        assert_eq!(decode(&schema, payload).unwrap(), json(text));
+        assert_eq!(encode(&schema, text).unwrap(), *payload, "{text}");
+    }
+    assert_fails(encode(&parse(&events), "{'id':7}"), "fits both 'n.Paid' and 'Paid'; name its type");
+    let same_name = parse(&format!("[{},{}]", event("a.R"), event("b.R")));
+    assert_fails(encode(&same_name, "{'R':{'id':7}}"), "fits both 'a.R' and 'b.R'");
+}
+
+#[test]
+fn many_values_of_a_wide_union_or_with_many_defaults_fit_the_budget() {
+    let fields: Vec<_> =
+        (0..300).map(|at| format!("{{'name':'f{at}','type':['null','int'],'default':null}}")).collect();
+    let events: Vec<_> =
+        (0..300).map(|at| record(&format!("E{at}"), &format!("{{'name':'e{at}','type':'int'}}"))).collect();
+    for (items, item) in
+        [(record("R", &fields.join(",")), "{}"), (format!("[{}]", events.join(",")), "{'e299':1}")]
+    {
+        let schema = parse(&format!("{{'type':'array','items':{items}}}"));
+        assert_eq!(encode(&schema, &format!("[{}]", [item; 600].join(","))).map(drop), Ok(()));
     }
 }
 

@@ -111,9 +111,55 @@ fn repeated_occurrences_replace_scalars_and_oneofs_and_merge_messages() {
 }
 
 #[test]
-fn unknown_fields_of_all_wire_types_are_valid_and_not_shown() {
-    let payload = b"\x10\x01\x19abcdefgh\x22\x01x\x2b\x33\x34\x2c\x3dabcd\x08\x07";
-    assert_eq!(decode(&with_type("int32"), payload).unwrap(), "{'f':7}");
+fn unknown_fields_of_all_wire_types_are_valid_and_kept() {
+    let payload = b"\x08\x07\x10\x01\x19abcdefgh\x22\x01x\x2b\x33\x34\x2c\x3dabcd";
+    let text = format!("{{'f':7,'@bytes':'{}'}}", STANDARD.encode(&payload[2..]));
+    assert_both_ways(&with_type("int32"), &text, payload);
+    let newer = with_fields("int32 f = 1; int32 g = 2;");
+    assert_eq!(decode(&newer, &encode(&newer, "{'f':7,'@bytes':'EAE='}").unwrap()).unwrap(), "{'f':7,'g':1}");
+    assert_fails(encode(&newer, "{'g':7,'@bytes':'EAE='}"), "`@bytes` has a field with the same number");
+}
+
+#[test]
+fn a_value_that_its_json_form_would_change_is_shown_as_bytes() {
+    let cases: [(&str, &[u8]); 6] = [
+        ("Value", b""),
+        ("Value", b"\x08\x01"),
+        ("Value", b"\x11\0\0\0\0\0\0\xf8\x7f"),
+        ("Struct", b"\x0a\x0c\x0a\x06@bytes\x12\x02\x1a\0"),
+        ("BoolValue", b"\x08\x01\x18\x01"),
+        ("Timestamp", b"\x18\x01"),
+    ];
+    for (name, body) in cases {
+        let payload = [&[0x0a, body.len().try_into().unwrap()], body].concat();
+        let text = format!("{{'f':{{'@bytes':'{}'}}}}", STANDARD.encode(body));
+        assert_both_ways(&with_type(&format!("google.protobuf.{name}")), &text, &payload);
+    }
+    let map = parse(&proto2("message M { map<string, bool> m = 1; }"));
+    assert_both_ways(&map, "{'m':[{'key':{'@bytes':'/w=='},'value':true}]}", b"\x0a\x05\x0a\x01\xff\x10\x01");
+}
+
+#[test]
+fn a_message_is_labelled_only_if_its_fields_are_ambiguous() {
+    let schema = parse(&proto3(
+        "message First { int64 n = 1; bool b = 2; } message Part { int64 n = 1; } message Text { string id = 1; }
+        message Created { int64 id = 1; } message Deleted { int64 id = 1; }",
+    ));
+    for (name, given, expected) in [
+        ("p.First", r#"{"n":7,"b":false}"#, r#"{"n":7,"b":false}"#),
+        ("p.Part", r#"{"n":7}"#, r#"{"@type":"p.Part","n":7}"#),
+        ("p.Text", r#"{"id":"7"}"#, r#"{"id":"7"}"#),
+        ("p.Created", r#"{"id":7}"#, r#"{"@type":"p.Created","id":7}"#),
+        ("p.Deleted", r#"{"id":7}"#, r#"{"@type":"p.Deleted","id":7}"#),
+    ] {
+        let bytes = schema.encode(1, Some(name), given).unwrap();
+        let message = schema.message(&Frame::parse(None, &bytes).unwrap(), given).unwrap();
+        assert_eq!((message.name.as_str(), message.label(given.to_owned()).as_str()), (name, expected));
+        assert_eq!(message.without_label(expected), given);
+        assert_eq!(schema.encode(1, None, expected).ok(), (name != "p.Text").then_some(bytes));
+    }
+    let single = with_fields("map<string, E> m = 1;");
+    assert_eq!(single.message(&Frame::parse(None, &framed(&[0], &[])).unwrap(), r#"{"m":{}}"#), None);
 }
 
 #[test]
@@ -122,7 +168,7 @@ fn proto2_has_groups_extensions_and_required_fields() {
         "message M { repeated group G = 1 { required string s = 2; } extensions 5; } extend M { optional bool x = 5; }",
     ));
     assert_both_ways(&schema, "{'g':[{'s':''}],'[p.x]':false}", b"\x0b\x12\0\x0c\x28\0");
-    assert_eq!(decode(&schema, b"\x0b\x12\x01\xff\x0c").unwrap(), "{'g':[{'s':'\u{fffd}'}]}");
+    assert_both_ways(&schema, "{'g':[{'s':{'@bytes':'/w=='}}]}", b"\x0b\x12\x01\xff\x0c");
     assert_fails(decode(&schema, b"\x0b\x0c"), "the field `g.s` of `p.M`: it is required, but missing");
     assert_fails(encode(&schema, "{'g':[{}]}"), "the field `g.s` of `p.M`: it is required, but missing");
 }

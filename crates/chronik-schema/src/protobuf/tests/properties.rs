@@ -82,6 +82,31 @@ fn a_mutated_payload_is_refused_or_encodes_to_the_same_value() {
     assert!(counts.iter().all(|count| 500 < *count), "{counts:?}");
 }
 
+#[test]
+fn labelled_text_with_unknown_fields_encodes_to_the_same_bytes_or_not_at_all() {
+    let (mut random, mut count) = (Random(SEED), 0);
+    for example in examples() {
+        let schema = parse(&example.text);
+        for payload in &example.payloads {
+            let name = payload["message"].as_str();
+            let mut bytes = schema.encode(1, name, &payload["json"].to_string()).unwrap();
+            // No generated file has this field number.
+            bytes.extend(
+                [0xf8, 0xff, 0xff, 0x07, random.next().to_le_bytes()[0] & 0x7f].repeat(random.below(3)),
+            );
+            let text = decode_framed(&schema, &bytes).unwrap();
+            assert_eq!(schema.encode(1, name, &text).unwrap(), bytes, "{text}");
+            let Some(message) = schema.message(&Frame::parse(None, &bytes).unwrap(), &text) else { continue };
+            assert_eq!(schema.encode(1, Some(&message.name), &text).unwrap(), bytes, "{text}");
+            if let Ok(encoded) = schema.encode(1, None, &message.label(text)) {
+                assert_eq!(encoded, bytes, "{message:?} in {}", example.text);
+                count += 1;
+            }
+        }
+    }
+    assert!(10 < count, "{count}");
+}
+
 /// All layouts of three fields, of which each is absent, outside any oneof, or in one of two.
 #[test]
 fn a_change_of_oneofs_is_refused_if_it_loses_a_value_and_accepted_if_it_keeps_all_members() {
