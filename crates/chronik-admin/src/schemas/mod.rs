@@ -2,6 +2,7 @@
 //!
 //! A [`Registry`] is the cluster's own, which is reached on the Kafka connection, or an external one at a URL.
 
+mod candidate;
 mod concurrent;
 mod decoder;
 mod error;
@@ -19,6 +20,7 @@ mod stored;
 mod tests;
 mod transport;
 
+pub use candidate::{Candidate, parse_reference};
 pub use concurrent::read_each;
 pub use decoder::{Decoded, DecodedRecord, Decoder, Part};
 pub use error::RegistryError;

@@ -1,7 +1,7 @@
 //! `schema create`, `schema check` and `schema delete`.
 
 use chronik_admin::AdminError;
-use chronik_admin::schemas::{Compatibility, Definition, LEVEL, Reference, Version, context_of, qualify};
+use chronik_admin::schemas::{self, Definition, Reference, Version, context_of, parse_reference, qualify};
 use chronik_schema::Format;
 use clap::Args;
 use serde_json::json;
@@ -24,7 +24,7 @@ pub(crate) struct Candidate {
     #[arg(long = "type", value_name = "TYPE", value_parser = file::format)]
     schema_type: Option<Format>,
     /// Resolve an Avro type, a Protobuf import or a JSON $ref with a subject's version, by default its latest.
-    #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
+    #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = parse_reference)]
     references: Vec<(String, String, Version)>,
     /// Ignore differences in order and spelling that do not change the schema's meaning.
     #[arg(long)]
@@ -66,15 +66,6 @@ pub(crate) struct Delete {
     confirmation: Confirmation,
 }
 
-fn reference(text: &str) -> Result<(String, String, Version), String> {
-    let parts = text.split_once('=').filter(|(name, subject)| !name.is_empty() && !subject.is_empty());
-    let (name, subject) = parts.ok_or("expected NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
-    let versioned =
-        subject.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
-    let (subject, version) = versioned.unwrap_or((subject, Version::Latest));
-    Ok((name.to_owned(), subject.to_owned(), version))
-}
-
 impl Candidate {
     fn definition(&self, session: &mut Session) -> Result<Definition, CliError> {
         let mut definition = file::read_schema(&self.file, self.schema_type).map_err(|error| {
@@ -100,19 +91,10 @@ pub(super) fn create(session: &mut Session, candidate: &Candidate) -> Result<Exi
     let (Candidate { subject, normalize, .. }, definition) = (candidate, candidate.definition(session)?);
     let format = definition.format.name();
     let operation = format!("cannot register {} as {format} in subject {subject}", candidate.file);
-    let (registered, is_new, version) = session.call_registry(&operation, |registry, deadline| {
-        let before = match registry.versions(subject, false, deadline) {
-            Err(error) if error.is_not_found() => Vec::new(),
-            versions => versions?,
-        };
-        let registered = registry.register(subject, &definition, *normalize, deadline)?;
-        let version = match registered.version {
-            None => registry.lookup(subject, &definition, *normalize, deadline)?.map(|found| found.version),
-            version => version,
-        };
-        Ok((registered, version.is_none_or(|version| !before.contains(&version)), version))
-    })?;
-    let (id, warnings) = (registered.id, &registered.warnings);
+    let schema = schemas::Candidate { subject, definition: &definition, normalize: *normalize };
+    let (registered, is_new) =
+        session.call_registry(&operation, |registry, deadline| schema.register(registry, deadline))?;
+    let (id, version, warnings) = (registered.id, registered.version, &registered.warnings);
     warn(session, warnings)?;
     if session.is_json() {
         let document = json!({
@@ -132,36 +114,17 @@ pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<Exit, Cl
     let (Candidate { subject, file, normalize, .. }, definition) =
         (candidate, candidate.definition(session)?);
     let operation = format!("cannot check {file} against subject {subject}");
-    let (result, exists) = session.call_registry(&operation, |registry, deadline| {
-        let exists = match registry.versions(subject, false, deadline) {
-            Err(error) if error.is_not_found() => false,
-            versions => !versions?.is_empty(),
-        };
-        match registry.check(subject, *version, &definition, *normalize, deadline) {
-            Err(error) if error.is_not_found() && !exists && version.is_none() => Ok((
-                Compatibility { is_compatible: true, messages: Vec::new(), warnings: Vec::new() },
-                exists,
-            )),
-            result => Ok((result?, exists)),
-        }
-    })?;
+    let schema = schemas::Candidate { subject, definition: &definition, normalize: *normalize };
+    let (result, exists) =
+        session.call_registry(&operation, |registry, deadline| schema.check(registry, *version, deadline))?;
     if !exists {
         session
             .output
             .remark(&format!("subject {subject} has no versions yet; check its spelling if it should"))?;
     }
     warn(session, &result.warnings)?;
-    let caveats = session.call_registry(&operation, |registry, deadline| {
-        let config = registry.config(Some(subject), true, deadline)?.unwrap_or_default();
-        let is_unchecked = exists && config.get(LEVEL).is_some_and(|level| level == "NONE");
-        let unchecked =
-            is_unchecked.then(|| "nothing was compared, because the compatibility level is NONE".to_owned());
-        let obstacle = registry.write_obstacle(subject, deadline)?;
-        let refused = obstacle.map(|cause| format!("subject {subject} accepts no new version now: {cause}"));
-        Ok(unchecked.into_iter().chain(refused).collect::<Vec<_>>())
-    });
-    // Another registry may not let the user read configs and modes.
-    warn(session, &caveats.unwrap_or_default())?;
+    let caveats = schema.caveats(&session.registry()?, exists, session.deadline());
+    warn(session, &caveats)?;
     if session.is_json() {
         session.output.json(&result)?;
     } else {
@@ -222,20 +185,4 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<Exit, 
                 .try_for_each(|permanent| registry.delete(subject, version, permanent, deadline))
         })
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_reference_may_have_colons_in_its_name_and_subject() {
-        let parsed = |name: &str, subject: &str, version| Ok((name.to_owned(), subject.to_owned(), version));
-        assert_eq!(
-            reference("http://x/a.json=:.c:a:2"),
-            parsed("http://x/a.json", ":.c:a", Version::Number(2))
-        );
-        assert_eq!(reference("a.A=:.c:a"), parsed("a.A", ":.c:a", Version::Latest));
-        assert!(reference("a.A").is_err() && reference("a.A=").is_err());
-    }
 }
