@@ -11,6 +11,7 @@ mod checks;
 mod clients;
 mod configs;
 mod consumer;
+mod counts;
 mod disks;
 mod doctor;
 mod error;
@@ -22,6 +23,7 @@ mod links;
 mod nodes;
 mod offsets;
 mod overview;
+mod permissions;
 mod position;
 mod probe;
 mod reassignments;
@@ -50,7 +52,10 @@ pub use apply::{
 };
 pub use changes::elections::{ElectionType, elect_leaders, validate_elections};
 pub use changes::group_offsets::{CommittedOffset, committed_offsets, copy_offsets, delete_offsets};
+pub use changes::members::{GroupChange, Removal};
+pub use changes::reset::{OffsetChange, OffsetTarget, PlanError, ResetPlan, ResetScope};
 pub use changes::share_offsets::{delete_share_offsets, reset_share_offsets, share_start_offsets};
+pub use changes::topic_deletion::check_topic_deletion;
 pub use changes::{
     Creation, NewTopic, add_partitions, commit_offsets, create_each_topic, create_topics, delete_group,
     delete_topics, trim, validate_trim,
@@ -62,13 +67,14 @@ pub use configs::{
     describe_own_resources, review_configs,
 };
 pub use consumer::{GroupMember, Heartbeat};
+pub use counts::{Boundaries, Count, RecordCounts};
 pub use disks::{LogDirUsage, NodeDisks, disks, replica_bytes};
 pub use doctor::{CHECKS, DoctorReport, doctor};
 pub use error::{AdminError, reason};
 pub use events::{Event, EventKind, Events, events, events_by_query};
 pub use groups::{
     GROUP_TYPES, Group, GroupDetail, GroupList, GroupPartition, GroupSummary, Member, NotReady, ShareLag,
-    StreamsMember, Subtopology, TaskId, Tasks, Topology, active_members_error, describe_group, fetch_groups,
+    StreamsMember, Subtopology, TaskId, Tasks, Topology, describe_group, describe_groups, fetch_groups,
     fetch_selected_groups, list_groups,
 };
 pub use layout::{Layout, Partition, Topic};
@@ -79,6 +85,7 @@ pub use links::{
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
 pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error, offsets_at};
 pub use overview::{NodeState, NodeSummary, Overview};
+pub use permissions::topic_operations;
 pub use position::{Position, Resolved, Selection};
 pub use probe::{Operations, cluster_operations};
 pub use reassignments::{

@@ -9,9 +9,10 @@ use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicDa
 use chronik_types::ErrorCode;
 
 use crate::configs::{Resource, describe_configs};
+use crate::counts::{Boundaries, Count, RecordCounts};
 use crate::disks::{NodeDisks, disks};
 use crate::error::{AdminError, to_error};
-use crate::groups::{GroupList, fetch_groups};
+use crate::groups::{Group, GroupList, fetch_groups};
 use crate::layout::Layout;
 use crate::links::mirror_links;
 use crate::offsets::{OffsetSpec, Offsets, local_starts, offsets_at};
@@ -57,6 +58,8 @@ pub struct Snapshot {
     pub local_starts: Offsets,
     /// The end offset of each partition.
     pub ends: Offsets,
+    /// The records between those offsets and the groups' positions.
+    pub counts: RecordCounts,
     /// The user's authorized operations on the cluster. Without `DESCRIBE`, the quorum is unknown and `disks` shows
     /// only which nodes respond.
     pub operations: Operations,
@@ -93,6 +96,13 @@ pub struct Retention {
 impl Snapshot {
     /// Fetches a snapshot. Unreachable nodes cause an error only if no node returns the topic metadata.
     pub fn take(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
+        let mut snapshot = Self::take_uncounted(client, deadline)?;
+        snapshot.count_records(client, &RecordCounts::default(), |_| false, deadline);
+        Ok(snapshot)
+    }
+
+    /// Like [`Self::take`], for a caller that needs no lag or calls [`Self::count_records`].
+    pub fn take_uncounted(client: &Client, deadline: Deadline) -> Result<Self, AdminError> {
         // Skip requests that the ACLs would deny, because each denial is written to the audit log.
         let ClusterDescription { fenced, operations } = describe_cluster(client, deadline);
         let operations = operations.unwrap_or_default();
@@ -145,6 +155,50 @@ impl Snapshot {
         };
         snapshot.local_starts = snapshot.fetch_local_starts(client, snapshot.layout.topics.keys(), deadline);
         Ok(snapshot)
+    }
+
+    /// Counts the records in the groups' lag and in the selected topics, continuing from `known`.
+    pub fn count_records(
+        &mut self,
+        client: &Client,
+        known: &RecordCounts,
+        is_selected: impl Fn(&str) -> bool,
+        deadline: Deadline,
+    ) {
+        let boundaries = self.boundaries(&self.groups.groups, &self.starts, &self.ends, is_selected);
+        self.counts = known.update(client, &self.layout, boundaries, deadline);
+    }
+
+    /// Returns the ranges of the groups' lag and of the selected topics. The count of a compacted topic stays a bound.
+    pub(crate) fn boundaries<'a>(
+        &self,
+        groups: impl IntoIterator<Item = &'a Group>,
+        starts: &Offsets,
+        ends: &Offsets,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Boundaries {
+        let mut boundaries = Boundaries::of_lag(groups, &self.layout, starts, ends);
+        let is_counted = |topic: &str| {
+            self.layout.topics.get(topic).is_some_and(|it| !it.is_internal)
+                && !self.is_compacted(topic)
+                && is_selected(topic)
+        };
+        for (id, end) in ends.iter().filter(|(id, _)| is_counted(&id.topic)) {
+            if let Some(start) = starts.get(id) {
+                boundaries.add(id, start.offset, end.offset, end.offset);
+            }
+        }
+        boundaries
+    }
+
+    /// Returns a group's total lag, if it is known.
+    pub fn lag_of(&self, group: &Group) -> Option<Count> {
+        group.lag(&self.layout, &self.starts, &self.ends, &self.counts)
+    }
+
+    /// Returns whether a topic's `cleanup.policy` includes `compact`.
+    pub fn is_compacted(&self, topic: &str) -> bool {
+        self.settings.get(topic).is_some_and(|settings| settings.is_compacted)
     }
 
     /// Returns whether a topic has `remote.storage.enable`.

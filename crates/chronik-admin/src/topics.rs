@@ -8,6 +8,7 @@ use chronik_types::TopicPartition;
 use serde::Serialize;
 
 use crate::configs::{Config, Resource, Source, describe_configs};
+use crate::counts::Count;
 use crate::disks::{disks, replica_bytes};
 use crate::error::AdminError;
 use crate::layout::{Layout, Partition, Topic};
@@ -32,9 +33,9 @@ pub struct TopicSummary {
     pub behind_count: usize,
     /// The number of partitions without a leader.
     pub offline_count: usize,
-    /// The sum of end offset minus start offset over all partitions.
+    /// The number of records.
     pub record_count: Option<u64>,
-    /// Whether `record_count` is only an upper bound, because compaction leaves gaps.
+    /// Whether `record_count` is only an upper bound, because of compaction, or of markers that were not counted.
     pub is_record_count_bound: bool,
     /// The size on disk, counting one replica per partition.
     pub size_bytes: Option<u64>,
@@ -43,6 +44,28 @@ pub struct TopicSummary {
     /// The link, if the topic is a read-only mirror.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror_of_link: Option<String>,
+}
+
+impl Snapshot {
+    /// Returns the number of records in a topic, if all its leaders have responded.
+    pub fn records_of(&self, name: &Arc<str>) -> Option<Count> {
+        let (mut starts, mut ends) =
+            (in_partition_order(&self.starts, name), in_partition_order(&self.ends, name));
+        let count = |partition: &Partition| {
+            let id = TopicPartition::new(Arc::clone(name), partition.index);
+            Some(self.counts.between(&id, starts(partition.index)?.offset, ends(partition.index)?.offset))
+        };
+        self.layout.topics.get(name)?.partitions.iter().map(count).sum()
+    }
+
+    /// Returns a topic's size on disk, counting one replica per partition, if it is known.
+    pub fn bytes_of(&self, name: &Arc<str>) -> Option<u64> {
+        let size = |partition: &Partition| {
+            let id = TopicPartition::new(Arc::clone(name), partition.index);
+            replica_bytes(&self.disks, &id, partition.leader)
+        };
+        self.layout.topics.get(name)?.partitions.iter().map(size).sum()
+    }
 }
 
 /// Summarizes all topics, sorted by name.
@@ -54,15 +77,7 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
         }
     }
     let summarize = |(name, topic): (&Arc<str>, &Topic)| {
-        let (mut starts, mut ends) =
-            (in_partition_order(&snapshot.starts, name), in_partition_order(&snapshot.ends, name));
-        let record_count = |partition: &Partition| {
-            u64::try_from(ends(partition.index)?.offset.saturating_sub(starts(partition.index)?.offset)).ok()
-        };
-        let size = |partition: &Partition| {
-            let id = TopicPartition::new(Arc::clone(name), partition.index);
-            replica_bytes(&snapshot.disks, &id, partition.leader)
-        };
+        let count = snapshot.records_of(name);
         TopicSummary {
             topic: Arc::clone(name),
             is_internal: topic.is_internal,
@@ -71,9 +86,9 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
             replica_count: topic.replica_count(),
             behind_count: topic.partitions.iter().filter(|partition| partition.is_under_replicated()).count(),
             offline_count: topic.partitions.iter().filter(|partition| partition.leader.is_none()).count(),
-            record_count: topic.partitions.iter().map(record_count).sum(),
-            is_record_count_bound: snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
-            size_bytes: topic.partitions.iter().map(size).sum(),
+            record_count: count.map(|it| it.records),
+            is_record_count_bound: snapshot.is_compacted(name) || count.is_some_and(|it| it.is_bound),
+            size_bytes: snapshot.bytes_of(name),
             groups: readers.get(name).into_iter().flatten().map(|group| (*group).to_owned()).collect(),
         }
     };

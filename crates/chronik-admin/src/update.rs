@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chronik_client::{Client, Deadline};
 use chronik_types::TopicPartition;
 
+use crate::counts::RecordCounts;
 use crate::error::AdminError;
 use crate::groups::{GroupList, add_details, fetch_groups};
 use crate::offsets::{OffsetSpec, Offsets, offsets_at};
@@ -27,6 +28,7 @@ pub struct SnapshotUpdate {
     local_starts: Offsets,
     ends: Offsets,
     groups: GroupList,
+    counts: RecordCounts,
     is_complete: bool,
 }
 
@@ -35,7 +37,16 @@ impl SnapshotUpdate {
     pub fn fetch_all(client: &Client, snapshot: &Snapshot, deadline: Deadline) -> Result<Self, AdminError> {
         let groups = fetch_groups(client, deadline);
         let ends = offsets_at(client, &snapshot.layout, snapshot.layout.ids(), OffsetSpec::End, deadline)?;
-        Ok(Self { starts: Offsets::new(), local_starts: Offsets::new(), ends, groups, is_complete: true })
+        let boundaries = snapshot.boundaries(&groups.groups, &snapshot.starts, &ends, |_| true);
+        let counts = snapshot.counts.update(client, &snapshot.layout, boundaries, deadline);
+        Ok(Self {
+            starts: Offsets::new(),
+            local_starts: Offsets::new(),
+            ends,
+            groups,
+            counts,
+            is_complete: true,
+        })
     }
 
     /// Fetches the selected topics and groups of the snapshot.
@@ -59,11 +70,16 @@ impl SnapshotUpdate {
             });
             offsets_at(client, &snapshot.layout, ids, spec, deadline)
         };
+        let (starts, ends) = (find(OffsetSpec::Start)?, find(OffsetSpec::End)?);
+        // The new counts replace those of other groups in the same partitions.
+        let others = snapshot.groups.groups.iter().filter(|group| !selection.groups.contains(&group.id));
+        let boundaries = snapshot.boundaries(groups.iter().chain(others), &starts, &ends, |_| true);
         let groups = GroupList { groups, missing: Vec::new() };
         Ok(Self {
-            starts: find(OffsetSpec::Start)?,
+            starts,
             local_starts: snapshot.fetch_local_starts(client, selection.topics.iter(), deadline),
-            ends: find(OffsetSpec::End)?,
+            ends,
+            counts: snapshot.counts.update(client, &snapshot.layout, boundaries, deadline),
             groups,
             is_complete: false,
         })
@@ -72,12 +88,13 @@ impl SnapshotUpdate {
     /// Applies the update to the snapshot.
     pub fn apply(self, snapshot: &mut Snapshot) {
         if self.is_complete {
-            (snapshot.ends, snapshot.groups) = (self.ends, self.groups);
+            (snapshot.ends, snapshot.groups, snapshot.counts) = (self.ends, self.groups, self.counts);
             return;
         }
         snapshot.starts.extend(self.starts);
         snapshot.local_starts.extend(self.local_starts);
         snapshot.ends.extend(self.ends);
+        snapshot.counts.extend(self.counts);
         for group in self.groups.groups {
             let index = snapshot.groups.index(&group.id);
             if let Some(known) = index.and_then(|index| snapshot.groups.groups.get_mut(index)) {

@@ -37,7 +37,7 @@ const TIPS: [(&str, &str); 12] = [
     ("--formatter", "use -f, --key-format, --value-format or --format json"),
     ("--request-required-acks", "records are always written with acks=all"),
     ("--sync", "the command always waits until its records are acknowledged"),
-    ("--all-groups", "'chronik group list' shows the lag of all groups; change them one at a time"),
+    ("--all-groups", "use --regex '.*' to describe or delete all groups; reset them one at a time"),
     ("--members", "'chronik group describe GROUP --members' lists the members"),
     ("--under-replicated-partitions", "'chronik status' reports under-replicated partitions"),
     ("--unavailable-partitions", "'chronik status' reports offline partitions"),

@@ -151,7 +151,7 @@ pub fn delete_offsets(
     }
 }
 
-pub(super) fn by_topic<'a, P>(
+pub(crate) fn by_topic<'a, P>(
     partitions: impl Iterator<Item = (&'a TopicPartition, P)>,
 ) -> impl Iterator<Item = (String, Vec<P>)> {
     let mut topics: BTreeMap<String, Vec<P>> = BTreeMap::new();

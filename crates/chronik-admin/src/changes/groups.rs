@@ -75,8 +75,10 @@ pub fn delete_group(client: &Client, group: &str, deadline: Deadline) -> Result<
         match to_error(code) {
             None => return Ok(()),
             Some(error) if error.is_retriable() && deadline.pause(RETRY_BACKOFF) => {}
-            Some(_) => {
-                return Err(AdminError::rejected(format!("cannot delete group {group}"), code, None));
+            Some(error) => {
+                let message = (error == ErrorCode::NonEmptyGroup)
+                    .then_some("the group has members; stop its consumers first");
+                return Err(AdminError::rejected(format!("cannot delete group {group}"), code, message));
             }
         }
     }

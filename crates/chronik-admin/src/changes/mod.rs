@@ -3,7 +3,10 @@
 pub(crate) mod elections;
 pub(crate) mod group_offsets;
 mod groups;
+pub(crate) mod members;
+pub(crate) mod reset;
 pub(crate) mod share_offsets;
+pub(crate) mod topic_deletion;
 mod topics;
 
 use std::time::Duration;

@@ -58,6 +58,20 @@ pub fn share_start_offsets(
     }
 }
 
+/// Fails if the cluster has no share groups.
+pub(super) fn require_share_groups(
+    client: &Client,
+    group: &str,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
+    let unsupported = ErrorCode::UnsupportedVersion.code();
+    let response = client.any(&share_offsets_request(vec![group.to_owned()]), deadline)?;
+    if response.groups.iter().any(|it| it.error_code == unsupported) {
+        is_done("reset", group, std::iter::once((None, unsupported, None)), deadline)?;
+    }
+    Ok(())
+}
+
 /// Sets start offsets of an empty share group, creating the group if it does not exist. The partitions lose their
 /// delivery counts and acknowledgements.
 pub fn reset_share_offsets(

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use chronik_types::log_event::RebalanceCause;
 
 use super::{Finding, Subject, streams};
+use crate::counts::Count;
 use crate::doctor::{REBALANCE_STALL, SecondSample};
 use crate::events::Event;
 use crate::groups::{CLASSIC, Group, Member};
 use crate::snapshot::Snapshot;
-use crate::text::{abbreviated_list, counted, shell_quote, with_separators};
+use crate::text::{abbreviated_list, counted, shell_quote};
 use crate::time::parse_timestamp;
 
 pub(super) const CHECK: &str = "groups";
@@ -24,22 +25,22 @@ const RECENT_MINUTES: i64 = 5;
 const EPOCHS_PER_MEMBER_MAX: usize = 6;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
-    let mut abandoned: Vec<(&str, u64)> = snapshot
+    let mut abandoned: Vec<(&str, Count)> = snapshot
         .groups
         .groups
         .iter()
         .filter(|group| group.members.is_empty() && group.state == "Empty")
         .filter_map(|group| {
-            let lag = group.lag(&snapshot.layout, &snapshot.starts, &snapshot.ends)?;
-            (lag > 0).then_some((group.id.as_str(), lag))
+            let lag = snapshot.lag_of(group)?;
+            (lag.records > 0).then_some((group.id.as_str(), lag))
         })
         .collect();
-    abandoned.sort_by_key(|(_, lag)| std::cmp::Reverse(*lag));
+    abandoned.sort_by_key(|(_, lag)| std::cmp::Reverse(lag.records));
     let mut findings: Vec<Finding> = abandoned
         .iter()
         .take(NAMED_MAX)
         .map(|(id, lag)| {
-            let sentence = format!("{id} has no members, and its lag is {}", with_separators(*lag));
+            let sentence = format!("{id} has no members, and its lag is {lag}");
             Finding::warning(CHECK, sentence)
                 .advise(format!("chronik group describe {}", shell_quote(id)))
                 .about(Subject::Group((*id).to_owned()))
@@ -77,9 +78,11 @@ pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec
         // Kafka Streams commits only every 30 s by default, which is longer than the time between the samples.
         for member in group.members.iter().filter(|_| group.topology.is_none()) {
             let stalled = member.partitions.iter().find(|partition| {
-                let committed = first.get(*partition);
-                let end = snapshot.ends.get(*partition).map(|found| found.offset);
-                committed.is_some() && committed == later.get(*partition) && committed.copied() < end
+                let committed = first.get(*partition).filter(|offset| later.get(*partition) == Some(*offset));
+                let range = committed.zip(snapshot.ends.get(*partition));
+                range.is_some_and(|(from, end)| {
+                    snapshot.counts.between(partition, *from, end.offset).records > 0
+                })
             });
             if let Some(partition) = stalled {
                 let name = &member.client_id;

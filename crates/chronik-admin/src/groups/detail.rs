@@ -1,4 +1,4 @@
-//! Describes one group, with its offsets and lag per partition.
+//! Describes groups, with their offsets and lag per partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use super::fetch::{add_details, list_groups};
 use super::{Group, Member, NotReady, SHARE, Topology, no_group};
+use crate::counts::{Boundaries, RecordCounts};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, Offsets, offsets_at};
-use crate::text::counted;
 
 /// A group's state from its coordinator, combined with offsets from the partition leaders.
 #[derive(Clone, Debug, Serialize)]
@@ -34,6 +34,9 @@ pub struct GroupDetail {
     pub assignment_epoch: Option<i32>,
     /// The total lag, or `None` if it is unknown for any partition.
     pub lag: Option<u64>,
+    /// Whether `lag` is only an upper bound, because it may include markers and other offsets without a record.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lag_bound: bool,
     /// The group's members.
     pub members: Vec<Member>,
     /// The reason why the members are unknown, such as a missing ACL on one of their topics.
@@ -67,6 +70,9 @@ pub struct GroupPartition {
     pub end: Option<i64>,
     /// The number of records that the group has not consumed.
     pub lag: Option<u64>,
+    /// Whether `lag` is only an upper bound, because it may include markers and other offsets without a record.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lag_bound: bool,
     /// The id of the assigned member. A share group has `members` instead.
     pub member: Option<String>,
     /// The ids of the assigned members of a share group.
@@ -78,43 +84,63 @@ pub struct GroupPartition {
 
 /// Describes one group.
 pub fn describe_group(client: &Client, id: &str, deadline: Deadline) -> Result<GroupDetail, AdminError> {
-    let listed = list_groups(client, deadline);
-    let Some(group) = listed.groups.into_iter().find(|group| group.id == id) else {
-        // The group may exist on a coordinator that did not respond.
-        return Err(match listed.missing.into_iter().next() {
-            Some(missing) => {
-                AdminError::Unavailable { operation: format!("cannot find group {id}"), reason: missing }
-            }
-            None => no_group(id),
-        });
-    };
-    let mut groups = [group];
-    add_details(client, &mut groups, deadline);
-    let [group] = groups;
-    let layout = Layout::fetch_all(client, deadline)?;
-    let starts = offsets_at(client, &layout, partitions_of(&group, &layout), OffsetSpec::Start, deadline)?;
-    let ends = offsets_at(client, &layout, partitions_of(&group, &layout), OffsetSpec::End, deadline)?;
-    Ok(GroupDetail::assemble(group, &layout, &starts, &ends))
+    describe_groups(client, &[id.to_owned()], None, deadline)?.pop().ok_or_else(|| no_group(id))
 }
 
-/// Returns all partitions of a group's topics. A topic may have been deleted after the commit.
-fn partitions_of(group: &Group, layout: &Layout) -> impl Iterator<Item = TopicPartition> {
-    let topics = group.topics().into_iter().filter_map(|name| layout.topics.get_key_value(name));
-    topics.flat_map(|(name, topic)| {
-        topic.partitions.iter().map(|it| TopicPartition::new(Arc::clone(name), it.index))
-    })
+/// Describes the named groups and those whose id `is_match` selects, sorted by id. Fails if a named group does not exist,
+/// or if a match may be missing.
+pub fn describe_groups(
+    client: &Client,
+    ids: &[String],
+    is_match: Option<&dyn Fn(&str) -> bool>,
+    deadline: Deadline,
+) -> Result<Vec<GroupDetail>, AdminError> {
+    let listed = list_groups(client, deadline);
+    let unknown = ids.iter().find(|id| listed.get(id).is_none());
+    // The groups may exist on a coordinator that did not respond.
+    if let Some(reason) = listed.missing.first().filter(|_| unknown.is_some() || is_match.is_some()) {
+        let object = unknown.map_or_else(|| "all matching groups".to_owned(), |id| format!("group {id}"));
+        return Err(AdminError::Unavailable {
+            operation: format!("cannot find {object}"),
+            reason: reason.clone(),
+        });
+    }
+    if let Some(id) = unknown {
+        return Err(no_group(id));
+    }
+    let mut groups = listed.groups;
+    groups.retain(|group| ids.contains(&group.id) || is_match.is_some_and(|is_match| is_match(&group.id)));
+    // Two nodes may list a group while its coordinator changes.
+    groups.dedup_by(|one, other| one.id == other.id);
+    add_details(client, &mut groups, deadline);
+    let layout = Layout::fetch_all(client, deadline)?;
+    let partitions: BTreeSet<TopicPartition> = groups.iter().flat_map(|it| it.partitions(&layout)).collect();
+    let starts = offsets_at(client, &layout, partitions.iter().cloned(), OffsetSpec::Start, deadline)?;
+    let ends = offsets_at(client, &layout, partitions, OffsetSpec::End, deadline)?;
+    let boundaries = Boundaries::of_lag(&groups, &layout, &starts, &ends);
+    let counts = RecordCounts::default().update(client, &layout, boundaries, deadline);
+    Ok(groups
+        .into_iter()
+        .map(|group| GroupDetail::assemble(group, &layout, &starts, &ends, &counts))
+        .collect())
 }
 
 impl GroupDetail {
     /// Combines a group with the start and end offsets of its partitions. `layout` must have all topics.
-    pub fn assemble(mut group: Group, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Self {
+    pub fn assemble(
+        mut group: Group,
+        layout: &Layout,
+        starts: &Offsets,
+        ends: &Offsets,
+        counts: &RecordCounts,
+    ) -> Self {
         // An input topic of a subtopology may have fewer partitions than there are tasks.
         for member in group.members.iter_mut().filter(|member| member.streams.is_some()) {
             for partitions in member.target.iter_mut().chain([&mut member.partitions]) {
                 partitions.retain(|id| layout.partition(id).is_some());
             }
         }
-        let lag = group.lag(layout, starts, ends);
+        let lag = group.lag(layout, starts, ends, counts);
         let mut readers: BTreeMap<&TopicPartition, Vec<String>> = BTreeMap::new();
         for member in &group.members {
             for id in &member.partitions {
@@ -126,18 +152,18 @@ impl GroupDetail {
             .iter()
             .flat_map(|member| member.target.iter().flatten().map(|id| (id, member.id.as_str())))
             .collect();
-        let partitions = partitions_of(&group, layout).map(|id| {
+        let partitions = group.partitions(layout).map(|id| {
             let committed = group.commits.as_ref().and_then(|commits| commits.get(&id).copied());
             let start = starts.get(&id).map(|found| found.offset);
             let end = ends.get(&id).map(|found| found.offset);
             let mut readers = readers.remove(&id).unwrap_or_default();
+            let lag = start.zip(end).and_then(|(start, end)| group.partition_lag(&id, start, end, counts));
             GroupPartition {
                 committed,
                 start,
                 end,
-                lag: group.commits.as_ref().and(start).zip(end).and_then(|(start, end)| {
-                    group.partition_lag(committed, group.share_lags.get(&id), start, end)
-                }),
+                lag: lag.map(|it| it.records),
+                is_lag_bound: lag.is_some_and(|it| it.is_bound),
                 member: if group.is_share() { None } else { readers.pop() },
                 members: group.is_share().then_some(readers),
                 target_member: targets.get(&id).map(|member| (*member).to_owned()),
@@ -155,7 +181,8 @@ impl GroupDetail {
             assignor: group.assignor,
             group_epoch: group.group_epoch,
             assignment_epoch: group.assignment_epoch,
-            lag,
+            lag: lag.map(|it| it.records),
+            is_lag_bound: lag.is_some_and(|it| it.is_bound),
             members: group.members,
             members_error: group.members_error,
             offsets_error: group.offsets_error,
@@ -176,27 +203,4 @@ impl GroupDetail {
         let topics: BTreeSet<_> = self.partitions.iter().map(|partition| &partition.topic).collect();
         topics.difference(&internal).map(ToString::to_string).collect()
     }
-}
-
-/// Returns the error for resetting a group with active members, which would overwrite the new offsets. Returns `None`
-/// if the group is empty.
-pub fn active_members_error(group: &GroupDetail) -> Option<AdminError> {
-    const NAMED_MAX: usize = 5;
-    let operation = format!("cannot reset {}", group.group);
-    if group.members.is_empty() {
-        let why = group.members_error.as_ref().filter(|_| group.state != "Empty")?;
-        let reason =
-            format!("the group is {}; stop its consumers first; its members are unknown: {why}", group.state);
-        return Some(AdminError::Rejected { operation, reason });
-    }
-    let names =
-        group.members.iter().take(NAMED_MAX).map(|member| format!("{} at {}", member.client_id, member.host));
-    let names = names.collect::<Vec<_>>().join(", ");
-    let more = group.members.len().saturating_sub(NAMED_MAX);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    let members = counted(group.members.len(), "member");
-    Some(AdminError::Rejected {
-        operation,
-        reason: format!("the group has {members}; stop its consumers first: {names}{more}"),
-    })
 }

@@ -12,6 +12,7 @@ use chronik_types::TopicPartition;
 use super::share::{add_start_offsets, share_lag};
 use super::topology::Subtopology;
 use super::{CLASSIC, Member, ShareLag, Topology, add_members};
+use crate::counts::{Boundaries, Count, RecordCounts};
 use crate::error::{reason, to_error};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, in_partition_order};
@@ -232,53 +233,95 @@ impl Group {
 
     /// Returns the total lag over all partitions of the group's topics, including partitions without a committed
     /// offset.
-    pub fn lag(&self, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
+    pub fn lag(
+        &self,
+        layout: &Layout,
+        starts: &Offsets,
+        ends: &Offsets,
+        counts: &RecordCounts,
+    ) -> Option<Count> {
         self.commits.as_ref()?;
-        let lags = self.topics().into_iter().map(|topic| self.lag_in(topic, layout, starts, ends));
-        lags.sum()
+        self.topics().into_iter().map(|topic| self.lag_in(topic, layout, starts, ends, counts)).sum()
     }
 
     /// Returns the group's lag in one topic.
-    pub fn lag_in(&self, topic: &Arc<str>, layout: &Layout, starts: &Offsets, ends: &Offsets) -> Option<u64> {
-        let mut commits = in_partition_order(self.commits.as_ref()?, topic);
+    pub fn lag_in(
+        &self,
+        topic: &Arc<str>,
+        layout: &Layout,
+        starts: &Offsets,
+        ends: &Offsets,
+        counts: &RecordCounts,
+    ) -> Option<Count> {
+        self.commits.as_ref()?;
         let (mut starts, mut ends) = (in_partition_order(starts, topic), in_partition_order(ends, topic));
-        let mut reported = in_partition_order(&self.share_lags, topic);
-        let mut sum = 0_u64;
-        for partition in layout.topics.get(topic).map_or(&[][..], |topic| &topic.partitions) {
+        let partitions = layout.topics.get(topic).into_iter().flat_map(|topic| &topic.partitions);
+        let lags = partitions.map(|partition| {
             let (start, end) = (starts(partition.index)?.offset, ends(partition.index)?.offset);
-            let lag =
-                self.partition_lag(commits(partition.index).copied(), reported(partition.index), start, end);
-            sum = sum.saturating_add(lag?);
-        }
-        Some(sum)
+            self.partition_lag(&TopicPartition::new(Arc::clone(topic), partition.index), start, end, counts)
+        });
+        lags.sum()
     }
 
     /// Returns the lag in a partition whose log spans `start..end`.
     pub(super) fn partition_lag(
         &self,
-        committed: Option<i64>,
-        reported: Option<&ShareLag>,
+        id: &TopicPartition,
         start: i64,
         end: i64,
-    ) -> Option<u64> {
-        let remaining = lag_of(committed, start, end);
-        if self.is_share() { share_lag(reported, committed.map(|_| remaining)) } else { Some(remaining) }
+        counts: &RecordCounts,
+    ) -> Option<Count> {
+        self.commits.as_ref()?;
+        let remaining =
+            self.next_offset(id, start).map(|next| counts.between(id, next, end)).unwrap_or_default();
+        if self.is_share() { share_lag(self.share_lags.get(id), remaining) } else { Some(remaining) }
+    }
+
+    /// Returns the offset from which the lag counts. It is `start` if there is no commit, or if retention has deleted the
+    /// committed offset. A share group without a start offset has none, because it starts at the end by default.
+    fn next_offset(&self, id: &TopicPartition, start: i64) -> Option<i64> {
+        let committed = self.commits.as_ref()?.get(id).copied();
+        committed.or((!self.is_share()).then_some(start)).map(|offset| offset.max(start))
+    }
+
+    /// Returns all partitions of the group's topics. A topic may have been deleted after the commit.
+    pub(super) fn partitions(&self, layout: &Layout) -> impl Iterator<Item = TopicPartition> {
+        let topics = self.topics().into_iter().filter_map(|name| layout.topics.get_key_value(name));
+        topics.flat_map(|(name, topic)| {
+            topic.partitions.iter().map(|it| TopicPartition::new(Arc::clone(name), it.index))
+        })
     }
 }
 
-/// Returns the number of records from the committed offset to the end. Counts from `start` if there is no commit, or if
-/// retention has deleted the committed offset.
-fn lag_of(committed: Option<i64>, start: i64, end: i64) -> u64 {
-    let next = committed.unwrap_or(start).max(start);
-    u64::try_from(end.saturating_sub(next)).unwrap_or(0)
+impl Boundaries {
+    /// Returns the ranges that make up the lag of groups, in the partitions that have a start and an end offset.
+    pub fn of_lag<'a>(
+        groups: impl IntoIterator<Item = &'a Group>,
+        layout: &Layout,
+        starts: &Offsets,
+        ends: &Offsets,
+    ) -> Self {
+        let mut boundaries = Self::default();
+        for group in groups {
+            for id in group.partitions(layout) {
+                if let Some((start, end)) = starts.get(&id).zip(ends.get(&id))
+                    && let Some(next) = group.next_offset(&id, start.offset)
+                {
+                    boundaries.add(&id, next, end.offset, end.offset);
+                }
+            }
+        }
+        boundaries
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::lag_of;
+    use super::*;
 
     #[test]
     fn lag_excludes_deleted_records_and_includes_uncommitted_partitions() {
+        let id = TopicPartition::new("orders", 0);
         for (committed, start, end, wanted) in [
             (Some(10), 0, 30, 20),
             (None, 5, 30, 25),
@@ -287,7 +330,10 @@ mod tests {
             (Some(40), 0, 30, 0),
             (None, 0, 0, 0),
         ] {
-            assert_eq!(lag_of(committed, start, end), wanted, "{committed:?} in {start}..{end}");
+            let commits = committed.into_iter().map(|offset| (id.clone(), offset)).collect();
+            let group = Group { commits: Some(commits), ..Group::default() };
+            let lag = group.partition_lag(&id, start, end, &RecordCounts::default());
+            assert_eq!(lag.map(|it| it.records), Some(wanted), "{committed:?} in {start}..{end}");
         }
     }
 }

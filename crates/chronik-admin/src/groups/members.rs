@@ -149,6 +149,12 @@ impl Member {
         self.partitions.is_empty() && self.streams.as_ref().is_none_or(|it| it.tasks == Tasks::default())
     }
 
+    /// Returns whether the member is subscribed to a topic, or has one of its partitions.
+    pub(crate) fn consumes(&self, topic: &str) -> bool {
+        self.partitions.iter().any(|id| *id.topic == *topic)
+            || self.subscribed_topics.iter().flatten().any(|name| name == topic)
+    }
+
     /// Returns the assigned partitions that are not in the target assignment.
     pub fn revoking(&self) -> impl Iterator<Item = &TopicPartition> {
         let is_revoked =

@@ -11,7 +11,7 @@ mod topology;
 use serde::Serialize;
 
 pub(crate) use describe::add_members;
-pub use detail::{GroupDetail, GroupPartition, active_members_error, describe_group};
+pub use detail::{GroupDetail, GroupPartition, describe_group, describe_groups};
 pub(crate) use fetch::add_details;
 pub use fetch::{Group, GroupList, fetch_groups, fetch_selected_groups, list_groups};
 pub use members::Member;
@@ -21,18 +21,19 @@ pub(crate) use share::offsets_request as share_offsets_request;
 pub use tasks::{StreamsMember, TaskId, Tasks};
 pub use topology::{NotReady, Subtopology, Topology};
 
+use crate::counts::RecordCounts;
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::Offsets;
 
 /// The type of groups that use the KIP-848 consumer protocol.
-const CONSUMER: &str = "consumer";
+pub(crate) const CONSUMER: &str = "consumer";
 /// The type of classic groups. It is also assumed if a broker is too old to report types.
 pub(crate) const CLASSIC: &str = "classic";
 /// The type of share groups (KIP-932).
-const SHARE: &str = "share";
+pub(crate) const SHARE: &str = "share";
 /// The type of groups that use the KIP-1071 streams protocol.
-const STREAMS: &str = "streams";
+pub(crate) const STREAMS: &str = "streams";
 
 /// The names of all group types.
 pub const GROUP_TYPES: [&str; 4] = [CLASSIC, CONSUMER, SHARE, STREAMS];
@@ -59,6 +60,9 @@ pub struct GroupSummary {
     pub offsets_error: Option<String>,
     /// The total lag, or `None` if the coordinator or a partition leader did not respond.
     pub lag: Option<u64>,
+    /// Whether `lag` is only an upper bound, because it may include markers and other offsets without a record.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lag_bound: bool,
     /// The topics for which the group has offsets or assignments, or that its topology reads.
     pub topics: Vec<String>,
 }
@@ -71,7 +75,14 @@ impl Group {
     }
 
     /// Summarizes the group.
-    pub fn summary(&self, layout: &Layout, starts: &Offsets, ends: &Offsets) -> GroupSummary {
+    pub fn summary(
+        &self,
+        layout: &Layout,
+        starts: &Offsets,
+        ends: &Offsets,
+        counts: &RecordCounts,
+    ) -> GroupSummary {
+        let lag = self.lag(layout, starts, ends, counts);
         GroupSummary {
             group: self.id.clone(),
             state: self.state.clone(),
@@ -80,7 +91,8 @@ impl Group {
             member_count: self.members.len(),
             members_error: self.members_error.clone(),
             offsets_error: self.offsets_error.clone(),
-            lag: self.lag(layout, starts, ends),
+            lag: lag.map(|it| it.records),
+            is_lag_bound: lag.is_some_and(|it| it.is_bound),
             topics: self.topics().into_iter().map(ToString::to_string).collect(),
         }
     }

@@ -10,6 +10,7 @@ use chronik_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShare
 use chronik_types::TopicPartition;
 
 use super::{Group, SHARE};
+use crate::counts::Count;
 use crate::error::{reason, to_error};
 
 /// Start offsets may take one part in this many of the remaining time. The coordinator waits for share coordinators and
@@ -109,13 +110,12 @@ impl Group {
 
 /// Returns the lag of a share partition, given the number of records in the log from its start offset on. The reported
 /// lag omits acknowledged records, but includes those that retention has deleted, so the smaller number applies.
-///
-/// A partition without a start offset has no lag, because a share group starts at the end of the log by default.
-pub(super) fn share_lag(reported: Option<&ShareLag>, remaining: Option<u64>) -> Option<u64> {
-    let remaining = remaining.unwrap_or(0);
+pub(super) fn share_lag(reported: Option<&ShareLag>, remaining: Count) -> Option<Count> {
     match reported {
-        Some(ShareLag::Records(lag)) => Some(remaining.min(*lag)),
-        Some(ShareLag::Unreported) | None => Some(remaining),
+        Some(ShareLag::Records(lag)) if *lag < remaining.records => {
+            Some(Count { records: *lag, is_bound: remaining.is_bound && *lag > 0 })
+        }
+        Some(ShareLag::Records(_) | ShareLag::Unreported) | None => Some(remaining),
         Some(ShareLag::Failed) => None,
     }
 }
@@ -128,6 +128,7 @@ mod tests {
     use chronik_types::{ErrorCode, TimestampMs};
 
     use super::*;
+    use crate::counts::RecordCounts;
     use crate::groups::GroupDetail;
     use crate::layout::{Layout, Partition, Topic};
     use crate::offsets::{OffsetAndTimestamp, Offsets};
@@ -151,7 +152,7 @@ mod tests {
             let found = OffsetAndTimestamp { offset, timestamp: TimestampMs::NONE };
             Offsets::from([(TopicPartition::new("jobs", 0), found)])
         };
-        GroupDetail::assemble(group, &layout, &at(10), &at(30))
+        GroupDetail::assemble(group, &layout, &at(10), &at(30), &RecordCounts::default())
     }
 
     #[test]

@@ -55,21 +55,21 @@ pub(crate) fn copy(id: &TopicPartition, record: &StoredRecord<'_>) -> Record {
 
 /// Tracks the producers whose current transaction is aborted. The broker lists each aborted transaction with its first
 /// offset; the abort marker ends it.
-struct Aborted<'a> {
+pub(crate) struct Aborted<'a> {
     /// The transactions not reached yet, sorted by descending first offset.
     upcoming: Vec<&'a AbortedTransaction>,
     producers: BTreeSet<i64>,
 }
 
 impl<'a> Aborted<'a> {
-    fn new(transactions: &'a [AbortedTransaction]) -> Self {
+    pub(crate) fn new(transactions: &'a [AbortedTransaction]) -> Self {
         let mut upcoming: Vec<_> = transactions.iter().collect();
         upcoming.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
         Self { upcoming, producers: BTreeSet::new() }
     }
 
     /// Returns whether a batch is a control batch or belongs to an aborted transaction.
-    fn hides(&mut self, batch: &Batch<'_>, last_offset: i64) -> Result<bool, BatchError> {
+    pub(crate) fn hides(&mut self, batch: &Batch<'_>, last_offset: i64) -> Result<bool, BatchError> {
         while let Some(begun) = self.upcoming.pop_if(|transaction| transaction.first_offset <= last_offset) {
             self.producers.insert(begun.producer_id);
         }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_types::TimestampMs;
 
-pub(crate) use decode::copy as copy_record;
+pub(crate) use decode::{Aborted, copy as copy_record};
 pub use display::{hex, is_binary, schema_id};
 pub use filter::Filter;
 pub use isolation::{HeldBack, Isolation};

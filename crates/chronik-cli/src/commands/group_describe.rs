@@ -1,33 +1,38 @@
 //! `group describe`: shows a group's offset, lag and assigned member for each partition, or its members.
 
-use chronik_admin::{GroupDetail, GroupPartition, counted, describe_group, with_separators};
+use chronik_admin::{Count, GroupDetail, GroupPartition, counted, describe_groups, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
 
 use super::group_members::{member_names, member_table};
+use super::name_patterns::NamePattern;
 use crate::completion::groups;
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash};
+use crate::output::{Table, dash, note};
 use crate::session::Session;
 
-/// Show a group's members, offsets and lag.
+/// Show the members, offsets and lag of groups.
 #[derive(Debug, Args)]
 #[command(
     after_help = "A share group has a start offset instead of a committed offset, and its lag counts the records that still \
     await delivery or acknowledgement. For a streams group, --members shows the tasks, and a group that is not ready is \
-    shown with the cause.\n\nExamples:\n  chronik group describe billing --all\n  chronik group describe billing --members\n  chronik group describe billing --max-lag 1000000"
+    shown with the cause.\n\nExamples:\n  chronik group describe billing --all\n  chronik group describe billing --members\n  chronik group describe billing --max-lag 1000000\n  chronik group describe --regex 'bill.*'"
 )]
 pub(crate) struct Arguments {
-    /// Describe this group.
-    #[arg(value_name = "GROUP", add = ArgValueCompleter::new(groups))]
-    group: String,
+    /// Describe these groups.
+    #[arg(required_unless_present = "patterns", value_name = "GROUP", add = ArgValueCompleter::new(groups))]
+    groups: Vec<String>,
+    /// Describe the groups whose whole id matches this regular expression.
+    #[arg(long = "regex", value_name = "REGEX", value_parser = NamePattern::parse)]
+    patterns: Vec<NamePattern>,
     /// Include partitions without lag, as piped output always does.
     #[arg(short, long)]
     all: bool,
     /// List the members with their current and target assignments, instead of the partitions.
     #[arg(long)]
     members: bool,
-    /// Exit with code 10 if the lag exceeds N or is unknown.
+    /// Exit with code 10 if a group's lag exceeds N or is unknown.
     #[arg(long, value_name = "N")]
     max_lag: Option<u64>,
     /// Refresh every 2 s.
@@ -35,17 +40,56 @@ pub(crate) struct Arguments {
     watch: bool,
 }
 
+#[derive(Serialize)]
+struct DescribeOutput<'a> {
+    groups: &'a [GroupDetail],
+}
+
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
+    if arguments.watch && arguments.max_lag.is_some() {
+        note("warning: --max-lag has no effect with --watch, which never exits");
+    }
+    if arguments.all && arguments.members {
+        note("warning: --all has no effect with --members, which lists no partitions");
+    }
+    let is_single = arguments.groups.len() == 1 && arguments.patterns.is_empty();
     session.show(arguments.watch, |session| {
-        let group = session.execute(|client, deadline| describe_group(client, &arguments.group, deadline))?;
-        if session.is_json() {
-            session.output.json(&group)?;
-        } else {
-            print(session, &group, arguments)?;
+        let groups = describe_selected(session, &arguments.groups, &arguments.patterns)?;
+        match groups.as_slice() {
+            [group] if is_single && session.is_json() => session.output.json(group)?,
+            groups if session.is_json() => session.output.json(&DescribeOutput { groups })?,
+            groups => {
+                for (index, group) in groups.iter().enumerate() {
+                    if index > 0 {
+                        session.output.line("")?;
+                    }
+                    print(session, group, arguments)?;
+                }
+            }
         }
-        let is_well = |max: u64| group.lag.is_some_and(|lag| lag <= max);
+        let is_well = |max: u64| groups.iter().all(|group| group.lag.is_some_and(|lag| lag <= max));
         Ok(Exit::from_health(arguments.max_lag.is_none_or(is_well)))
     })
+}
+
+/// Describes the named and the matching groups. Fails if a name or a pattern selects none.
+pub(super) fn describe_selected(
+    session: &mut Session,
+    names: &[String],
+    patterns: &[NamePattern],
+) -> Result<Vec<GroupDetail>, CliError> {
+    let is_match: &dyn Fn(&str) -> bool = &|id| patterns.iter().any(|pattern| pattern.matches(id));
+    let is_match = (!patterns.is_empty()).then_some(is_match);
+    let groups = session.execute(|client, deadline| describe_groups(client, names, is_match, deadline))?;
+    match patterns.iter().find(|pattern| !groups.iter().any(|group| pattern.matches(&group.group))) {
+        Some(pattern) => Err(pattern.no_match("group")),
+        None => Ok(groups),
+    }
+}
+
+/// Formats a lag for a table.
+pub(super) fn lag(records: Option<u64>, is_bound: bool) -> String {
+    dash(records.map(|records| Count { records, is_bound }))
 }
 
 fn print(session: &mut Session, group: &GroupDetail, arguments: &Arguments) -> Result<(), CliError> {
@@ -120,7 +164,7 @@ pub(crate) fn table<'a>(group: &GroupDetail, partitions: impl Iterator<Item = &'
             partition.partition.to_string(),
             offset(partition.committed),
             offset(partition.end),
-            dash(partition.lag.map(with_separators)),
+            lag(partition.lag, partition.is_lag_bound),
             member,
             remark(group, partition).to_owned(),
         ]);
@@ -162,6 +206,7 @@ fn summary(group: &GroupDetail) -> String {
         other => format!("{name} is in state {other}, with {members}."),
     };
     let lag = match group.lag {
+        Some(lag) if group.is_lag_bound => format!("Its lag is at most {}.", with_separators(lag)),
         Some(lag) => format!("Its lag is {}.", with_separators(lag)),
         None if group.offsets_error.is_some() => "Its lag is unknown.".to_owned(),
         None => "Its lag is unknown because some nodes did not respond.".to_owned(),

@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 
 use chronik_admin::{
-    GROUP_TYPES, Group, GroupSummary, Layout, OffsetSpec, counted, fetch_selected_groups, offsets_at,
-    with_separators,
+    Boundaries, GROUP_TYPES, Group, GroupSummary, Layout, OffsetSpec, RecordCounts, counted,
+    fetch_selected_groups, offsets_at,
 };
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
+use super::group_describe::lag;
 use crate::error::{CliError, Exit};
 use crate::output::{Table, dash};
 use crate::session::Session;
@@ -58,7 +59,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             let listed = fetch_selected_groups(client, is_selected, deadline);
             let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
             let ends = offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?;
-            let groups = listed.groups.iter().map(|group| group.summary(&layout, &starts, &ends));
+            let boundaries = Boundaries::of_lag(&listed.groups, &layout, &starts, &ends);
+            let counts = RecordCounts::default().update(client, &layout, boundaries, deadline);
+            let groups = listed.groups.iter().map(|group| group.summary(&layout, &starts, &ends, &counts));
             Ok((groups.collect::<Vec<_>>(), listed.missing))
         })?;
         if arguments.sort == Sort::Lag {
@@ -79,7 +82,7 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
             group.group.clone(),
             group.state.clone(),
             dash(group.members_error.is_none().then_some(group.member_count)),
-            dash(group.lag.map(with_separators)),
+            lag(group.lag, group.is_lag_bound),
             if group.topics.is_empty() { "-".to_owned() } else { group.topics.join(", ") },
             group.kind.clone(),
         ]);

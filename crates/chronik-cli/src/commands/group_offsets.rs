@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_admin::{
-    AdminError, CommittedOffset, active_members_error, committed_offsets, copy_offsets, delete_offsets,
+    AdminError, CommittedOffset, GroupChange, Removal, committed_offsets, copy_offsets, delete_offsets,
     delete_share_offsets, describe_group, reset_share_offsets, share_start_offsets, with_separators,
 };
 use chronik_client::{Client, Deadline};
@@ -14,11 +14,11 @@ use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
 use super::group_describe::offset_header;
-use super::group_reset::is_share_target;
+use super::group_reset::{MemberOption, find_target};
 use crate::completion::{groups, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash};
+use crate::output::{Table, dash, note};
 use crate::session::Session;
 
 type Commits = BTreeMap<TopicPartition, CommittedOffset>;
@@ -28,7 +28,8 @@ type Commits = BTreeMap<TopicPartition, CommittedOffset>;
 #[command(
     group(ArgGroup::new("name").required(true).args(["group", "group_flag"])),
     mut_arg("topics", |topics| topics.required(true)),
-    after_help = "A share group must have no active members, and its offsets are deleted for whole topics.\n\nExamples:\n  \
+    after_help = "No member may consume these topics. A share group must have no members, and its offsets are deleted for \
+    whole topics.\n\nExamples:\n  \
     chronik group delete-offsets billing --topic refunds --dry-run\n  \
     chronik group delete-offsets billing --topic orders:0,1 --yes"
 )]
@@ -42,13 +43,15 @@ pub(crate) struct DeleteArguments {
     #[command(flatten)]
     scope: Scope,
     #[command(flatten)]
+    members: MemberOption,
+    #[command(flatten)]
     confirmation: Confirmation,
 }
 
 /// Copy a group's offsets to another group.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The target must have no active members. It is created if necessary, and keeps its offsets for \
+    after_help = "The target must have no members, unless you remove them. It is created if necessary, and keeps its offsets for \
     other partitions. Committed offsets become the start offsets of a share group, and vice versa. Acknowledgements \
     are not copied.\n\nExamples:\n  chronik group copy billing billing-v2 --dry-run\n  \
     chronik group copy billing billing-v2 --topic orders --yes"
@@ -65,6 +68,8 @@ pub(crate) struct CopyArguments {
     share: bool,
     #[command(flatten)]
     scope: Scope,
+    #[command(flatten)]
+    members: MemberOption,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -136,6 +141,15 @@ impl Scope {
                 "group {group} has no committed offsets{scope}; run 'chronik group list' to see all groups and topics"
             ))));
         }
+        for (topic, listed) in &self.topics {
+            let named =
+                listed.iter().chain(&self.partitions).map(|index| TopicPartition::new(&**topic, *index));
+            for id in named.filter(|id| !commits.contains_key(id)).collect::<BTreeSet<_>>() {
+                note(&format!(
+                    "{id} is skipped: {group} has no offset in it, or -p and --topic list different partitions"
+                ));
+            }
+        }
         Ok(commits)
     }
 }
@@ -151,9 +165,19 @@ pub(crate) fn delete(session: &mut Session, arguments: &DeleteArguments) -> Resu
             "cannot delete the offsets of single partitions: {group} is a share group; select whole topics"
         )));
     }
+    let removal = session.execute(|client, deadline| {
+        let (described, names) =
+            (describe_group(client, group, deadline)?, topics.iter().copied().collect::<Vec<_>>());
+        let change = GroupChange::DeleteOffsets(&names);
+        Removal::plan(client, &described, change, arguments.members.remove_members, deadline)
+    })?;
+    if let Some(text) = removal.note() {
+        note(&text);
+    }
     let plan = Plan { deletes: vec![group.to_owned()], ..plan(&ids, &commits, &Commits::new(), is_share) };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| {
+            removal.apply(client, deadline)?;
             if is_share {
                 delete_share_offsets(client, group, &topics, deadline)
             } else {
@@ -171,18 +195,18 @@ pub(crate) fn copy(session: &mut Session, arguments: &CopyArguments) -> Result<E
     let (mut all, is_share_source) = offsets(session, &arguments.source)?;
     all.retain(|_, it| it.offset >= 0);
     let commits = arguments.scope.select(&arguments.source, all)?;
-    let existing = session.execute(|client, deadline| match describe_group(client, target, deadline) {
-        Ok(group) => active_members_error(&group).map_or(Ok(Some(group)), Err),
-        // Writing the offsets creates the group.
-        Err(AdminError::Invalid(_)) => Ok(None),
-        Err(error) => Err(error),
-    })?;
-    let is_share =
-        is_share_target(existing.as_ref(), arguments.share || (is_share_source && existing.is_none()))?;
-    let current = if existing.is_some() { offsets(session, target)?.0 } else { Commits::new() };
+    let found = find_target(session, target, arguments.share, &arguments.members)?;
+    let topics: BTreeSet<&str> = commits.keys().map(|id| &*id.topic).collect();
+    session.execute(|client, deadline| found.check_topics(client, topics, deadline))?;
+    if let Some(text) = found.removal.note() {
+        note(&text);
+    }
+    let is_share = found.is_share || (is_share_source && found.group.is_none());
+    let current = if found.group.is_some() { offsets(session, target)?.0 } else { Commits::new() };
     let ids: Vec<TopicPartition> = commits.keys().cloned().collect();
     arguments.confirmation.confirm_and_apply(session, &plan(&ids, &current, &commits, is_share), |session| {
         session.execute(|client, deadline| {
+            found.removal.apply(client, deadline)?;
             if is_share {
                 let offsets = commits.iter().map(|(id, it)| (id.clone(), it.offset)).collect();
                 reset_share_offsets(client, target, &offsets, deadline)

@@ -1,19 +1,12 @@
 //! `group reset`: resets a group's committed offsets, or a share group's start offsets.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
-
-use chronik_admin::{
-    AdminError, GroupDetail, Resolved, active_members_error, commit_offsets, counted, describe_group,
-    reset_share_offsets, with_separators,
-};
-use chronik_types::TopicPartition;
+use chronik_admin::{OffsetTarget, PlanError, ResetPlan, ResetScope, with_separators};
+use chronik_client::{Client, Deadline};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde::Serialize;
 
 use super::group_describe::offset_header;
-use super::position::{Position, Selection};
+use super::position::Position;
 use crate::completion::{groups, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
@@ -23,11 +16,12 @@ use crate::session::Session;
 /// Reset a group's offsets to replay or skip records.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The group must have no active members. An offset past the end of a partition is rejected. +N and -N \
+    after_help = "The group must have no members, unless you remove them. An offset past the end of a partition is rejected. +N and -N \
      move the committed offsets, at most to the end or the start. Write milliseconds since 1970 as \
      @1797888600000.\n\nA share group gets new start offsets, and loses the acknowledgements and delivery counts in \
-     these partitions. A streams group is reset in its source topics by default, and keeps its state stores.\n\nExamples:\n  chronik group reset billing --to 2h --dry-run\n \
-     chronik group reset billing --to start --topic orders -p 5 --yes"
+     these partitions. A streams group is reset in its source topics by default, and keeps its state stores.\n\nExamples:\n  chronik group reset billing --to 2h --dry-run\n  \
+     chronik group reset billing --to start --topic orders -p 5 --yes\n  \
+     chronik group reset billing --to +1 --topic orders -p 5 --remove-members --yes"
 )]
 pub(crate) struct Arguments {
     /// Reset this group; a new group requires --topic.
@@ -48,7 +42,17 @@ pub(crate) struct Arguments {
     #[arg(long)]
     share: bool,
     #[command(flatten)]
+    members: MemberOption,
+    #[command(flatten)]
     confirmation: Confirmation,
+}
+
+/// The option of the commands that a group's members prevent.
+#[derive(Debug, Args)]
+pub(super) struct MemberOption {
+    /// Remove the group's members first, instead of waiting until the sessions of killed consumers expire.
+    #[arg(long, alias = "force")]
+    pub(super) remove_members: bool,
 }
 
 /// `--to`, or one of its equivalents in `kafka-consumer-groups.sh`.
@@ -99,171 +103,53 @@ fn time(text: &str) -> Result<Position, String> {
         .ok_or_else(|| "expected a time such as 2026-12-21T21:30:00.000, @1797888600000 or PT2H".to_owned())
 }
 
-#[derive(Serialize)]
-struct Change {
-    topic: String,
-    partition: i32,
-    committed: Option<i64>,
-    becomes: i64,
-}
-
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let to = arguments.target.position();
     if let Some(time) = to.as_iso_time() {
         note(&format!("to {time}"));
     }
-    let name = &arguments.group;
-    let group = match session.execute(|client, deadline| describe_group(client, name, deadline)) {
-        Ok(group) => Some(group),
-        // The first commit creates the group.
-        Err(CliError::Rejected(AdminError::Invalid(_))) if !arguments.topics.is_empty() => None,
-        Err(error) => return Err(error),
-    };
-    if let Some(error) = group.as_ref().and_then(active_members_error) {
-        return Err(CliError::Rejected(error));
+    let scope = ResetScope { to, topics: &arguments.topics, partitions: &arguments.partitions };
+    let target = find_target(session, &arguments.group, arguments.share, &arguments.members)?;
+    let reset = prepare(session, |client, deadline| ResetPlan::new(client, target, scope, deadline))?;
+    for text in &reset.notes {
+        note(text);
     }
-    let is_share = is_share_target(group.as_ref(), arguments.share)?;
-    let default_topics = group.as_ref().map(GroupDetail::reset_topics).unwrap_or_default();
-    if default_topics.is_empty() && arguments.topics.is_empty() {
-        let why =
-            group.as_ref().and_then(|group| group.offsets_error.as_deref()).unwrap_or("it has no offsets");
-        return Err(CliError::Usage(format!("cannot reset {name}: {why}; select topics with --topic")));
-    }
-    if is_share && group.is_some() {
-        note("acknowledged records after the new start offsets will be delivered again");
-    } else if group.as_ref().is_some_and(|group| group.topology.is_some()) {
-        note("the state stores and internal topics are not reset");
-    }
-    let mut resolved = resolve(session, arguments, default_topics.into_iter().collect(), to)?;
-    let partitions = group.iter().flat_map(|group| &group.partitions);
-    let commits: BTreeMap<(&str, i32), i64> = partitions
-        .filter_map(|partition| Some(((&*partition.topic, partition.partition), partition.committed?)))
-        .collect();
-    let committed = |id: &TopicPartition| commits.get(&(&*id.topic, id.partition.0)).copied();
-    if let Position::Shift(by) = to {
-        shift(&mut resolved, by, name, committed)?;
-    } else if let Some(problem) = to.past_end(&resolved, |id, it| committed(id).unwrap_or(it.start) < it.end)
-    {
-        return Err(CliError::Usage(format!("nothing was changed: {problem}")));
-    }
-
-    let mut plan = Plan {
-        changes: Vec::new(),
-        table: Table::new(&["TOPIC", ">PARTITION", offset_header(is_share), ">NEW", ""]),
-        deletes: Vec::new(),
-    };
-    let mut offsets = BTreeMap::new();
-    for (id, found) in resolved {
-        let (committed, becomes) = (committed(&id), found.clamped());
-        let number = |offset: i64| with_separators(u64::try_from(offset).unwrap_or(0));
-        let (topic, partition) = (id.topic.to_string(), id.partition.0.to_string());
-        plan.table.row([
-            topic,
-            partition,
-            dash(committed.map(number)),
-            number(becomes),
-            if is_share { share_effect(committed, becomes) } else { effect(committed, becomes) },
+    let mut table = Table::new(&["TOPIC", ">PARTITION", offset_header(reset.target.is_share), ">NEW", ""]);
+    let number = |offset: i64| with_separators(u64::try_from(offset).unwrap_or(0));
+    for change in &reset.changes {
+        table.row([
+            change.topic.clone(),
+            change.partition.to_string(),
+            dash(change.committed.map(number)),
+            number(change.becomes),
+            change.effect.clone(),
         ]);
-        plan.changes.push(Change {
-            topic: id.topic.to_string(),
-            partition: id.partition.0,
-            committed,
-            becomes,
-        });
-        offsets.insert(id, becomes);
     }
+    let plan = Plan { changes: reset.changes.clone(), table, deletes: Vec::new() };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
-        let reset = if is_share { reset_share_offsets } else { commit_offsets };
-        session.execute(|client, deadline| reset(client, name, &offsets, deadline))
+        session.execute(|client, deadline| reset.apply(client, deadline))
     })
 }
 
-/// Returns whether offsets are written to a share group. `--share` decides this only for a group that does not exist.
-pub(super) fn is_share_target(group: Option<&GroupDetail>, has_share_flag: bool) -> Result<bool, CliError> {
-    match group {
-        Some(group) if has_share_flag && !group.is_share() => Err(CliError::Usage(format!(
-            "cannot use --share: {} is a {} group; choose another group id, or delete this group first",
-            group.group, group.kind
-        ))),
-        Some(group) => Ok(group.is_share()),
-        None => Ok(has_share_flag),
-    }
-}
-
-/// Resolves the position in the selected partitions.
-fn resolve(
+/// Checks that a group's offsets can be set.
+pub(super) fn find_target(
     session: &mut Session,
-    arguments: &Arguments,
-    default_topics: Vec<String>,
-    to: Position,
-) -> Result<BTreeMap<TopicPartition, Resolved>, CliError> {
-    let mut selections = Vec::new();
-    for text in &arguments.topics {
-        let (topic, partitions) = match text.split_once(':') {
-            Some((topic, list)) => (topic, list.split(',').map(|it| it.trim().parse()).collect()),
-            None => (text.as_str(), Ok(arguments.partitions.clone())),
-        };
-        let invalid = |_| CliError::Usage(format!("invalid --topic '{text}'; expected orders or orders:0,1"));
-        selections.push((vec![topic.to_owned()], partitions.map_err(invalid)?));
-    }
-    if selections.is_empty() {
-        selections.push((default_topics, arguments.partitions.clone()));
-    }
-    let mut resolved = BTreeMap::new();
-    for (topics, partitions) in &selections {
-        let selection = Selection { topics, partitions, group: None };
-        resolved.extend(session.execute(|client, deadline| {
-            let layout = selection.layout(client, deadline)?;
-            to.resolve(client, &layout, &selection.ids(&layout)?, deadline)
-        })?);
-    }
-    Ok(resolved)
+    name: &str,
+    is_share: bool,
+    members: &MemberOption,
+) -> Result<OffsetTarget, CliError> {
+    prepare(session, |client, deadline| {
+        OffsetTarget::find(client, name, is_share, members.remove_members, deadline)
+    })
 }
 
-/// Makes each position relative to the committed offset, and drops the partitions that have none.
-fn shift(
-    resolved: &mut BTreeMap<TopicPartition, Resolved>,
-    by: i64,
-    group: &str,
-    committed: impl Fn(&TopicPartition) -> Option<i64>,
-) -> Result<(), CliError> {
-    if resolved.keys().all(|id| committed(id).is_none()) {
-        return Err(CliError::Usage(format!(
-            "cannot shift {group}: it has no committed offset in these partitions; reset it to an offset or a time"
-        )));
-    }
-    resolved.retain(|id, found| {
-        let Some(offset) = committed(id) else {
-            note(&format!("{id} has no committed offset to shift"));
-            return false;
-        };
-        found.wanted = offset.saturating_add(by);
-        if found.clamped() != found.wanted {
-            let limit = if found.wanted > found.end { "end" } else { "start" };
-            note(&format!("the shift stops at the {limit} of {id}, offset {}", found.clamped()));
-        }
-        true
-    });
-    Ok(())
-}
-
-fn effect(committed: Option<i64>, becomes: i64) -> String {
-    let Some(committed) = committed else { return "first commit".to_owned() };
-    let records = counted(committed.abs_diff(becomes), "record");
-    let are = if committed.abs_diff(becomes) == 1 { "is" } else { "are" };
-    match becomes.cmp(&committed) {
-        Ordering::Less => format!("{records} {are} replayed"),
-        Ordering::Equal => "no change".to_owned(),
-        Ordering::Greater => format!("{records} {are} skipped"),
-    }
-}
-
-/// Describes a new start offset. The number of affected records is unknown, because some may have been acknowledged.
-fn share_effect(start_offset: Option<i64>, becomes: i64) -> String {
-    match start_offset.map(|offset| (becomes.cmp(&offset), counted(offset.abs_diff(becomes), "offset"))) {
-        None => "first start offset".to_owned(),
-        Some((Ordering::Less, offsets)) => format!("{offsets} back"),
-        Some((Ordering::Equal, _)) => "same start offset".to_owned(),
-        Some((Ordering::Greater, offsets)) => format!("{offsets} forward"),
-    }
+fn prepare<T>(
+    session: &mut Session,
+    step: impl FnOnce(&Client, Deadline) -> Result<T, PlanError>,
+) -> Result<T, CliError> {
+    let client = session.connect()?;
+    step(&client, session.deadline()).map_err(|error| match error {
+        PlanError::Usage(problem) => CliError::Usage(problem),
+        PlanError::Failed(error) => session.failure(error),
+    })
 }

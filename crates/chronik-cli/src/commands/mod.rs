@@ -33,6 +33,7 @@ mod link_status;
 mod listing;
 pub(crate) mod log;
 pub(crate) mod moves;
+mod name_patterns;
 pub(crate) mod node;
 pub(crate) mod node_describe;
 pub(crate) mod node_list;

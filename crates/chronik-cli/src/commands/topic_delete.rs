@@ -1,9 +1,12 @@
 //! `topic delete`: deletes topics.
 
-use chronik_admin::{Layout, Snapshot, delete_topics, summarize_topics};
+use std::collections::BTreeSet;
+
+use chronik_admin::{Layout, Snapshot, check_topic_deletion, delete_topics};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
+use super::name_patterns::NamePattern;
 use super::topic_list;
 use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan};
@@ -14,13 +17,18 @@ use crate::session::Session;
 /// Delete topics and their records, after showing their size and consumer groups.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  chronik topic delete refunds --dry-run\n  chronik topic delete refunds --yes"
+    after_help = "A regular expression never selects internal topics, and selects a name that starts with _ only if it \
+    starts with _ itself.\n\nExamples:\n  chronik topic delete refunds --dry-run\n  \
+    chronik topic delete --regex 'ref.*' --dry-run\n  chronik topic delete refunds --yes"
 )]
 pub(crate) struct Arguments {
     /// Delete these topics.
-    #[arg(required = true, value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    #[arg(required_unless_present = "patterns", value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
     topics: Vec<String>,
-    /// Skip topics that do not exist instead of failing.
+    /// Delete the topics whose whole name matches this regular expression.
+    #[arg(long = "regex", value_name = "REGEX", value_parser = NamePattern::parse)]
+    patterns: Vec<NamePattern>,
+    /// Skip topics that do not exist, and expressions without a match, instead of failing.
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
@@ -28,17 +36,45 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let snapshot = session.execute(Snapshot::take)?;
-    let names = &existing(&snapshot.layout, &arguments.topics, arguments.if_exists)?;
+    let mut snapshot = session.execute(Snapshot::take_uncounted)?;
+    let mut names = existing(&snapshot.layout, &arguments.topics, arguments.if_exists)?;
+    let mut selected: BTreeSet<String> = names.iter().cloned().collect();
+    for pattern in &arguments.patterns {
+        let matches = matching(&snapshot.layout, pattern);
+        if matches.is_empty() {
+            if !arguments.if_exists {
+                return Err(pattern.no_match("topic"));
+            }
+            note(&format!("no topic matches '{}'; skipping it", pattern.text));
+        }
+        names.extend(matches.into_iter().filter(|name| selected.insert(name.clone())));
+    }
     if names.is_empty() {
         return Confirmation::nothing_to_do(session);
     }
-    let mut topics = summarize_topics(&snapshot);
-    topics.retain(|topic| names.iter().any(|name| **name == *topic.topic));
-    let plan = Plan { table: topic_list::table(&topics), changes: topics, deletes: names.clone() };
+    session.execute(|client, deadline| check_topic_deletion(client, &snapshot, &names, deadline))?;
+    let topics = topic_list::summarize(session, &mut snapshot, |name| selected.contains(name))?;
+    let plan = Plan { table: topic_list::table(&topics), changes: topics, deletes: names };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
-        session.execute(|client, deadline| delete_topics(client, names, deadline))
+        session.execute(|client, deadline| delete_topics(client, &plan.deletes, deadline))
     })
+}
+
+/// Returns the topics that a pattern selects. By convention, a name such as `_schemas` belongs to a service.
+fn matching(layout: &Layout, pattern: &NamePattern) -> Vec<String> {
+    let wants_hidden = pattern.text.trim_start_matches('^').starts_with('_');
+    let (mut names, mut kept) = (Vec::new(), Vec::new());
+    for (name, topic) in layout.topics.iter().filter(|(name, _)| pattern.matches(name)) {
+        if topic.is_internal || (name.starts_with('_') && !wants_hidden) {
+            kept.push(&**name);
+        } else {
+            names.push(name.to_string());
+        }
+    }
+    if !kept.is_empty() {
+        note(&format!("internal topics are kept unless you name them: {}", kept.join(", ")));
+    }
+    names
 }
 
 /// Returns the named topics that exist, without duplicates. A missing topic is an error unless `if_exists` is set.
@@ -55,4 +91,21 @@ pub(super) fn existing(layout: &Layout, names: &[String], if_exists: bool) -> Re
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_admin::Topic;
+
+    use super::*;
+
+    #[test]
+    fn pattern_selects_no_internal_topic() {
+        let mut layout = Layout::default();
+        for (name, is_internal) in [("__consumer_offsets", true), ("_schemas", false), ("orders", false)] {
+            layout.topics.insert(name.into(), Topic { is_internal, partitions: Vec::new() });
+        }
+        let selected = |text| matching(&layout, &NamePattern::parse(text).unwrap());
+        assert_eq!([selected(".*"), selected("_.*")], [["orders"], ["_schemas"]]);
+    }
 }

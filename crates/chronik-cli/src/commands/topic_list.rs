@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use chronik_admin::{Snapshot, TopicSummary, summarize_topics, with_separators};
+use chronik_admin::{RecordCounts, Snapshot, TopicSummary, summarize_topics, with_separators};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
@@ -55,12 +55,10 @@ struct TopicListOutput<'a> {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
-        let snapshot = session.execute(Snapshot::take)?;
-        let mut topics = summarize_topics(&snapshot);
-        topics.retain(|topic| {
-            let is_found = arguments.find.as_ref().is_none_or(|text| topic.topic.contains(text.as_str()));
-            is_found && (arguments.all || !topic.is_internal)
-        });
+        let is_found = |name: &str| arguments.find.as_ref().is_none_or(|text| name.contains(text.as_str()));
+        let mut snapshot = session.execute(Snapshot::take_uncounted)?;
+        let mut topics = summarize(session, &mut snapshot, is_found)?;
+        topics.retain(|topic| arguments.all || !topic.is_internal);
         match arguments.sort {
             Sort::Name => {}
             Sort::Size => topics.sort_by_key(|topic| Reverse(topic.size_bytes)),
@@ -68,6 +66,21 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
         print(session, &topics, &snapshot.groups.missing)
     })
+}
+
+/// Summarizes the selected topics, with their records counted.
+pub(super) fn summarize(
+    session: &mut Session,
+    snapshot: &mut Snapshot,
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<Vec<TopicSummary>, CliError> {
+    // These commands show no lag.
+    let groups = std::mem::take(&mut snapshot.groups);
+    snapshot.count_records(&session.connect()?, &RecordCounts::default(), &is_selected, session.deadline());
+    snapshot.groups = groups;
+    let mut topics = summarize_topics(snapshot);
+    topics.retain(|topic| is_selected(&topic.topic));
+    Ok(topics)
 }
 
 fn print(session: &mut Session, topics: &[TopicSummary], missing: &[String]) -> Result<Exit, CliError> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_admin::{counted, trim, validate_trim, with_separators};
+use chronik_admin::{Boundaries, RecordCounts, trim, validate_trim, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -61,6 +61,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         table: Table::new(&["PARTITION", ">START", ">NEW START", ""]),
         deletes: topics.to_vec(),
     };
+    let mut boundaries = Boundaries::default();
+    for (id, found) in &resolved {
+        boundaries.add(id, found.start, found.clamped(), found.end);
+    }
+    let counts = RecordCounts::default().update(&session.connect()?, &layout, boundaries, session.deadline());
     let mut offsets = BTreeMap::new();
     for (id, found) in &resolved {
         let (start, becomes) = (found.start, found.clamped());
@@ -68,7 +73,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             continue;
         }
         let number = |offset: i64| with_separators(u64::try_from(offset).unwrap_or(0));
-        let deleted = counted(becomes - start, "record");
+        let deleted = counts.between(id, start, becomes).describe();
         plan.table.row([
             id.partition.0.to_string(),
             number(start),
