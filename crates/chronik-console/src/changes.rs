@@ -6,10 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::{
-    AdminError, Layout, OffsetSpec, Offsets, Resource, active_members_error, add_partitions, alter_configs,
-    commit_offsets, counted, create_topics, delete_group, delete_topics, describe_group, offsets_at,
-    parse_timestamp, plan_replication_factor, reassign, reassignments, reset_share_offsets, review_configs,
-    trim,
+    AdminError, Boundaries, Layout, Position, RecordCounts, Resource, add_partitions, alter_configs, counted,
+    create_topics, delete_topics, plan_replication_factor, reassign, reassignments, review_configs, trim,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
@@ -19,10 +17,11 @@ use serde_json::json;
 
 use crate::access_changes;
 use crate::collector::Collector;
+use crate::groups::{Deletion, Reset};
 use crate::response::ConsoleResponse;
 
 /// The timeout for a change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -60,13 +59,6 @@ struct Confirmed {
 struct Trim {
     name: String,
     before: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Reset {
-    to: String,
-    topic: Option<String>,
 }
 
 /// Applies a change and responds with a description of the result.
@@ -126,21 +118,22 @@ impl Change {
             }
             ["topics", topic, "trim"] => self.trim(topic, &parse_body(body)?)?,
             ["topics", topic, "delete"] => {
-                confirm(topic, &parse_body(body)?)?;
+                confirm(topic, &parse_body::<Confirmed>(body)?.name)?;
                 delete_topics(client, &[(*topic).to_owned()], deadline)?;
                 format!("Deleted topic {topic}.")
             }
-            ["groups", group, "reset"] => self.reset(group, &parse_body(body)?)?,
-            ["groups", group, "delete"] => {
-                confirm(group, &parse_body(body)?)?;
-                delete_group(client, group, deadline)?;
-                format!("Deleted group {group}.")
+            ["groups", group, "reset"] => {
+                parse_body::<Reset>(body)?.apply(client, group, self.now, deadline)?
             }
+            ["groups", group, "delete"] => parse_body::<Deletion>(body)?.apply(client, group, deadline)?,
             ["moves", "cancel"] => {
                 let cancellations = reassignments(client, deadline)?.into_iter();
                 let cancellations: BTreeMap<_, _> = cancellations
                     .map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None))
                     .collect();
+                if cancellations.is_empty() {
+                    return Ok(Some("No reassignment is in progress; nothing was changed.".to_owned()));
+                }
                 reassign(client, &cancellations, deadline)?;
                 format!("Cancelled {}.", counted(cancellations.len(), "reassignment"))
             }
@@ -164,81 +157,35 @@ impl Change {
         Ok(format!("Created topic {}.", names.concat()))
     }
 
-    /// Returns each partition's start offset and the requested position, clamped to the partition's range.
-    fn positions(
-        &self,
-        layout: &Layout,
-        wanted: &str,
-    ) -> Result<BTreeMap<TopicPartition, (i64, i64)>, AdminError> {
-        let find = |position| offsets_at(&self.client, layout, layout.ids(), position, self.deadline);
-        let (starts, ends) = (find(OffsetSpec::Start)?, find(OffsetSpec::End)?);
-        let found: Offsets = match wanted.trim() {
-            "start" => starts.clone(),
-            "end" => ends.clone(),
-            text => {
-                let time = parse_timestamp(text, self.now);
-                let time = time.ok_or_else(|| {
-                    AdminError::Invalid(format!(
-                        "invalid position '{text}'; expected start, end, or a time such as 2h, 21:30 or \
-                         2026-12-21T21:30"
-                    ))
-                })?;
-                // The lookup sees only committed records. Without a match, stop before any open transaction, whose
-                // records may be newer.
-                let mut found = find(OffsetSpec::StableEnd)?;
-                let matches = find(OffsetSpec::Time(time))?;
-                found.retain(|id, _| matches.contains_key(id));
-                found.extend(matches.into_iter().filter(|(_, found)| found.offset >= 0));
-                found
-            }
-        };
-        let position = |id: TopicPartition| {
-            let (start, end) = (starts.get(&id)?.offset, ends.get(&id)?.offset);
-            let wanted = found.get(&id)?.offset;
-            Some((id, (start, wanted.min(end).max(start))))
-        };
-        let positions: BTreeMap<_, _> = layout.ids().filter_map(position).collect();
-        if positions.len() < layout.ids().count() {
-            let operation = "cannot look up the target offsets".to_owned();
-            return Err(AdminError::Unavailable {
-                operation,
-                reason: "a partition leader is not responding".to_owned(),
-            });
-        }
-        Ok(positions)
-    }
-
     fn trim(&self, topic: &str, wanted: &Trim) -> Result<String, AdminError> {
-        confirm(topic, &Confirmed { name: wanted.name.clone() })?;
-        let layout = Layout::fetch(&self.client, [topic], self.deadline)?;
-        let positions = self.positions(&layout, &wanted.before)?;
-        let deleted: i64 = positions.values().map(|(start, position)| position - start).sum();
-        let offsets = positions.into_iter().filter(|(_, (start, position))| start < position);
-        let offsets: BTreeMap<_, _> = offsets.map(|(id, (_, position))| (id, position)).collect();
-        if !offsets.is_empty() {
-            trim(&self.client, &layout, &offsets, self.deadline)?;
+        confirm(topic, &wanted.name)?;
+        let (client, text) = (&self.client, wanted.before.trim());
+        // The form shows no plan, and an offset is a different point in each partition.
+        let Ok(before @ (Position::Start | Position::End | Position::Time(_))) =
+            Position::parse(text, self.now)
+        else {
+            return Err(AdminError::Invalid(format!(
+                "invalid position '{text}'; expected start, end, or a time such as 2h, 21:30 or 2026-12-21T21:30"
+            )));
+        };
+        let layout = Layout::fetch(client, [topic], self.deadline)?;
+        let mut positions =
+            before.resolve(client, &layout, &layout.ids().collect::<Vec<_>>(), self.deadline)?;
+        positions.retain(|_, found| found.start < found.clamped());
+        if positions.is_empty() {
+            return Ok(format!("{topic} has no records before that position; nothing was changed."));
         }
-        Ok(format!("Deleted {} from {topic}.", counted(deleted, "record")))
-    }
-
-    fn reset(&self, group: &str, wanted: &Reset) -> Result<String, AdminError> {
-        let detail = describe_group(&self.client, group, self.deadline)?;
-        if let Some(rejection) = active_members_error(&detail) {
-            return Err(rejection);
+        let mut boundaries = Boundaries::default();
+        for (id, found) in &positions {
+            boundaries.add(id, found.start, found.clamped(), found.end);
         }
-        // An explicitly named topic does not need an existing commit.
-        let topics = wanted.topic.clone().map_or_else(|| detail.reset_topics(), |topic| [topic].into());
-        if topics.is_empty() {
-            let kind = if detail.is_share() { "start" } else { "committed" };
-            return Err(AdminError::Invalid(format!("{group} has no {kind} offsets; specify a topic")));
-        }
-        let layout = Layout::fetch(&self.client, &topics, self.deadline)?;
-        let positions = self.positions(&layout, &wanted.to)?;
+        let counts = RecordCounts::default().update(client, &layout, boundaries, self.deadline);
+        let deleted: chronik_admin::Count =
+            positions.iter().map(|(id, it)| counts.between(id, it.start, it.clamped())).sum();
         let offsets: BTreeMap<_, _> =
-            positions.into_iter().map(|(id, (_, position))| (id, position)).collect();
-        let reset = if detail.is_share() { reset_share_offsets } else { commit_offsets };
-        reset(&self.client, group, &offsets, self.deadline)?;
-        Ok(format!("Reset {group} to {} in {}.", wanted.to.trim(), counted(offsets.len(), "partition")))
+            positions.into_iter().map(|(id, found)| (id, found.clamped())).collect();
+        trim(client, &layout, &offsets, self.deadline)?;
+        Ok(format!("Deleted {} from {topic}.", deleted.describe()))
     }
 }
 
@@ -252,8 +199,9 @@ pub(crate) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminErr
         .map_err(|error| AdminError::Invalid(format!("invalid request body: {error}")))
 }
 
-fn confirm(name: &str, confirmed: &Confirmed) -> Result<(), AdminError> {
-    if confirmed.name == name {
+/// Fails unless the user has typed the name of what is deleted.
+pub(crate) fn confirm(name: &str, typed: &str) -> Result<(), AdminError> {
+    if typed == name {
         return Ok(());
     }
     Err(AdminError::Invalid(format!("nothing was deleted: the confirmation did not match '{name}'")))

@@ -188,6 +188,7 @@ impl Collector {
     /// Returns the latest view. The first request waits for the initial refresh.
     pub(crate) fn view(self: &Arc<Self>, interest: Interest) -> Result<Arc<ClusterView>, String> {
         let mut state = self.state.lock();
+        state.history.follow(&interest);
         state.requested.retain(|(other, _)| *other != interest);
         state.requested.insert(0, (interest, Deadline::after(LINGER)));
         state.requested.truncate(RECENT_REQUESTS_MAX);
@@ -207,6 +208,7 @@ impl Collector {
         let view = self.view(Interest::Nodes);
         if (watcher.on_update)(Some(view.as_deref().map_err(String::as_str))) {
             let mut state = self.state.lock();
+            state.history.follow(&watcher.interest);
             state.watchers.push(watcher);
             self.ensure_running(&mut state);
         }
@@ -359,7 +361,7 @@ impl Collector {
     fn fetch_snapshot(&self, deadline: Deadline) -> Result<(Snapshot, Vec<Reassignment>), String> {
         let known = self.state.lock().client.clone();
         let client = known.map_or_else(|| self.connect(deadline), Ok)?;
-        let mut snapshot = Snapshot::take(&client, deadline).map_err(|error| {
+        let mut snapshot = Snapshot::take_uncounted(&client, deadline).map_err(|error| {
             // Reconnect on the next refresh.
             self.state.lock().client = None;
             self.unreachable_message(&error)
@@ -372,6 +374,8 @@ impl Collector {
         };
         let moves = can_list.then(fetch).flatten().unwrap_or_default();
         snapshot.set_remote(self.fetch_remote(&snapshot, &client, deadline.at_most(STRAGGLER_MAX)));
+        let counts = self.state.lock().view.as_ref().map(|view| view.snapshot.counts.clone());
+        snapshot.count_records(&client, &counts.unwrap_or_default(), |_| true, deadline);
         Ok((snapshot, moves))
     }
 
@@ -393,7 +397,7 @@ impl Collector {
             state.history.catch_up(&root.state.lock().history, &snapshot);
         }
         let (at, rates) = self.add_sample(&mut state.history, &snapshot);
-        let plots = state.history.plots(sampler::interval(total_entry_count(&snapshot)));
+        let interval = sampler::interval(total_entry_count(&snapshot));
         state.last_error = None;
         state.view = Some(Arc::new(ClusterView {
             at,
@@ -403,7 +407,8 @@ impl Collector {
             snapshot,
             moves,
             rates: Arc::new(rates),
-            plots: Arc::new(plots),
+            plots: Arc::new(state.history.plots(interval)),
+            recording: Arc::new(state.history.recording(interval)),
         }));
     }
 }

@@ -7,14 +7,19 @@ use std::time::Duration;
 use chronik_admin::Snapshot;
 use serde_json::{Value, json};
 
+use crate::schedule::Interest;
+use crate::trend::Trend;
+
 /// The number of samples kept at full resolution: five minutes at one sample every 2 s.
 const FINE_MAX: usize = 150;
 /// The target interval between older samples.
 const COARSE_MS: i64 = 15_000;
 /// The maximum age of a sample.
 const AGE_MS_MAX: i64 = 3_600_000;
-/// The number of topics and of groups per sample; those with the highest values are kept. 390 samples take about 4 MB.
+/// The number of topics and of groups per sample; those with the highest values are kept. 390 samples take about 6 MB.
 const SERIES_MAX: usize = 100;
+/// The number of recently opened topics and groups that are kept too.
+const FOLLOWED_MAX: usize = 32;
 /// The maximum number of lines in a plot.
 const LINES_MAX: usize = 5;
 /// The window for record rates. It smooths bursts between two samples.
@@ -29,18 +34,94 @@ struct Sample {
     records_in: Values,
     lag: Values,
     log_bytes: Values,
+    topic_bytes: Values,
     produce_p99_ms: Option<f64>,
 }
 
 /// The samples of the last hour.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
-    samples: VecDeque<Sample>,
+    samples: VecDeque<Arc<Sample>>,
+    /// The recently opened pages of topics and groups, newest first.
+    followed: Vec<Interest>,
     /// The sum of each topic's end offsets at recent samples.
     ends: VecDeque<(i64, BTreeMap<Arc<str>, i64>)>,
 }
 
+/// The samples up to one refresh, for the plots of a single topic or group.
+#[derive(Debug)]
+pub(crate) struct Recording {
+    samples: VecDeque<Arc<Sample>>,
+    /// The time between background samples.
+    interval: Duration,
+}
+
+impl Recording {
+    /// Returns the lag of a group, and its trend.
+    pub(crate) fn of_group(&self, id: &str) -> (Value, Option<Trend>) {
+        let lags = self.samples.iter().filter_map(|sample| Some((sample.at, *sample.lag.get(id)?)));
+        let is_current = self.samples.back().is_some_and(|sample| sample.lag.contains_key(id));
+        let trend = Trend::of(&lags.collect::<Vec<_>>()).filter(|_| is_current);
+        let lag: Field = |sample| &sample.lag;
+        (self.plots(id, &[("lag", lag)]), trend)
+    }
+
+    /// Returns the rate and the size of a topic.
+    pub(crate) fn of_topic(&self, name: &str) -> Value {
+        let rate: Field = |sample| &sample.records_in;
+        let size: Field = |sample| &sample.topic_bytes;
+        self.plots(name, &[("records_in", rate), ("size_bytes", size)])
+    }
+
+    /// Returns the series of one name, from its first value on.
+    fn plots(&self, name: &str, plots: &[(&str, Field)]) -> Value {
+        let is_missing = |sample: &&Arc<Sample>| plots.iter().all(|(_, of)| !of(sample).contains_key(name));
+        let samples: Vec<&Arc<Sample>> = self.samples.iter().skip_while(is_missing).collect();
+        let series = plots.iter().map(|(key, of)| {
+            (
+                *key,
+                samples
+                    .iter()
+                    .map(|sample| json!(of(sample).get(name).copied().map(rounded)))
+                    .collect::<Value>(),
+            )
+        });
+        let times = samples.iter().map(|sample| sample.at).collect::<Value>();
+        series.chain([("at", times), ("gap_ms", json!(gap_ms(self.interval)))]).collect()
+    }
+}
+
+/// Selects the values of one plot.
+type Field = fn(&Sample) -> &Values;
+
+/// Returns the time between two samples beyond which a plot does not connect them.
+fn gap_ms(interval: Duration) -> u128 {
+    interval.saturating_mul(3).as_millis()
+}
+
 impl History {
+    /// Keeps the values of a page's topic or group from now on, even if they are not among the highest.
+    pub(crate) fn follow(&mut self, interest: &Interest) {
+        if matches!(interest, Interest::Topic(_) | Interest::Group(_)) {
+            self.followed.retain(|other| other != interest);
+            self.followed.insert(0, interest.clone());
+            self.followed.truncate(FOLLOWED_MAX);
+        }
+    }
+
+    /// Returns the highest values, and those of the followed pages. `page` builds the interest of a name.
+    fn kept(&self, values: Values, page: fn(String) -> Interest) -> Values {
+        let followed = values.iter().filter(|(name, _)| self.followed.contains(&page(name.to_string())));
+        let mut kept: Values = followed.map(|(name, value)| (Arc::clone(name), *value)).collect();
+        kept.extend(largest(values, SERIES_MAX));
+        kept
+    }
+
+    /// Returns the current samples. `interval` is the time between background samples.
+    pub(crate) fn recording(&self, interval: Duration) -> Recording {
+        Recording { samples: self.samples.clone(), interval }
+    }
+
     /// Adds a sample and returns each topic's records per second.
     pub(crate) fn add(&mut self, at: i64, snapshot: &Snapshot, produce_p99_ms: Option<f64>) -> Values {
         let mut sums: Vec<(Arc<str>, i64)> = Vec::new();
@@ -59,7 +140,7 @@ impl History {
         self.ends.push_back((at, ends));
 
         let lags = snapshot.groups.groups.iter().filter_map(|group| {
-            let lag = group.lag(&snapshot.layout, &snapshot.starts, &snapshot.ends)?;
+            let lag = snapshot.lag_of(group)?.records;
             Some((Arc::from(group.id.as_str()), float(lag)))
         });
         let disks = snapshot.disks.iter().filter(|_| snapshot.operations.may_describe()).filter_map(
@@ -68,13 +149,21 @@ impl History {
         let own = rates
             .iter()
             .filter(|(name, _)| snapshot.layout.topics.get(*name).is_some_and(|topic| !topic.is_internal));
-        self.samples.push_back(Sample {
+        let sizes = snapshot
+            .layout
+            .topics
+            .keys()
+            .filter_map(|name| Some((Arc::clone(name), float(snapshot.bytes_of(name)?))));
+        let sample = Sample {
             at,
-            records_in: largest(own.map(|(name, rate)| (Arc::clone(name), *rate)), SERIES_MAX),
-            lag: largest(lags, SERIES_MAX),
+            records_in: self
+                .kept(own.map(|(name, rate)| (Arc::clone(name), *rate)).collect(), Interest::Topic),
+            lag: self.kept(lags.collect(), Interest::Group),
+            topic_bytes: self.kept(sizes.collect(), Interest::Topic),
             log_bytes: disks.collect(),
             produce_p99_ms,
-        });
+        };
+        self.samples.push_back(Arc::new(sample));
         self.downsample(at);
         rates
     }
@@ -88,12 +177,13 @@ impl History {
         let may_describe = snapshot.operations.may_describe();
         let newest = self.samples.back().map(|sample| sample.at);
         for sample in other.samples.iter().filter(|sample| Some(sample.at) > newest) {
-            let mut sample = sample.clone();
+            let mut sample = Sample::clone(sample);
             sample.records_in.retain(|topic, _| is_visible(topic));
             sample.lag.retain(|group, _| sees_all_topics && snapshot.groups.get(group).is_some());
+            sample.topic_bytes.retain(|topic, _| may_describe && is_visible(topic));
             sample.log_bytes.retain(|_, _| may_describe);
             sample.produce_p99_ms = sample.produce_p99_ms.filter(|_| may_describe);
-            self.samples.push_back(sample);
+            self.samples.push_back(Arc::new(sample));
         }
         // With these offsets, the next sample has rates and continues the lines.
         if let Some((at, ends)) = other.ends.back().filter(|(at, _)| Some(*at) > newest) {
@@ -121,7 +211,7 @@ impl History {
     /// Returns the series of the four plots. Each series has a value or null for every sample time. `interval` is the
     /// time between background samples.
     pub(crate) fn plots(&self, interval: Duration) -> Value {
-        let lines = |of: fn(&Sample) -> &Values| {
+        let lines = |of: Field| {
             let newest =
                 self.samples.back().map(|sample| largest(of(sample).clone(), LINES_MAX)).unwrap_or_default();
             let line = |name: &Arc<str>| {
@@ -136,7 +226,7 @@ impl History {
         let has_latency = latencies.iter().any(Option::is_some);
         json!({
             "at": self.samples.iter().map(|sample| sample.at).collect::<Vec<_>>(),
-            "gap_ms": interval.saturating_mul(3).as_millis(),
+            "gap_ms": gap_ms(interval),
             "records_in": lines(|sample| &sample.records_in),
             "lag": lines(|sample| &sample.lag),
             "log_bytes": lines(|sample| &sample.log_bytes),
@@ -211,13 +301,30 @@ mod tests {
         for second in [0, 30, 60] {
             root.add(second * 1_000, &snapshot(&[("shop", second), ("vault", second)]), Some(1.0));
         }
-        root.samples.back_mut().unwrap().lag.insert("hidden".into(), 1.0);
+        Arc::make_mut(root.samples.back_mut().unwrap()).lag.insert("hidden".into(), 1.0);
         own.catch_up(&root, &snapshot(&[("shop", 60)]));
         own.add(62_000, &snapshot(&[("shop", 70)]), None);
         let plots = own.plots(Duration::ZERO);
         assert_eq!(plots["at"], json!([30_000, 60_000, 62_000]));
         assert_eq!(plots["records_in"], json!([{ "name": "shop", "values": [null, 1.0, 5.0] }]));
         assert!(own.samples.iter().all(|it| it.lag.is_empty() && !it.records_in.contains_key("vault")));
+    }
+
+    #[test]
+    fn opened_topic_is_recorded_although_others_have_higher_rates() {
+        let names: Vec<String> = (0..=SERIES_MAX).map(|number| format!("t{number:03}")).collect();
+        let quiet = names.last().unwrap();
+        let at = |offset| {
+            let ends = names.iter().map(|name| (name.as_str(), if name == quiet { 0 } else { offset }));
+            snapshot(&ends.collect::<Vec<_>>())
+        };
+        let mut history = History::default();
+        history.add(0, &at(0), None);
+        history.add(1_000, &at(5), None);
+        history.follow(&Interest::Topic(quiet.clone()));
+        history.add(2_000, &at(10), None);
+        let plots = history.recording(Duration::ZERO).of_topic(quiet);
+        assert_eq!((&plots["at"], &plots["records_in"]), (&json!([2_000]), &json!([0.0])));
     }
 
     #[test]

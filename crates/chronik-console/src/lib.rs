@@ -18,6 +18,7 @@ mod display;
 #[cfg(test)]
 mod fake_registry;
 mod files;
+mod groups;
 mod guard;
 mod history;
 mod links;
@@ -31,6 +32,7 @@ mod sampler;
 mod schedule;
 mod schemas;
 mod search;
+mod trend;
 mod view;
 mod write;
 
@@ -228,6 +230,10 @@ impl Console {
                 Some(_reading) => schemas::handle(&self.collector, rest, &query),
                 None => ConsoleResponse::error(503, "Too many concurrent requests; try again shortly."),
             },
+            ["groups", group, "reset"] => match self.readers.acquire() {
+                Some(_reading) => groups::reset_plan(&self.collector, group, &query),
+                None => ConsoleResponse::error(503, "Too many concurrent requests; try again shortly."),
+            },
             ["links"] => links::handle(&self.collector),
             [list @ ("acls" | "users" | "quotas")] => access::handle(&self.collector, list, &query),
             segments => match self.collector.view(Interest::of(segments)) {
@@ -249,6 +255,8 @@ impl Console {
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
         let response = match segments.as_slice() {
             ["topics", topic, "records", rest @ ..] => write::handle(&self.collector, topic, rest, body),
+            ["schemas"] => schemas::register::handle(&self.collector, true, body),
+            ["schemas", "check"] => return schemas::register::handle(&self.collector, false, body),
             segments => changes::handle(&self.collector, segments, body),
         };
         if response.status == 200 {

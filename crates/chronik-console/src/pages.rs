@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use chronik_admin::{
-    Group, GroupDetail, Overview, Resource, TopicSummary, counted, describe_configs, iso_time, replica_bytes,
-    summarize_topics,
+    Count, Group, GroupDetail, Overview, Resource, TopicSummary, counted, describe_configs, iso_time,
+    replica_bytes, summarize_topics,
 };
 use chronik_client::Deadline;
 use chronik_types::TopicPartition;
@@ -92,6 +92,7 @@ fn topics(view: &ClusterView, query: &Query) -> Value {
     let rows = topics.iter().map(|topic| {
         let mut row = json!(topic);
         if let Some(row) = row.as_object_mut() {
+            row.insert("is_compacted".to_owned(), json!(view.snapshot.is_compacted(&topic.topic)));
             row.insert("rate".to_owned(), json!(rate(&topic.topic)));
             let groups = topic.groups.iter().filter_map(|id| view.snapshot.groups.get(id));
             row.insert("group_count".to_owned(), json!(topic.groups.len()));
@@ -109,13 +110,16 @@ fn topics(view: &ClusterView, query: &Query) -> Value {
 fn readers<'a>(view: &ClusterView, topic: &Arc<str>, groups: impl Iterator<Item = &'a Group>) -> Vec<Value> {
     let snapshot = &view.snapshot;
     let row = |group: &Group| {
-        json!({
+        let lag = group.lag_in(topic, &snapshot.layout, &snapshot.starts, &snapshot.ends, &snapshot.counts);
+        let mut row = json!({
             "group": group.id,
             "state": group.state,
             "member_count": group.members.len(),
             "members_error": group.members_error,
-            "lag": group.lag_in(topic, &snapshot.layout, &snapshot.starts, &snapshot.ends),
-        })
+            "lag": lag.map(|it| it.records),
+        });
+        insert_present(&mut row, "is_lag_bound", lag.filter(|it| it.is_bound).map(|_| Value::Bool(true)));
+        row
     };
     groups.map(row).collect()
 }
@@ -140,10 +144,14 @@ fn topic(view: &ClusterView, name: &str) -> Option<Value> {
         insert_present(&mut row, "remote_bytes", remote_bytes.map(Value::from));
         row
     });
+    let count = snapshot.records_of(name);
     let mut data = json!({
         "topic": name,
         "is_internal": topic.is_internal,
-        "is_compacted": snapshot.settings.get(name).is_some_and(|settings| settings.is_compacted),
+        "is_compacted": snapshot.is_compacted(name),
+        "record_count": count.map(|it| it.records),
+        "is_record_count_bound": snapshot.is_compacted(name) || count.is_some_and(|it| it.is_bound),
+        "plots": view.recording.of_topic(name),
         "rate": view.rates.get(name),
         "partitions": partitions.collect::<Vec<_>>(),
         "groups": readers(view, name, snapshot.groups.consumers_of(name)),
@@ -181,7 +189,8 @@ pub(crate) fn configs(collector: &Arc<Collector>, resource: Resource) -> Console
 fn groups(view: &ClusterView, query: &Query) -> Value {
     let snapshot = &view.snapshot;
     let all = &snapshot.groups.groups;
-    let summary = |group: &Group| group.summary(&snapshot.layout, &snapshot.starts, &snapshot.ends);
+    let summary =
+        |group: &Group| group.summary(&snapshot.layout, &snapshot.starts, &snapshot.ends, &snapshot.counts);
     let mut groups: Vec<_> =
         all.iter().filter(|group| matches_search(&group.id, query)).map(summary).collect();
     if query.get("sort") == Some("lag") {
@@ -195,11 +204,20 @@ fn groups(view: &ClusterView, query: &Query) -> Value {
 fn group(view: &ClusterView, id: &str) -> Option<Value> {
     let snapshot = &view.snapshot;
     let group = snapshot.groups.get(id)?;
-    let detail = GroupDetail::assemble(group.clone(), &snapshot.layout, &snapshot.starts, &snapshot.ends);
+    let detail = GroupDetail::assemble(
+        group.clone(),
+        &snapshot.layout,
+        &snapshot.starts,
+        &snapshot.ends,
+        &snapshot.counts,
+    );
     let explain_lag = explain_lag(&detail);
+    let (plots, trend) = view.recording.of_group(id);
     let mut data = json!(detail);
     if let Some(data) = data.as_object_mut() {
         data.insert("why".to_owned(), json!(explain_lag));
+        data.insert("plots".to_owned(), plots);
+        data.insert("trend".to_owned(), json!(trend));
     }
     Some(data)
 }
@@ -210,7 +228,7 @@ fn explain_lag(group: &GroupDetail) -> String {
         || "The lag is unknown.".to_owned(),
         |lag| match lag {
             0 => "The group has no lag.".to_owned(),
-            lag => format!("The lag is {}.", counted(lag, "record")),
+            records => format!("The lag is {}.", Count { records, is_bound: group.is_lag_bound }.describe()),
         },
     );
     let has_lag = group.lag.is_none_or(|lag| lag > 0);

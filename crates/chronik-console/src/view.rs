@@ -7,6 +7,8 @@ use chronik_admin::{Overview, Reassignment, Snapshot};
 use chronik_types::TimestampMs;
 use serde_json::Value;
 
+use crate::history::Recording;
+
 /// The data that the pages are built from.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterView {
@@ -24,4 +26,6 @@ pub(crate) struct ClusterView {
     pub(crate) rates: Arc<BTreeMap<Arc<str>, f64>>,
     /// The series of the plots.
     pub(crate) plots: Arc<Value>,
+    /// The samples behind the plots of each topic and group.
+    pub(crate) recording: Arc<Recording>,
 }

@@ -184,6 +184,16 @@ function status() {
   return html`<span class="live" role="status">live${data.node === null ? "" : `, via node ${data.node}`}</span>`;
 }
 
+/** Explains why the buttons that change something are hidden. */
+function readOnlyLabel() {
+  if (session.needs_login || session.may_change !== false) return nothing;
+  const setting = html`<code>CHRONIK_CONSOLE=write</code>`;
+  const remedy = session.is_writable ? html`This node has ${setting}, but changes require the link with the key from its startup message.`
+    : data?.node === null ? html`To make changes, use the console of a Chronik node that has ${setting}.`
+    : html`To make changes, start the node with ${setting}.`;
+  return html`<p class="mode"><span class="tag">read-only</span> ${remedy}</p>`;
+}
+
 function content(page, rest, query) {
   if (session.needs_login) return login(app, session);
   if (!page) return html`<h1>Page not found</h1><p class="sub"><a href="#/">Overview</a></p>`;
@@ -203,7 +213,7 @@ function draw() {
       ${session.needs_login ? nothing : html`<nav aria-label="Pages">${Object.entries(PAGES).map(([key, text]) => html`<a href="#/${key}" aria-current=${key === (SECTIONS[segments[0]] ?? segments[0] ?? "") ? "page" : nothing}>${text}</a>`)}</nav>`}
       <div class="right">${status()}${account(app, session)}
         <button class="icon" aria-label="Toggle dark mode" @click=${() => theme(document.documentElement.dataset.theme === "dark" ? "light" : "dark", true)}>◐</button>
-        <button class="icon" aria-label="Keyboard shortcuts" @click=${help}>?</button></div></header>
+        <button class="icon" aria-label="Keyboard shortcuts" @click=${help}>?</button></div></header>${readOnlyLabel()}
     <main tabindex="-1" class=${disconnectedAt || error ? "stale" : ""}>${content(page, rest, query)}</main>
     <dialog id="help" aria-labelledby="keys"><h1 id="keys">Keyboard shortcuts</h1><dl>
       <dt><kbd>/</kbd></dt><dd>search or filter</dd><dt><kbd>j</kbd> <kbd>k</kbd></dt><dd>next and previous row; <kbd>Enter</kbd> opens it</dd>

@@ -1,14 +1,14 @@
 // The pages. Each names the API path of its data (`dataPath`) and renders that data (`draw`).
 
-import { bar, clipped, command, failed, good, html, link, nothing, row, searchField, shellQuote, sortableHeader, table, truncationNotice, warned } from "./parts.js";
+import { command, failed, good, html, lagOf, link, missing, nothing, row, searchField, shellQuote, sortableHeader, table, truncationNotice, warned } from "./parts.js";
 import { count, counted, duration, rate, size, time, zone } from "./format.js";
-import { plots } from "./plot.js";
+import { line, plots } from "./plot.js";
 import { button, deletion } from "./forms.js";
 import { links } from "./links.js";
 import { ACCESS_PAGES } from "./access.js";
 import { SCHEMA_PAGES, topicSubjects } from "./schemas.js";
 import { messages } from "./browse.js";
-import { assignments, clientCell } from "./members.js";
+import { groupPage, groups, groupState, memberCount } from "./groups.js";
 import { remoteStorage, uploadedBytes, uploadedTier } from "./remote.js";
 
 const state = (node) =>
@@ -56,8 +56,6 @@ const finding = (found) => {
     <p>${found.sentence}${found.advice ? html`<br><small><code>${found.advice}</code></small>` : nothing}</p>${to ? html`<a href=${to[0]}>${to[1]}</a>` : nothing}</li>`;
 };
 
-const missing = (sentences) => (sentences?.length ? html`<p class="panel notice">${sentences.join("; ")}.</p>` : nothing);
-
 const overview = {
   title: () => "Overview",
   dataPath: () => "overview",
@@ -79,7 +77,7 @@ const overview = {
 };
 
 const readers = (groups) => groups.length
-  ? groups.map(({ group, lag }) => html`<span><a href=${link("groups", group)}>${group}</a> <span class=${lag > 1000 ? "warn" : "muted"}>${count(lag)}</span></span> `)
+  ? groups.map((it) => html`<span><a href=${link("groups", it.group)}>${it.group}</a> <span class=${it.lag > 1000 ? "warn" : "muted"}>${lagOf(it)}</span></span> `)
   : html`<span class="muted">no group</span>`;
 
 const mirrorTag = ({ mirror_of_link: name }) => (name ? html` <span class="tag">read-only mirror of link ${name}</span>` : nothing);
@@ -89,7 +87,7 @@ const topics = {
   dataPath: (_, query) => `topics?${query}`,
   draw(data, app, _, query) {
     const rows = data.topics.map((topic) => row([
-      [html`<a href=${link("topics", topic.topic)}>${topic.topic}</a>${mirrorTag(topic)}${topic.is_record_count_bound ? html`<span class="tag">compacted</span>` : nothing}${topic.offline_count ? failed("") : topic.behind_count ? warned("") : nothing}`, "wrap"],
+      [html`<a href=${link("topics", topic.topic)}>${topic.topic}</a>${mirrorTag(topic)}${topic.is_compacted ? html`<span class="tag">compacted</span>` : nothing}${topic.offline_count ? failed("") : topic.behind_count ? warned("") : nothing}`, "wrap"],
       [(topic.is_record_count_bound ? "≤ " : "") + count(topic.record_count), "n"], [size(topic.size_bytes), "n"], [rate(topic.rate), "n wide"],
       [topic.partition_count, "n wide"], [topic.replica_count, "n wide"], [html`${readers(topic.groups)}${topic.group_count > topic.groups.length ? html`<a href=${link("topics", topic.topic, "groups")}>all ${count(topic.group_count)}</a>` : nothing}`, "readers"],
     ]));
@@ -114,11 +112,14 @@ const topic = {
   dataPath: ([name]) => `topics/${encodeURIComponent(name)}`,
   draw(data, app, [name, tab = "messages"], query) {
     const sum = (field) => data.partitions.reduce((all, partition) => all + (field(partition) ?? 0), 0);
-    const records = sum(({ start, end }) => end - start);
     const tier = uploadedTier(data);
     const uploaded = tier && uploadedBytes(data) !== null ? ` ${size(uploadedBytes(data))} ${tier},` : "";
-    return html`<h1>${name}</h1><p class="sub">${data.is_compacted ? "≤ " : ""}${counted(records, "record")}, ${data.partitions.some(({ size_bytes: bytes }) => bytes !== null) ? `${size(sum(({ size_bytes: bytes }) => bytes))}${tier ? " local" : ""},` : ""}${uploaded}
+    return html`<h1>${name}</h1><p class="sub">${data.record_count === null ? "Unknown number of records" : `${data.is_record_count_bound ? "≤ " : ""}${counted(data.record_count, "record")}`}, ${data.partitions.some(({ size_bytes: bytes }) => bytes !== null) ? `${size(sum(({ size_bytes: bytes }) => bytes))}${tier ? " local" : ""},` : ""}${uploaded}
       ${counted(data.partitions.length, "partition")}, ${rate(data.rate)} per second${mirrorTag(data)}</p>
+      ${plots(data.plots, app.draw, [
+        { title: "Records in", unit: "per second", lines: line("rate", data.plots.records_in), show: rate },
+        { title: "Size", unit: "of one replica per partition", lines: line("size", data.plots.size_bytes), show: size },
+      ])}
       <div class="tabs" role="navigation" aria-label="Topic sections">${Object.entries(TABS).map(([key, text]) => html`<a href=${link("topics", name, key)} aria-current=${key === tab ? "page" : nothing}>${text}</a>`)}</div>
       ${(TOPIC_TABS[tab] ?? TOPIC_TABS.messages)(data, app, name, query)}`;
   },
@@ -150,7 +151,7 @@ const TOPIC_TABS = {
     ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics")), verb: "Delete topic" })}</p>
     ${command(`chronik topic describe ${shellQuote(name)}`)}`,
   groups: (data) => html`${table([["Group"], ["State"], ["Members", "n"], ["Lag", "n"]],
-    data.groups.map((group) => row([[html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [memberCount(group), "n"], [count(group.lag), "n"]])),
+    data.groups.map((group) => row([[html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [memberCount(group), "n"], [lagOf(group), "n"]])),
     "No group consumes this topic.", "Groups")}`,
   schemas: (_, app, name, query) => topicSubjects(app, name, query),
   settings: (_, app, name) => {
@@ -179,75 +180,6 @@ function settingValue({ name, value }) {
   }
   return name.endsWith(".bytes") && number >= 1000 && number < 1e15 ? html`${value} <span class="muted">${size(number)}</span>` : value;
 }
-
-const groupState = (group) =>
-  group.state === "Empty" ? (group.lag ? warned("no members") : html`<span class="muted">no members</span>`) : group.state === "Stable" ? good("stable") : warned(group.state === "NotReady" ? "not ready" : group.state);
-
-const memberCount = (group) => count(group.members_error ? null : group.member_count);
-
-/** Summarizes a group's type, assignor and epochs. Classic groups have no epochs. */
-const groupProtocol = (group) =>
-  [["Type", group.type], ["assignor", group.assignor], ["group epoch", group.group_epoch], ["assignment epoch", group.assignment_epoch], ["topology epoch", group.topology?.epoch ?? null]]
-    .filter(([, value]) => value !== null).map((pair) => pair.join(" ")).join(", ");
-
-/** Explains why a streams group is not ready. */
-const notReady = (why) => html`<div class="panel notice" role="status">Not ready: ${why.reason}.
-  ${[["source", why.missing_source_topics], ["internal", why.missing_internal_topics]].map(([kind, names]) => (names.length ? html`<br>Missing ${kind} topics: ${names.join(", ")}` : nothing))}
-  <br>Remedy: <code>${why.remedy}</code></div>`;
-
-/** The effect of a reset, for the group types in which it is more than new committed offsets. */
-const RESET_EFFECTS = {
-  share: "The start offsets move, and acknowledged records after them are delivered again.",
-  streams: "Records between the old and new offsets are replayed or skipped. State stores and repartition topics are not reset.",
-};
-
-const groups = {
-  title: () => "Groups",
-  dataPath: (_, query) => `groups?${query}`,
-  draw(data, app, _, query) {
-    const rows = data.groups.map((group) => row([
-      [html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [memberCount(group), "n wide"], [count(group.lag), "n"],
-      [group.topics.map((name) => html`<span><a href=${link("topics", name)}>${name}</a></span> `), "readers wide"], [group.type, "wide"], [`node ${group.coordinator}`, "wide"],
-    ]));
-    return html`<h1>Groups</h1><p class="sub">Consumer, share and streams groups with their topics and lag.</p>${missing(data.missing)}
-      <div class="tools">${searchField(query, "Find a group", app.setParameter)}</div>
-      ${table([sortableHeader("Group", query, "", ""), ["State"], ["Members", "n wide"], sortableHeader("Lag", query, "lag"), ["Topics", "wide"], ["Type", "wide"], ["Coordinator", "wide"]], rows,
-        query.get("find") ? "No matching groups." : "No groups yet. A group is created when its first consumer joins.", "Groups")}
-      ${truncationNotice(data.groups.length, data.found_count, "groups")}${command("chronik group list")}`;
-  },
-};
-
-const group = {
-  title: ([id]) => id,
-  dataPath: ([id]) => `groups/${encodeURIComponent(id)}`,
-  draw(data, app, [id]) {
-    const maxLag = Math.max(...data.partitions.map(({ lag }) => lag ?? 0), 1);
-    const named = new Map(data.members.map((member) => [member.id, member]));
-    const isShare = data.type === "share";
-    const owners = (partition) => (partition.members ?? [partition.member]).flatMap((member) => named.get(member)?.client_id ?? []).join(", ") || "–";
-    const at = (partition) => `${link("topics", partition.topic, "messages")}?partition=${partition.partition}&from=${partition.committed}`;
-    const rows = data.partitions.map((partition) => row([
-      [clipped(partition.topic, html`<a href=${link("topics", partition.topic)}>${partition.topic}</a>`)], [partition.partition, "n"], [partition.lag === null ? "–" : bar(partition.lag, maxLag)],
-      [partition.committed === null ? (isShare && partition.lag === null ? "–" : html`<span class="warn" title=${isShare ? "No start offset; share.auto.offset.reset applies" : "No committed offset; auto.offset.reset applies"}>none</span>`)
-        : partition.lag ? html`<a href=${at(partition)} title=${isShare ? "Show the record at the start offset" : "Show the next record to be consumed"}>${count(partition.committed)}</a>` : count(partition.committed), "n"],
-      [count(partition.end), "n wide"], [clipped(owners(partition)), "wide"],
-    ]));
-    const members = data.members.map((member) => row([
-      clientCell(member), [member.host, "mono"], [count(member.partitions.length), "n"],
-    ]));
-    return html`<h1>${id}</h1><p class="sub">${data.why}</p><p class="sub wrap">${groupProtocol(data)}.</p>
-      ${data.not_ready ? notReady(data.not_ready) : nothing}${missing(data.offsets_error && [`Cannot describe the start offsets: ${data.offsets_error}`])}<div class="two"><div>
-      ${table([["Topic"], ["Partition", "n"], ["Lag"], [isShare ? "Start offset" : "Committed", "n"], ["End", "n wide"], [isShare ? "Members" : "Member", "wide"]], rows, "No offsets or assigned partitions.", "Partitions")}
-      <p class="actions">${button(app, "Reset…", {
-        title: `Reset the offsets of ${id}`, path: `groups/${encodeURIComponent(id)}/reset`, verb: "Reset", text: `Stop the group's consumers first. ${RESET_EFFECTS[data.type] ?? "Records between the old and new offsets are replayed or skipped."}`,
-        fields: [{ name: "to", label: "To", isTime: true, hint: "start, end, 2h, 21:30 or 2026-12-21T21:30", isRequired: true }, { name: "topic", label: "Topic", hint: data.topology ? "all source topics" : "all of the group's topics" }],
-        body: ({ to, topic: only }) => ({ to, topic: only || null }),
-      })} ${button(app, "Delete…", { ...deletion(id, id, `groups/${encodeURIComponent(id)}/delete`, () => (location.hash = "#/groups")), verb: "Delete group" })}</p></div>
-      <div><h2>Members</h2>${table([["Client"], ["Host"], ["Partitions", "n"]], members, data.members_error ? `Cannot describe the members: ${data.members_error}.` : "No members.", "Members")}
-      <h2>Events</h2>${eventTable(app, id)}</div></div>
-      ${data.group_epoch !== null && data.members.length ? assignments(data) : nothing}${command(`chronik group describe ${shellQuote(id)}`)}`;
-  },
-};
 
 /** Renders the progress bar of a reassignment. */
 const progress = ({ bytes_left: left, bytes_copied: done }) =>
@@ -330,6 +262,6 @@ const events = {
 /** Returns the page for a route, and the route's remaining segments. */
 export function findPage([name = "", ...rest]) {
   if (name === "") return [overview, []];
-  const [list, one] = { topics: [topics, topic], groups: [groups, group], nodes: [nodes, node], events: [events], links: [links], ...ACCESS_PAGES, ...SCHEMA_PAGES }[name] ?? [];
+  const [list, one] = { topics: [topics, topic], groups: [groups, groupPage(eventTable)], nodes: [nodes, node], events: [events], links: [links], ...ACCESS_PAGES, ...SCHEMA_PAGES }[name] ?? [];
   return rest.length && one ? [one, rest] : [list, rest];
 }

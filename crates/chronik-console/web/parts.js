@@ -37,8 +37,8 @@ export const warned = (text) => html`<span class="warn" aria-hidden="true">▲</
 export const failed = (text) => html`<span class="bad" aria-hidden="true">✕</span> ${text}`;
 
 /** A number with a bar that shows it relative to `max`. */
-export const bar = (value, max) =>
-  html`<svg class="bar" viewBox="0 0 70 6" preserveAspectRatio="none" aria-hidden="true"><rect width=${max ? Math.max(value ? 1 : 0, (70 * value) / max) : 0} height="6" rx="2"></rect></svg>${count(value)}`;
+export const bar = (value, max, text = count(value)) =>
+  html`<svg class="bar" viewBox="0 0 70 6" preserveAspectRatio="none" aria-hidden="true"><rect width=${max ? Math.max(value ? 1 : 0, (70 * value) / max) : 0} height="6" rx="2"></rect></svg>${text}`;
 
 /** Shows the equivalent CLI command. */
 export const command = (text) => html`<p class="command">On the command line: <code>${text}</code></p>`;
@@ -65,3 +65,9 @@ export function pager(app, { skip, found_count: found, page_size: size }) {
     <button ?disabled=${skip === 0} @click=${to(skip - size)}>Previous</button>
     <button ?disabled=${skip + size >= found} @click=${to(skip + size)}>Next</button></p>`;
 }
+
+/** The notice that says what an incomplete result lacks. */
+export const missing = (sentences) => (sentences?.length ? html`<p class="panel notice">${sentences.join("; ")}.</p>` : nothing);
+
+/** Formats the lag of a group or partition. It is an upper bound if it may include transaction markers. */
+export const lagOf = ({ lag, is_lag_bound: isBound }) => `${isBound ? "≤ " : ""}${count(lag)}`;

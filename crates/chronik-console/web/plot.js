@@ -8,7 +8,8 @@ const HEIGHT = 118, TOP = 10, FOOT = 16, LEFT = 46;
 /** The pointer's position as a fraction of the time range, shared by all plots on the page. */
 let pointer = null;
 
-export function plots(data, draw, list) {
+/** Renders plots in two columns. `beside` fills the cell after them. */
+export function plots(data, draw, list, beside = nothing) {
   const follow = (event) => {
     const box = event.currentTarget.getBoundingClientRect();
     pointer = Math.min(1, Math.max(0, (event.clientX - box.left - LEFT) / (box.width - LEFT)));
@@ -18,8 +19,11 @@ export function plots(data, draw, list) {
     pointer = null;
     draw();
   };
-  return html`<div class="plots">${list.map((plot) => figure(data, plot, follow, leave))}</div>`;
+  return html`<div class="plots">${list.map((plot) => figure(data, plot, follow, leave))}${beside}</div>`;
 }
+
+/** Returns the lines of a plot with one series, which are none if it has no values. */
+export const line = (name, values) => (values.some((value) => value !== null) ? [{ name, values }] : []);
 
 function figure({ at, gap_ms: gapMs }, { title, unit, lines, show, isLog }, follow, leave) {
   const index = pointer === null ? at.length - 1 : nearest(at, at[0] + pointer * (at.at(-1) - at[0]));
@@ -28,7 +32,7 @@ function figure({ at, gap_ms: gapMs }, { title, unit, lines, show, isLog }, foll
     <svg role="img" aria-label=${`${title}: ${named.join(", ") || "no data yet"}`} @pointermove=${follow} @pointerleave=${leave}
       viewBox="0 0 ${width()} ${HEIGHT}" preserveAspectRatio="none">${at.length > 1 && lines.length ? drawing(at, gapMs, lines, show, isLog) : nothing}</svg>
     <div class="legend">${lines.length
-      ? named.map((text, line) => html`<span><i class="c${line + 1}"></i>${text}</span>`)
+      ? named.map((text, color) => html`<span><i class="c${color + 1}"></i>${text}</span>`)
       : html`<span class="muted">No data yet.</span>`}</div></figure>`;
 }
 
@@ -62,7 +66,7 @@ function drawing(at, gapMs, lines, show, isLog) {
       <text x=${LEFT - 6} y=${y(value) + 4} text-anchor="end">${show(value)}</text>`)}
     ${[0, 0.5, 1].map((share) => svg`<text x=${x(first + share * (last - first))} y=${HEIGHT - 2}
       text-anchor=${["start", "middle", "end"][share * 2]}>${clock(first + share * (last - first))}</text>`)}
-    ${lines.map(({ values }, line) => svg`<path class="c${line + 1}" d=${path(at, gapMs, values, x, y)}></path>`)}
+    ${lines.map(({ values }, index) => svg`<path class="c${index + 1}" d=${path(at, gapMs, values, x, y)}></path>`)}
     ${pointer === null ? nothing : svg`<line class="cross" x1=${LEFT + pointer * (plotWidth - LEFT - 2)} x2=${LEFT + pointer * (plotWidth - LEFT - 2)} y1=${TOP} y2=${HEIGHT - FOOT}></line>`}`;
 }
 

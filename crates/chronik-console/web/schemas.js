@@ -5,6 +5,8 @@ import { command, good, html, link, nothing, pager, row, searchField, shellQuote
 import { counted, count, isJson, prettyJson } from "./format.js";
 import { SCHEMA_TYPES } from "./bytes.js";
 import { compareLines, differences } from "./diff.js";
+import { button } from "./forms.js";
+import { registration } from "./register.js";
 
 /** How long a search waits for the next keystroke. Each search reads a page of subjects from the registry. */
 const TYPING_MS = 250;
@@ -63,7 +65,7 @@ const list = {
     return html`<h1>Schemas</h1>${loaded(app, shown, (data) => html`${registryStatus(data)}
       <div class="tools">${searchField(query, "Find subjects", search)}
         <span class="muted" role="status">${data.found_count < data.count ? `${count(data.found_count)} of ` : ""}${counted(data.count, "subject")}</span>
-        <button @click=${app.refresh}>Refresh</button></div>
+        <button @click=${app.refresh}>Refresh</button>${button(app, "Register…", registration())}</div>
       ${subjectTable(data.subjects, data.count ? "No matching subjects." : "No subjects to show. A serializer registers its schema with the first record.")}
       ${pager(app, data)}${command("chronik schema list")}`)}`;
   },
@@ -71,7 +73,8 @@ const list = {
 
 /** The tab of a topic's page. */
 export const topicSubjects = (app, topic, query) => loaded(app, app.fetchOnce(withQuery("schemas", { topic, skip: query.get("skip") })), (data) =>
-  html`${subjectTable(data.subjects, html`No subject is named after this topic, such as <code>${topic}-value</code>.`)}${pager(app, data)}`);
+  html`${subjectTable(data.subjects, html`No subject is named after this topic, such as <code>${topic}-value</code>.`)}${pager(app, data)}
+    <p class="actions">${button(app, "Register…", registration(`${topic}-value`))}</p>`);
 
 const schemaText = (schema) => html`<pre class="panel source" tabindex="0" role="region" aria-label="Schema">${schema.pretty ??= pretty(schema.schema)}</pre>`;
 const entries = (title, items) => html`<dt>${title}</dt>${items.length ? items.map((item) => html`<dd>${item}</dd>`) : html`<dd>none</dd>`}`;
@@ -106,12 +109,14 @@ const subject = {
     const body = (data) => {
       const [version, other] = [query.get("version") ?? String(data.versions.at(-1)), query.get("compare")];
       const options = (chosen, prefix) => data.versions.toReversed().map((number) => html`<option value=${number} .selected=${String(number) === chosen}>${prefix} ${number}</option>`);
+      const current = app.fetchOnce(withQuery("schemas/version", { subject: name, version }));
+      const next = () => registration(name, { ...current, text: (current.pretty ??= pretty(current.schema)) }, () => app.setParameters({ version: "", compare: "" }));
       const change = (parameter) => (event) => app.setParameter(parameter, event.target.value);
       return html`<p class="sub">${counted(data.versions.length, "version")}${data.topic ? html`, for topic <a href=${link("topics", data.topic)}>${data.topic}</a>` : nothing}.</p>
         <div class="tools"><select aria-label="Version" @change=${change("version")}>${options(version, "version")}</select>
           <select aria-label="Compare with" @change=${change("compare")}><option value="" .selected=${!other}>compare with…</option>${options(other, "changes since version")}</select>
-          <button @click=${app.refresh}>Refresh</button></div>
-        ${loaded(app, app.fetchOnce(withQuery("schemas/version", { subject: name, version })), (schema) => html`<div class="two">
+          <button @click=${app.refresh}>Refresh</button>${current.schema ? button(app, "Register…", next()) : nothing}</div>
+        ${loaded(app, current, (schema) => html`<div class="two">
           <div>${other ? comparison(app, name, schema, other) : schemaText(schema)}</div>
           <dl>${schema.is_deleted ? html`<dt>State</dt><dd>${warned(`Version ${schema.version} is soft-deleted.`)}</dd>` : nothing}<dt>Id</dt><dd><a href=${withQuery(link("schema", schema.id), { subject: name })}>${schema.id}</a></dd>${facts(schema)}
             ${entries("Referenced by", [...schema.referenced_by.map(versionLink), ...schema.has_more_referrers ? ["and others"] : []])}

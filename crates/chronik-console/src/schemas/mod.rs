@@ -4,6 +4,7 @@
 //! its subjects are filtered here, by the topics that the user may describe.
 
 mod list;
+pub(crate) mod register;
 #[cfg(test)]
 mod tests;
 

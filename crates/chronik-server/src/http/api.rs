@@ -148,9 +148,10 @@ async fn describe_session(
     if request.method == Method::POST {
         return api.change(caller, request, body).await;
     }
-    let may_change = api.console(&request).is_writable() && api.is_identified(&request, caller);
+    let is_writable = api.console(&request).is_writable();
+    let may_change = is_writable && api.is_identified(&request, caller);
     let user = request.extensions.get::<Session>().map(|session| session.visitor.principal.name());
-    Ok(ok(&json!({ "may_change": may_change, "user": user })))
+    Ok(ok(&json!({ "may_change": may_change, "is_writable": is_writable, "user": user })))
 }
 
 async fn log_in(
