@@ -126,8 +126,13 @@ fn summary(topic: &TopicDetail) -> String {
         })
         .collect();
     let overrides = if overrides.is_empty() { String::new() } else { format!(", {}", overrides.join(", ")) };
+    let others = if topic.configs.is_empty() {
+        "its settings require DESCRIBE_CONFIGS on the topic"
+    } else {
+        "other settings use cluster defaults"
+    };
     format!(
-        "{kind}{}, {}{overrides}; other settings use cluster defaults.",
+        "{kind}{}, {}{overrides}; {others}.",
         counted(topic.partitions.len(), "partition"),
         counted(topic.replica_count, "replica"),
     )
