@@ -125,6 +125,9 @@ def test_settings_get_a_warning_if_the_reference_says_that_a_change_has_no_effec
 def test_apply_warns_of_topic_configs_without_an_effect(secured: Secured) -> None:
     file = "topics: [{name: latest, config: {retention.ms: 1d}}, {name: new, config: {local.retention.ms: 1h}}]"
     expect("warnings", warnings(secured.tool, "apply -f - --dry-run", file).count("has no effect"), 2)
+    file = "topics: [{name: orders, config: &own {schema.registry.managed: true}}, {name: new, config: *own}]"
+    found = warnings(secured.tool, "apply -f -", file)
+    assert "'chronik schema adopt'" in found and "new is not created" in found, found
 
 
 @pytest.mark.chronik_only
@@ -221,6 +224,12 @@ def test_dry_runs_fail_for_a_compacted_topic_and_a_missing_password_file(secured
         done = tool.run("topic", "trim", "latest", "--before", "end", option)
         assert done.returncode == 1 and b"cleanup.policy" in done.stderr, printed(done)
     tool.text("user", "create", "bob", "--password-file", str(secured.home / "missing"), "--dry-run", code=2)
+
+
+def test_topic_with_unreadable_settings_is_not_said_to_have_the_defaults(secured: Secured) -> None:
+    tool, topic = secured.tool, secured.topic("private")
+    tool.text("acl", "create", "--deny-principal", "guest", "--operation", "describe-configs", "--topic", topic)
+    becomes("the summary", lambda: "DESCRIBE_CONFIGS" in tool.text("topic", "describe", topic, *secured.as_guest), True)
 
 
 @pytest.mark.chronik_only

@@ -34,8 +34,12 @@ pub(super) fn plan(
         for &(name, topic) in batch {
             let Some(current) = layout.topics.get(name.as_str()).filter(|it| !it.partitions.is_empty())
             else {
-                let managed = topic.value.configs.get(MANAGED).and_then(|it| it.value.as_deref());
-                if !managed.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+                if declares_managed(&topic.value) == Some(true) {
+                    plan.warnings.insert(format!(
+                        "topic {name} is not created, because {MANAGED}=true leaves that to the schema registry; \
+                         remove the config to create an ordinary topic"
+                    ));
+                } else {
                     creations.push(creation(name, topic));
                     plan.warnings.extend(topic_warnings(
                         name,
@@ -63,6 +67,14 @@ pub(super) fn plan(
             match described.next().unwrap_or_else(|| Err("the response has no result".to_owned())) {
                 Ok(current) => {
                     updates.extend(config_update(name, topic, &current));
+                    let is_managed =
+                        current.iter().any(|it| it.name == MANAGED && it.value.as_deref() == Some("true"));
+                    if declares_managed(&topic.value) == Some(!is_managed) {
+                        let command = if is_managed { "release" } else { "adopt" };
+                        plan.warnings.insert(format!(
+                            "{MANAGED} of topic {name} is not changed; run 'chronik schema {command}'"
+                        ));
+                    }
                     let values =
                         current.iter().filter_map(|it| Some((it.name.as_str(), it.value.as_deref()?)));
                     plan.warnings.extend(topic_warnings(name, &declared_configs(&topic.value), values));
@@ -92,6 +104,11 @@ pub(super) fn plan(
     plan.add(updates, Request::Configs);
     plan.add(expansions, Request::Partitions);
     Ok(())
+}
+
+/// Returns the declared value of [`MANAGED`], if the topic has one.
+fn declares_managed(topic: &DeclaredTopic) -> Option<bool> {
+    Some(topic.configs.get(MANAGED)?.value.as_deref().is_some_and(|it| it.eq_ignore_ascii_case("true")))
 }
 
 fn declared_configs(topic: &DeclaredTopic) -> Vec<(String, Option<String>)> {
