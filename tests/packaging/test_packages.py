@@ -60,7 +60,7 @@ def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp
         {ROUND_TRIP}
         source /usr/share/bash-completion/completions/chronik
         {COMPLETE}
-        test -z "$(ss -Hltn | grep -v 127.0.0.1:)"
+        test -z "$(ss -Hltn | grep -vF -e 127.0.0.1: -e '[::1]:')"
         stop_service
         echo 'num.partitions = 7' >>/etc/chronik/chronik.toml
         dpkg --install /packages/*.deb

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_broker::Connections;
+use rustix::io::Errno;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -130,7 +131,7 @@ impl BindError {
 /// `options.port_variable`.
 pub async fn bind(host: &str, port: u16, options: SocketOptions) -> Result<Vec<TcpListener>, BindError> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    let addresses: Vec<SocketAddr> = match host.parse::<IpAddr>() {
+    let mut addresses: Vec<SocketAddr> = match host.parse::<IpAddr>() {
         Ok(ip) => vec![SocketAddr::new(ip, port)],
         Err(_) => match tokio::net::lookup_host((host, port)).await {
             Ok(addresses) => addresses.collect(),
@@ -140,7 +141,11 @@ pub async fn bind(host: &str, port: u16, options: SocketOptions) -> Result<Vec<T
     if addresses.is_empty() {
         return Err(BindError::UnknownHost { host: host.to_owned() });
     }
+    // IPv4 comes first, and a hosts file may list an address twice.
+    addresses.sort();
+    addresses.dedup();
     let mut listeners: Vec<TcpListener> = Vec::new();
+    let mut skipped: Option<BindError> = None;
     let mut port = port;
     for mut address in addresses {
         address.set_port(port);
@@ -163,15 +168,24 @@ pub async fn bind(host: &str, port: u16, options: SocketOptions) -> Result<Vec<T
                 listeners.push(listener);
             }
             // A name such as localhost may resolve to an IPv6 address on a machine without IPv6.
-            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && !listeners.is_empty() => {
+            Err(error) if is_unavailable(&error) => {
                 tracing::debug!("Not listening on {address}: {error}");
+                skipped.get_or_insert(BindError::of(address, options.port_variable, error));
             }
             Err(source) => {
                 return Err(BindError::of(address, options.port_variable, source));
             }
         }
     }
-    Ok(listeners)
+    match skipped {
+        Some(error) if listeners.is_empty() => Err(error),
+        _ => Ok(listeners),
+    }
+}
+
+/// Whether this machine lacks an address, or its whole family.
+fn is_unavailable(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT))
 }
 
 fn listen(address: SocketAddr, options: SocketOptions) -> io::Result<TcpListener> {

@@ -29,7 +29,7 @@ pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
              it can delete topics"
         );
         Finding::note(CHECK, sentence)
-            .advise("set CHRONIK_CLUSTER_SECRET, or CHRONIK_BIND=127.0.0.1 to accept only local clients")
+            .advise("set CHRONIK_CLUSTER_SECRET, or CHRONIK_BIND=localhost to accept only local clients")
     });
     findings.collect()
 }
