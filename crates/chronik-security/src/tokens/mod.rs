@@ -92,7 +92,9 @@ impl TokenKeys {
         if rules.strimzi.is_none() && time("iat").is_none() {
             return Err(invalid("the token has no valid issue time (iat)"));
         }
-        if expires_at.saturating_add(rules.skew_ms) <= now.get() {
+        // Strimzi's validator allows no skew here.
+        let grace_ms = if rules.strimzi.is_some() { 0 } else { rules.skew_ms };
+        if expires_at.saturating_add(grace_ms) <= now.get() {
             return Err(invalid("the token has expired"));
         }
         if claims.contains_key("nbf")
@@ -263,6 +265,22 @@ mod tests {
         for algorithm in ["HS256", "none", "RS256", "ES384"] {
             assert!(check(&json!({ "alg": algorithm, "kid": "one" }), &good).is_err(), "{algorithm}");
         }
+    }
+
+    #[test]
+    fn strimzi_rules_allow_clock_skew_for_nbf_but_not_for_exp() {
+        let issuer = Issuer::new();
+        let user_claims = UserClaim::parse("sub", "").into_iter().collect();
+        let strimzi = Some(StrimziRules { user_claims, checks_type: false });
+        let rules = TokenRules { strimzi, ..TokenRules::default() };
+        let is_accepted = |not_before: i64, expiry: i64| {
+            let claims = json!({ "sub": "svc", "nbf": not_before, "exp": expiry });
+            let token = issuer.sign(&json!({ "alg": "ES256", "kid": "one" }), &claims);
+            issuer.keys().check(&token, &rules, NOW).is_ok()
+        };
+        assert!(is_accepted(1_000_002, 1_000_060));
+        assert!(!is_accepted(1_000_031, 1_000_060));
+        assert!(!is_accepted(999_000, 1_000_000));
     }
 
     /// Whether `jwk` verifies a token that `sign` has signed with `algorithm`.

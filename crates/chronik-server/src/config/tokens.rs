@@ -51,6 +51,13 @@ impl ListenerView<'_> {
         self.uses_strimzi() || self.mechanism_text(Mechanism::OAuthBearer, URL).is_some()
     }
 
+    /// The allowed clock skew between this node and the listener's token issuer.
+    pub(super) fn token_skew_ms(&self) -> Result<i64, ConfigError> {
+        let seconds: Option<u32> =
+            self.mechanism_value(Mechanism::OAuthBearer, "sasl.oauthbearer.clock.skew.seconds")?;
+        Ok(i64::from(seconds.unwrap_or(self.config.sasl_oauthbearer_clock_skew_seconds)) * 1_000)
+    }
+
     /// The listener's issuer, its keys and the required claims, if configured. Rejects settings that would accept
     /// tokens issued for other systems, unless they allow that explicitly.
     pub(super) fn token_settings(&self) -> Result<Option<TokenSettings>, ConfigError> {
@@ -77,7 +84,6 @@ impl ListenerView<'_> {
             });
         }
         let audiences = text("expected.audience").unwrap_or_default();
-        let skew_seconds = self.mechanism_value(mechanism, &name("clock.skew.seconds"))?;
         let rules = TokenRules {
             audiences: audiences
                 .split(',')
@@ -88,7 +94,7 @@ impl ListenerView<'_> {
             issuer: text("expected.issuer"),
             subject_claim: text("sub.claim.name")
                 .unwrap_or_else(|| config.sasl_oauthbearer_sub_claim_name.clone()),
-            skew_ms: i64::from(skew_seconds.unwrap_or(config.sasl_oauthbearer_clock_skew_seconds)) * 1_000,
+            skew_ms: self.token_skew_ms()?,
             strimzi: None,
         };
         for (claim, is_missing) in
