@@ -43,14 +43,14 @@ pub(crate) fn connect(
         let store = Client::start(Directory::new(location.path.as_ref(), caller), location, caller, timeout);
         return Ok(Opened { store: store.map_err(unusable)?, warnings: Vec::new() });
     };
-    let Settings { variables, unsupported, warnings, copies, .. } =
+    let Settings { variables, unsupported, warnings, copies, profile_keys, .. } =
         Settings::resolve(*provider, variables).map_err(unusable)?;
     if caller == Caller::Command && !unsupported.is_empty() {
         return Err(unusable(unsupported.join("; ")));
     }
     let warnings = [unsupported, warnings].concat();
-    let cloud =
-        Cloud::new(*provider, name, &location.path, &variables, copies, &warnings).map_err(unusable)?;
+    let cloud = Cloud::new(*provider, name, &location.path, &variables, copies, profile_keys, &warnings)
+        .map_err(unusable)?;
     Ok(Opened { store: Client::start(cloud, location, caller, timeout).map_err(unusable)?, warnings })
 }
 

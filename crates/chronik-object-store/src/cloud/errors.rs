@@ -6,6 +6,7 @@ use super::response::{Response, is_connection_error};
 use crate::failure::{Failure, Transience, chain, root_cause, sanitize};
 use crate::http::Endpoint;
 use crate::location::Provider;
+use crate::settings::ProfileKeys;
 use crate::variables::Variables;
 
 const MISSING_BUCKET_CODES: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
@@ -41,6 +42,8 @@ pub(super) struct Explainer {
     bucket: String,
     /// The server, for remedies.
     server: String,
+    /// The source of the credentials, for remedies.
+    credentials: String,
     secrets: Vec<String>,
     /// The warnings about settings without effect, which may explain missing credentials.
     ignored: Vec<String>,
@@ -52,6 +55,7 @@ impl Explainer {
         bucket: &str,
         endpoint: Option<&Endpoint>,
         variables: &Variables,
+        profile_keys: Option<&ProfileKeys>,
         ignored: &[String],
     ) -> Self {
         let server = match (endpoint, provider) {
@@ -64,6 +68,8 @@ impl Explainer {
             provider,
             bucket: bucket.to_owned(),
             server,
+            credentials: profile_keys
+                .map_or_else(|| provider.credential_variables().to_owned(), ProfileKeys::describe),
             secrets: variables.secrets(provider),
             ignored: ignored.to_vec(),
         }
@@ -158,7 +164,7 @@ impl Explainer {
     }
 
     fn remedy(&self, response: &Response) -> String {
-        let credentials = self.provider.credential_variables();
+        let credentials = &self.credentials;
         let is_s3 = self.provider == Provider::S3;
         if response.has_code(&MISSING_BUCKET_CODES) {
             format!("the bucket '{}' does not exist: create it, or correct the URL", self.bucket)

@@ -19,7 +19,7 @@ use crate::deadline::Deadline;
 use crate::failure::Failure;
 use crate::http::Endpoint;
 use crate::location::Provider;
-use crate::settings::CleanCopy;
+use crate::settings::{CleanCopy, ProfileKeys};
 use crate::variables::Variables;
 use errors::Explainer;
 use providers::Service;
@@ -44,11 +44,13 @@ impl Cloud {
         path: &str,
         variables: &Variables,
         copies: Vec<CleanCopy>,
+        profile_keys: Option<Arc<ProfileKeys>>,
         warnings: &[String],
     ) -> Result<Self, String> {
         let endpoint = Endpoint::find(provider, variables)?;
-        let explainer = Explainer::new(provider, bucket, endpoint.as_ref(), variables, warnings);
-        let service = Service::new(provider, bucket, endpoint.as_ref(), variables, &explainer)?;
+        let explainer =
+            Explainer::new(provider, bucket, endpoint.as_ref(), variables, profile_keys.as_deref(), warnings);
+        let service = Service::new(provider, bucket, endpoint.as_ref(), variables, profile_keys, &explainer)?;
         let prefix = path.strip_prefix('/').map(|path| format!("{path}/")).unwrap_or_default();
         Ok(Self { service, prefix, explainer, copies })
     }

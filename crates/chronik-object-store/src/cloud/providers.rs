@@ -13,6 +13,7 @@ use super::checksum::ChecksumSwitch;
 use super::errors::Explainer;
 use crate::http::{self, Connector, Endpoint};
 use crate::location::Provider;
+use crate::settings::ProfileKeys;
 use crate::variables::Variables;
 
 /// The variables whose values become part of a header. The library panics on other characters than printable ASCII.
@@ -45,6 +46,7 @@ impl Service {
         bucket: &str,
         endpoint: Option<&Endpoint>,
         variables: &Variables,
+        profile_keys: Option<Arc<ProfileKeys>>,
         explainer: &Explainer,
     ) -> Result<Self, String> {
         let is_anonymous = variables
@@ -71,8 +73,11 @@ impl Service {
         Ok(match provider {
             Provider::S3 => {
                 // TLS protects the payload, so that it need not be hashed.
-                let (service, builder) =
-                    build!(AmazonS3Builder::new().with_unsigned_payload(!is_plain), with_bucket_name);
+                let mut s3 = AmazonS3Builder::new().with_unsigned_payload(!is_plain);
+                if let Some(keys) = profile_keys {
+                    s3 = s3.with_credentials(keys);
+                }
+                let (service, builder) = build!(s3, with_bucket_name);
                 let is_automatic = variables.get("AWS_CHECKSUM_ALGORITHM").is_none();
                 Self { checksum: is_automatic.then(|| ChecksumSwitch::new(builder)), ..service }
             }

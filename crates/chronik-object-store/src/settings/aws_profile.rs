@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::{Settings, read_text};
+use super::{ProfileKeys, Settings, read_text};
 use crate::location::Provider;
 use crate::variables::Variables;
 
@@ -19,7 +19,7 @@ const OTHER_SOURCES: [&str; 5] =
     ["role_arn", "sso_session", "sso_start_url", "login_session", "credential_process"];
 
 /// Properties by name. A nested one is named `parent.child`.
-type Properties = BTreeMap<String, String>;
+pub(super) type Properties = BTreeMap<String, String>;
 
 /// Adds the variables that the profile implies.
 pub(super) fn apply(settings: &mut Settings) {
@@ -42,10 +42,14 @@ pub(super) fn apply(settings: &mut Settings) {
         }
         Ok(None) | Err(_) => return,
     };
+    let keys = ProfileKeys::new(variables, name, &profile);
+    let lacked_key = variables.get("AWS_ACCESS_KEY_ID").is_none();
     if lacks_credentials && let Err(cause) = apply_credentials(&profile, &mut settings.variables) {
         let remedy = "use a profile with access keys or a web identity, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
         return settings.report(is_needed, format!("{subject} {cause}; {remedy}"));
     }
+    settings.profile_keys =
+        keys.filter(|_| lacked_key && settings.variables.get("AWS_ACCESS_KEY_ID").is_some());
     let variables = &mut settings.variables;
     let endpoint = profile.get("s3.endpoint_url").or_else(|| profile.get("endpoint_url"));
     let endpoint = endpoint.filter(|_| variables.first(Provider::S3.endpoint_variables()).is_none());
@@ -99,7 +103,7 @@ fn apply_credentials(profile: &Properties, variables: &mut Variables) -> Result<
 }
 
 /// Merges a profile's sections in both files.
-fn read(variables: &Variables, name: &str) -> Result<Option<Properties>, String> {
+pub(super) fn read(variables: &Variables, name: &str) -> Result<Option<Properties>, String> {
     let mut config = parse(&read_file(variables, "AWS_CONFIG_FILE", "~/.aws/config")?);
     let mut credentials = parse(&read_file(variables, "AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")?);
     let configured = config.remove(&format!("profile {name}")).or_else(|| config.remove(name));

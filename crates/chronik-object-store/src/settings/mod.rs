@@ -1,13 +1,16 @@
 //! Translates the settings of the providers' own tools into the library's variables, and names those without effect.
 
 mod aws;
+mod aws_keys;
 mod aws_profile;
 mod azure;
 mod files;
 mod google;
 
 use std::str::FromStr;
+use std::sync::Arc;
 
+pub(crate) use aws_keys::ProfileKeys;
 pub(crate) use files::{CleanCopy, read_text};
 
 use crate::location::Provider;
@@ -23,6 +26,8 @@ pub(crate) struct Settings {
     pub(crate) warnings: Vec<String>,
     /// The files that some variables now name.
     pub(crate) copies: Vec<CleanCopy>,
+    /// Set if the access keys come from an AWS profile.
+    pub(crate) profile_keys: Option<Arc<ProfileKeys>>,
     /// The variables that the messages have named.
     reported: Vec<&'static str>,
 }
@@ -35,6 +40,7 @@ impl Settings {
             unsupported: Vec::new(),
             warnings: Vec::new(),
             copies: Vec::new(),
+            profile_keys: None,
             reported: Vec::new(),
         };
         match provider {

@@ -4,7 +4,7 @@ use std::fs;
 
 use tempfile::TempDir;
 
-use super::mock::{Fault, Mock};
+use super::mock::{Fault, Mock, error};
 use super::*;
 use crate::location::Provider;
 use crate::settings::Settings;
@@ -59,6 +59,24 @@ fn profile_supplies_what_the_variables_lack() {
         assert!([key, region].iter().all(|part| headers["authorization"].contains(part)), "{others:?}");
         assert_eq!(headers.contains_key("x-amz-security-token"), key == "BACKUPKEY");
     }
+}
+
+#[test]
+fn rotated_keys_of_a_profile_are_used_and_expired_ones_are_named() {
+    let (mock, home) = (Mock::start(), home(ENCODINGS[0]));
+    let variables = keyless(&mock, &home, &[]);
+    let opened = client::connect(&"s3://bucket".parse().unwrap(), &variables, Caller::Command, PATIENT);
+    let store = opened.unwrap().store;
+    // An incomplete file and a garbled key leave the last keys in use.
+    let rotated = CREDENTIALS.replace("DEFAULTKEY", "NEWKEY");
+    for text in [rotated, "[default]".to_owned(), CREDENTIALS.replace("DEFAULTKEY", "ö")] {
+        fs::write(home.path().join(".aws/credentials"), text).unwrap();
+        put(&store, "a", PutMode::Overwrite).unwrap();
+        assert!(mock.take_requests()[0].headers["authorization"].contains("NEWKEY"));
+    }
+    mock.set_faults(|request| Some(error(400, "ExpiredToken", request)));
+    let message = put(&store, "a", PutMode::Overwrite).unwrap_err().to_string();
+    assert!(message.contains("profile 'default' in ~/.aws/credentials"), "{message}");
 }
 
 #[test]
