@@ -3,7 +3,8 @@
 //! A topic's prefix is garbage if no topic of a retained checkpoint uses it, and an image that was current after the
 //! prefix was listed neither uses it nor can undelete its topic. Nothing can use it again then (META-5).
 //!
-//! The prefixes are listed only if the oldest retained checkpoint has changed, or a deletion is due.
+//! The prefixes are listed only if the oldest retained checkpoint has changed, or a deletion is due. Some servers, such
+//! as Azure with a hierarchical namespace, keep listing a prefix without objects. It is visited once more, for late uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,8 @@ pub(super) struct DeletedTopics {
     absent_from: BTreeMap<TopicId, CheckpointId>,
     /// The oldest retained checkpoint when the prefixes were last listed.
     listed_at: Option<CheckpointId>,
+    /// The prefixes that the server lists although they had nothing to delete.
+    empty: BTreeSet<TopicId>,
 }
 
 impl DeletedTopics {
@@ -38,6 +41,8 @@ impl DeletedTopics {
             return Ok(report);
         }
         let mut found = list_topics(store).await?;
+        self.empty.retain(|id| found.contains(id));
+        found.retain(|id| !self.empty.contains(id));
         retain_unused(&mut found, image);
         if found.is_empty() {
             (self.absent_from, self.listed_at) = (BTreeMap::new(), oldest);
@@ -46,6 +51,7 @@ impl DeletedTopics {
         let Some(current) = barrier.await else { return Ok(report) };
         retain_unused(&mut found, &current);
         self.absent_from.retain(|id, _| found.contains(id));
+        let listed = found.clone();
         found.retain(|id| !self.absent_from.contains_key(id));
         let mut absent_from = found.iter().map(|id| (*id, CheckpointId::of(&current))).collect();
         if self.listed_at.is_none() && !found.is_empty() {
@@ -56,8 +62,11 @@ impl DeletedTopics {
         self.listed_at = oldest;
         for id in self.due(&current, oldest) {
             let result = delete_topic(store, id).await;
-            if result.is_ok() {
+            if let Ok(Report { deleted_count, .. }) = &result {
                 self.absent_from.remove(&id);
+                if *deleted_count == 0 && listed.contains(&id) {
+                    self.empty.insert(id);
+                }
             }
             report.add(result);
         }

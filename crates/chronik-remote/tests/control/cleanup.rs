@@ -141,6 +141,23 @@ fn deleted_topic_keeps_its_objects_until_it_expires_and_idle_passes_list_no_topi
 }
 
 #[test]
+fn prefix_that_stays_listed_without_objects_is_not_visited_again() {
+    let mut controller = Controller::new();
+    // A key that is not Chronik's keeps the prefix listed, as an empty folder does.
+    controller.cluster.bucket.write(&object_key(ORDERS, "folder"), "");
+    controller.cluster.apply(vec![DeleteTopic::new(TopicId(1)).into()]);
+    for _ in 0..3 {
+        controller.settle();
+    }
+    controller.cluster.bucket.requests.lock().clear();
+    controller.settle();
+    controller.settle();
+    let prefix = topic_prefix(TopicId(1));
+    assert!(!controller.cluster.bucket.requests.lock().iter().any(|request| request.contains(&prefix)));
+    assert_eq!(controller.cluster.bucket.keys(DATA).len(), 1);
+}
+
+#[test]
 fn topic_that_only_the_barrier_shows_keeps_its_objects() {
     let mut controller = Controller::new();
     let stale = controller.cluster.image();
