@@ -33,7 +33,7 @@ pytestmark = [
 
 TOPIC = "orders"
 BROKER_RESOURCE = 4
-LEADER_NOT_AVAILABLE, REPLICA_NOT_AVAILABLE, INVALID_REPLICATION_FACTOR = 5, 9, 38
+UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, REPLICA_NOT_AVAILABLE, INVALID_REPLICATION_FACTOR = 3, 5, 9, 38
 INVALID_REPLICA_ASSIGNMENT, KAFKA_STORAGE_ERROR = 39, 56
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
 CONFIGS = SMALL_INTERNAL_TOPICS | LONG_BROKER_SESSION | {"min.insync.replicas": "2", "log.segment.delete.delay.ms": "0"}
@@ -276,8 +276,10 @@ def test_cordons_survive_a_restart_and_keep_new_replicas_away(new_cluster: NewCl
     expect("a move to the cordoned one", request_move(site, node, second_dir(node), 0), {INVALID_REPLICA_ASSIGNMENT})
 
     other = cluster.nodes[1]
-    expect("a future replica", request_move(site, other, other.data_dir, 0, "later"), {REPLICA_NOT_AVAILABLE})
-    expect("a future replica", request_move(site, other, other.data_dir, 1, "later"), {REPLICA_NOT_AVAILABLE})
+    expect("a future replica", request_move(site, other, other.data_dir, 0, "later"), {UNKNOWN_TOPIC_OR_PARTITION})
+    expect("a future replica", request_move(site, other, other.data_dir, 1, "later"), {UNKNOWN_TOPIC_OR_PARTITION})
+    third = cluster.nodes[2]
+    expect("another node's replica", request_move(site, third, third.data_dir, 0), {REPLICA_NOT_AVAILABLE})
     site.configure("1", {"cordoned.log.dirs": "*"}, BROKER_RESOURCE)
 
     def create(factor: int, is_validation: bool) -> set[int]:

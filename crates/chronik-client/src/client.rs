@@ -9,6 +9,7 @@ use chronik_protocol::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest,
     MetadataResponse,
 };
+use chronik_types::ErrorCode;
 
 use crate::address::Address;
 use crate::connection::Connection;
@@ -107,6 +108,10 @@ impl Client {
     pub fn connect_to_controllers(bootstrap: &Bootstrap, deadline: Deadline) -> Result<Self, ClientError> {
         let client = Self::from_connection(Self::dial(bootstrap, deadline)?, None, true, &bootstrap.security);
         let response = client.any(&describe_controllers(), deadline)?;
+        if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            let reason = "a controller listener requires ALTER on the cluster (CLUSTER_AUTHORIZATION_FAILED)";
+            return Err(ClientError::NotLetIn { address: client.entry().clone(), reason: reason.to_owned() });
+        }
         let nodes = response.brokers.into_iter().filter_map(|node| {
             let address = Address { host: node.host, port: u16::try_from(node.port).ok()? };
             Some((node.broker_id, Node { id: node.broker_id, address, rack: node.rack }))

@@ -81,6 +81,9 @@ fn request_move(broker: &Broker, path: &Path, name: &TopicPartition) -> ErrorCod
     }
     let (code, cause) = match outcome {
         Ok(()) if is_replica => return ErrorCode::None,
+        Ok(()) | Err(MoveError::NoLog) if image.partition(name).is_none() => {
+            return ErrorCode::UnknownTopicOrPartition;
+        }
         Ok(()) | Err(MoveError::NoLog) => return ErrorCode::ReplicaNotAvailable,
         // On an imported volume, the logs are in a subdirectory of the configured path.
         Err(MoveError::UnknownDir) if !path.ends_with(COPY_DIR) => {

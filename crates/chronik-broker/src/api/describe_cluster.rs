@@ -1,16 +1,19 @@
 //! `DescribeCluster` (key 60, versions 0–2): returns the brokers, the controller and the cluster id (KIP-700).
 //!
 //! From version 1 the client requests either broker or controller endpoints (KIP-919); each listener serves its own
-//! type. From version 2 it can request fenced brokers too (KIP-1073).
+//! type. From version 2 it can request fenced brokers too (KIP-1073). As in Kafka, a controller listener
+//! requires `ALTER` on the cluster.
 
 use std::sync::Arc;
 
 use chronik_metadata::{MetadataImage, Roles};
 use chronik_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use chronik_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use chronik_security::{Resource, ResourceType};
 use chronik_types::{ErrorCode, NodeId};
 
-use crate::api::entry::Api;
+use crate::api::entry::{Api, Operation};
+use crate::authorization::rejection;
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::context::RequestContext;
@@ -47,7 +50,13 @@ impl Api for DescribeCluster {
                 message,
             ))
         };
-        let rejection = match (request.endpoint_type, is_controller) {
+        let may_alter =
+            || broker.access_control.permissions(&context).authorize(Operation::Alter, Resource::CLUSTER);
+        let refusal = match (request.endpoint_type, is_controller) {
+            (_, true) if !may_alter() => {
+                let (code, text) = rejection(ResourceType::Cluster);
+                Some((code, text.to_owned()))
+            }
             (ENDPOINT_BROKER, false) | (ENDPOINT_CONTROLLER, true) => None,
             (ENDPOINT_CONTROLLER, false) => mismatch("BROKER", "CONTROLLER"),
             (ENDPOINT_BROKER, true) => mismatch("CONTROLLER", "BROKER"),
@@ -55,7 +64,7 @@ impl Api for DescribeCluster {
                 Some((ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {other}")))
             }
         };
-        if let Some((code, message)) = rejection {
+        if let Some((code, message)) = refusal {
             let response = DescribeClusterResponse {
                 error_code: code.code(),
                 error_message: Some(message),

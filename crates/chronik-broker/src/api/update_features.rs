@@ -27,6 +27,8 @@ const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
 /// The first version without per-feature results.
 const SINGLE_RESULT_FROM: i16 = 2;
+/// The levels of `metadata.version` that changed Kafka's metadata. Kafka refuses a downgrade below one that it has reached.
+const METADATA_CHANGES: [i16; 10] = [8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 
 /// The handler of this API.
 pub(super) struct UpdateFeatures;
@@ -153,7 +155,6 @@ fn plan_one(
             Some(fixed) => {
                 Err(invalid(&format!("Brokers support only version {}. {}", fixed.level, fixed.reason)))
             }
-            None if level == 0 => Ok(None),
             None => Err(invalid("No broker supports this feature.")),
         };
     };
@@ -167,6 +168,13 @@ fn plan_one(
     if level < image.feature_level(feature) && !may_lower(version, update) {
         return Err(invalid(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
+        ));
+    }
+    let current = image.feature_level(feature);
+    if name == METADATA_VERSION.name && METADATA_CHANGES.iter().any(|it| level < *it && *it <= current) {
+        return Err(format!(
+            "Unsupported metadata.version downgrade from {current} to {level}. Refusing to perform the requested \
+             downgrade because it might delete metadata information."
         ));
     }
     Ok(Some(SetFeatureLevel::new(name.clone(), level).into()))

@@ -159,7 +159,7 @@ fn fixed_features_are_finalized_and_cannot_be_changed() {
         assert_eq!(update_named(&fixture, name, 2, level - 1, 3), ErrorCode::InvalidUpdateVersion);
         assert_eq!(update_named(&fixture, name, 2, level + 1, 1), ErrorCode::InvalidUpdateVersion);
     }
-    assert_eq!(update_named(&fixture, "unknown.version", 2, 0, 2), ErrorCode::None);
+    assert_eq!(update_named(&fixture, "unknown.version", 2, 0, 2), ErrorCode::InvalidUpdateVersion);
     assert_eq!(update_named(&fixture, "unknown.version", 2, 1, 1), ErrorCode::InvalidUpdateVersion);
 }
 
@@ -170,10 +170,11 @@ fn metadata_version_is_a_label_that_needs_format_10() {
     raise_format(&fixture, 9);
     assert_eq!([set(30, 1), set(33, 1)], [ErrorCode::None, ErrorCode::InvalidUpdateVersion]);
     raise_format(&fixture, 10);
-    assert_eq!([set(33, 1), set(7, 2)], [ErrorCode::None; 2]);
+    assert_eq!([set(31, 1), set(30, 2), set(33, 1)], [ErrorCode::None; 3]);
     assert_eq!([set(34, 1), set(6, 3), set(0, 3)], [ErrorCode::InvalidUpdateVersion; 3]);
+    assert_eq!([set(32, 2), set(7, 2), set(7, 3)], [ErrorCode::InvalidUpdateVersion; 3], "as in Kafka");
     let finalized = features(&fixture, 4).finalized_features;
-    assert!(finalized.iter().any(|it| it.name == "metadata.version" && it.max_version_level == 7));
+    assert!(finalized.iter().any(|it| it.name == "metadata.version" && it.max_version_level == 33));
     assert_eq!(enabled(&fixture), [true; 2], "the label disables nothing");
 }
 

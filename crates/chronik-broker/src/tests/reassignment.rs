@@ -325,7 +325,7 @@ fn alter_replica_log_dirs_accepts_only_the_current_directory() {
     drop(fixture.partition("shared", 0));
     assert_eq!(move_to(LOG_DIR, "shared"), ErrorCode::None);
     assert_eq!(move_to("/elsewhere", "shared"), ErrorCode::LogDirNotFound);
-    assert_eq!(move_to(LOG_DIR, "other"), ErrorCode::ReplicaNotAvailable);
+    assert_eq!(move_to(LOG_DIR, "other"), ErrorCode::UnknownTopicOrPartition);
 }
 
 #[test]
