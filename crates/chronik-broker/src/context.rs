@@ -92,7 +92,7 @@ impl RequestContext {
                 self.memory_limit.record_peak(reader.cost_bytes() as u64);
                 return Some((self, message));
             }
-            Err(error) => self.close(&error),
+            Err(error) => self.close_malformed(&error),
         }
         None
     }
@@ -106,7 +106,7 @@ impl RequestContext {
                 let reached = self.count_too_large();
                 self.close_too_large(reached);
             }
-            Err(error) => self.close(&error),
+            Err(error) => self.close_malformed(&error),
         }
         None
     }
@@ -187,6 +187,7 @@ impl RequestContext {
     /// Sends a response and then closes the connection. `reason` is logged.
     pub(crate) fn reply_and_close<M: Message>(self, response: &M, reason: String) {
         self.count_errors_in(response);
+        self.connection.set_client_id(self.header.client_id.as_deref());
         match frame::encode_response_frame(&self.header, response, self.version()) {
             Ok(bytes) => (self.responder)(Reply::Last(Response::from(bytes), reason)),
             Err(error) => self.close(&error),
@@ -205,18 +206,19 @@ impl RequestContext {
 
     /// Closes the connection, and logs `error` with its sources.
     pub(crate) fn close(self, error: &dyn std::error::Error) {
-        let mut reason = error.to_string();
-        let mut source = error.source();
-        while let Some(cause) = source {
-            reason.push_str(": ");
-            reason.push_str(&cause.to_string());
-            source = cause.source();
-        }
-        self.close_because(reason);
+        self.close_because(with_causes(error));
+    }
+
+    fn close_malformed(self, error: &dyn std::error::Error) {
+        let (api, cause) = (self.api_key(), with_causes(error));
+        self.close_because(format!(
+            "the client sent a malformed {api} request ({cause}); upgrade the client, or check any proxy in between"
+        ));
     }
 
     /// Closes the connection, and logs `reason`.
     pub(crate) fn close_because(self, reason: String) {
+        self.connection.set_client_id(self.header.client_id.as_deref());
         (self.responder)(Reply::Close(reason));
     }
 
@@ -224,4 +226,15 @@ impl RequestContext {
     pub(crate) fn api_key(&self) -> ApiKey {
         self.header.api_key
     }
+}
+
+fn with_causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(cause) = source {
+        text.push_str(": ");
+        text.push_str(&cause.to_string());
+        source = cause.source();
+    }
+    text
 }

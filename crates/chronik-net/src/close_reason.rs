@@ -16,7 +16,8 @@ pub(crate) enum CloseReason {
     #[error("writing to it failed: {0}")]
     Send(#[source] io::Error),
     #[error(
-        "the client announced a request of {length} bytes, and the limit is {max} (socket.request.max.bytes)"
+        "the client announced a request of {length} bytes, and the limit is {max} (socket.request.max.bytes); \
+         lower the producer's max.request.size, or check that it is a Kafka client"
     )]
     FrameTooLong { length: i64, max: usize },
     #[error(
@@ -41,6 +42,10 @@ pub(crate) enum CloseReason {
          the client's configuration"
     )]
     OtherProtocol { actual: &'static str, wanted: &'static str },
+    #[error(
+        "the client speaks HTTP, but this is a Kafka port; the console, health checks and metrics are on http.port"
+    )]
+    Http,
     #[error("the TLS handshake failed: {}", chronik_tls::explain(.0))]
     Handshake(#[source] io::Error),
     #[error("no rule of ssl.principal.mapping.rules matches the client's certificate subject '{0}'")]
@@ -54,7 +59,7 @@ pub(crate) enum CloseReason {
     UnreadableSubject,
     #[error("the client sent nothing within {0} ms")]
     Silent(u64),
-    #[error("the client did not authenticate within {0} ms")]
+    #[error("the client did not authenticate within {0} ms; check its security.protocol and sasl.mechanism")]
     Unauthenticated(u64),
     #[error("the client had not authenticated yet and was evicted by newer connections")]
     Evicted,
@@ -65,9 +70,11 @@ pub(crate) enum CloseReason {
     UnauthenticatedRequests,
     #[error("it was idle for {0} ms (connections.max.idle.ms)")]
     Idle(u64),
-    #[error("timed out while receiving a request")]
+    #[error("timed out while receiving a request; check the client and its network")]
     SlowSender,
-    #[error("the client did not read its responses for {0} ms")]
+    #[error(
+        "the client did not read its responses for {0} ms; check whether its process is paused or overloaded"
+    )]
     SlowReader(u64),
     #[error("its address has exceeded its connection rate quota (connection_creation_rate)")]
     AddressQuota,
@@ -75,7 +82,7 @@ pub(crate) enum CloseReason {
     CreationRate,
     #[error("{0}")]
     Broker(String),
-    #[error("a request was dropped without a response")]
+    #[error("a request was dropped without a response; the client can send it again")]
     NoResponse,
     #[error("the handler of a request panicked: {0}")]
     HandlerPanicked(String),

@@ -36,6 +36,7 @@ use crate::outbox::{CompletedSlot, Outbox};
 use crate::panic::panic_text;
 use crate::permit::ConnectionPermit;
 use crate::registry::{Phase, Registration};
+use crate::repeats::Repeats;
 use crate::sender::Sender;
 use crate::service::Service;
 use crate::stats::{Outcome, RequestStats};
@@ -71,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) unsecured_count: Arc<AtomicU64>,
     /// Rate-limits log lines about misbehaving clients.
     pub(crate) client_faults: LogRateLimiter,
+    /// Limits the lines about one client's repeated fault.
+    pub(crate) repeats: Repeats,
 }
 
 impl Shared {
@@ -209,6 +212,7 @@ fn log_end(shared: &Shared, registration: &Registration, connection: &Connection
         | CloseReason::FrameTooShort { .. }
         | CloseReason::FirstFrameTooLong { .. }
         | CloseReason::OtherProtocol { .. }
+        | CloseReason::Http
         | CloseReason::Handshake(_)
         | CloseReason::UnknownSubject(_)
         | CloseReason::CostlyRule(_)
@@ -221,10 +225,27 @@ fn log_end(shared: &Shared, registration: &Registration, connection: &Connection
         | CloseReason::CreationRate
         | CloseReason::UnauthenticatedRequests
         | CloseReason::Broker(_)
-        | CloseReason::NoResponse => shared.client_faults.log(shared.clock.monotonic(), || {
-            tracing::warn!("Closed connection {id} from {peer}: {reason}");
-        }),
+        | CloseReason::NoResponse => {
+            let (now, client, reason) =
+                (shared.clock.monotonic(), describe_client(connection), reason.to_string());
+            if let Some(suffix) = shared.repeats.count(now, &(peer.ip(), &client, &reason)) {
+                shared.client_faults.log(now, || {
+                    tracing::warn!("Closed connection {id} from {peer}{client}: {reason}{suffix}");
+                });
+            }
+        }
         CloseReason::HandlerPanicked(_) => tracing::error!("Closed connection {id} from {peer}: {reason}"),
+    }
+}
+
+/// The client id and the library for a log line, as far as they are known.
+fn describe_client(connection: &Connection) -> String {
+    match connection.client_info() {
+        Some(info) if !info.software.is_empty() => {
+            format!(" (client id '{}', {} {})", info.client_id, info.software, info.version)
+        }
+        Some(info) if !info.client_id.is_empty() => format!(" (client id '{}')", info.client_id),
+        Some(_) | None => String::new(),
     }
 }
 

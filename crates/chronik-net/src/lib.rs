@@ -20,6 +20,7 @@ mod outbox;
 mod panic;
 mod permit;
 mod registry;
+mod repeats;
 mod sender;
 mod sendfile;
 mod service;

@@ -23,6 +23,7 @@ use crate::live::LiveLimits;
 use crate::log_rate_limiter::LogRateLimiter;
 use crate::permit::ConnectionPermit;
 use crate::registry::{Phase, Registry};
+use crate::repeats::Repeats;
 use crate::service::Service;
 use crate::stats::RequestStats;
 
@@ -322,6 +323,7 @@ impl Listener {
             live: Arc::clone(&live),
             unsecured_count: Arc::clone(&unsecured_count),
             client_faults: LogRateLimiter::default(),
+            repeats: Repeats::default(),
             large_logins: Arc::new(Semaphore::new(LARGE_UNAUTHENTICATED_BYTES_MAX)),
         });
         let sockets: Vec<Socket> = sockets.into_iter().map(Into::into).collect();

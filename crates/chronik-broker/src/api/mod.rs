@@ -90,6 +90,7 @@ mod telemetry;
 mod txn_offset_commit;
 mod undelete;
 mod unregister_broker;
+mod unsupported;
 mod update_features;
 mod upgrade;
 mod write_txn_markers;
@@ -298,6 +299,10 @@ fn dispatch(
         sasl_authenticate::handle_raw_token(broker, now, connection, &frame, responder);
         return;
     }
+    let close = |client_id: Option<&str>, responder: Responder, reason: String| {
+        connection.set_client_id(client_id);
+        responder(Reply::Close(reason));
+    };
     let mut frame = frame.freeze();
     let mut reader = Reader::new(&frame);
     let header = match RequestHeader::decode(&mut reader) {
@@ -308,7 +313,7 @@ fn dispatch(
             return;
         }
         Err(error) => {
-            responder(Reply::Close(error.to_string()));
+            close(unsupported::client_id(&frame).as_deref(), responder, unsupported::explain_header(&error));
             return;
         }
     };
@@ -322,7 +327,7 @@ fn dispatch(
         } else {
             "after its SASL session expired, without re-authenticating"
         };
-        responder(Reply::Close(format!("the client sent {api_key} {reason}")));
+        close(header.client_id.as_deref(), responder, format!("the client sent {api_key} {reason}"));
         return;
     }
     let Some(entry) = entry(api_key).filter(|entry| entry.spec.has(version)) else {
@@ -330,14 +335,15 @@ fn dispatch(
             broker.quotas.charge_rejection(now.monotonic, connection);
             api_versions::reject_version(broker, header.correlation_id, responder);
         } else {
-            responder(Reply::Close(format!("{api_key} version {version} is not supported by this broker")));
+            close(header.client_id.as_deref(), responder, unsupported::explain_version(api_key, version));
         }
         return;
     };
     if !is_served(connection, api_key) {
-        responder(Reply::Close(format!(
+        let reason = format!(
             "the client sent {api_key} to the controller listener; give it the address of a broker listener"
-        )));
+        );
+        close(header.client_id.as_deref(), responder, reason);
         return;
     }
     tracing::debug!(

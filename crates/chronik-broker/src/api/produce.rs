@@ -638,7 +638,11 @@ fn respond(broker: &Broker, context: RequestContext, mut topics: Vec<ProduceTopi
         match failed {
             None => context.nothing(),
             Some(partition) => {
-                let reason = format!("a produce with acks=0 failed: {}", partition.error_code);
+                let reason = format!(
+                    "a produce with acks=0 failed: {}; its records are lost, and only with acks=1 or all does the producer \
+                     get the error",
+                    partition.error_code
+                );
                 context.close_because(reason);
             }
         }

@@ -23,7 +23,8 @@ use crate::waiting::Waiting;
 pub(super) struct SaslAuthenticate;
 
 /// The close reason after a failed authentication.
-const AUTHENTICATION_FAILED: &str = "authentication failed";
+const AUTHENTICATION_FAILED: &str =
+    "authentication failed; check the client's credentials and sasl.mechanism";
 
 impl Api for SaslAuthenticate {
     type Request = SaslAuthenticateRequest;

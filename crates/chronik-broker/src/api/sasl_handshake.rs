@@ -30,13 +30,18 @@ impl Api for SaslHandshake {
             return;
         }
         let offered = &connection.access.mechanisms;
-        let mechanisms = offered.iter().map(ToString::to_string).collect();
+        let mechanisms: Vec<String> = offered.iter().map(ToString::to_string).collect();
         let wanted = request.mechanism.parse().ok().filter(|wanted: &Mechanism| offered.contains(wanted));
         let Some(mechanism) = wanted else {
             let error_code = ErrorCode::UnsupportedSaslMechanism.code();
+            let remedy = if mechanisms.is_empty() {
+                "this listener does not use SASL, so set its security.protocol to PLAINTEXT or SSL".to_owned()
+            } else {
+                format!("set its sasl.mechanism to {}", mechanisms.join(" or "))
+            };
             context.reply_and_close(
                 &SaslHandshakeResponse { error_code, mechanisms },
-                "the client requested a SASL mechanism that is not enabled".to_owned(),
+                format!("the client requested a SASL mechanism that is not enabled; {remedy}"),
             );
             return;
         };

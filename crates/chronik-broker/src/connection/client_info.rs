@@ -27,6 +27,11 @@ impl Connection {
         drop(self.client_info.set(ClientInfo { client_id, software, version }));
     }
 
+    /// Stores the id of a client that may not have sent ApiVersions, for the log line about its closed connection.
+    pub(crate) fn set_client_id(&self, client_id: Option<&str>) {
+        self.set_client_info(client_id.unwrap_or_default(), "", "");
+    }
+
     /// Returns the client's identity, if it has reported one.
     pub fn client_info(&self) -> Option<&ClientInfo> {
         OnceLock::get(&self.client_info)

@@ -46,6 +46,21 @@ fn an_unsupported_api_or_version_closes_the_connection() {
 }
 
 #[test]
+fn unsupported_version_is_explained_with_the_client_id_and_the_nearest_supported_version() {
+    for (key, version, wanted) in [
+        (1, 3, "Fetch version 3, but the oldest supported version is 4"),
+        (0, 2, "Produce version 2, but the oldest supported version is 3"),
+        (1, 99, "Fetch version 99, but the newest supported version is"),
+    ] {
+        let fixture = Fixture::new();
+        let frame: Vec<u8> = vec![0, key, 0, version, 0, 0, 0, 77, 0, 3, b'o', b'l', b'd'];
+        let reply = fixture.send_frame(&frame.into()).lock().take();
+        assert!(matches!(&reply, Some(Reply::Close(reason)) if reason.contains(wanted)), "{reply:?}");
+        assert_eq!(fixture.connection.client_info().unwrap().client_id, "old");
+    }
+}
+
+#[test]
 fn a_truncated_request_body_closes_the_connection() {
     let fixture = Fixture::new();
     let request = CreateTopicsRequest::default();

@@ -25,6 +25,9 @@ use crate::limits::{
 };
 use crate::listener_security::TLS_PREFIX;
 
+/// The first bytes of common HTTP requests.
+const HTTP_PREFIXES: [[u8; 4]; 5] = [*b"GET ", *b"HEAD", *b"POST", *b"PUT ", *b"PRI "];
+
 /// The buffer that the connections of a thread read small frames into.
 const SHARED_BUFFER_BYTES: usize = 64 * 1024;
 
@@ -241,6 +244,9 @@ impl Task {
         let max = self.shared.limits.frame_bytes_max;
         if !self.receiver.is_kafka_client && announced >> 16 == TLS_PREFIX {
             return Err(CloseReason::OtherProtocol { actual: "with TLS", wanted: "PLAINTEXT" });
+        }
+        if !self.receiver.is_kafka_client && HTTP_PREFIXES.contains(&length.to_be_bytes()) {
+            return Err(CloseReason::Http);
         }
         // A GSSAPI client acknowledges the server's proof with an empty token.
         let min = if self.connection.expects_token() { 0 } else { FRAME_BYTES_MIN };
