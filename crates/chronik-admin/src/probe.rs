@@ -1,11 +1,27 @@
 //! Probes node liveness and the user's permissions, with requests whose cost does not grow with partitions or groups.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use chronik_client::{Address, Client, Deadline};
+use chronik_client::{Address, Client, ClientError, Deadline, startup_reason};
 use chronik_protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
 
 use crate::error::{AdminError, node_failure_message};
+
+/// How long a node that is starting may take to say why.
+const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl AdminError {
+    /// If a node has accepted a connection and sent nothing, asks whether it is still starting. Returns an error with what
+    /// it is waiting for.
+    pub fn with_startup_reason(&self) -> Option<Self> {
+        let Self::Client(ClientError::Timeout { address, request: "ApiVersions", .. }) = self else {
+            return None;
+        };
+        let reason = startup_reason(address, Deadline::after(STARTUP_PROBE_TIMEOUT))?;
+        Some(Self::Unavailable { operation: format!("{address} does not serve clients yet"), reason })
+    }
+}
 
 /// The operations that the user is authorized for on a resource, as a bit field (KIP-430). If the broker does not
 /// report them, all operations are assumed to be allowed.

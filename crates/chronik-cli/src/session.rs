@@ -105,6 +105,9 @@ impl Session {
 
     /// Converts an admin error. If the cluster was unreachable, the next operation reconnects.
     pub(crate) fn failure(&mut self, error: AdminError) -> CliError {
+        if let Some(source) = self.client.is_none().then(|| error.with_startup_reason()).flatten() {
+            return CliError::Unreachable { origin: None, source };
+        }
         if error.is_unavailable() {
             // Mention the address's source only if the connection never succeeded.
             let origin = self.client.take().is_none().then(|| self.address_advice(&error));

@@ -25,6 +25,7 @@ mod request;
 mod rest;
 mod sasl;
 mod security;
+mod startup;
 mod stream;
 mod tls;
 mod unsupported;
@@ -49,4 +50,5 @@ pub use providers::{
 pub use request::Ask;
 pub use rest::{RestError, RestServer};
 pub use security::{Security, SecurityError};
+pub use startup::{STARTUP_PREFIX, STARTUP_PROBE, startup_reason};
 pub use unsupported::unused_security_settings;

@@ -24,6 +24,7 @@ mod repeats;
 mod sender;
 mod sendfile;
 mod service;
+mod startup;
 mod stats;
 pub mod tls;
 
@@ -37,4 +38,5 @@ pub use listener_security::{ListenerSecurity, Mechanisms};
 pub use live::LiveLimits;
 pub use panic::panic_text;
 pub use service::Service;
+pub use startup::explain_startup;
 pub use stats::{API_KEYS_MAX, ApiStats, LATENCY_BOUNDS_US, Outcome, RequestStats};

@@ -1,5 +1,6 @@
 //! Binds sockets, accepts connections and shuts down gracefully.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -218,11 +219,13 @@ pub struct Socket {
     pub security: Arc<ListenerSecurity>,
     /// The socket.
     pub socket: TcpListener,
+    /// The connections that were accepted during the startup, oldest first.
+    pub waiting: VecDeque<(std::net::TcpStream, SocketAddr)>,
 }
 
 impl From<TcpListener> for Socket {
     fn from(socket: TcpListener) -> Self {
-        Self { name: None, security: Arc::default(), socket }
+        Self { name: None, security: Arc::default(), socket, waiting: VecDeque::new() }
     }
 }
 
@@ -454,7 +457,7 @@ async fn accept(
     limits: Arc<LiveLimits>,
     queue: Arc<AdmissionQueue>,
 ) {
-    let Socket { name, security, socket } = socket;
+    let Socket { name, security, socket, mut waiting } = socket;
     let mut pause_ms = ACCEPT_PAUSE_MS_MIN;
     loop {
         // The permit is taken before accepting, so clients over the limit wait in the backlog, as in Kafka (KIP-402).
@@ -465,7 +468,11 @@ async fn accept(
             let Some(permit) = ConnectionPermit::wait_on(&limits, &security).await else { return };
             Some(permit)
         };
-        let (stream, peer) = match socket.accept().await {
+        let next = match waiting.pop_front() {
+            Some((stream, peer)) => TcpStream::from_std(stream).map(|stream| (stream, peer)),
+            None => socket.accept().await,
+        };
+        let (stream, peer) = match next {
             Ok(accepted) => accepted,
             // The client disconnected before it was accepted.
             Err(error)

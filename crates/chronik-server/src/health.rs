@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use chronik_disk::DiskState;
 use chronik_metadata::MetadataLog as _;
-use chronik_types::MonotonicMs;
+use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -23,6 +23,9 @@ use in_sync::ReplicaCountsCache;
 /// A node that has this many committed metadata entries left to apply is not ready. An idle node has none; a follower
 /// of a busy controller has a few dozen.
 pub const ENTRIES_BEHIND_MAX: u64 = 1_000;
+
+/// The readiness reason of a node that cannot reach a majority.
+const NO_CONTROLLER: &str = "no_controller";
 
 /// The lifecycle phase of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +55,8 @@ pub struct Health {
     removal: OnceLock<String>,
     /// What the start is waiting for.
     wait_reason: Mutex<Option<String>>,
+    /// The nodes to which a starting node has no connection.
+    unconnected: Mutex<Vec<NodeId>>,
     replica_counts: ReplicaCountsCache,
 }
 
@@ -81,6 +86,31 @@ impl Health {
     /// Sets what the start is waiting for, which readiness reports until the node serves.
     pub fn set_wait_reason(&self, reason: Option<String>) {
         *self.wait_reason.lock() = reason;
+    }
+
+    /// Sets the nodes to which a starting node has no connection.
+    pub fn set_unconnected(&self, nodes: Vec<NodeId>) {
+        *self.unconnected.lock() = nodes;
+    }
+
+    /// Tells a client why the node does not serve yet. Without `has_details`, the text has no addresses or paths.
+    pub fn explain_startup(&self, own: NodeId, node: Option<&NodeSources>, has_details: bool) -> String {
+        let body = self.readiness(node).body;
+        let field = |name: &str| body.get(name).and_then(Value::as_str).unwrap_or("starting");
+        let unconnected: Vec<String> =
+            self.unconnected.lock().iter().map(|id| format!("node {id}")).collect();
+        if field("reason") == NO_CONTROLLER && !unconnected.is_empty() {
+            let details = self.wait_reason.lock().clone().filter(|_| has_details);
+            format!(
+                "node {own} waits for a majority of the cluster's nodes; start or reconnect {}{}",
+                unconnected.join(" and "),
+                details.map(|text| format!(". {text}")).unwrap_or_default()
+            )
+        } else if has_details {
+            format!("node {own} is not ready: {}", field("message"))
+        } else {
+            format!("node {own} is not ready ({}); its log has the details", field("reason"))
+        }
     }
 
     /// Sets the number of partitions to recover.
@@ -171,7 +201,7 @@ impl Health {
                 fields.insert(
                     "metadata".to_owned(),
                     json!({
-                        "controller_id": quorum.leader.map(chronik_types::NodeId::get),
+                        "controller_id": quorum.leader.map(NodeId::get),
                         "term": quorum.term.get(),
                         "commit_index": quorum.commit_index.get(),
                         "applied_index": quorum.applied_index.get(),
@@ -220,7 +250,7 @@ fn unready_reason(node: &NodeSources) -> Option<(&'static str, String)> {
     let quorum = node.metadata.quorum();
     if quorum.leader.is_none() {
         let message = "no controller is known: a majority of the voters is unreachable";
-        return Some(("no_controller", message.to_owned()));
+        return Some((NO_CONTROLLER, message.to_owned()));
     }
     match node.broker.cluster.registration(&image) {
         None => {

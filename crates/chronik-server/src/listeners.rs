@@ -71,7 +71,7 @@ impl Listeners {
             sockets.extend(bound.into_iter().map(|socket| Socket {
                 name: name.clone(),
                 security: Arc::clone(&security),
-                socket,
+                ..socket.into()
             }));
         }
         if let Some(settings) = config.controller_listener_settings() {

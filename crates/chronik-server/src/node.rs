@@ -754,6 +754,7 @@ async fn enter_service(
             .into());
         }
         health.set_wait_reason(wait_reason(node, network));
+        health.set_unconnected(network.map(PeerNetwork::missing_ids).unwrap_or_default());
         if !has_logged_full && node.broker.controller.waits_for_disk_space() {
             has_logged_full = true;
             tracing::warn!("{NEEDS_DISK_SPACE}");

@@ -18,7 +18,7 @@ use chronik_types::Now;
 use chronik_types::log_event::PROGRESS;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{self, Command, Config, ConsoleAccess, Directory, LogFormat, Peer, SecurityMode};
 use crate::health::Phase;
@@ -384,6 +384,10 @@ fn start_and_wait(
     };
     let (registry_worker, registry_url) = registry.map(serve).transpose()?.unzip();
 
+    let (serving, is_serving) = oneshot::channel();
+    let (source, node_id) = (Arc::clone(&telemetry), config.node_id);
+    let explain = move |has_details| source.health.explain_startup(node_id, source.node(), has_details);
+    let explaining = runtime.spawn(chronik_net::explain_startup(sockets, is_serving, explain));
     import.run(&config, &telemetry.health, clock)?;
     if let Some(cluster) = &mut cluster {
         let finding = peers::find_cluster(&mut config, &cluster.sockets, &security.raft, &telemetry.health);
@@ -414,6 +418,8 @@ fn start_and_wait(
     let mut lifecycle = Lifecycle { runtime: &runtime, stops: &mut stops, telemetry: &telemetry, clock };
     let (listener, reason) = match lifecycle.wait_until_ready(node.ready) {
         Ok(()) => {
+            drop(serving);
+            let sockets = runtime.block_on(explaining)?;
             let mut listener = lifecycle.start_serving(sockets, limits, &node.service, node.listening);
             if let Some((name, security, streams)) = controller {
                 let _runtime = runtime.enter();

@@ -341,11 +341,20 @@ impl PeerNetwork {
 
     /// The disconnected peers with their addresses, by ascending id.
     pub fn missing(&self) -> Vec<String> {
+        self.disconnected(ToString::to_string)
+    }
+
+    /// The ids of the disconnected peers.
+    pub fn missing_ids(&self) -> Vec<NodeId> {
+        self.disconnected(|peer| peer.id)
+    }
+
+    fn disconnected<T>(&self, describe: impl Fn(&Peer) -> T) -> Vec<T> {
         let channels = self.shared.channels.all();
         channels
             .iter()
             .filter(|channel| !channel.is_connected())
-            .map(|channel| channel.peer().to_string())
+            .map(|channel| describe(&channel.peer()))
             .collect()
     }
 
