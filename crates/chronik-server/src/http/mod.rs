@@ -2,7 +2,7 @@
 //!
 //! It runs on its own thread, so that it responds however busy the network threads are, and so that encoding many
 //! metric series delays no Kafka client. Each connection carries one request. The number of connections, the header
-//! size and the duration of a request are all bounded. An open console page uses a separately limited connection for
+//! size and the duration of a request are all bounded, and at the limit an idle connection makes way. An open console page uses a separately limited connection for
 //! its event stream.
 //!
 //! The schema registry has a port of its own, on the same stack: see [`registry`].
@@ -12,6 +12,7 @@ mod anonymous;
 mod api;
 mod body;
 mod cluster;
+mod connections;
 mod console;
 mod key;
 mod login;
@@ -34,7 +35,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::response::Response;
-use chronik_net::{BindError, SocketOptions};
+use chronik_net::{BindError, Clock, SocketOptions};
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -48,6 +49,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tower_service::Service as _;
 
 use self::body::IsStream;
+use self::connections::{Connections, Slot};
 use self::routes::Routes;
 use crate::os::open_files::HTTP_CONNECTIONS_MAX;
 use crate::threads::{OnPanic, Worker};
@@ -71,6 +73,8 @@ pub const STREAMS_MAX: usize = 32;
 pub const STREAM_MS_MAX: u64 = 600_000;
 /// The ports that are tried in order, on the loopback address, if none is configured.
 pub const DEFAULT_PORTS: std::ops::RangeInclusive<u16> = 9644..=9653;
+/// How long a connection may take to send its request before it can be closed for another.
+const GRACE_MS: u64 = 250;
 /// The pause after a failed accept.
 const ACCEPT_PAUSE_MS: u64 = 100;
 /// The variable that sets the port.
@@ -139,7 +143,8 @@ impl HttpPort {
         let body = move || {
             runtime.block_on(async move {
                 let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-                let permits = Arc::new(Semaphore::new(HTTP_CONNECTIONS_MAX));
+                let connections =
+                    Connections::new(Clock::start(), HTTP_CONNECTIONS_MAX, GRACE_MS, 0, Arc::default());
                 if let Some((tls, telemetry)) = site.transports.tls.clone().zip(site.telemetry.as_ref()) {
                     tokio::spawn(tls.follow(*telemetry.clock()));
                 }
@@ -151,7 +156,7 @@ impl HttpPort {
                         socket,
                         Arc::clone(&site),
                         router.clone(),
-                        Arc::clone(&permits),
+                        Arc::clone(&connections),
                         Arc::clone(&streams),
                     ));
                 }
@@ -168,21 +173,24 @@ async fn accept(
     socket: TcpListener,
     site: Arc<Site>,
     router: Router,
-    permits: Arc<Semaphore>,
+    connections: Arc<Connections>,
     streams: Arc<Semaphore>,
 ) {
     loop {
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         match socket.accept().await {
             Ok((stream, peer)) => {
-                let (site, streams) = (Arc::clone(&site), Arc::clone(&streams));
-                tokio::spawn(exchange(
-                    stream,
-                    peer,
-                    site,
-                    router.clone(),
-                    Permits { request: Mutex::new(Some(permit)), streams },
-                ));
+                let slot = connections.admit().await;
+                let evicted = slot.evicted();
+                let permits =
+                    Permits { held: Mutex::new(Permit::Request(slot)), streams: Arc::clone(&streams) };
+                let exchanging = Box::pin(exchange(stream, peer, Arc::clone(&site), router.clone(), permits));
+                tokio::spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = exchanging => {}
+                        () = evicted => tracing::debug!("Closed the idle HTTP connection from {peer} for another"),
+                    }
+                });
             }
             Err(error) => {
                 tracing::debug!("Accepting on the HTTP port failed: {error}");
@@ -194,9 +202,14 @@ async fn accept(
 
 /// A connection's share of the connection limits.
 struct Permits {
-    /// The request permit. An event stream exchanges it for a stream permit.
-    request: Mutex<Option<OwnedSemaphorePermit>>,
+    held: Mutex<Permit>,
     streams: Arc<Semaphore>,
+}
+
+/// The limit toward which a connection counts. It changes when the response is an event stream.
+enum Permit {
+    Request(Slot),
+    Stream { _permit: OwnedSemaphorePermit },
 }
 
 async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, router: Router, permits: Permits) {
@@ -207,17 +220,20 @@ async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, router: 
         Ok(accepted) => accepted,
         Err(error) => return tracing::debug!("A connection from {peer} to the HTTP port failed: {error}"),
     };
-    let held = Arc::clone(&permits);
+    let shared = Arc::clone(&permits);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(caller);
-        let (responding, permits) = (router.clone().call(request), Arc::clone(&held));
+        if let Permit::Request(slot) = &*shared.held.lock() {
+            slot.wait_for_broker();
+        }
+        let (responding, permits) = (router.clone().call(request), Arc::clone(&shared));
         async move {
             let response = responding.await?;
             if response.extensions().get::<IsStream>().is_some() {
                 let Ok(permit) = Arc::clone(&permits.streams).try_acquire_owned() else {
                     return Ok::<_, Infallible>(too_many_streams());
                 };
-                *permits.request.lock() = Some(permit);
+                *permits.held.lock() = Permit::Stream { _permit: permit };
             }
             Ok(response)
         }
@@ -231,9 +247,7 @@ async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, router: 
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     let mut ended = tokio::time::timeout(Duration::from_millis(EXCHANGE_MS_MAX), &mut connection).await;
-    let is_stream = || {
-        permits.request.lock().as_ref().is_some_and(|held| Arc::ptr_eq(held.semaphore(), &permits.streams))
-    };
+    let is_stream = || matches!(*permits.held.lock(), Permit::Stream { .. });
     if ended.is_err() && is_stream() {
         let rest_ms = STREAM_MS_MAX - EXCHANGE_MS_MAX;
         ended = tokio::time::timeout(Duration::from_millis(rest_ms), &mut connection).await;

@@ -117,13 +117,17 @@ fn malformed_requests_are_rejected_and_the_port_keeps_serving() {
 }
 
 #[test]
-fn silent_connections_block_others_only_until_they_time_out() {
+fn oldest_silent_connection_makes_way_for_a_request() {
     let server = server();
     let silent: Vec<TcpStream> =
         (0..HTTP_CONNECTIONS_MAX).map(|_| TcpStream::connect(server.address).expect("it listens")).collect();
-    // This is served once the first of them has timed out.
     assert!(server.check("/").is_healthy);
-    drop(silent);
+    // A timeout would have closed them all.
+    let is_open = |stream: &TcpStream| {
+        stream.set_nonblocking(true).expect("a socket");
+        stream.peek(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    };
+    assert!(!is_open(&silent[0]) && is_open(&silent[HTTP_CONNECTIONS_MAX - 1]));
 }
 
 #[test]

@@ -10,7 +10,7 @@
 use chronik_broker::PeerChannel;
 use chronik_net::ADMISSION_QUEUE_MAX;
 
-/// HTTP connections served at once. Further connections wait to be accepted.
+/// HTTP connections served at once. A further one replaces an idle one, or waits.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
 /// Connections to the schema registry, if the limit on open files allows as many.
 const REGISTRY_CONNECTIONS_MAX: u64 = 1_024;

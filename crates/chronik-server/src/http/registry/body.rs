@@ -8,7 +8,7 @@ use chronik_registry::{REQUEST_BYTES_MAX, Response};
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 
-use super::connections::{Reservation, SMALL_BYTES_MAX, Slot};
+use crate::http::connections::{Reservation, SMALL_BYTES_MAX, Slot};
 
 /// How long a client may take to send a body.
 const READ_MS_MAX: u64 = 30_000;

@@ -5,7 +5,6 @@
 
 mod authentication;
 mod body;
-mod connections;
 mod media_types;
 mod policy;
 mod routes;
@@ -20,11 +19,11 @@ use chronik_registry::REQUEST_BYTES_MAX;
 use chronik_types::log_event::PROGRESS;
 
 use self::authentication::Authentication;
-use self::connections::Connections;
 use self::policy::{Anonymous, Policy};
 use self::routes::Api;
 use self::server::Server;
 use super::HttpPort;
+use super::connections::Connections;
 use super::site::origin_guard;
 use super::transport::Transports;
 use crate::config::Config;
@@ -34,6 +33,8 @@ use crate::threads::{OnPanic, Worker};
 
 /// The variable that sets the port.
 const PORT_VARIABLE: &str = "CHRONIK_SCHEMA_REGISTRY_PORT";
+/// How long a connection may wait for its client before it can be closed for another.
+const GRACE_MS: u64 = 1_000;
 /// The large bodies of all requests and responses take at most this fraction of `memory.bytes`.
 const BUFFERED_DIVISOR: u64 = 16;
 /// The bounds of that share.
@@ -89,6 +90,7 @@ impl RegistryPort {
             connections: Connections::new(
                 clock,
                 connections_max,
+                GRACE_MS,
                 share.clamp(BUFFERED_BYTES_MIN, BUFFERED_BYTES_MAX),
                 stats,
             ),

@@ -22,8 +22,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::authentication::{Authentication, Client};
-use super::connections::Slot;
 use super::{body, media_types};
+use crate::http::connections::Slot;
 use crate::http::console;
 use crate::metrics::RegistryPortStats;
 

@@ -18,9 +18,9 @@ use tokio::time::{sleep, timeout};
 use tower_service::Service as _;
 
 use super::authentication::Client;
-use super::connections::{Connections, Slot};
 use super::policy::Policy;
 use super::routes::Peer;
+use crate::http::connections::{Connections, Slot};
 use crate::http::transport::Transports;
 use crate::http::{ACCEPT_PAUSE_MS, HEADER_BYTES_MAX, HEADERS_MAX, HttpPort};
 use crate::threads::{OnPanic, Worker};

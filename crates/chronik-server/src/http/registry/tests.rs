@@ -58,7 +58,13 @@ fn serve(connections_max: usize, policy: Policy) -> Port {
         }),
     };
     let server = Server {
-        connections: Connections::new(clock, connections_max, REQUEST_BYTES_MAX, Arc::clone(&stats)),
+        connections: Connections::new(
+            clock,
+            connections_max,
+            GRACE_MS,
+            REQUEST_BYTES_MAX,
+            Arc::clone(&stats),
+        ),
         router: api.into_router(),
         transports: Transports::default(),
         policy,

@@ -1,4 +1,4 @@
-//! Limits the registry's connections, and the memory of their bodies.
+//! Limits the connections of an HTTP port, and the memory of their bodies.
 //!
 //! At either limit, the connection that has waited longest for its client is closed, so idle and slow clients cannot
 //! keep others out. A connection whose request is in the broker is never closed.
@@ -19,8 +19,6 @@ use crate::metrics::RegistryPortStats;
 /// How long a client may take for the next step: to send a request, or to read a response. It exceeds the idle timeout
 /// of common load balancers, which must be the first to close.
 const WAIT_MS_MAX: u64 = 120_000;
-/// How long a connection may wait for its client before it can be closed for another.
-const GRACE_MS: u64 = 1_000;
 /// How often a client at the connection limit checks for a connection to close.
 const RETRY_MS: u64 = 20;
 /// Bodies up to this size do not count toward the memory limit. The connection limit bounds their sum.
@@ -31,6 +29,8 @@ pub(super) const SMALL_BYTES_MAX: usize = 16 << 10;
 pub(super) struct Connections {
     clock: Clock,
     permits: Arc<Semaphore>,
+    /// How long a connection may wait for its client before it can be closed for another.
+    grace_ms: u64,
     buffered_bytes_max: usize,
     /// The connections that have not been evicted, by id.
     open: Mutex<BTreeMap<u64, Arc<Activity>>>,
@@ -69,12 +69,14 @@ impl Connections {
     pub(super) fn new(
         clock: Clock,
         count_max: usize,
+        grace_ms: u64,
         buffered_bytes_max: usize,
         stats: Arc<RegistryPortStats>,
     ) -> Arc<Self> {
         Arc::new(Self {
             clock,
             permits: Arc::new(Semaphore::new(count_max)),
+            grace_ms,
             buffered_bytes_max,
             open: Mutex::default(),
             next_id: AtomicU64::new(0),
@@ -110,7 +112,7 @@ impl Connections {
         let candidates = open.iter().filter(|(_, activity)| is_candidate(activity));
         let oldest =
             candidates.filter_map(|(id, activity)| Some(((*activity.waits_since.lock())?, *id))).min();
-        let oldest = oldest.filter(|(since, _)| GRACE_MS <= now.since_ms(*since));
+        let oldest = oldest.filter(|(since, _)| self.grace_ms <= now.since_ms(*since));
         let Some(activity) = oldest.and_then(|(_, id)| open.remove(&id)) else { return false };
         activity.evicted.notify_one();
         self.stats.evictions.fetch_add(1, Relaxed);
@@ -153,6 +155,12 @@ impl Slot {
         Some(Reservation { activity: Arc::clone(&self.activity), bytes })
     }
 
+    /// Completes when the connection is evicted. That cannot happen once this slot is dropped.
+    pub(super) fn evicted(&self) -> impl Future<Output = ()> + use<> {
+        let activity = Arc::clone(&self.activity);
+        async move { activity.evicted.notified().await }
+    }
+
     /// Completes when the connection must close: it was evicted, or its client has taken too long.
     pub(super) async fn expired(&self) {
         let timed_out = async {
@@ -166,7 +174,7 @@ impl Slot {
             }
         };
         tokio::select! {
-            () = self.activity.evicted.notified() => {}
+            () = self.evicted() => {}
             () = timed_out => {}
         }
     }
