@@ -367,11 +367,17 @@ fn start_and_wait(
 
     let (on_failure, on_panic) = failure_handlers(stop_sender);
     let telemetry = Telemetry::new(clock, threads);
-    telemetry
-        .set_host(Host::new(&data_dir, &sockets, &config.listener_settings()?, memory), runtime.metrics());
+    let host = Host::new(&data_dir, &sockets, &config.listener_settings()?, memory);
     if let Some(token) = config.token_for_metrics() {
         telemetry.set_token(token);
+    } else if http.is_some() && host.has_authentication() {
+        tracing::warn!(
+            name: PROGRESS,
+            "Kafka clients must authenticate, but anyone who reaches the HTTP port can read /metrics, /metrics/clients \
+             and /cluster, which name topics, groups and clients. Set CHRONIK_METRICS_TOKEN"
+        );
     }
+    telemetry.set_host(host, runtime.metrics());
     for certificate in certificates.iter().chain(&security.certificates) {
         runtime.spawn(Arc::clone(certificate).follow(clock));
     }

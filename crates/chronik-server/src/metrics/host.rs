@@ -36,6 +36,11 @@ impl Host {
         let file_system = data_dir.canonicalize().ok().and_then(|path| file_system(&mounts, &path));
         Self { file_system, listeners: listeners.collect(), memory }
     }
+
+    /// Whether any listener requires authentication.
+    pub(crate) fn has_authentication(&self) -> bool {
+        self.listeners.iter().any(|(_, is_required)| *is_required)
+    }
 }
 
 pub(super) fn collect(into: &mut Exposition<'_>, host: &Host) -> fmt::Result {

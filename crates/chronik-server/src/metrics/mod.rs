@@ -204,6 +204,8 @@ impl Collector for NodeCollector {
         process::collect(&mut into, telemetry)?;
         if let Some((host, idle)) = telemetry.host.get() {
             host::collect(&mut into, host)?;
+            let has_token = u64::from(telemetry.token().is_some());
+            into.gauge("chronik_metrics_require_token", "1 if /metrics requires a token.", has_token)?;
             idle.collect(&mut into, telemetry.clock.monotonic())?;
         }
         rebalances::collect(&mut into, telemetry.node())?;
