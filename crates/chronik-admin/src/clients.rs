@@ -45,7 +45,7 @@ pub struct ClientSummary {
 pub struct Clients {
     /// The clients, sorted by connection count in descending order.
     pub clients: Vec<ClientSummary>,
-    /// An error message for each node that could not be queried.
+    /// What is left out: nodes that could not be queried, and clients that the user may not see.
     pub missing: Vec<String>,
 }
 
@@ -54,12 +54,16 @@ pub struct Clients {
 pub struct NodeClients {
     /// The connections.
     pub connections: Vec<ClientConnection>,
+    /// What the list omits for this user.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
 }
 
 /// Fetches the connected clients from all nodes.
 pub fn clients(client: &Client, deadline: Deadline) -> Result<Clients, AdminError> {
-    let (reported, missing) =
+    let (reported, mut missing) =
         fetch_from_all::<NodeClients>(client, "/api/v1/clients?own=1", "clients", deadline)?;
+    missing.extend(reported.iter().flat_map(|node| &node.missing).cloned().collect::<BTreeSet<_>>());
     Ok(Clients {
         clients: summarize_clients(reported.into_iter().flat_map(|node| node.connections)),
         missing,

@@ -1,11 +1,14 @@
 //! Recent cluster events, collected from the nodes' logs.
 
+use std::collections::BTreeSet;
+
 use chronik_client::{Client, Deadline};
 use chronik_types::log_event::RebalanceCause;
 use serde::{Deserialize, Serialize};
 
 use crate::error::AdminError;
 use crate::http_port::fetch_from_all;
+use crate::probe::describe_cluster;
 
 /// How the text of a rebalance event starts on nodes that report no [`EventKind`].
 const UNTYPED_REBALANCE_PREFIX: &str = "preparing to rebalance: ";
@@ -35,6 +38,9 @@ pub struct Event {
     pub cause: Option<RebalanceCause>,
     /// The cause of a rebalance in detail, with member ids and the client's reason.
     pub reason: Option<String>,
+    /// Whether it is a step for single partitions, which lists for people leave out by default.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_detail: bool,
 }
 
 /// The type of an [`Event`].
@@ -75,7 +81,7 @@ mod cause_label {
 pub struct Events {
     /// The events, oldest first.
     pub events: Vec<Event>,
-    /// An error message for each node that could not be queried.
+    /// What is left out: nodes that are offline or could not be queried, and events that the user may not see.
     #[serde(default)]
     pub missing: Vec<String>,
 }
@@ -88,6 +94,12 @@ impl Event {
             Some(EventKind::Other) => None,
             None => self.text.strip_prefix(UNTYPED_REBALANCE_PREFIX),
         }
+    }
+
+    /// Returns whether a list without details has the event, if it is filtered by `name`. The name of a topic selects its
+    /// details too, but a node id does not.
+    pub fn is_in_summary(&self, name: Option<&str>) -> bool {
+        !self.is_detail || name.is_some_and(|name| name.parse::<i32>().is_err() && self.mentions(name))
     }
 
     /// Returns whether the event concerns the topic or group `name`, or has the name as a word in its text.
@@ -109,8 +121,11 @@ pub fn events(client: &Client, deadline: Deadline) -> Result<Events, AdminError>
 
 /// Like [`events`], but each node applies a filter. `query` holds URL parameters such as `&about=orders&limit=300`.
 pub fn events_by_query(client: &Client, query: &str, deadline: Deadline) -> Result<Events, AdminError> {
-    let (reported, missing) =
+    let (reported, mut missing) =
         fetch_from_all::<Events>(client, &format!("/api/v1/events?own=1{query}"), "events", deadline)?;
+    let offline = describe_cluster(client, deadline).fenced.into_keys();
+    missing.extend(offline.map(|node| format!("node {node} is offline, so its own events are missing")));
+    missing.extend(reported.iter().flat_map(|node| &node.missing).cloned().collect::<BTreeSet<_>>());
     let mut events: Vec<Event> = reported.into_iter().flat_map(|node| node.events).collect();
     events.sort();
     Ok(Events { events, missing })
@@ -155,6 +170,14 @@ mod tests {
     fn unknown_kind_and_cause_are_read_as_other() {
         let event = parse("", &json!({"kind": "future", "cause": "future"}));
         assert_eq!((event.kind, event.cause), (Some(EventKind::Other), Some(RebalanceCause::Other)));
+    }
+
+    #[test]
+    fn summary_has_a_detail_only_if_it_is_filtered_by_the_topic() {
+        let event = parse("ISR of orders-0 is now [1]: broker 3 is fenced", &json!({"is_detail": true}));
+        let names = [None, Some("3"), Some("other"), Some("orders")];
+        assert_eq!(names.map(|name| event.is_in_summary(name)), [false, false, false, true]);
+        assert!(parse("Fencing broker 3", &json!({})).is_in_summary(None));
     }
 
     #[test]

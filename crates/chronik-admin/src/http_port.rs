@@ -8,6 +8,7 @@ use chronik_client::{Address, Client, ClientError, Deadline, HttpAnswer, Node, h
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use thiserror::Error;
 
 use crate::error::{AdminError, reason, to_error};
@@ -140,19 +141,27 @@ pub(crate) fn fetch_from_others<T: DeserializeOwned>(
     }
     let (mut documents, mut missing) = (Vec::new(), Vec::new());
     for (node, response) in responses {
-        match response.map(|response| (response.status, serde_json::from_str(&response.body))) {
-            Ok((200, Ok(document))) => documents.push(document),
-            Ok((401, _)) => missing.push(format!(
-                "node {node} requires CHRONIK_METRICS_TOKEN, or a password over TLS, to list its {subject}"
-            )),
-            Ok((403, _)) => {
-                missing.push(format!(
-                    "node {node} does not list its {subject}: its console is off (CHRONIK_CONSOLE)"
-                ));
-            }
-            Ok(_) => missing.push(format!("node {node} runs a version that cannot list its {subject}")),
-            Err(error) => missing.push(error.to_string()),
+        match response.map_err(|error| error.to_string()).and_then(|it| parse(node, subject, &it)) {
+            Ok(document) => documents.push(document),
+            Err(reason) => missing.push(reason),
         }
     }
     Ok((documents, missing))
+}
+
+fn parse<T: DeserializeOwned>(node: i32, subject: &str, response: &HttpAnswer) -> Result<T, String> {
+    let too_old = || format!("node {node} runs a version that cannot list its {subject}");
+    match response.status {
+        200 => serde_json::from_str(&response.body).map_err(|_| too_old()),
+        404 => Err(too_old()),
+        401 => Err(format!(
+            "node {node} requires CHRONIK_METRICS_TOKEN, or a password over TLS or loopback, to list its {subject}"
+        )),
+        status => {
+            let body: Value = serde_json::from_str(&response.body).unwrap_or_default();
+            let reason = body.get("error").and_then(Value::as_str);
+            let reason = reason.map_or_else(|| format!("HTTP status {status}"), str::to_owned);
+            Err(format!("node {node} does not list its {subject}: {}", reason.trim_end_matches('.')))
+        }
+    }
 }

@@ -8,6 +8,10 @@ use std::collections::BTreeMap;
 use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
 
+/// The name of a log event about single partitions, which the event list shows only on request. It is used like the names
+/// in [`chronik_types::log_event`].
+pub const DETAIL_EVENT: &str = "detail";
+
 /// How long identical lines are suppressed, in milliseconds.
 const REPEAT_MS: u64 = 60_000;
 /// The maximum number of distinct lines in that period, so that a client cannot flood the log with invented names.

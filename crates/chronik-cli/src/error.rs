@@ -70,6 +70,11 @@ impl CliError {
         Self::Rejected(AdminError::no_topic(name))
     }
 
+    /// Returns the error for a result without data. `missing` has the causes.
+    pub(crate) fn no_data(operation: &str, missing: &[String]) -> Self {
+        Self::Rejected(AdminError::Rejected { operation: operation.to_owned(), reason: missing.join("; ") })
+    }
+
     /// Returns the process exit code. A closed pipe, as with `| head`, counts as success.
     pub(crate) fn code(&self) -> u8 {
         match self {

@@ -28,8 +28,8 @@ pub struct HttpAnswer {
 
 /// Sends a GET request, over TLS if `security` enables it, with the bearer token if there is one.
 ///
-/// After a 401 response, retries with the SASL user and password, but only over TLS: even a loopback port may belong to
-/// another local user.
+/// After a 401 response from the console's API, retries with the SASL user and password. Like the console, it allows
+/// that only over TLS or loopback.
 pub fn http_get(
     address: &Address,
     path: &str,
@@ -41,9 +41,10 @@ pub fn http_get(
     let token = security.http_token().map(|token| format!("Bearer {}", token.expose()));
     let response = exchange(open()?, address, path, token.as_deref(), deadline)?;
     if response.status == UNAUTHORIZED
+        && path.starts_with("/api/")
         && let Some(SaslCredentials { user, password, .. }) =
             security.sasl.as_ref().filter(|sasl| !sasl.user.is_empty())
-        && let Some(stream) = Some(open()?).filter(Stream::is_encrypted)
+        && let Some(stream) = Some(open()?).filter(Stream::is_private)
     {
         let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{}", password.expose())));
         return exchange(stream, address, path, Some(&basic), deadline);

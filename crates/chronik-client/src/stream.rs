@@ -58,6 +58,12 @@ impl Stream {
         matches!(self, Self::Encrypted(_))
     }
 
+    /// Returns whether the network cannot reveal what is sent.
+    pub(crate) fn is_private(&self) -> bool {
+        self.is_encrypted()
+            || self.socket().peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback())
+    }
+
     /// Wraps a socket in TLS. The handshake runs with the first request.
     pub(crate) fn encrypted(socket: TcpStream, address: &Address, tls: &Tls) -> io::Result<Self> {
         let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidInput, error);

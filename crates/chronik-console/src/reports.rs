@@ -37,13 +37,16 @@ pub(crate) struct Reports<'a> {
 
 impl Reports<'_> {
     /// Returns events. `own` selects only this node's events, oldest first. `about` selects those that mention a name.
+    /// `summary` leaves out the details.
     pub(crate) fn events(&self, query: &Query) -> Result<ConsoleResponse, String> {
         let limited = self.restricted_user(Operations::may_describe_events);
         let view = limited.map(|(_, collector)| collector.view(Interest::Nodes)).transpose()?;
         let (is_own, about) = (query.get("own").is_some(), query.get("about"));
+        let is_summary = query.get("summary").is_some();
         let mut all = Events { events: self.node.host().events().unwrap_or_default(), missing: Vec::new() };
         if !is_own {
             let named = about.map(|name| format!("&about={}", encode(name))).unwrap_or_default();
+            let named = if is_summary { named + "&summary=1" } else { named };
             let narrowed = if view.is_none() { format!("{named}&limit={EVENTS_MAX}") } else { named };
             match self.query_nodes(|client, deadline| events_by_query(client, &narrowed, deadline)) {
                 Ok(fetched) => {
@@ -59,6 +62,7 @@ impl Reports<'_> {
             }
         }
         all.events.retain(|event| about.is_none_or(|name| event.mentions(name)));
+        all.events.retain(|event| !is_summary || event.is_in_summary(about));
         if let Some(view) = view {
             all.events.retain(|event| is_shown(event, &view.snapshot));
             all.missing.push(
@@ -80,19 +84,25 @@ impl Reports<'_> {
         let only = self.restricted_user(Operations::may_describe).map(|(principal, _)| principal);
         let is_shown = |principal: &str| only.is_none_or(|only| only == principal);
         let own = || self.node.host().clients().unwrap_or_default().into_iter();
+        let omitted =
+            only.map(|_| "Viewing other users' clients requires DESCRIBE on the cluster".to_owned());
         if query.get("own").is_some() {
             let connections = own().filter(|connection| is_shown(&connection.user)).collect();
-            return Ok(ConsoleResponse::json(&NodeClients { connections }));
+            return Ok(ConsoleResponse::json(&NodeClients { connections, missing: Vec::from_iter(omitted) }));
         }
         let fetched =
             self.query_nodes(clients).map_err(|reason| format!("Cannot list clients: {reason}."))?;
         let mut found =
             fetched.unwrap_or_else(|| Clients { clients: summarize_clients(own()), missing: Vec::new() });
         found.clients.retain(|client| is_shown(&client.user));
-        found.clients.truncate(CLIENTS_MAX);
-        found
-            .missing
-            .extend(only.map(|_| "Viewing other users' clients requires DESCRIBE on the cluster".to_owned()));
+        if CLIENTS_MAX < found.clients.len() {
+            let count = found.clients.len();
+            found
+                .missing
+                .push(format!("These are {CLIENTS_MAX} of {count} clients; 'chronik clients' lists all"));
+            found.clients.truncate(CLIENTS_MAX);
+        }
+        found.missing.extend(omitted);
         Ok(ConsoleResponse::json(&found))
     }
 

@@ -241,8 +241,9 @@ function clientTable(app) {
 }
 
 /** Renders the events, newest first. `about` restricts them to one topic, group or node. */
-function eventTable(app, about) {
-  const { events: list, missing: gaps, error } = app.poll(`events${about ? `?about=${encodeURIComponent(about)}` : ""}`);
+function eventTable(app, about, hasDetails) {
+  const filter = new URLSearchParams({ ...(about && { about }), ...(!hasDetails && { summary: 1 }) });
+  const { events: list, missing: gaps, error } = app.poll(`events?${filter}`);
   if (!list) return html`<p class="panel empty">${error ?? "Loading…"}</p>`;
   const rows = list.map((event) => row([
     [time(event.time).slice(0, -4), "mono"], ...(about ? [] : [[event.node, "n wide"]]),
@@ -255,8 +256,9 @@ const events = {
   title: () => "Events",
   dataPath: () => "pulse",
   draw: (_, app, __, query) => html`<h1>Events</h1><p class="sub">Leader, replica, group, node and configuration changes with their causes, newest first.</p>
-    <div class="tools"><input type="search" placeholder="Filter by topic, group or node   /" aria-label="Filter events" .value=${query.get("about") ?? ""} @change=${(event) => app.setParameter("about", event.target.value.trim())}></div>
-    ${eventTable(app, query.get("about"))}${command(`chronik events${query.get("about") ? ` ${shellQuote(query.get("about"))}` : ""}`)}`,
+    <div class="tools"><input type="search" placeholder="Filter by topic, group or node   /" aria-label="Filter events" .value=${query.get("about") ?? ""} @change=${(event) => app.setParameter("about", event.target.value.trim())}>
+      <label><input type="checkbox" .checked=${query.has("details")} @change=${(event) => app.setParameter("details", event.target.checked ? "1" : "")}> each partition's changes</label></div>
+    ${eventTable(app, query.get("about"), query.has("details"))}${command(`chronik events${query.has("details") ? " --details" : ""}${query.get("about") ? ` ${shellQuote(query.get("about"))}` : ""}`)}`,
 };
 
 /** Returns the page for a route, and the route's remaining segments. */

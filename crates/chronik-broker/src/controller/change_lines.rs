@@ -16,8 +16,10 @@ use chronik_metadata::{Delta, MetadataImage, PartitionChange, PartitionImage, Qu
 use chronik_types::{BrokerEpoch, LogIndex, NodeId, PartitionIndex, Term};
 use parking_lot::Mutex;
 
+use crate::audit::DETAIL_EVENT;
 use crate::cluster::Cluster;
 
+use super::change_summary::Summary;
 use super::log_lines::list;
 
 /// The maximum number of changes logged individually per metadata entry. The rest are grouped by cause, because writing
@@ -34,7 +36,7 @@ const UNLOGGED_LINES_MAX: usize = 64 << 10;
 
 /// The cause of a leader or ISR change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Cause {
+pub(super) enum Cause {
     Fenced(NodeId),
     Stopping(NodeId),
     /// The broker gave up its leadership and left the ISR while staying active.
@@ -102,7 +104,20 @@ pub(crate) struct ChangeLines {
 impl ChangeLines {
     /// Logs the changes of a new metadata entry if this node is the Raft leader, and keeps them otherwise.
     pub(crate) fn log(&self, cluster: &Cluster, image: &MetadataImage, delta: &Delta, is_replayed: bool) {
-        self.follow(&cluster.metadata.quorum(), image, delta, is_replayed, |line| tracing::info!("{line}"));
+        self.follow(&cluster.metadata.quorum(), image, delta, is_replayed, |lines, earlier| {
+            // A single node has no failover, but gives up its partitions at a restart.
+            let summary = cluster.is_in_cluster().then(|| Summary::of(&lines));
+            let (details, others): (Vec<Line>, Vec<Line>) =
+                lines.into_iter().partition(|line| summary.as_ref().is_some_and(|it| it.covers(line)));
+            log_lines(details, |line| tracing::info!(name: DETAIL_EVENT, "{line}{earlier}"));
+            log_lines(others, |line| tracing::info!("{line}{earlier}"));
+            for (topic, line) in summary.iter().flat_map(Summary::offline_lines) {
+                tracing::warn!(topic, "{line}{earlier}");
+            }
+            for line in summary.iter().flat_map(Summary::cause_lines) {
+                tracing::info!("{line}{earlier}");
+            }
+        });
     }
 
     fn follow(
@@ -111,7 +126,7 @@ impl ChangeLines {
         image: &MetadataImage,
         delta: &Delta,
         is_replayed: bool,
-        mut log: impl FnMut(fmt::Arguments<'_>),
+        mut log: impl FnMut(Vec<Line>, EarlierTermSuffix),
     ) {
         let before = self.update_broker_states(image, delta);
         let lines: Vec<Line> = if is_replayed {
@@ -128,8 +143,7 @@ impl ChangeLines {
             return;
         }
         for Entry { term, lines, .. } in unlogged.entries.drain(..) {
-            let earlier = EarlierTermSuffix((term < quorum.term).then_some(term));
-            log_lines(lines, |line| log(format_args!("{line}{earlier}")));
+            log(lines, EarlierTermSuffix((term < quorum.term).then_some(term)));
         }
         unlogged.line_count = 0;
     }
@@ -226,7 +240,7 @@ fn broker_state(image: &MetadataImage, node: NodeId) -> Option<BrokerState> {
 
 /// The kind of change to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum ChangeKind {
+pub(super) enum ChangeKind {
     Leader(Option<NodeId>),
     Isr,
     /// A reassignment started or changed.
@@ -237,12 +251,12 @@ enum ChangeKind {
 
 /// One change of one partition.
 #[derive(Debug)]
-struct Line {
-    topic: Arc<str>,
-    partition: PartitionIndex,
+pub(super) struct Line {
+    pub(super) topic: Arc<str>,
+    pub(super) partition: PartitionIndex,
     new: Arc<PartitionImage>,
-    kind: ChangeKind,
-    causes: Vec<Cause>,
+    pub(super) kind: ChangeKind,
+    pub(super) causes: Vec<Cause>,
 }
 
 impl fmt::Display for Line {
@@ -281,7 +295,7 @@ impl fmt::Display for Line {
 }
 
 /// A topic name and partition index.
-type PartitionName = (Arc<str>, PartitionIndex);
+pub(super) type PartitionName = (Arc<str>, PartitionIndex);
 
 /// Logs the first lines individually, and groups the rest by kind of change and cause.
 fn log_lines(lines: Vec<Line>, mut log: impl FnMut(fmt::Arguments<'_>)) {
@@ -311,7 +325,7 @@ fn log_lines(lines: Vec<Line>, mut log: impl FnMut(fmt::Arguments<'_>)) {
 
 /// Formats partitions as `orders-[0,3,7-12], payments-[1]`, on as many lines as needed. `partitions` is grouped by
 /// topic and sorted by index.
-fn names(partitions: &[PartitionName]) -> Vec<String> {
+pub(super) fn names(partitions: &[PartitionName]) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     for of_topic in partitions.chunk_by(|one, other| one.0 == other.0) {
         let mut is_open = false;
@@ -610,7 +624,9 @@ mod tests {
         let delta = Delta { partitions_changed: (0..count).map(shrunk).collect(), ..Delta::default() };
         let image = MetadataImage::default().skip(LogIndex(entry.0), Term(entry.1));
         let mut logged = Vec::new();
-        lines.follow(&quorum, &image, &delta, false, |line| logged.push(line.to_string()));
+        lines.follow(&quorum, &image, &delta, false, |lines, earlier| {
+            log_lines(lines, |line| logged.push(format!("{line}{earlier}")));
+        });
         logged
     }
 
@@ -787,6 +803,28 @@ mod tests {
         }
         assert!(found == wanted, "every partition, once");
         assert!(others.len() < 20, "{} lines", others.len());
+    }
+
+    #[test]
+    fn summary_has_a_line_for_the_node_and_one_for_each_offline_topic() {
+        let failover = |index| change("orders", index, state(Some(1), &[1, 3]), state(Some(3), &[3]));
+        let mut changes: Vec<PartitionChange> = (0..50).map(failover).collect();
+        changes.push(change("solo", 2, state(Some(1), &[1]), state(None, &[1])));
+        changes.push(change("slow", 0, state(Some(3), &[3, 4]), state(Some(3), &[3])));
+        changes.push(change("risky", 0, state(Some(1), &[1]), state(Some(4), &[4])));
+        let image = image();
+        let before = broker_states(&image);
+        let all: Vec<Line> = changes.iter().flat_map(|change| lines(&before, &image, change)).collect();
+        let summary = Summary::of(&all);
+        assert_eq!(
+            summary.cause_lines().collect::<Vec<_>>(),
+            ["50 ISR changes, 50 leader changes, 1 offline partition in 2 topics: broker 1 is fenced"]
+        );
+        let offline = "Topic 'solo' has 1 offline partition (no leader for solo-[2]): broker 1 is fenced";
+        assert_eq!(summary.offline_lines().collect::<Vec<_>>(), [("solo", offline.to_owned())]);
+        let shown: Vec<&str> =
+            all.iter().filter(|line| !summary.covers(line)).map(|line| &*line.topic).collect();
+        assert_eq!(shown, ["slow", "risky", "risky"]);
     }
 
     #[test]

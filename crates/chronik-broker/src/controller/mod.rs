@@ -6,6 +6,7 @@
 mod append_pause;
 mod balance;
 mod change_lines;
+mod change_summary;
 mod configured_topics;
 mod controlled_shutdown;
 mod coordinator_return;

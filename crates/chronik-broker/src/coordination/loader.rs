@@ -11,6 +11,7 @@ use chronik_coordinator::Coordinator;
 use chronik_types::{ErrorCode, MonotonicMs, Now};
 use parking_lot::{Mutex, RwLock};
 
+use crate::audit::DETAIL_EVENT;
 use crate::partitions::Partitions;
 use crate::timers::Expire;
 
@@ -256,6 +257,7 @@ impl<C: Coordinator> Job<C> {
         let now = partitions.cluster.clock.now();
         if load.record_count > 0 {
             tracing::info!(
+                name: DETAIL_EVENT,
                 topic = &*load.partition.topic,
                 partition = load.partition.index.get(),
                 leader_epoch = self.shard.leader_epoch().get(),

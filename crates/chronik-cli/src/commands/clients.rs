@@ -33,6 +33,12 @@ pub(crate) struct Arguments {
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
         let mut found = session.execute(clients)?;
+        if found.clients.is_empty() && !found.missing.is_empty() && !arguments.watch {
+            if session.is_json() {
+                session.output.json(&found)?;
+            }
+            return Err(CliError::no_data("cannot list the clients", &found.missing));
+        }
         if let Some(text) = &arguments.find {
             found.clients.retain(|it| {
                 [&it.client_id, &it.software, &it.host, &it.user]

@@ -32,6 +32,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let bootstrap = session.target.bootstrap.clone();
     let report = doctor(&client, &bootstrap, &arguments.checks, now, session.timeout());
     let report = report.map_err(|error| session.failure(error))?;
+    let has_result = !report.passed.is_empty() || !report.findings.is_empty();
     if session.is_json() {
         session.output.json(&report)?;
     } else {
@@ -48,9 +49,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                 .output
                 .remark(&format!("see docs/troubleshooting.md{}", Vec::from_iter(checks).join(", ")))?;
         }
-        for skipped in &report.skipped {
+        for skipped in report.skipped.iter().filter(|_| has_result) {
             session.output.remark(&format!("not checked on every node: {skipped}"))?;
         }
+    }
+    if !has_result && !report.skipped.is_empty() {
+        return Err(CliError::no_data("no check is complete", &report.skipped));
     }
     let is_clean = report.findings.iter().all(|finding| finding.level == Level::Note);
     Ok(Exit::from_health(if arguments.strict { is_clean } else { report.is_well }))

@@ -17,7 +17,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Show recent leader, ISR, group, node and configuration changes with their causes.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Requires the HTTP ports of Chronik nodes. Each node keeps its latest 2,000 events.\n\nExamples:\n  chronik \
+    after_help = "Requires the HTTP ports of Chronik nodes. Each node keeps its latest 2,000 events. A change of many \
+ partitions is one line with counts, and each offline topic has a line of its own. Exits with code 1 if no events can be \
+ read.\n\nExamples:\n  chronik \
  events billing\n  chronik events -n 100 --format json"
 )]
 pub(crate) struct Arguments {
@@ -27,6 +29,9 @@ pub(crate) struct Arguments {
     /// Show this many of the latest events.
     #[arg(short = 'n', long, default_value = "30", value_name = "COUNT")]
     count: usize,
+    /// Also show each partition's changes, as a topic's name and --format json always do.
+    #[arg(long)]
+    details: bool,
     /// Keep printing new events as they occur.
     #[arg(short = 'F', long)]
     follow: bool,
@@ -35,6 +40,8 @@ pub(crate) struct Arguments {
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let mut seen = SeenEvents::default();
     let mut is_first = true;
+    let mut noted: Vec<String> = Vec::new();
+    let has_details = arguments.details || session.is_json();
     loop {
         let mut found = match session.execute(events) {
             Err(error @ CliError::Unreachable { .. }) if !is_first => {
@@ -43,14 +50,21 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             }
             found => found?,
         };
+        if is_first && found.events.is_empty() && !found.missing.is_empty() {
+            return Err(CliError::no_data("cannot list the events", &found.missing));
+        }
+        for missing in found.missing.iter().filter(|missing| !noted.contains(*missing)) {
+            note(missing);
+        }
+        noted.clone_from(&found.missing);
         seen.retain_new(&mut found.events);
         let names = &arguments.names;
         found.events.retain(|event| names.is_empty() || names.iter().any(|name| event.mentions(name)));
+        found.events.retain(|event| {
+            has_details || !event.is_detail || names.iter().any(|name| event.is_in_summary(Some(name)))
+        });
         if is_first {
             found.events.drain(..found.events.len().saturating_sub(arguments.count));
-            for missing in &found.missing {
-                note(missing);
-            }
             if found.events.is_empty() && found.missing.is_empty() && !arguments.follow {
                 note("no matching events since the nodes started");
             }

@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use chronik_admin::{Event, EventKind, iso_time};
+use chronik_broker::DETAIL_EVENT;
 use chronik_net::Clock;
 use chronik_types::log_event::{PROGRESS, REBALANCE_STARTED, RebalanceCause};
 use parking_lot::Mutex;
@@ -89,6 +90,7 @@ impl<S: Subscriber> Layer<S> for EventRecorder {
             kind: Some(if is_rebalance { EventKind::RebalanceStarted } else { EventKind::Other }),
             cause: fields.cause,
             reason: reason.filter(|_| is_rebalance).map(truncated),
+            is_detail: metadata.name() == DETAIL_EVENT,
         });
     }
 }
