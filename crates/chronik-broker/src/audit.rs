@@ -19,7 +19,11 @@ const LINES_MAX: usize = 1_000;
 
 /// The recently logged audit lines.
 #[derive(Debug, Default)]
-pub(crate) struct Audit {
+pub(crate) struct Audit(RecentLines);
+
+/// Lets identical log lines pass once a minute.
+#[derive(Debug, Default)]
+pub struct RecentLines {
     recent: Mutex<BTreeMap<String, RecentLine>>,
 }
 
@@ -32,12 +36,17 @@ struct RecentLine {
 impl Audit {
     /// Logs a line, unless it was logged within the last minute.
     pub(crate) fn log(&self, now: MonotonicMs, line: &str) {
-        let suffix = match self.admit(now, line) {
-            None => return,
-            Some(0) => String::new(),
-            Some(suppressed_count) => format!(" (repeated {suppressed_count} more times)"),
-        };
-        tracing::warn!(target: "audit", "{line}{suffix}");
+        if let Some(suffix) = self.0.suffix(now, line) {
+            tracing::warn!(target: "audit", "{line}{suffix}");
+        }
+    }
+}
+
+impl RecentLines {
+    /// Counts a line. Returns the text to log after it, or `None` if it is suppressed.
+    pub fn suffix(&self, now: MonotonicMs, line: &str) -> Option<String> {
+        let count = self.admit(now, line)?;
+        Some(if count == 0 { String::new() } else { format!(" (repeated {count} more times)") })
     }
 
     /// Returns the number of suppressed identical lines, or `None` if this line is suppressed too.
@@ -71,7 +80,7 @@ mod tests {
 
     #[test]
     fn identical_lines_are_logged_once_a_minute() {
-        let audit = Audit::default();
+        let audit = RecentLines::default();
         let admit = |seconds: u64, line: &str| audit.admit(MonotonicMs(seconds * 1_000), line);
         assert_eq!((admit(0, "a"), admit(0, "b")), (Some(0), Some(0)));
         assert_eq!((admit(1, "a"), admit(59, "a")), (None, None));
@@ -80,7 +89,7 @@ mod tests {
 
     #[test]
     fn distinct_lines_are_limited() {
-        let audit = Audit::default();
+        let audit = RecentLines::default();
         let recent = (0..5_000).filter(|name| audit.admit(MonotonicMs(0), &name.to_string()).is_some());
         assert_eq!(recent.count(), LINES_MAX);
         assert_eq!(audit.admit(MonotonicMs(REPEAT_MS), "later"), Some(0));

@@ -57,7 +57,7 @@ mod waiting;
 
 pub use api::{API_SPECS, ApiSpec, Operation, Quota, RequiredAcl, Resource, waits_for_earlier};
 pub use assembly::{BrokerDeps, Recovered, Recovery};
-pub use audit::DETAIL_EVENT;
+pub use audit::{DETAIL_EVENT, RecentLines};
 pub use authentication::{KerberosAcceptor, TokenCheck, TokenChecked, Worker};
 pub use authorization::DenialCounts;
 pub use broker::Broker;

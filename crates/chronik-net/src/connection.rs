@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use chronik_broker::{Access, Connection, ConnectionId, ConnectionTask, Reply};
+use chronik_broker::{Access, Connection, ConnectionId, ConnectionTask, RecentLines, Reply};
 use chronik_security::Principal;
 use chronik_types::MonotonicMs;
 use tokio::net::TcpStream;
@@ -36,7 +36,6 @@ use crate::outbox::{CompletedSlot, Outbox};
 use crate::panic::panic_text;
 use crate::permit::ConnectionPermit;
 use crate::registry::{Phase, Registration};
-use crate::repeats::Repeats;
 use crate::sender::Sender;
 use crate::service::Service;
 use crate::stats::{Outcome, RequestStats};
@@ -73,7 +72,7 @@ pub(crate) struct Shared {
     /// Rate-limits log lines about misbehaving clients.
     pub(crate) client_faults: LogRateLimiter,
     /// Limits the lines about one client's repeated fault.
-    pub(crate) repeats: Repeats,
+    pub(crate) recent_faults: RecentLines,
 }
 
 impl Shared {
@@ -226,9 +225,10 @@ fn log_end(shared: &Shared, registration: &Registration, connection: &Connection
         | CloseReason::UnauthenticatedRequests
         | CloseReason::Broker(_)
         | CloseReason::NoResponse => {
-            let (now, client, reason) =
-                (shared.clock.monotonic(), describe_client(connection), reason.to_string());
-            if let Some(suffix) = shared.repeats.count(now, &(peer.ip(), &client, &reason)) {
+            let (now, client) = (shared.clock.monotonic(), describe_client(connection));
+            if let Some(suffix) =
+                shared.recent_faults.suffix(now, &format!("{}{client}: {reason}", peer.ip()))
+            {
                 shared.client_faults.log(now, || {
                     tracing::warn!("Closed connection {id} from {peer}{client}: {reason}{suffix}");
                 });

@@ -20,7 +20,6 @@ mod outbox;
 mod panic;
 mod permit;
 mod registry;
-mod repeats;
 mod sender;
 mod sendfile;
 mod service;

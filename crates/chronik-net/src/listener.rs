@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use chronik_broker::Connections;
+use chronik_broker::{Connections, RecentLines};
 use rustix::io::Errno;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -24,7 +24,6 @@ use crate::live::LiveLimits;
 use crate::log_rate_limiter::LogRateLimiter;
 use crate::permit::ConnectionPermit;
 use crate::registry::{Phase, Registry};
-use crate::repeats::Repeats;
 use crate::service::Service;
 use crate::stats::RequestStats;
 
@@ -326,7 +325,7 @@ impl Listener {
             live: Arc::clone(&live),
             unsecured_count: Arc::clone(&unsecured_count),
             client_faults: LogRateLimiter::default(),
-            repeats: Repeats::default(),
+            recent_faults: RecentLines::default(),
             large_logins: Arc::new(Semaphore::new(LARGE_UNAUTHENTICATED_BYTES_MAX)),
         });
         let sockets: Vec<Socket> = sockets.into_iter().map(Into::into).collect();
