@@ -58,10 +58,6 @@ class Member:
             self.tasks = {role: response[role] for role in ROLES}
         return True
 
-    def leave(self) -> None:
-        """Leave the group."""
-        assert self.send({"MemberId": self.name, "MemberEpoch": -1})["ErrorCode"] == 0
-
 
 class Application:
     """A new streams group, as its members and the tool see it."""
@@ -201,12 +197,11 @@ def test_reset_skips_repartition_topics_and_delete_keeps_them(tool: Tool, app: A
     source, shuffled = make_topic(tool, "clicks", "-p", "1"), f"{app.name}-by-user-repartition"
     tool.text("produce", source, given=b"x\n" * 3)
     second = {"SubtopologyId": "1", "RepartitionSourceTopics": [{"Name": shuffled}]}
-    member = app.join("a", reading(source, RepartitionSinkTopics=[shuffled]), second)
+    app.join("a", reading(source, RepartitionSinkTopics=[shuffled]), second)
     app.settle()
     assert "stop its consumers first" in tool.error_text("group", "reset", app.name, "--to", "end", "--yes")
 
-    member.leave()
-    tool.text("group", "reset", app.name, "--to", "2", "--yes")
+    tool.text("group", "reset", app.name, "--to", "2", "--remove-members", "--yes")
     found = app.describe()
     assert (found["type"], found["state"], found["lag"]) == ("streams", "Empty", 1)
     assert {it["topic"]: it["committed"] for it in found["partitions"]} == {source: 2, shuffled: None}
