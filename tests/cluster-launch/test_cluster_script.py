@@ -18,6 +18,7 @@ from pathlib import Path
 
 import confluent_kafka as kafka
 import pytest
+from namespaces import unshare
 from ports import free_port_range
 from workload import Producer, read_all
 
@@ -328,6 +329,19 @@ def unstarted(binary: Path, tmp_path: Path) -> Iterator[Launcher]:
     launcher = Launcher(binary, tmp_path / "cluster")
     yield launcher
     launcher.call("down", "-v")
+
+
+@pytest.mark.namespaces
+def test_nodes_listen_on_every_address_of_localhost(unstarted: Launcher, tmp_path: Path) -> None:
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6")
+    (tmp_path / "hosts").write_text("::1 localhost\n127.0.0.1 localhost\n127.0.0.1 localhost\n")
+    command = [*unshare(), "sh", "-c", 'mount --bind "$0" /etc/hosts && "$1" up', str(tmp_path / "hosts"), str(SCRIPT)]
+    subprocess.run(command, env=unstarted.environment, check=True, timeout=1_800)
+    for port in range(unstarted.kafka, unstarted.kafka + len(NODES)):
+        expect(f"port {port}", [responds(host, port, 30) for host in ("127.0.0.1", "::1")], [True, True])
 
 
 def expect_port_in_use(launcher: Launcher, port: int, variable: str) -> None:

@@ -460,6 +460,16 @@ def test_group_page_shows_the_cause_of_a_rebalance(console: Console) -> None:
         page.get_by_text(re.compile(r"preparing to rebalance: member search-1\S* joined")).first.wait_for()
 
 
+def test_events_page_requests_each_partitions_changes_only_on_demand(console: Console) -> None:
+    with console.page("events") as page:
+        details = page.get_by_label("each partition's changes")
+        with page.expect_response(re.compile(r"/api/v1/events\?$")):
+            details.check()
+        page.get_by_text("chronik events --details").wait_for()
+        with page.expect_response(re.compile(r"/api/v1/events\?summary=1$")):
+            details.uncheck()
+
+
 def test_group_page_shows_the_assignments_of_a_consumer_protocol_group(
     console: Console, cluster: Cluster, port: int
 ) -> None:

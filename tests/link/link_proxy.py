@@ -26,6 +26,8 @@ class Proxy:
         self.rewrite: Callable[[bytes], bytes] = lambda response: response
         # Changes each response, given its API key and version.
         self.translate: Callable[[int, int, bytes], bytes] = lambda key, version, response: response
+        # Whether a connection that uses a correlation id twice is closed.
+        self.matches_ids = False
         # While this is clear, Fetch responses wait here.
         self.passes_fetches = threading.Event()
         self.passes_fetches.set()
@@ -78,9 +80,13 @@ class Proxy:
                 self._sockets |= {client, server}
             # The API keys and versions of the requests in flight.
             pending: deque[tuple[int, int]] = deque()
+            correlation_ids = set[int]()
 
             def on_request(frame: bytes) -> bytes:
-                key, version = struct.unpack_from(">hh", frame)
+                key, version, correlation_id = struct.unpack_from(">hhi", frame)
+                if self.matches_ids and correlation_id in correlation_ids:
+                    raise ConnectionError("a proxy that matches responses by id cannot accept one twice")
+                correlation_ids.add(correlation_id)
                 self.requests[key] += 1
                 if hook := self._hooks.get(key):
                     hook()

@@ -69,6 +69,20 @@ def test_promotion_copies_the_last_records_and_offsets(link: Link, source: Sourc
     expect("states after a repeated promotion", link.states(), {"clicks": "mirroring", "orders": "promoted"})
 
 
+def test_promotion_of_many_groups_passes_a_proxy_that_matches_responses_by_id(
+    link: Link, source: Source, destination: Site
+) -> None:
+    source.proxy.matches_ids = True
+    source.fill("orders", 2)
+    # The link pipelines their OffsetFetch requests.
+    groups = [f"group-{number}" for number in range(40)]
+    for group in groups:
+        source.commit(group, "orders", [3, 4])
+    link.mirror()
+    link.promote()
+    expect("offsets", [destination.committed(group, "orders") for group in groups], [[3, 4]] * len(groups))
+
+
 def test_forgotten_producer_at_the_source_is_reported(link: Link, source: Source, destination: Site) -> None:
     source.fill("orders", 2)
     link.mirror()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from pathlib import Path
 from typing import Any
 
@@ -121,6 +122,8 @@ def test_variables_of_strimzis_examples_configure_the_validator(binary: Path, tm
         token = issuer.token("subject", "any audience", {"name": "alice"})[0]
         eventually("the keys are read", lambda: is_accepted(node.bootstrap, "OAUTHBEARER", "", token))
         expect_user(node, token, "alice")
+        # The issuer's clock is ahead.
+        expect_user(node, issuer.token("subject", claims={"name": "alice", "nbf": time.time() + 20})[0], "alice")
         assert "kafka-broker-secret" not in node.log_path.read_text()
 
 
