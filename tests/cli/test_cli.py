@@ -68,6 +68,9 @@ def create_example_data(tool: Tool) -> None:
     tool.run("topic", "create", "orders", "clicks", "refunds", "-p", "6")
     eventually("there are orders", lambda: tool.text("produce", "orders", "paid", "-k", "c-1"))
     eventually("there are refunds", lambda: tool.text("produce", "refunds", "paid"))
+    tool.run("topic", "create", "dlq.orders", "-p", "1")
+    letter = ("paid", "-k", "c-1", "-H", "__connect.errors.topic=orders")
+    eventually("there is a dead letter", lambda: tool.text("produce", "dlq.orders", *letter))
     tool.text("group", "reset", "billing", "--to", "0", "--topic", "orders", "--yes")
 
 

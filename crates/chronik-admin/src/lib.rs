@@ -93,8 +93,9 @@ pub use reassignments::{
     validate_cancellations, validate_reassignments,
 };
 pub use records::{
-    BATCH_BYTES_MAX, Filter, HeldBack, Isolation, NewRecord, Producer, Range, Reader, Record, RecordHeader,
-    RecordMetadata, TimestampCheck, hex, is_binary, last_records, schema_id,
+    BATCH_BYTES_MAX, Filter, HeldBack, IncompleteReplay, Isolation, NewRecord, OffsetRanges, PlannedReplay,
+    Producer, Range, Reader, Record, RecordHeader, RecordMetadata, Replay, ReplayOptions, ReplayPlan,
+    ReplayProgress, TimestampCheck, dead_letter_origin, hex, is_binary, last_records, schema_id,
 };
 pub use remote_status::{
     BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteHold, RemoteReport,

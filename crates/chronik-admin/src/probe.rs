@@ -30,6 +30,7 @@ pub struct Operations(Option<i32>);
 
 impl Operations {
     const READ: i32 = 1 << 3;
+    const WRITE: i32 = 1 << 4;
     const DELETE: i32 = 1 << 6;
     const ALTER: i32 = 1 << 7;
     const DESCRIBE: i32 = 1 << 8;
@@ -42,6 +43,11 @@ impl Operations {
     /// Whether the user has `READ`.
     pub fn may_read(self) -> bool {
         self.0.is_none_or(|bits| bits & Self::READ != 0)
+    }
+
+    /// Whether the user has `WRITE`.
+    pub fn may_write(self) -> bool {
+        self.0.is_none_or(|bits| bits & Self::WRITE != 0)
     }
 
     /// Whether the user has `DELETE`.

@@ -10,7 +10,8 @@ use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, 
 
 use crate::commands::{
     acl, apply, clients, completions, config, console, consume, dev, doctor, events, group, leader, link,
-    log, moves, node, produce, profile, quota, remote, schema, status, topic, transaction, upgrade, user,
+    log, moves, node, produce, profile, quota, remote, replay, schema, status, topic, transaction, upgrade,
+    user,
 };
 use crate::kafka_flags;
 
@@ -129,6 +130,7 @@ pub(crate) enum Command {
     Status(status::Arguments),
     Consume(consume::Arguments),
     Produce(produce::Arguments),
+    Replay(replay::Arguments),
     #[command(subcommand, visible_alias = "topics")]
     Topic(topic::Command),
     #[command(subcommand, visible_alias = "groups", aliases = ["consumer-group", "consumer-groups"])]

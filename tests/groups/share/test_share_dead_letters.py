@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+from pathlib import Path
+
 import pytest
 from brokers import TOPIC_RESOURCE, Brokers, Error, Record, Topic, await_value
 from confluent_kafka import Producer
@@ -110,6 +113,20 @@ def test_copying_adds_the_key_and_value(group: ShareGroup, topic: Topic, dlq: To
     letters = await_letters(dlq, [0, 2, 3])
     assert [(letter.key, letter.value) for letter in letters] == [contents[0], *contents[2:]]
     assert [[key for key, _ in letter.headers if not key.startswith("__dlq.")] for letter in letters] == [[]] * 3
+
+
+@pytest.mark.chronik_only
+@pytest.mark.needs_only()
+def test_letter_without_a_copy_is_replayed_from_its_record(
+    binary: Path, group: ShareGroup, topic: Topic, dlq: Topic
+) -> None:
+    topic.produce(1)
+    session = group.start({DLQ_NAME: dlq.name}).session()
+    assert session.acquire() == {0: 1}
+    assert session.acknowledge((0, 0, REJECT)) == Error.NONE
+    await_letters(dlq, [0])
+    subprocess.run([binary, "replay", dlq.name, "--yes", "-b", group.brokers.bootstrap], check=True, timeout=120)
+    assert list(topic.read().values()) == [Record(b"k", b"value", [])] * 2
 
 
 @pytest.mark.default(failure="dead-letters")

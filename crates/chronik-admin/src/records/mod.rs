@@ -1,6 +1,7 @@
-//! Reads records in timestamp order, reads the latest records, and produces records.
+//! Reads records in timestamp order, reads the latest records, produces records, and replays dead letters.
 
 mod base64;
+mod dead_letter;
 mod decode;
 mod display;
 mod filter;
@@ -8,6 +9,7 @@ mod isolation;
 mod json;
 mod producer;
 mod reader;
+mod replay;
 mod retention;
 mod tail;
 mod topic_rules;
@@ -17,12 +19,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_types::TimestampMs;
 
+pub use dead_letter::dead_letter_origin;
 pub(crate) use decode::{Aborted, copy as copy_record};
 pub use display::{hex, is_binary, schema_id};
 pub use filter::Filter;
 pub use isolation::{HeldBack, Isolation};
 pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};
 pub use reader::{Range, Reader};
+pub use replay::{
+    IncompleteReplay, OffsetRanges, PlannedReplay, Replay, ReplayOptions, ReplayPlan, ReplayProgress,
+};
 pub use retention::TimestampCheck;
 pub use tail::last_records;
 

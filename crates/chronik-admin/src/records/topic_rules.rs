@@ -3,6 +3,7 @@
 use chronik_client::{Client, Deadline};
 
 use crate::configs::{Resource, describe_configs};
+use crate::schemas::Part;
 
 #[derive(Clone, Debug)]
 pub(super) struct TopicRules {
@@ -10,6 +11,13 @@ pub(super) struct TopicRules {
     pub(super) retention_ms: Option<i64>,
     /// Whether the broker replaces the timestamps.
     pub(super) sets_timestamps: bool,
+    pub(super) is_compacted: bool,
+    /// Whether only the schema registry writes to the topic.
+    pub(super) is_managed: bool,
+    /// `max.message.bytes`.
+    pub(super) batch_bytes_max: Option<usize>,
+    /// The parts that must have a schema.
+    pub(super) validated: Vec<Part>,
 }
 
 impl TopicRules {
@@ -29,6 +37,13 @@ impl TopicRules {
         Self {
             retention_ms: retention_ms.filter(|ms| *ms >= 0 && has("cleanup.policy", "delete")),
             sets_timestamps: has("message.timestamp.type", "LogAppendTime"),
+            is_compacted: has("cleanup.policy", "compact"),
+            is_managed: has("schema.registry.managed", "true"),
+            batch_bytes_max: config("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
+            validated: [Part::Key, Part::Value]
+                .into_iter()
+                .filter(|part| has(&format!("confluent.{}.schema.validation", part.name()), "true"))
+                .collect(),
         }
     }
 }

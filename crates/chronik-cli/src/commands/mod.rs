@@ -52,6 +52,7 @@ mod remote_inspect;
 mod remote_reclaim;
 mod remote_request;
 mod remote_verify;
+pub(crate) mod replay;
 pub(crate) mod schema;
 pub(crate) mod status;
 pub(crate) mod topic;
@@ -111,6 +112,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Produce(arguments) => produce::run(session, &arguments),
         Command::Profile(command) => profile::run(session, command),
         Command::Remote(command) => remote::run(session, command),
+        Command::Replay(arguments) => replay::run(session, &arguments),
         Command::Schema(command) => schema::run(session, command),
         Command::Upgrade(upgrade::Command::Finalize(arguments)) => upgrade::run(session, &arguments),
         Command::Version => {
