@@ -130,12 +130,12 @@ impl<'a> Browser<'a> {
     /// Returns the last matching records in the ranges, newest first.
     pub(crate) fn newest(
         &self,
-        ranges: BTreeMap<i32, Range>,
+        ranges: &BTreeMap<i32, Range>,
         decoder: &mut TopicDecoder,
     ) -> Result<ScanResult, AdminError> {
         let deadline = Deadline::after(SCAN_TIME_MAX);
         let mut tails: BTreeMap<i32, Tail> =
-            ranges.into_iter().map(|(partition, range)| (partition, Tail::new(range, self.limit))).collect();
+            ranges.iter().map(|(partition, range)| (*partition, Tail::new(*range, self.limit))).collect();
         let (mut scanned_count, mut scanned_bytes) = (0, 0);
         loop {
             let pending = partitions_to_scan(&tails, self.limit);

@@ -65,6 +65,11 @@ impl TopicDecoder {
         self.outage.clone()
     }
 
+    /// Returns the topic's subject for keys or values.
+    pub(crate) fn subject(&mut self, part: Part) -> String {
+        self.decoder.subject(&self.topic, part)
+    }
+
     /// Decodes a record. Without a registry, nothing is decoded, and nothing is reported.
     pub(crate) fn decode(&mut self, record: Record) -> DecodedRecord {
         let (key, value) = (self.decode_part(&record, Part::Key), self.decode_part(&record, Part::Value));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use chronik_admin::schemas::Decoded;
-use chronik_admin::{Record, iso_time};
+use chronik_admin::{Record, dead_letter_origin, iso_time};
 use chronik_schema::SchemaId;
 use chronik_types::TimestampMs;
 use serde::Serialize;
@@ -136,6 +136,9 @@ pub(crate) struct DisplayRecord {
     pub(crate) value_schema: Option<Box<SchemaUse>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     headers: Vec<(Excerpt, Excerpt)>,
+    /// The topic that the headers of a dead letter name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dead_letter_of: Option<String>,
     /// The total size of key, value and headers.
     size_bytes: usize,
     #[serde(skip)]
@@ -161,6 +164,9 @@ impl DisplayRecord {
                 .iter()
                 .map(|(name, value)| (excerpt(Some(name)), excerpt(value.as_ref())))
                 .collect(),
+            dead_letter_of: dead_letter_origin(record)
+                .filter(|topic| topic.len() <= max)
+                .map(ToOwned::to_owned),
             size_bytes: size_of(record),
             timestamp: record.timestamp,
             full: None,

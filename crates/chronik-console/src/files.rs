@@ -37,8 +37,10 @@ files! {
     "plot.js": "text/javascript",
     "register.js": "text/javascript",
     "remote.js": "text/javascript",
+    "replay.js": "text/javascript",
     "schemas.js": "text/javascript",
     "text.js": "text/javascript",
+    "write.js": "text/javascript",
     "vendor/lit-html.js": "text/javascript",
 }
 

@@ -26,7 +26,9 @@ mod pages;
 mod query;
 mod readers;
 mod records;
+mod replay;
 mod reports;
+mod resend;
 mod response;
 mod sampler;
 mod schedule;
@@ -254,7 +256,9 @@ impl Console {
         let segments: Vec<String> = path.split('/').map(query::decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
         let response = match segments.as_slice() {
-            ["topics", topic, "records", rest @ ..] => write::handle(&self.collector, topic, rest, body),
+            ["topics", topic, "records", rest @ ..] => {
+                write::handle(&self.collector, &self.readers, topic, rest, body)
+            }
             ["schemas"] => schemas::register::handle(&self.collector, true, body),
             ["schemas", "check"] => return schemas::register::handle(&self.collector, false, body),
             segments => changes::handle(&self.collector, segments, body),

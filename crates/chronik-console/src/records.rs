@@ -31,6 +31,9 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default and maximum number of records per page.
 const LIMIT: usize = 50;
 const LIMIT_MAX: usize = 500;
+/// The parameters of a page.
+const PARAMETERS: [&str; 9] =
+    ["after", "cursor", "filter", "from", "isolation", "key", "limit", "partition", "save"];
 
 /// Handles `records`, `records/PARTITION/OFFSET`, and the `value` and `key` downloads below the latter, which
 /// `value/decoded` and `key/decoded` return as JSON.
@@ -81,10 +84,17 @@ fn page(
     isolation: Isolation,
 ) -> Result<ConsoleResponse, ConsoleResponse> {
     let filter = Filter::parse(query.get("filter").unwrap_or_default()).map_err(bad_request)?;
+    let filter = query.get("key").into_iter().fold(filter, Filter::with_key);
     let partition: Option<i32> = query.number("partition").map_err(bad_request)?;
-    let limit = query.number::<usize>("limit").map_err(bad_request)?.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let wanted_count = query.number::<usize>("limit").map_err(bad_request)?.unwrap_or(LIMIT);
+    let limit = wanted_count.clamp(1, LIMIT_MAX);
     let from = query.get("from").unwrap_or("newest");
     let is_download = query.get("save").is_some();
+    let warning = ignored_parameter(query, from);
+    // A file could not show the warning.
+    if let Some(warning) = warning.as_ref().filter(|_| is_download) {
+        return Err(bad_request(warning));
+    }
     let client = collector.client().map_err(|reason| unavailable(&reason))?;
     let deadline = Deadline::after(OFFSETS_TIMEOUT).with_stragglers(STRAGGLER_MAX);
     let layout = Layout::fetch(&client, [topic], deadline).map_err(|error| failed(&error))?;
@@ -140,19 +150,35 @@ fn page(
         ids.iter().map(|id| id.partition.0).filter(|partition| !ends.contains_key(partition)).collect();
     let browser = Browser::new(client.clone(), layout, topic, &filter, limit, is_download, isolation);
     let (found, outage) = TopicDecoder::with(collector, &client, topic, |decoder| match order {
-        Order::Backward => (browser.newest(ranges, decoder), decoder.outage()),
+        Order::Backward => (browser.newest(&ranges, decoder), decoder.outage()),
         Order::Forward => (browser.oldest(&ranges, decoder), decoder.outage()),
     });
     let found = found.map_err(|error| failed(&error))?;
     if is_download {
-        let unfiltered = outage.filter(|_| filter != Filter::default());
+        let unfiltered = outage.filter(|_| !filter.is_empty());
         let unfiltered =
             unfiltered.map(|cause| format!("the filter needs the records' schemas, but {cause}"));
-        if let Some(reason) = unfiltered.or_else(|| omission(&found, order, limit, &missing, &held)) {
+        let capped = (wanted_count > limit && found.records.len() == limit && !found.is_end)
+            .then(|| format!("it is limited to {LIMIT_MAX} records. Use 'chronik consume'"));
+        if let Some(reason) =
+            unfiltered.or(capped).or_else(|| omission(&found, order, limit, &missing, &held))
+        {
             return Err(ConsoleResponse::error(409, &format!("The download would be incomplete: {reason}.")));
         }
         return Ok(download(topic, found.records, order));
     }
+    let left = ranges.iter().filter_map(|(partition, range)| {
+        let next = *found.cursor.get(partition)?;
+        Some(
+            if order == Order::Backward {
+                next.saturating_sub(range.from)
+            } else {
+                range.until.saturating_sub(next)
+            }
+            .max(0),
+        )
+    });
+    let left: i64 = left.sum();
     Ok(ConsoleResponse::json(&json!({
         "records": found.records,
         // True if the scan has reached the end of the range.
@@ -161,10 +187,26 @@ fn page(
         "end": cursor::write(&ends),
         "looked_through": found.scanned_count,
         "offsets_before": before,
+        "offsets_after": left,
+        "limit": limit,
+        "warning": warning,
+        "filter_hint": filter.hint(),
         "missing_partitions": missing,
         "held_back": (!held.is_empty()).then(|| held.to_string()),
         "undecoded": outage,
     })))
+}
+
+/// Describes a parameter of a page that has no effect.
+fn ignored_parameter(query: &Query, from: &str) -> Option<String> {
+    if let Some(name) = query.unknown(&PARAMETERS) {
+        return Some(format!(
+            "The parameter '{name}' is unknown. The parameters are {}.",
+            PARAMETERS.join(", ")
+        ));
+    }
+    (from != "newest" && query.get("after").is_some())
+        .then(|| "'from' has no effect together with 'after'.".to_owned())
 }
 
 /// Returns why a scan lacks records that were requested. A file, unlike a page, could not show that.
@@ -231,7 +273,11 @@ fn begin(
             .collect());
     }
     if let Ok(offset) = from.parse::<i64>() {
-        return Ok(ends.keys().map(|partition| (*partition, offset)).collect());
+        // As in the CLI, -N counts back from the end, and +N forward from the start.
+        let bases = if offset < 0 { ends } else { starts };
+        let position =
+            |base: i64| if from.starts_with(['+', '-']) { base.saturating_add(offset) } else { offset };
+        return Ok(bases.iter().map(|(partition, base)| (*partition, position(*base))).collect());
     }
     let time = parse_timestamp(from, collector.host().now());
     let time = time.ok_or_else(|| {
@@ -270,7 +316,7 @@ fn single_record(
         );
         ConsoleResponse::error(404, &reason)
     };
-    let record = record.filter(|record| record.offset == offset).ok_or_else(not_found)?;
+    let record = record.ok_or_else(not_found)?;
     let (name, bytes) = match part {
         [] => {
             let shown = TopicDecoder::with(collector, &client, topic, |decoder| {
@@ -302,7 +348,7 @@ fn single_record(
     Ok(file)
 }
 
-fn read_one(
+pub(crate) fn read_one(
     client: &Client,
     topic: &str,
     partition: i32,

@@ -19,6 +19,9 @@ pub struct ConsoleResponse {
 }
 
 impl ConsoleResponse {
+    /// The status of a change that has failed after a part of it was applied.
+    pub const PARTLY_APPLIED: u16 = 502;
+
     /// Builds a 200 response with a JSON body.
     pub fn json(value: &impl Serialize) -> Self {
         match serde_json::to_vec(value) {

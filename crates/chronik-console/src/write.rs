@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::schemas::Part;
-use chronik_admin::{AdminError, NewRecord, Producer, TimestampCheck};
+use chronik_admin::{AdminError, Isolation, NewRecord, Producer, TimestampCheck};
 use chronik_client::{Client, Deadline};
 use serde::Deserialize;
 use serde_json::json;
@@ -12,51 +12,99 @@ use serde_json::json;
 use crate::changes::parse_body;
 use crate::collector::Collector;
 use crate::decoding::TopicDecoder;
+use crate::readers::ReadLimiter;
+use crate::records::read_one;
+use crate::replay;
+use crate::resend::{self, Kept};
 use crate::response::ConsoleResponse;
 
 /// The timeout for one request.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A record whose key or value is JSON, to be encoded with the latest schema of the topic's subject.
-#[derive(Deserialize)]
+/// A record, and how to complete it.
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct JsonRecord {
+struct Draft {
     record: NewRecord,
+    /// The key is JSON, to be encoded with the schema of the original, or else the latest of the topic's subject.
     #[serde(default)]
     encode_key: bool,
     #[serde(default)]
     encode_value: bool,
+    original: Option<Original>,
+}
+
+/// The stored record that a draft is an edited copy of.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Original {
+    topic: String,
+    partition: i32,
+    offset: i64,
+    #[serde(default)]
+    keep: Vec<Kept>,
 }
 
 /// Handles a change below `topics/TOPIC/records`.
-pub(crate) fn handle(collector: &Arc<Collector>, topic: &str, rest: &[&str], body: &[u8]) -> ConsoleResponse {
+pub(crate) fn handle(
+    collector: &Arc<Collector>,
+    readers: &ReadLimiter,
+    topic: &str,
+    rest: &[&str],
+    body: &[u8],
+) -> ConsoleResponse {
     let client = match collector.client() {
         Ok(client) => client,
         Err(reason) => return ConsoleResponse::error(503, &reason),
     };
-    let wanted = match rest {
-        [] => parse_body(body).map(|record| JsonRecord { record, encode_key: false, encode_value: false }),
-        ["encoded"] => parse_body(body),
+    let write_draft = |draft| write(collector, &client, topic, draft);
+    let result = match rest {
+        [] => parse_body(body).and_then(|record| write_draft(Draft { record, ..Draft::default() })),
+        ["encoded"] => parse_body(body).and_then(write_draft),
+        ["replay"] | ["replay", "plan"] => match readers.acquire() {
+            Some(_reading) => replay::handle(collector, &client, topic, body, rest.ends_with(&["plan"])),
+            None => {
+                return ConsoleResponse::error(
+                    503,
+                    "Too many concurrent record requests; try again shortly.",
+                );
+            }
+        },
         _ => return ConsoleResponse::error(404, "Unknown operation."),
     };
-    match wanted.and_then(|wanted| write(collector, &client, topic, wanted)) {
-        Ok(done) => ConsoleResponse::json(&json!({ "done": done })),
-        Err(error) => ConsoleResponse::failure(&error, 409),
-    }
+    result.unwrap_or_else(|error| ConsoleResponse::failure(&error, 409))
 }
 
 fn write(
     collector: &Arc<Collector>,
     client: &Client,
     topic: &str,
-    wanted: JsonRecord,
-) -> Result<String, AdminError> {
-    let JsonRecord { mut record, encode_key, encode_value } = wanted;
+    draft: Draft,
+) -> Result<ConsoleResponse, AdminError> {
+    let Draft { mut record, encode_key, encode_value, original } = draft;
     let (now, deadline) = (collector.host().now(), Deadline::after(WRITE_TIMEOUT));
     let mut producer = Producer::new(client.clone(), topic, now.get().unsigned_abs(), deadline)?;
-    // The producer has described the topic, so the user may see its subjects, also in an external registry.
-    for part in encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value)) {
-        TopicDecoder::with(collector, client, topic, |decoder| decoder.encode(&mut record, part, deadline))?;
+    let encoded = encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value));
+    let destination = original.as_ref().map(|_| format!(" in {topic}")).unwrap_or_default();
+    // The user has described the topic or read the original, and so may see its subjects, also in an external registry.
+    if let Some(Original { topic, partition, offset, keep }) = original {
+        let stored =
+            read_one(client, &topic, partition, offset, Isolation::ReadUncommitted)?.ok_or_else(|| {
+                AdminError::Invalid(format!(
+                    "nothing was written: {topic}-{partition}:{offset} no longer exists"
+                ))
+            })?;
+        resend::keep(&mut record, &stored, &keep);
+        for part in encoded {
+            let subject = TopicDecoder::with(collector, client, &topic, |decoder| decoder.subject(part));
+            resend::encode(&mut record, &stored, part, (&collector.registry(client), &subject), deadline)?;
+        }
+    } else {
+        for part in encoded {
+            TopicDecoder::with(collector, client, topic, |decoder| {
+                decoder.encode(&mut record, part, deadline)
+            })?;
+        }
     }
     let remedy = "to use the current time, omit the record's time";
     let warning = TimestampCheck::new(client.clone(), topic).warning(record.timestamp, now, remedy, deadline);
@@ -67,5 +115,6 @@ fn write(
         .first()
         .map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
     let warning = warning.map(|warning| format!(" Warning: {warning}.")).unwrap_or_default();
-    Ok(format!("Wrote the record to {}.{warning}", position.unwrap_or_default()))
+    let done = format!("Wrote the record to {}{destination}.{warning}", position.unwrap_or_default());
+    Ok(ConsoleResponse::json(&json!({ "done": done })))
 }

@@ -2,8 +2,9 @@
 
 import { html, nothing } from "./text.js";
 import { command, link, shellQuote, warned } from "./parts.js";
-import { button } from "./forms.js";
-import { FORMATS, SCHEMA_TYPES, decode, isBinary, preview, previewOf, schemaLink, schemaOf, toHex, toText } from "./bytes.js";
+import { resendButton, writeButton } from "./write.js";
+import { replayButton } from "./replay.js";
+import { FORMATS, SCHEMA_TYPES, decode, isBinary, isLong, preview, previewOf, schemaLink, schemaOf, toHex, toText, whole } from "./bytes.js";
 import { count, counted, hexDump, isJson, prettyJson, size, time, enteredTimeToUtc, zone } from "./format.js";
 
 /** The maximum number of rows while following. */
@@ -11,6 +12,8 @@ const ROWS_MAX = 500;
 /** The maximum number of records added per poll while following. The rest are only counted. */
 const RECORDS_PER_POLL = 20;
 const POLL_MS = 1000;
+/** The number of matches after which a search pauses. */
+const MATCHES_PER_SEARCH = 50;
 
 /** The browser's state for the current topic and query. */
 let state = { address: null };
@@ -50,31 +53,43 @@ const download = (app, topic) => async (event) => {
   app.draw();
 };
 
-async function load(app, topic, query, cursor) {
-  const current = state;
-  current.isLoading = true;
-  app.draw();
+function addPage(app, topic, query, response) {
+  const isFirst = state.cursor === undefined;
+  state.records.push(...response.records);
+  // Newest first, the node reads some records twice, so its count of records is no measure of progress.
+  state.scanned += response.offsets_before - response.offsets_after;
+  state.undecoded ??= response.undecoded;
+  Object.assign(state, { cursor: response.cursor, left: response.offsets_after, isEnd: response.is_end, hint: response.filter_hint });
+  // What an earlier page has omitted stays omitted.
+  state.missing = [...new Set([...state.missing ?? [], ...response.missing_partitions])];
+  if (isFirst || kindOf(query.get("from")) !== "newest") state.heldBack = response.held_back;
+  state.end ??= response.end;
+  // If the URL links to a specific record, expand it.
+  const [first] = state.records;
+  if (isFirst && first && query.get("partition") && String(first.offset) === query.get("from")) open(app, topic, first);
+}
+
+/** Loads the next page. A search repeats that until it has enough matches, reaches the end, or is stopped. */
+async function load(app, topic, query) {
+  const current = state, loading = (state.loading = {});
+  const isWanted = () => current === state && current.loading === loading;
+  const wanted = current.records.length + MATCHES_PER_SEARCH;
+  current.error = null;
   try {
-    const response = await fetchRecords(app, topic, { ...queryParameters(query), cursor });
-    if (!response) return;
-    current.records.push(...response.records);
-    current.scanned += response.looked_through;
-    current.undecoded ??= response.undecoded;
-    current.left = response.offsets_before - response.looked_through;
-    Object.assign(current, { cursor: response.cursor, isEnd: response.is_end, error: null });
-    // What an earlier page has omitted stays omitted.
-    current.missing = [...new Set([...current.missing ?? [], ...response.missing_partitions])];
-    if (!cursor || kindOf(query.get("from")) !== "newest") current.heldBack = response.held_back;
-    current.end ??= response.end;
-    // If the URL links to a specific record, expand it.
-    const [first] = current.records;
-    if (!cursor && first && query.get("partition") && String(first.offset) === query.get("from")) open(app, topic, first);
+    do {
+      app.draw();
+      const response = await fetchRecords(app, topic, { ...queryParameters(query), cursor: current.cursor, limit: wanted - current.records.length });
+      if (!isWanted()) return;
+      const hasAdvanced = response.cursor !== current.cursor;
+      addPage(app, topic, query, response);
+      if (!hasAdvanced) break;
+    } while (query.get("filter") && !current.isEnd && current.records.length < wanted);
   } catch (error) {
-    if (current === state) current.error = error.message;
-  } finally {
-    current.isLoading = false;
-    if (current === state) app.draw();
+    if (!isWanted()) return;
+    current.error = error.message;
   }
+  current.loading = null;
+  app.draw();
 }
 
 async function follow(app, topic, query) {
@@ -87,6 +102,7 @@ async function follow(app, topic, query) {
         Object.assign(current, { end: response.end, heldBack: response.held_back, missing: response.missing_partitions });
         current.undecoded ??= response.undecoded;
         current.skipped += Math.max(0, response.offsets_before - (response.is_end ? response.looked_through : response.records.length));
+        current.hasDropped ||= response.records.length + current.records.length > ROWS_MAX;
         current.records = [...response.records, ...current.records].slice(0, ROWS_MAX);
         current.error = null;
       } catch (error) {
@@ -101,9 +117,11 @@ async function follow(app, topic, query) {
 async function open(app, topic, record) {
   const key = recordId(record);
   if (state.opened.delete(key)) return app.draw();
-  state.opened.set(key, { record });
+  const parts = [record.key, record.value, record.key_schema?.decoded, record.value_schema?.decoded, ...(record.headers ?? []).flat()];
+  const isLoading = parts.some((part) => part?.is_cut);
+  state.opened.set(key, { record, isLoading });
   app.draw();
-  if (![record.key, record.value, record.key_schema?.decoded, record.value_schema?.decoded].some((part) => part?.is_cut)) return;
+  if (!isLoading) return;
   const current = state;
   try {
     const full = await app.request(`topics/${encodeURIComponent(topic)}/records/${record.partition}/${record.offset}${LISTED}`);
@@ -119,7 +137,7 @@ const schemaEntry = (title, schema) => (schema ? html`<dt>${title}</dt>
   <dd>${schemaLink(schema, `${schema.format ? `${SCHEMA_TYPES[schema.format]}, ` : ""}${schema.guid ? "GUID" : "id"} ${schema.id ?? schema.guid}`)}</dd>
   ${schema.error ? html`<dd>${warned(`Not decoded: ${schema.error}.`)}</dd>` : nothing}` : nothing);
 
-function detail(app, topic, { record, error }, formats, query) {
+function detail(app, topic, { record, error, isLoading }, formats, query) {
   const key = recordId(record);
   const { value } = record;
   const decoded = record.value_schema?.decoded;
@@ -144,20 +162,29 @@ function detail(app, topic, { record, error }, formats, query) {
     return format === "text" ? text : format === "hex" ? hexDump(toHex(value)) : decode(value, format);
   };
   const isCut = format === "decoded" ? decoded.is_cut : value?.is_cut;
-  const headers = record.headers ?? [];
+  const headers = record.headers ?? [], hasLongHeader = headers.flat().some(isLong);
+  const saved = `api/v1/topics/${encodeURIComponent(topic)}/records${LISTED}&partition=${record.partition}&from=${record.offset}&limit=1&save=1`;
+  const headerEntries = html`<dt>Headers</dt>${headers.length
+    ? headers.map(([name, part]) => html`<dd class="mono">${whole(name, "Header name", saved)}: ${whole(part, `Header ${toText(name)}`, saved)}</dd>`) : html`<dd>none</dd>`}`;
+  const decodedKey = !query.get("key_as") && record.key_schema?.decoded, hasLongKey = isLong(decodedKey || record.key);
+  const keyEntries = html`<dt>Key</dt><dd class="mono">${hasLongKey
+    ? whole(decodedKey || record.key, "Key", `${base}/key${decodedKey ? "/decoded" : ""}${LISTED}`) : previewOf(record, "key", query.get("key_as"))}</dd>
+    ${record.key && isBinary(record.key) && !hasLongKey ? html`<dd class="mono">${preview(record.key, "hex")} <span class="kind">hex</span></dd>` : nothing}`;
   return html`<div class="detail"><div><pre class="scroll" tabindex="0" aria-label="Value">${shown()}</pre>
       ${isCut ? html`<p class="muted">The value is truncated. Its full size is ${size((format === "decoded" ? decoded : value).size_bytes)}:
         <a href="${base}/value${format === "decoded" ? "/decoded" : ""}${LISTED}" download>download it</a>.</p>` : nothing}
-      ${error ? html`<p class="bad">${error}</p>` : nothing}</div>
-    <dl><dt>Key</dt><dd class="mono">${previewOf(record, "key", query.get("key_as"))}</dd>
-      ${record.key && isBinary(record.key) ? html`<dd class="mono">${preview(record.key, "hex")} <span class="kind">hex</span></dd>` : nothing}
+      ${error ? html`<p class="bad">${error}</p>` : nothing}
+      ${hasLongKey || hasLongHeader ? html`<dl class="long">${hasLongKey ? keyEntries : nothing}${hasLongHeader ? headerEntries : nothing}</dl>` : nothing}</div>
+    <dl>${hasLongKey ? nothing : keyEntries}
       ${schemaEntry("Key schema", record.key_schema)}${schemaEntry("Value schema", record.value_schema)}
       ${schema && !record.value_schema ? html`<dt>Schema id</dt><dd>${schema.id}${decode(value, "integer") ? ", unless the value is an integer" : ""}</dd>` : nothing}
-      <dt>Headers</dt>${headers.length ? headers.map(([name, part]) => html`<dd class="mono">${preview(name)}: ${preview(part)}</dd>`) : html`<dd>none</dd>`}
+      ${hasLongHeader ? nothing : headerEntries}
       <dt>Size</dt><dd>${size(record.size_bytes)}</dd>
       <dt>Show as</dt><dd class="choices">${value ? choices.map((name) => html`<a href=${location.hash} aria-current=${name === format ? "true" : nothing} @click=${choose(name)}>${name}</a>`) : nothing}
         <a href="${base}/value${LISTED}" download>download</a></dd>
-      <dt>Link</dt><dd><a href=${recordLink(topic, record, query)}>browse from this record</a></dd></dl></div>`;
+      <dt>Link</dt><dd><a href=${recordLink(topic, record, query)}>browse from this record</a></dd>
+      ${app.mayChange && !isLoading && !error ? html`<dd class="actions">${resendButton(app, topic, record)}
+        ${record.dead_letter_of ? replayButton(app, topic, "Replay this letter…", { offsets: key }) : nothing}</dd>` : nothing}</dl></div>`;
 }
 
 const STARTS = [
@@ -181,9 +208,6 @@ function toolbar(app, topic, data, query) {
     if (state.kind) app.draw();
     else app.setParameter("from", chosen === "newest" ? "" : chosen);
   };
-  const subjects = (app.mayChange && app.fetchOnce(`schemas?${new URLSearchParams({ topic })}`).subjects) || [];
-  const encoding = (part) => (subjects.some(({ subject }) => subject.endsWith(`${topic}-${part}`))
-    ? [{ name: `encode_${part}`, label: `Encode this JSON with the latest schema of ${topic}-${part}`, type: "checkbox", value: true }] : []);
   const from = query.get("from") ?? "";
   const given = kindOf(from) === kind ? from.replace(/^group:/, "") : "";
   const [hint, label] = { offset: ["5193", "Offset"], time: [`2h, or 21:30 ${zone()}`, `Time, ${zone()}`] }[kind] ?? [];
@@ -196,7 +220,7 @@ function toolbar(app, topic, data, query) {
     ${kind === "group" ? html`<select aria-label="Group" @change=${(event) => app.setParameter("from", `group:${event.target.value}`)}>
       <option value="" ?selected=${!given}>choose a group</option>
       ${data.groups.map(({ group }) => html`<option value=${group} ?selected=${group === given}>${group}</option>`)}</select>` : nothing}
-    <input type="search" aria-label="Filter" placeholder='Filter: some text, key:c-410, $.state = "paid", header:trace   /' .value=${query.get("filter") ?? ""} @change=${change("filter")}>
+    <input type="search" aria-label="Filter" placeholder='Filter: text, key = c-7, $.state = paid, header:trace   /' .value=${query.get("filter") ?? ""} @change=${change("filter")}>
     ${["key", "value"].map((part) => html`<select aria-label="Format of ${part}s" @change=${change(`${part}_as`)}>${Object.entries(FORMATS).map(([value, text]) =>
       html`<option value=${value} ?selected=${value === (query.get(`${part}_as`) ?? "")}>${part}: ${text}</option>`)}</select>`)}
     ${kind === "newest" ? html`<button aria-pressed=${state.isFollowing ? "true" : "false"} @click=${() => {
@@ -204,15 +228,26 @@ function toolbar(app, topic, data, query) {
       if (state.isFollowing) follow(app, topic, query);
       app.draw();
     }}>${state.isFollowing ? "■ Stop" : "▶ Follow"}</button>` : nothing}
-    ${data.mirror_of_link ? nothing : button(app, "Write…", {
-      title: `Write a record to ${topic}`, path: `topics/${encodeURIComponent(topic)}/records${subjects.length ? "/encoded" : ""}`, verb: "Write",
-      fields: [{ name: "key", label: "Key", hint: "none" }, ...encoding("key"), { name: "value", label: "Value", type: "textarea", value: "" }, ...encoding("value"),
-        { name: "isTombstone", label: "Tombstone (a null value, which deletes the key from a compacted topic)", type: "checkbox" }],
-      body: ({ key, value, isTombstone, ...encodings }) => {
-        const record = { key: key || null, value: isTombstone ? null : value };
-        return subjects.length ? { record, ...encodings } : record;
-      },
-    })}</div>`;
+    ${data.mirror_of_link ? nothing : writeButton(app, topic)}
+    ${replayButton(app, topic, "Replay…", { filter: query.get("filter"), partition: query.get("partition"), from: ["offset", "time"].includes(kindOf(from)) ? from : null })}</div>`;
+}
+
+/** Renders how far the records are read, and the button that stops or continues a search. */
+function progress(app, topic, query) {
+  const { loading, scanned, left, cursor, isEnd, error } = state;
+  const isSearch = Boolean(query.get("filter"));
+  const counts = cursor === undefined ? nothing : `Scanned ${count(scanned)}, ${count(left)} remaining.`;
+  if (loading && isSearch) {
+    return html`<progress aria-label="Search" max=${cursor === undefined ? nothing : scanned + left} value=${cursor === undefined ? nothing : scanned}></progress>
+      Searching. ${counts} <button @click=${() => {
+        state.loading = null;
+        app.draw();
+      }}>Stop</button>`;
+  }
+  if (isEnd) return state.records.length && !state.hasDropped ? "No more records." : nothing;
+  // After an error, a search continues at its cursor.
+  if (state.isFollowing || state.hasDropped || (cursor === undefined && (error || loading))) return nothing;
+  return html`${counts} <button ?disabled=${Boolean(loading)} @click=${() => load(app, topic, query)}>${loading ? "Loading…" : isSearch ? "Continue search" : "Load more"}</button>`;
 }
 
 /** Renders the records of a topic for the URL's parameters. */
@@ -221,9 +256,10 @@ export function messages(app, topic, data, query) {
   if (state.address !== address) {
     state = { address, records: [], opened: new Map(), formats: new Map(), scanned: 0, skipped: 0, kind: null, isFollowing: false };
     // Load after this render; `load` triggers the next one.
+    state.loading = {};
     queueMicrotask(() => load(app, topic, query));
   }
-  const { records, opened, formats, isLoading, isEnd, error } = state;
+  const { records, opened, formats, loading, isEnd, error } = state;
   const toggle = (record) => (event) => {
     if (!event.target.closest("a")) open(app, topic, record);
   };
@@ -237,7 +273,7 @@ export function messages(app, topic, data, query) {
       ${isOpen ? html`<tr class="open"><td colspan=${innerWidth > 760 ? 5 : 4}>${detail(app, topic, opened.get(recordId(record)), formats, query)}</td></tr>` : nothing}`;
   });
   const empty = query.get("filter")
-    ? "No matching records found so far."
+    ? isEnd ? `No matching records found. ${state.hint ?? ""}` : "No matching records found so far."
     : data.mirror_of_link || state.heldBack ? "No records found."
     : html`No records found. To write one, run <code>echo hello | chronik produce ${shellQuote(topic)}</code>.`;
   const saving = new URLSearchParams([...Object.entries(queryParameters(query)).filter(([, value]) => value), ["limit", "500"], ["save", "1"]]);
@@ -256,12 +292,10 @@ export function messages(app, topic, data, query) {
     ${records.length ? html`<div class="panel scroll" tabindex="0" role="region" aria-label="Records"><table class="records">
         <thead><tr><th scope="col" class="time">Time, ${zone()}</th><th scope="col" class="part n wide">Partition</th><th scope="col" class="off n">Offset</th><th scope="col" class="key">Key</th><th scope="col">Value</th></tr></thead>
         <tbody>${rows}</tbody></table></div>`
-      : isLoading ? html`<p class="panel empty">Loading…</p>` : error ? nothing : html`<p class="panel empty">${empty}</p>`}
+      : loading && state.cursor === undefined ? html`<p class="panel empty">Loading…</p>` : error ? nothing : html`<p class="panel empty">${empty}</p>`}
     <p class="more" aria-live="polite">${state.skipped ? html`${counted(state.skipped, "record")} arrived too fast to display.` : nothing}
-      ${!state.isFollowing && !isEnd && !error && state.cursor !== undefined
-        ? html`Scanned ${count(state.scanned)}, ${count(Math.max(0, state.left))} remaining.
-          <button ?disabled=${isLoading} @click=${() => load(app, topic, query, state.cursor)}>${isLoading ? "Loading…" : "Load more"}</button>`
-        : isEnd && records.length ? "No more records." : nothing}
+      ${state.hasDropped ? `Showing only the latest ${ROWS_MAX} records.` : nothing}
+      ${progress(app, topic, query)}
       ${records.length ? html`<a href="api/v1/topics/${encodeURIComponent(topic)}/records?${saving}" download @click=${download(app, topic)} title="JSON Lines, as accepted by chronik produce --format json">Download up to 500</a>` : nothing}</p>
     ${state.downloadError ? html`<p class="panel notice" role="alert">${state.downloadError}</p>` : nothing}
     ${command(line.join(" "))}`;

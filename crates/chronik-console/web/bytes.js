@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./text.js";
 import { link } from "./parts.js";
-import { hexOf, size } from "./format.js";
+import { hexDump, hexOf, size } from "./format.js";
 
 export const FORMATS = { "": "auto", text: "text", hex: "hex", integer: "integer", float: "float", uuid: "UUID", schema: "schema id" };
 export const SCHEMA_TYPES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
@@ -11,9 +11,12 @@ const CONTROL = /[\0-\x08\x0e-\x1a\x1c-\x1f\x7f]/;
 /** Larger numbers after a zero byte are more likely other data than schema ids. */
 const SCHEMA_ID_MAX = 0xffffff;
 const PREVIEW_CHARS = 400, PREVIEW_DIGITS = 64;
+/** Longer text gets a block of its own in an opened record. */
+const INLINE_CHARS = 120;
 
-const bytesOf = (hex) => Uint8Array.from(hex.match(/../g) ?? [], (byte) => parseInt(byte, 16));
+export const bytesOf = (hex) => Uint8Array.from(hex.match(/../g) ?? [], (byte) => parseInt(byte, 16));
 const textOf = (part) => (typeof part === "string" ? part : part.text);
+const shortened = (text, max) => (text.length > max ? `${text.slice(0, max).replace(/[\ud800-\udbff]$/, "")}…` : text);
 const label = (text) => html`<span class="kind">${text}</span>`;
 
 /** The functions below take a part as the API sends it: a string, or an object with `text` or `hex`. */
@@ -52,18 +55,27 @@ export function preview(part, chosen) {
   const format = Object.hasOwn(FORMATS, chosen) ? chosen : "";
   if (part === null) return label("null");
   if (part === "") return label("empty");
-  const length = lengthOf(part), hex = () => toHex(part).slice(0, PREVIEW_DIGITS);
+  const length = lengthOf(part), hex = () => shortened(toHex(part), PREVIEW_DIGITS);
   if (format === "text" || (!format && !isBinary(part))) {
-    return html`${toText(part).slice(0, PREVIEW_CHARS)}${part.is_cut ? html` ${label(size(length))}` : nothing}`;
+    return html`${shortened(toText(part), PREVIEW_CHARS)}${part.is_cut ? html` ${label(size(length))}` : nothing}`;
   }
-  if (format === "hex") return html`${hex()}${length * 2 > PREVIEW_DIGITS ? "…" : ""}`;
+  if (format === "hex") return hex();
   const decoded = decode(part, format || (length >= 4 ? "integer" : ""));
   if (decoded !== undefined) return format ? decoded : html`${decoded} ${label(`int${length * 8}`)}`;
   const schema = !format || format === "schema" ? schemaOf(part) : null;
   if (!schema) return html`${label(`${size(length)}${isBinary(part) ? " binary" : ""}`)} ${hex()}`;
   const { id, payload } = schema;
-  return html`${label(`schema ${id}`)} ${isBinary(payload) ? toHex(payload).slice(0, PREVIEW_DIGITS) : payload.slice(0, PREVIEW_CHARS)}`;
+  return html`${label(`schema ${id}`)} ${isBinary(payload) ? shortened(toHex(payload), PREVIEW_DIGITS) : shortened(payload, PREVIEW_CHARS)}`;
 }
+
+/** Whether a part needs more than the one line of `preview`. */
+export const isLong = (part) => part !== null && (isBinary(part) ? lengthOf(part) * 2 > PREVIEW_DIGITS : toText(part).length > INLINE_CHARS || toText(part).includes("\n"));
+
+/** Renders a key or header completely, with its line breaks. `download` is the URL of a part that the node has truncated. */
+export const whole = (part, name, download) => (isLong(part)
+  ? html`<pre class="panel" tabindex="0" aria-label=${name}>${isBinary(part) ? hexDump(toHex(part)) : toText(part)}</pre>
+    ${part.is_cut ? html`<p class="muted">This is truncated. Its full size is ${size(part.size_bytes)}: <a href=${download} download>download it</a>.</p>` : nothing}`
+  : preview(part));
 
 /** Links to the schema that a key or value names. `schema` is a record's `key_schema` or `value_schema`. */
 export const schemaLink = ({ id, guid, subject }, text) =>

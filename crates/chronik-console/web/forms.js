@@ -47,7 +47,7 @@ function entered(form) {
 
 /**
  * Discards the preview, which describes other values now. If it has a `path` for these values, it is fetched again.
- * Otherwise, its `verb` is a button that posts them to `action`.
+ * Otherwise, its `verb` is a button that posts them to `action`. With `isRequired`, only a shown preview can be submitted.
  */
 function edited(app, form) {
   if (!form.preview) return;
@@ -83,7 +83,7 @@ async function send(app) {
   app.draw();
   try {
     if (!form.preview?.allows || form.preview.allows(await check(app, form))) {
-      const response = await app.request(form.path, form.body ? form.body(values) : values);
+      const response = await app.request(form.path, form.body ? form.body(values, form.previewed?.result) : values);
       done = response.done;
       document.querySelector("#form").close();
       form.then?.(values);
@@ -97,6 +97,7 @@ async function send(app) {
 }
 
 const control = (app, form, field) => {
+  if (field.draw) return field.draw(form);
   const change = (event) => {
     form.values[field.name] = field.type === "checkbox" ? event.target.checked : event.target.value;
     edited(app, form);
@@ -128,7 +129,7 @@ export const dialog = (app) => html`<dialog id="form" class=${open?.isWide ? "br
     ${open.fields.map((field) => (fieldsOf(open).includes(field) ? control(app, open, field) : nothing))}
     ${open.preview && !open.error ? previewArea(open) : nothing}
     ${open.error ?? open.previewed?.error ? html`<p class="bad" role="alert">${open.error ?? open.previewed.error}</p>` : nothing}
-    <p class="actions"><button type="submit" class=${open.confirmName || open.isFinal ? "final" : "main"} ?disabled=${open.isSending || (open.confirmName && ![open.confirmName, escaped(open.confirmName)].includes(open.values.name))}>${open.isSending ? "…" : open.verb}</button>
+    <p class="actions"><button type="submit" class=${open.confirmName || open.isFinal ? "final" : "main"} ?disabled=${open.isSending || (open.preview?.isRequired && !open.previewed?.result) || (open.confirmName && ![open.confirmName, escaped(open.confirmName)].includes(open.values.name))}>${open.isSending ? "…" : open.verb}</button>
       ${open.preview?.verb ? html`<button type="button" @click=${() => check(app, open)}>${open.preview.verb}</button>` : nothing}
       <button type="button" @click=${() => document.querySelector("#form").close()}>Cancel</button></p></form>` : html`<h1 id="form-title">No form is open</h1>`}</dialog>`;
 

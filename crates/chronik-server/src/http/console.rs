@@ -64,7 +64,7 @@ pub(super) async fn change(console: Arc<Console>, requester: String, path: Strin
         let reply = console.change(&path, &body);
         let outcome = String::from_utf8_lossy(&reply.body);
         // INFO lines become events, which an unauthorized user must not be able to push out of the event list.
-        if reply.status == 200 {
+        if matches!(reply.status, 200 | ConsoleResponse::PARTLY_APPLIED) {
             tracing::info!("{requester} requested {path} in the console: {outcome}");
         } else {
             tracing::debug!("The console rejected {path} for {requester}: {outcome}");
