@@ -114,6 +114,7 @@ def test_options_without_effect_are_reported(chronik: Tool) -> None:
         (f"produce {topic} --property parse.key=yes", 0, "counts as false"),
         (f"produce {topic} --key-separator=", 2, "separator is empty"),
         (f"produce {topic} x --key-schema latest", 2, "--key-schema requires keys"),
+        (f"produce {topic} --producer-property acks=0", 0, "does not use the client property acks"),
         ("produce NEW hello", 1, "'chronik topic create NEW'"),
     ):
         done = chronik.run(*words.split())

@@ -8,6 +8,25 @@ use chronik_client::{Security, parse_properties, resolve_placeholders, unused_se
 use crate::error::CliError;
 use crate::text_file;
 
+/// The prefixes of all properties that can have an effect.
+const USED_PREFIXES: [&str; 15] = [
+    "auto.offset.reset",
+    "basic.auth.",
+    "bearer.auth.",
+    "bootstrap.",
+    "compression.codec",
+    "compression.type",
+    "config.providers",
+    "enable.ssl.",
+    "group.id",
+    "isolation.level",
+    "metadata.broker.list",
+    "sasl.",
+    "schema.registry.",
+    "security.",
+    "ssl.",
+];
+
 /// The client properties that the commands use.
 pub(crate) struct ClientConfig {
     pub(crate) security: Security,
@@ -52,10 +71,15 @@ impl ClientConfig {
             .map_err(|source| CliError::File { path: name.clone(), source })?;
         let mut properties = parse_properties(&text.unwrap_or_default())
             .map_err(|(line, message)| CliError::Usage(format!("{name}, line {line}: {message}")))?;
+        // A file is shared with other clients, but an option is meant for this command.
+        let mut notices = Vec::new();
         for word in overrides {
             // The word is not shown, because it may be a password.
             let invalid = || CliError::Usage("invalid --command-property; expected NAME=VALUE".to_owned());
             let (name, value) = word.split_once('=').ok_or_else(invalid)?;
+            if !USED_PREFIXES.iter().any(|prefix| name.trim().starts_with(prefix)) {
+                notices.push(format!("warning: this tool does not use the client property {}", name.trim()));
+            }
             properties.insert(name.trim().to_owned(), value.to_owned());
         }
         resolve_placeholders(&mut properties, &|name| variables.get(name).cloned(), &mut |path| {
@@ -64,6 +88,7 @@ impl ClientConfig {
         .map_err(|error| CliError::Usage(format!("{name}: {error}")))?;
         let security = Security::of_properties(&properties)
             .map_err(|error| CliError::Usage(format!("{name}: {error}")))?;
+        notices.extend(unused_security_settings(&properties).iter().map(|it| format!("{name}: {it}")));
         let get =
             |name: &str| properties.get(name).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty());
         Ok(Self {
@@ -77,7 +102,7 @@ impl ClientConfig {
                 isolation: get("isolation.level"),
                 offset_reset: get("auto.offset.reset").map(|value| value.to_ascii_lowercase()),
             },
-            notices: unused_security_settings(&properties).iter().map(|it| format!("{name}: {it}")).collect(),
+            notices,
             properties,
         })
     }
