@@ -154,6 +154,20 @@ proptest! {
     }
 
     #[test]
+    fn decoded_payload_encodes_to_the_same_text(choices in choices(100), samples in choices(300)) {
+        let parsed = parse(&schema(&choices, false));
+        for document in documents(&samples) {
+            // These spellings change in a float, or on a terminal.
+            let text = document.to_string().replace("2.5", "2.50").replace('4', "123456789012345678901");
+            let text = text.replace("cab", "c\u{9b}é\\n");
+            if parsed.validate(text.as_bytes(), &mut Budget::for_payload(text.len())).is_ok() {
+                let decoded = Json::parse(&JsonSchema::decode(text.as_bytes()).unwrap()).unwrap();
+                prop_assert_eq!(parsed.encode(&decoded), Ok(text.into_bytes()));
+            }
+        }
+    }
+
+    #[test]
     fn compatible_reader_accepts_the_writers_documents(
         choices in choices(100),
         changes in vec((0..24_usize, any::<u8>()), 6),
