@@ -121,6 +121,8 @@ impl TopicDecoder {
         let invalid = |cause: &dyn std::fmt::Display| AdminError::Invalid(format!("{operation}: {cause}"));
         let json = std::str::from_utf8(bytes).map_err(|_| invalid(&"it is not UTF-8 text"))?;
         *bytes = schema.encode(latest.id, None, json).map_err(|error| invalid(&error))?.into();
+        // Consumers would prefer the id in this header.
+        record.headers.retain(|(name, _)| **name != *part.header().as_bytes());
         Ok(())
     }
 }
@@ -163,11 +165,12 @@ mod tests {
     }
 
     fn encode(text: &'static str) -> Result<Bytes, AdminError> {
-        let mut written = NewRecord { value: Some(text.into()), ..NewRecord::default() };
+        let headers = vec![(Part::Value.header().into(), Some(Bytes::from_static(b"\0\0\0\0\x01")))];
+        let mut written = NewRecord { value: Some(text.into()), headers, ..NewRecord::default() };
         for part in [Part::Key, Part::Value] {
             decoder(None).encode(&mut written, part, Deadline::after(SCHEMA_TIMEOUT))?;
         }
-        assert_eq!(written.key, None);
+        assert_eq!((written.key, written.headers), (None, Vec::new()));
         Ok(written.value.unwrap())
     }
 
