@@ -1,4 +1,5 @@
-# Builds the packages, the image and the chart. A tag such as v0.5.0 publishes them; a manual run only builds them.
+# Builds the packages, the wheels, the image and the chart. A tag such as v0.5.0 publishes them with this repository; a
+# manual run only builds them. Nothing is sent to PyPI.
 name: release
 
 on:
@@ -28,7 +29,10 @@ jobs:
           persist-credentials: false
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install
-      - name: Build the packages
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - name: Build the packages and the wheel
         env:
           DEB_MAINTAINER: ${{ vars.DEB_MAINTAINER }}
         run: scripts/package --output dist
@@ -45,6 +49,13 @@ jobs:
           bin/chronik topic create smoke
           echo hello | bin/chronik produce smoke
           bin/chronik consume smoke | grep hello
+      - name: Test the example application with the wheel
+        run: |
+          cd "$RUNNER_TEMP"
+          cp -R "$GITHUB_WORKSPACE/examples/orders" .
+          python3 -m venv venv
+          venv/bin/pip install "$GITHUB_WORKSPACE"/dist/*.whl pytest kafka-python --constraint "$GITHUB_WORKSPACE/tests/requirements.txt"
+          venv/bin/pytest orders
       - name: Build the image
         if: runner.os == 'Linux'
         run: |

@@ -23,6 +23,7 @@ SHELL_SCRIPTS = [
     "tests/docs/stage.sh",
     "tests/lib/as-namespace-root",
     "packaging/debian/p*",
+    "packaging/python/launcher",
     "charts/chronik/files/*.sh",
 ]
 
@@ -74,12 +75,17 @@ def test_shell_scripts_pass_shellcheck() -> None:
 def test_python_passes_ruff() -> None:
     run(linter("ruff"), "check", "--no-cache", "tests")
     run(linter("ruff"), "format", "--no-cache", "--check", "tests")
+    # These run on the oldest Python that the wheel supports.
+    for command in (["check"], ["format", "--check"]):
+        options = ["--no-cache", "--config=tests/ruff.toml", "--target-version=py39"]
+        run(linter("ruff"), *command, *options, "examples", "packaging/python")
 
 
 @pytest.mark.needs("linters")
 def test_python_passes_mypy() -> None:
     # mypy needs unique module names. The client libraries are not installed in its environment.
     sources = [path for path in files("tests/*/*.py", "tests/*/*/*.py") if path.stem not in ("conftest", "secured")]
+    sources += files("examples/*/*.py", "packaging/python/**/*.py")
     run(linter("mypy"), f"--cache-dir={CACHE / 'mypy'}", "--disable-error-code=import-not-found", *sources)
 
 
