@@ -67,6 +67,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         if arguments.sort == Sort::Lag {
             groups.sort_by_key(|group| Reverse(group.lag));
         }
+        if groups.is_empty() && !missing.is_empty() && !arguments.watch {
+            if session.is_json() {
+                print(session, &groups, &missing)?;
+            }
+            return Err(CliError::no_data("cannot list the groups", &missing));
+        }
         print(session, &groups, &missing)
     })
 }
@@ -87,12 +93,12 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
             group.kind.clone(),
         ]);
     }
-    if table.is_empty() {
+    if !table.is_empty() {
+        session.output.table(&table)?;
+    } else if missing.is_empty() {
         session
             .output
             .remark("no groups found; a group is created when a consumer joins it or commits an offset")?;
-    } else {
-        session.output.table(&table)?;
     }
     let mut unknown = groups.iter().filter_map(|group| group.offsets_error.as_ref());
     if let Some(why) = unknown.next() {
