@@ -18,6 +18,8 @@ from daemon import READY_TIMEOUT_S, Daemon, Kafka
 VOLUMES = Path(__file__).parent / "volumes"
 COPY = "__cluster_metadata-1"
 CLUSTER_ID = "Y2hyb25pay1pbXBvcnQtMQ"
+# These releases store another spelling: the canonical base64 of the id's 16 bytes.
+OLD_CLUSTER_IDS = {"3.3": "MkU3OEVBNTcwNTJENDM2Qk", "3.6": "bm90IGEgcmVhbCBjbHVzdA=="}
 NODE_ID = 7
 CENTURY_MS = str(100 * 365 * 86_400_000)
 PLAIN_LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_owner="owner-secret";'
@@ -56,11 +58,11 @@ Tree = dict[str, tuple[int, int, str]]
 
 
 class SiteKafka(Kafka):
-    """Kafka with a SASL listener. Release 4.4 has a dynamic quorum, and 3.9 a static one."""
+    """Kafka with a SASL listener. Release 4.4 has a dynamic quorum, and Kafka 3 a static one."""
 
     def __init__(self, libs: Path, data_dir: Path, release: str) -> None:
         super().__init__(libs, data_dir)
-        self.is_dynamic = release != "3.9"
+        self.is_dynamic, self.cluster_id = not release.startswith("3."), OLD_CLUSTER_IDS.get(release, CLUSTER_ID)
         self.sasl = f"127.0.0.1:{free_port()}"
         controller, advertised = f"127.0.0.1:{self.controller_port}", f"PLAINTEXT://{self.bootstrap},SASL://{self.sasl}"
         self.configs = SETTINGS | {
@@ -78,7 +80,8 @@ class SiteKafka(Kafka):
     def prepare(self) -> None:
         self.properties.write_text(self.text(ONLY_FOR_KAFKA))
         if not (self.data_dir / "meta.properties").exists():
-            arguments = ["format", "-t", CLUSTER_ID, "-c", str(self.properties), *["--standalone"] * self.is_dynamic]
+            arguments = ["format", "-t", self.cluster_id, "-c", str(self.properties)]
+            arguments += ["--standalone"] * self.is_dynamic
             subprocess.run(self._java("kafka.tools.StorageTool", *arguments), check=True, capture_output=True)
 
 

@@ -30,6 +30,11 @@ TOPIC, BROKER, CLIENT_METRICS = 2, 4, 16
 DYNAMIC_SOURCES = {1, 2, 3, 7}
 TIMESTAMP_LIMIT = "log.message.timestamp.after.max.ms"
 FEATURES = ["metadata.version", "transaction.version", "group.version", "share.version", "streams.version"]
+REMOVED_CONFIGS = {
+    "message.format.version": "3.0-IV1",
+    "message.downconversion.enable": "false",
+    "message.timestamp.difference.max.ms": CENTURY_MS,
+}
 PASSWORD = "alice-secret"
 
 
@@ -212,11 +217,13 @@ def leader_epochs(site: Site, schemas: Schemas) -> dict[str, int]:
     return {f"{it['Name']}-{one['PartitionIndex']}": one["LeaderEpoch"] for it in topics for one in it["Partitions"]}
 
 
-def dynamic_configs(site: Site, schemas: Schemas, kind: int, name: str) -> dict[str, str]:
+def dynamic_configs(
+    site: Site, schemas: Schemas, kind: int, name: str, sources: set[int] = DYNAMIC_SOURCES
+) -> dict[str, str]:
     """Return the configs that are set dynamically on a resource."""
     resource = {"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}
     configs = call(site, schemas, "DescribeConfigs", 4, Resources=[resource])["Results"][0]["Configs"]
-    return {it["Name"]: it["Value"] for it in configs if it["ConfigSource"] in DYNAMIC_SOURCES}
+    return {it["Name"]: it["Value"] for it in configs if it["ConfigSource"] in sources}
 
 
 def describe(site: Site, schemas: Schemas) -> dict[str, Any]:
@@ -275,3 +282,46 @@ def assert_serves(site: Site, schemas: Schemas, expected: dict[str, Any]) -> Non
     """Check that the running broker serves what `describe` has returned before."""
     for name, found in describe(site, schemas).items():
         expect(name, found, expected[name])
+
+
+def acl_for(principal: str, topic: str) -> Message:
+    """An ACL that allows all operations on a topic."""
+    pattern = {"ResourceType": TOPIC, "ResourceName": topic, "ResourcePatternType": 3}
+    return pattern | {"Principal": principal, "Host": "*", "Operation": 2, "PermissionType": 3}
+
+
+def fill_old(site: Site, schemas: Schemas) -> None:
+    """Fill a running Kafka 3.3 or 3.6 with state that Kafka 4 would not accept."""
+    admin = AdminClient({"bootstrap.servers": site.bootstrap})
+    configs = REMOVED_CONFIGS | {"segment.bytes": "1024"}
+    admin.create_topics([NewTopic("queue", 1, 1, config=configs)])["queue"].result(TIMEOUT_S)
+    for number in range(4):
+        write(site, "queue", [f"{number} {'x' * 400}"])
+    # Release 4 refuses an ACL for `User:`, and has to import the other volume.
+    principal = "User:" if site.release == "3.3" else "User:bob"
+    call(site, schemas, "CreateAcls", 2, Creations=[acl_for(principal, "queue"), acl_for("User:alice", "other")])
+    rate = {"Key": "connection_creation_rate", "Value": 1000.0}
+    for name in ("localhost", "0:0:0:0:0:0:0:1"):
+        entry = {"Entity": [{"EntityType": "ip", "EntityName": name}], "Ops": [rate]}
+        call(site, schemas, "AlterClientQuotas", 0, Entries=[entry])
+    eventually("Kafka has applied the quotas", lambda: len(old_state(site, schemas)["quotas"]) == 2)
+
+
+def topic_configs(site: Site, schemas: Schemas, name: str) -> dict[str, str]:
+    """Return a topic's own configs."""
+    return dynamic_configs(site, schemas, TOPIC, name, {1})
+
+
+def old_state(site: Site, schemas: Schemas) -> dict[str, Any]:
+    """Return what the running broker serves of `fill_old`, as JSON values."""
+    everything = {"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1}
+    everything |= {"PrincipalFilter": None, "HostFilter": None, "Operation": 1, "PermissionType": 1}
+    resources = call(site, schemas, "DescribeAcls", 2, **everything)["Resources"]
+    quotas = call(site, schemas, "DescribeClientQuotas", 0, Components=[])["Entries"]
+    return {
+        "cluster id": call(site, schemas, "Metadata", 12, Topics=[])["ClusterId"],
+        "configs": topic_configs(site, schemas, "queue"),
+        "records": [it[:5] for it in read(site, ["queue"])["queue-0"]],
+        "acls": sorted(f"{it['ResourceName']} {acl['Principal']}" for it in resources for acl in it["Acls"]),
+        "quotas": sorted(it["Entity"][0]["EntityName"] for it in quotas),
+    }
