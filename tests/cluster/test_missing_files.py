@@ -84,7 +84,9 @@ def test_only_replica_serves_the_later_records_and_doctor_reports_the_loss(binar
         first = delete_oldest_segment(start_with_records(cluster, 1))
         expect("the offsets", consume(cluster, RECORD_COUNT), list(range(first, RECORD_COUNT)))
         report = Tool(binary, cluster.bootstrap).text("doctor", "data", "--strict", code=10)
-        assert f"has lost {first} offsets of {TOPIC}-0" in report, report
+        named = f"has lost {first} offsets of {TOPIC}-0"
+        assert named in report, report
+        eventually("status names the loss", lambda: named in Tool(binary, cluster.bootstrap).text("status"))
 
 
 def test_directory_deleted_under_a_busy_leader_is_restored(binary: Path) -> None:

@@ -151,8 +151,9 @@ def test_sole_replica_continues_after_its_uploaded_records(
     site.start_stopped_nodes()
     expect("the next offset", site.append(TOPIC), RECORDS)
     expect("records", len(site.records(TOPIC)), RECORDS + 1)
-    report = printed(tool.run("doctor", *LONG_TIMEOUTS))
-    assert "node 1 started without the only log of 1 of its partitions" in report, report
+    named = "node 1 started without the only log of 1 of its partitions"
+    assert named in printed(tool.run("doctor", *LONG_TIMEOUTS))
+    await_value("status names the loss", lambda: named in printed(tool.run("status", *LONG_TIMEOUTS)), True)
 
 
 def test_directory_that_was_removed_from_log_dirs_is_named(

@@ -8,6 +8,7 @@ use chronik_protocol::messages::DescribeQuorumRequest;
 use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use chronik_types::ErrorCode;
 
+use crate::checks::Finding;
 use crate::configs::{Resource, describe_configs};
 use crate::counts::{Boundaries, Count, RecordCounts};
 use crate::disks::{NodeDisks, disks};
@@ -65,6 +66,8 @@ pub struct Snapshot {
     pub operations: Operations,
     /// The state of remote storage, if the caller has added it with [`Snapshot::set_remote`].
     pub remote: Option<RemoteStatus>,
+    /// The records that nodes have lost permanently, if the caller has asked with [`Snapshot::find_losses`].
+    pub losses: Vec<Finding>,
     /// The data format and the nodes' builds. Kafka has none.
     pub versions: Option<Versions>,
 }

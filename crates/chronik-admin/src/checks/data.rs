@@ -1,12 +1,20 @@
 //! The `data` check: finds logs that have lost records, and data directories that are not on a durable, local file
 //! system.
 
+use std::time::Duration;
+
+use chronik_client::{Client, Deadline};
+
+use super::disks::check_recreated;
 use super::scrape::labelled;
 use super::{Finding, Subject};
+use crate::http_port::get_from_others;
 use crate::snapshot::Snapshot;
 use crate::text::abbreviated_list;
 
 const CHECK: &str = "data";
+/// How long `status` waits for HTTP ports, which a firewall may block.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn check(scrapes: &[(i32, &str)]) -> Vec<Finding> {
     let findings = scrapes.iter().filter_map(|(node, text)| {
@@ -45,6 +53,20 @@ pub(super) fn check_missing(snapshot: &Snapshot) -> Vec<Finding> {
         Some(Finding::error(CHECK, sentence).advise(advice).about(Subject::Topic(first.topic.to_string())))
     });
     findings.collect()
+}
+
+impl Snapshot {
+    /// Reads the permanent losses from the metrics of the nodes that serve them promptly. `doctor` reports the others.
+    pub fn find_losses(&mut self, client: &Client, deadline: Deadline) {
+        if !self.operations.may_describe_events() {
+            return;
+        }
+        let responses = get_from_others(client, None, "/metrics", deadline.at_most(SCRAPE_TIMEOUT));
+        let scrapes =
+            responses.iter().filter_map(|(node, it)| Some((*node, it.as_ref().ok()?.body.as_str())));
+        let scrapes: Vec<(i32, &str)> = scrapes.collect();
+        self.losses = [check_lost(&scrapes), check_recreated(&scrapes)].concat();
+    }
 }
 
 /// Reports the records that a node has lost since its start, and that no other replica had.

@@ -119,6 +119,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         versions::check_finalized,
     ];
     let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(snapshot)).collect();
+    findings.extend_from_slice(&snapshot.losses);
     findings.sort_by_key(|finding| finding.level);
     findings
 }

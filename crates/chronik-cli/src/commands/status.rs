@@ -54,6 +54,10 @@ fn fetch_overview(session: &mut Session, without: Option<i32>) -> Result<Overvie
                 Ok(RemoteStatus::fetch(client, operations, None, None, deadline))
             })?,
         );
+        session.execute(|client, deadline| {
+            snapshot.find_losses(client, deadline);
+            Ok(())
+        })?;
         return Ok(Overview::new(&snapshot));
     };
     if !snapshot.layout.has_node(node)
