@@ -71,7 +71,7 @@ impl Budget {
     }
 
     /// The steps that may still be taken.
-    pub const fn left(&self) -> u64 {
+    pub(crate) const fn left(&self) -> u64 {
         self.left
     }
 

@@ -35,7 +35,7 @@ pub(super) enum Match {
     No,
     /// The pattern of a stored schema cannot be compiled.
     Unusable,
-    /// The search has reached the limit on backtracking.
+    /// The search has used the rest of the budget, or its limit of memory.
     Abandoned,
 }
 
@@ -61,6 +61,10 @@ impl Patterns {
         })
     }
 
+    pub(super) const fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
     pub(super) fn text(&self, id: PatternId) -> &str {
         &self.by_id[id.0].text
     }
@@ -78,8 +82,7 @@ impl Patterns {
     ) -> Result<Match, BudgetExceeded> {
         budget.spend(1)?;
         let Ok(regex) = self.compiled(id) else { return Ok(Match::Unusable) };
-        // One search may take the steps of a payload of its size. If the budget has fewer, the search exceeds it.
-        let allowed = Budget::for_payload(text.len()).left().min(budget.left() + 1) * MATCHER_STEPS_PER_STEP;
+        let allowed = budget.left().saturating_mul(MATCHER_STEPS_PER_STEP);
         let mut steps_left = allowed;
         let found = regex.is_match(text, &mut steps_left);
         budget.spend((allowed - steps_left) / MATCHER_STEPS_PER_STEP)?;

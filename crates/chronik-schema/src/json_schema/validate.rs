@@ -26,14 +26,16 @@ const SHALLOW_NESTING_MAX: usize = 64;
 const RESTART_STEPS: u64 = 1_000;
 /// The results that are remembered for the targets of references.
 const RESULTS_MAX: usize = 50_000;
-/// The further steps for a large schema, which may apply all its subschemas to each value.
+/// The further steps for a large schema, which may apply all its subschemas to each value, and for patterns, which may
+/// read a text again from each position.
 const SCHEMA_STEPS_MAX: u64 = 2_000_000;
 
 pub(super) fn validate(graph: &Graph, payload: &Value, budget: &mut Budget) -> Result<(), PayloadError> {
     if DEPTH_MAX < depth(payload) {
         return Err(PayloadError(format!("the payload's nesting exceeds the limit of {DEPTH_MAX} levels")));
     }
-    budget.grant(size_steps(payload).saturating_mul(graph.steps).min(SCHEMA_STEPS_MAX));
+    let schema_steps = if graph.patterns.is_empty() { graph.steps } else { SCHEMA_STEPS_MAX };
+    budget.grant(size_steps(payload).saturating_mul(schema_steps).min(SCHEMA_STEPS_MAX));
     let walk = |budget: &mut Budget, nesting_left| {
         Walk { graph, budget, nesting_left, results: HashMap::new() }.apply(graph.root, payload, None)
     };

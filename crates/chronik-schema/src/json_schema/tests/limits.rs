@@ -145,6 +145,7 @@ fn long_text_fits_the_budget_of_patterns_with_look_around_or_large_repetitions()
     let schema = parse(&json!({"allOf": patterns.map(|pattern| json!({"pattern": pattern}))}));
     assert_eq!(validate(&schema, &json!(" Some text 1".repeat(10_000))), Ok(()));
     assert!(validate(&schema, &json!(" ".repeat(120_000))).unwrap_err().contains("does not match"));
+    assert_eq!(validate(&parse(&json!({"pattern": ".{1,255}$"})), &json!("a".repeat(3_000))), Ok(()));
 }
 
 #[test]
