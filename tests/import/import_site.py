@@ -93,7 +93,7 @@ class SiteChronik(Daemon):
         self.binary, self.kafka = binary.resolve(), kafka
         self.log_path = kafka.data_dir.parent / "chronik.log"
         self.properties = kafka.data_dir.parent / "chronik.properties"
-        self.settings = {"CHRONIK_HTTP_PORT": str(free_port())}
+        self.settings = {"CHRONIK_HTTP_PORT": str(free_port()), "CHRONIK_METRICS_TOKEN": "the-token-of-the-metrics"}
 
     def command(self) -> list[str]:
         return [str(self.binary), str(self.properties)]
@@ -140,11 +140,11 @@ class Site:
     def kafkas_files(self) -> Tree:
         """Return the mode, modification time and checksum of everything but Chronik's copy and the lock file."""
         found: Tree = {}
-        for path in self.volume.rglob("*"):
-            name = path.relative_to(self.volume)
-            if name.parts[0] not in (COPY, ".lock"):
+        # A running node changes its copy meanwhile.
+        for entry in (it for it in self.volume.iterdir() if it.name not in (COPY, ".lock")):
+            for path in (entry, *entry.rglob("*")):
                 digest = hashlib.sha256(path.read_bytes()).hexdigest() if path.is_file() else ""
-                found[str(name)] = (path.stat().st_mode, path.stat().st_mtime_ns, digest)
+                found[str(path.relative_to(self.volume))] = (path.stat().st_mode, path.stat().st_mtime_ns, digest)
         return found
 
     def assert_refused(self, *fragments: str) -> None:
