@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from cli_tool import LONG_TIMEOUTS, Tool, make_topic, printed
+from link_site import keyed_batch
 from registry_nodes import call, demand, enable, record, register, schema_of
 from registry_port import PORT
 
+import wire
 from checks import expect
 from daemon import Chronik
 
@@ -20,6 +23,12 @@ pytestmark = [pytest.mark.suite("registry-inputs", area="registry"), pytest.mark
 ACCOUNT = (
     'syntax = "proto3"; message Account { map<string,string> labels = 1; '
     "message Credit { int64 credited = 1; } message Debit { int64 debited = 1; } }"
+)
+# What protoc makes of it, and Confluent's serializer for Python sends.
+ACCOUNT_DESCRIPTOR = (
+    "Cg1hY2NvdW50LnByb3RvIpQBCgdBY2NvdW50EiQKBmxhYmVscxgBIAMoCzIULkFjY291bnQuTGFiZWxz"
+    "RW50cnkaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ARoaCgZDcmVk"
+    "aXQSEAoIY3JlZGl0ZWQYASABKAMaGAoFRGViaXQSDwoHZGViaXRlZBgBIAEoA2IGcHJvdG8z"
 )
 OWNED = {"schema": record("G", a="int"), "metadata": {"properties": {"owner": "x"}}}
 
@@ -62,6 +71,13 @@ def errors(tool: Tool, *words: str, code: int = 0, given: bytes = b"") -> str:
     return done.stderr.decode()
 
 
+def decoded(node: Chronik, tool: Tool, topic: str, value: bytes) -> str:
+    """Write a value to an empty topic, and return what `chronik consume` decodes."""
+    with wire.Connection(node.bootstrap) as connection:
+        expect("the error of the write", wire.produce(connection, topic, keyed_batch([("k", value)]), acks=-1)[0], 0)
+    return tool.text("consume", topic, "--value-format", "schema")
+
+
 def export_of(*versions: dict[str, Any], settings: list[Any] | None = None) -> bytes:
     return json.dumps({"versions": [{"version": 1} | it for it in versions], "settings": settings or []}).encode()
 
@@ -71,13 +87,12 @@ def test_descriptor_with_other_indexes_than_the_text_gets_its_own_id(node: Chron
     """The descriptor counts the map's entry type, so its serializer writes the indexes [0, 1] for a Credit."""
     topic = make_topic(tool, "accounts", "-p", "1")
     subject = f"/subjects/{topic}-value"
-    text_id = demand(node, "POST", f"{subject}/versions{query}", protobuf(ACCOUNT))["id"]
-    descriptor = protobuf(demand(node, "GET", f"/schemas/ids/{text_id}?format=serialized")["schema"])
+    demand(node, "POST", f"{subject}/versions{query}", protobuf(ACCOUNT))
+    descriptor = protobuf(ACCOUNT_DESCRIPTOR)
     expect("the lookup", call(node, "POST", subject + query, descriptor).code, 40403)
     registered = demand(node, "POST", f"{subject}/versions{query}", descriptor)
     expect("the version", registered["version"], 2)
-    tool.text("produce", topic, "--verbatim", given=b"\0" + registered["id"].to_bytes(4) + b"\x04\x00\x02\x08\x07")
-    assert "credited" in tool.text("consume", topic, "--value-format", "schema")
+    assert "credited" in decoded(node, tool, topic, b"\0" + registered["id"].to_bytes(4) + b"\x04\x00\x02\x08\x07")
 
 
 def test_id_that_another_context_has_too_names_the_new_schema_at_once(empty: Chronik) -> None:
@@ -108,8 +123,7 @@ def test_imported_schema_with_metadata_keeps_confluents_guid(node: Chronik, tool
     errors(tool, "import", "-", "--yes", given=export_of(OWNED | {"subject": ":.guids:a", "id": 1, "guid": guid}))
     expect("the GUID", demand(node, "GET", "/subjects/:.guids:a/versions/1")["guid"], guid)
     topic = make_topic(tool, "guids", "-p", "1")
-    tool.text("produce", topic, "--verbatim", given=b"\1" + bytes.fromhex(guid.replace("-", "")) + b"\x0e")
-    expect("the record", tool.text("consume", topic, "--value-format", "schema"), '{"a":7}\n')
+    expect("the record", decoded(node, tool, topic, b"\1" + uuid.UUID(guid).bytes + b"\x0e"), '{"a":7}\n')
 
 
 @pytest.mark.heavy

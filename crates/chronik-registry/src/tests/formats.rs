@@ -6,6 +6,10 @@ use super::*;
 
 const ORDER: &str = "syntax = \"proto3\";\npackage shop;\n// An order.\nmessage Order { Item item = 1; map<string, int32> counts = 2; }\n\
                      message Item { string name = 1; }";
+/// What `protoc` makes of a message `Account` with a map, and then the messages `Credit` and `Debit`.
+const ACCOUNT_DESCRIPTOR: &str = "Cg1hY2NvdW50LnByb3RvIpQBCgdBY2NvdW50EiQKBmxhYmVscxgBIAMoCzIULkFjY291bnQuTGFiZWxz\
+    RW50cnkaLQoLTGFiZWxzRW50cnkSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgJOgI4ARoaCgZDcmVk\
+    aXQSEAoIY3JlZGl0ZWQYASABKAMaGAoFRGViaXQSDwoHZGViaXRlZBgBIAEoA2IGcHJvdG8z";
 
 fn protobuf(text: &str) -> Value {
     json!({ "schemaType": "PROTOBUF", "schema": text })
@@ -132,8 +136,10 @@ fn protobuf_that_is_registered_as_text_is_found_by_its_descriptor() {
 /// Records count the entry type of a map in the indexes of the messages that follow it in a descriptor.
 #[test]
 fn two_forms_share_an_id_only_if_their_messages_have_the_same_indexes() {
-    let (map, nested) =
-        ("map<string,string> labels = 1;", "message Credit { int64 a = 1; } message Debit { int64 b = 1; }");
+    let (map, nested) = (
+        "map<string,string> labels = 1;",
+        "message Credit { int64 credited = 1; } message Debit { int64 debited = 1; }",
+    );
     let entry = "repeated LabelsEntry labels = 1; \
                  message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }";
     let file = |members: [&str; 2]| {
@@ -145,7 +151,7 @@ fn two_forms_share_an_id_only_if_their_messages_have_the_same_indexes() {
             registry.send(&format!("POST /subjects/{subject}/versions{query}"), body)["id"].clone()
         };
         assert_eq!(register(&mut registry, "a", &file([map, nested])), 1);
-        let compiled = protobuf(registry.get("/schemas/ids/1?format=serialized")["schema"].as_str().unwrap());
+        let compiled = protobuf(ACCOUNT_DESCRIPTOR);
         // Java's serializer sends the descriptor as text.
         let (printed, lookup) = (file([entry, nested]), format!("a{query}"));
         for body in [&compiled, &printed] {
