@@ -253,6 +253,23 @@ def test_a_user_who_lacks_a_subject_gets_no_complete_result(binary: Path, tmp_pa
             expect(printed(done), (done.returncode, "is incomplete" in done.stderr.decode()), (1, True))
 
 
+def test_dry_runs_fail_for_a_user_who_may_only_read(binary: Path, tmp_path: Path) -> None:
+    """They name the permission that the real run would lack."""
+    with started(binary, tmp_path) as node:
+        node.text("schema", "create", "shop.Order", node.file("order.avsc"))
+        version = {"subject": "shop.Order", "version": 2, "id": 2, "schema": '"int"'}
+        path = node.file("export.json", json.dumps({"versions": [version], "settings": []}))
+        reader = ("--allow-principal", "ANONYMOUS", "--operation", "describe")
+        node.text("acl", "create", *reader, "--subject", "shop.Order")
+        delete = ("schema", "delete", "shop.Order", "--dry-run")
+        eventually("the deletion is denied", lambda: node.run(*delete).returncode == 1)
+        has("the deletion", node.error_text(*delete), "Grant DELETE")
+        has("the import", printed(node.run("schema", "import", path, "--dry-run")), "Grant WRITE")
+        node.text("acl", "create", *reader, "--cluster")
+        release = ("schema", "release", "--dry-run")
+        eventually("the release is denied", lambda: "ALTER_CONFIGS" in printed(node.run(*release)))
+
+
 def test_an_external_registry_serves_a_cluster_without_one(node: Node, binary: Path, tmp_path: Path) -> None:
     """The option, the property and the variable select it, and its password is never printed."""
     with started(binary, tmp_path, has_registry=False) as plain:

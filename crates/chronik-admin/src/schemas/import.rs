@@ -140,6 +140,8 @@ impl ImportPlan {
         if !self.suspended.is_empty() {
             registry.authorized_status(deadline).map_err(failed)?;
         }
+        let denials = self.denials(registry, timeout).map_err(failed)?;
+        self.problems.extend(denials);
         let replica = Arc::new(Replica::new(current, stored));
         let (copy, mut problems) = (Registry::new(replica.clone()), Vec::from_iter(status.obstacle()));
         let mut report = |error: AdminError| -> Result<(), AdminError> {
@@ -156,6 +158,28 @@ impl ImportPlan {
         }
         self.problems.extend(problems);
         Ok(())
+    }
+
+    /// The changes of subjects that the user is not authorized to make.
+    fn denials(&self, registry: &Registry, timeout: Duration) -> Result<Vec<String>, RegistryError> {
+        let placeholders: Vec<_> = self.placeholders().collect();
+        let added = self.additions.iter().chain(&placeholders).map(|it| ("register", &*it.subject));
+        let deleted =
+            self.deletions.iter().map(|it| &*it.0).chain(placeholders.iter().map(|it| &*it.subject));
+        let scopes =
+            self.configs.iter().map(|it| &it.0).chain(self.modes.keys()).chain(self.suspended.keys());
+        let configured = scopes.filter_map(Option::as_deref).filter(|name| !is_scope(name));
+        let changes: BTreeSet<(&str, &str)> = added
+            .chain(deleted.map(|it| ("delete", it)))
+            .chain(configured.map(|it| ("configure", it)))
+            .collect();
+        let denials = read_each(&Vec::from_iter(changes), |(action, subject)| {
+            match registry.authorize(action, subject, Deadline::after(timeout)) {
+                Err(error) if error.status() == Some(403) => Ok(Some(error.to_string())),
+                result => result.map(|()| None),
+            }
+        })?;
+        Ok(denials.into_iter().flatten().collect())
     }
 
     fn add_settings(&mut self, export: &Export, current: &Export) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chronik_client::Deadline;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::error::RegistryError;
 use super::model::{RegistryStatus, SchemaVersion};
@@ -34,6 +35,17 @@ impl Registry {
         }
     }
 
+    /// Fails unless the user may `register`, `delete` or `configure` in a subject. Only Chronik's registry checks that.
+    pub(super) fn authorize(
+        &self,
+        action: &str,
+        subject: &str,
+        deadline: Deadline,
+    ) -> Result<(), RegistryError> {
+        let target = format!("/subjects/{}/versions?authorize={action}", escape(subject));
+        optional::<IgnoredAny>(self.get(&target, deadline)).map(drop)
+    }
+
     /// Why a subject accepts no changes, with the remedy.
     pub fn write_obstacle(&self, subject: &str, deadline: Deadline) -> Result<Option<String>, RegistryError> {
         let mode = match self.mode(Some(subject), true, deadline) {
@@ -56,6 +68,7 @@ impl Registry {
     ) -> Result<Option<String>, RegistryError> {
         let Some(SchemaVersion { subject, .. }) = versions.first() else { return Ok(None) };
         let (deadline, escaped) = (|| Deadline::after(timeout), escape(subject));
+        self.authorize("delete", subject, deadline())?;
         if let Some(obstacle) = self.write_obstacle(subject, deadline())? {
             return Ok(Some(obstacle));
         }

@@ -85,6 +85,14 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn versions(&self, name: &Name) -> Result<Response, Error> {
+        // A dry run asks whether the caller may make its changes.
+        for (value, action) in
+            [("register", Action::Register), ("delete", Action::Delete), ("configure", Action::Configure)]
+        {
+            if self.query.is("authorize", value) {
+                self.require(action, name)?;
+            }
+        }
         let filter = self.query.list_filter();
         let subject = self.existing_subject(&self.enter(Action::Read, name)?, filter)?;
         Ok(list(self.query.page(subject.in_order(filter)).map(|version| version.number)))

@@ -152,3 +152,13 @@ fn global_changes_and_imports_need_the_cluster() {
     registry.acls = Acls::only(&[]);
     assert_eq!([code(&registry.get("/config")), code(&registry.get("/mode"))], [200, 200]);
 }
+
+#[test]
+fn a_dry_run_learns_whether_a_change_is_authorized() {
+    let registry = with_acls(&[(Action::Register, "User"), (Action::Delete, "new")]);
+    let codes = |subject: &str| {
+        ["register", "delete", "configure"]
+            .map(|action| code(&registry.get(&format!("/subjects/{subject}/versions?authorize={action}"))))
+    };
+    assert_eq!([codes("User"), codes("new")], [[200, 40301, 40301], [40301, 40401, 40301]]);
+}
