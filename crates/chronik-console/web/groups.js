@@ -52,7 +52,7 @@ const resetPlan = (isShare) => ({ changes, notes }) => html`${table(
   [["Topic"], ["Partition", "n"], [isShare ? "Start" : "Committed", "n"], ["New", "n"], ["Effect"]],
   changes.slice(0, PLAN_ROWS_MAX).map((it) => row([[clipped(it.topic)], [it.partition, "n"], [count(it.committed), "n"], [count(it.becomes), "n"], [it.effect]])), "", "Plan")}
   ${changes.length > PLAN_ROWS_MAX ? html`<p class="muted">And ${counted(changes.length - PLAN_ROWS_MAX, "more partition")}.</p>` : nothing}
-  ${notes.length ? html`<ul class="muted">${notes.slice(0, PLAN_ROWS_MAX).map((note) => html`<li>${note}</li>`)}</ul>` : nothing}`;
+  ${notes.length ? html`<ul class="muted" tabindex="0">${notes.slice(0, PLAN_ROWS_MAX).map((note) => html`<li>${note}</li>`)}</ul>` : nothing}`;
 
 /** The form that resets a group. `preset` has initial values. */
 function resetForm(group, preset = {}) {

@@ -56,8 +56,10 @@ function drawing(at, gapMs, lines, show, isLog) {
   const all = lines.flatMap(({ values }) => values.filter((value) => value !== null).map(scaled));
   const max = Math.max(...all, isLog ? -1 : 0);
   const step = 10 ** Math.floor(Math.log10(max || 1));
+  // The middle line needs an integer label.
+  const tops = step === 1 ? [2, 4, 6, 8, 10] : [1, 2, 3, 4, 5, 6, 8, 10];
   const low = isLog ? Math.floor(Math.min(...all)) : 0;
-  const high = isLog ? Math.max(Math.ceil(max), low + 1) : ([1, 2, 3, 4, 5, 6, 8, 10].map((times) => times * step).find((top) => max <= top) ?? 1);
+  const high = isLog ? Math.max(Math.ceil(max), low + 1) : (tops.map((times) => times * step).find((top) => max <= top) ?? 1);
   const x = (time) => LEFT + ((time - first) / (last - first)) * (plotWidth - LEFT - 2);
   const y = (value) => TOP + (1 - (scaled(value) - low) / (high - low)) * (HEIGHT - TOP - FOOT);
   const rows = [0, 0.5, 1].map((share) => (isLog ? 10 ** (low + share * (high - low)) : share * high));

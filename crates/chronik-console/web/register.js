@@ -7,7 +7,7 @@ import { SCHEMA_TYPES } from "./bytes.js";
 const verdict = ({ is_compatible: isCompatible, has_versions: hasVersions, messages, warnings }) => html`
   <p>${!isCompatible ? failed("The schema is incompatible or invalid, and cannot be registered.")
     : good(hasVersions ? "The schema is compatible with the subject." : "The subject has no versions yet, so this schema would be its first.")}</p>
-  ${messages.length + warnings.length ? html`<ul>${[...messages, ...warnings.map(warned)].map((text) => html`<li>${text}</li>`)}</ul>` : nothing}`;
+  ${messages.length + warnings.length ? html`<ul tabindex="0">${[...messages, ...warnings.map(warned)].map((text) => html`<li>${text}</li>`)}</ul>` : nothing}`;
 
 /** The form for a subject. It starts from `latest`, a version of that subject, if there is one. */
 export const registration = (subject = "", latest = {}, then = undefined) => ({

@@ -169,6 +169,12 @@ impl ResetPlan {
         let changes = positions.iter().map(|(id, found)| {
             let (committed, becomes) = (commits.get(id).copied(), found.clamped());
             let count = passed(id, found).map(|(from, until)| counts.between(id, from, until));
+            let is_forward = matches!(scope.to, Position::Shift(1..)) && becomes < found.end;
+            if is_forward && count.is_some_and(|count| count.records == 0) {
+                notes.push(format!(
+                    "the shift passes no record of {id}, only markers or removed offsets; use a larger one"
+                ));
+            }
             let effect = if target.is_share {
                 share_effect(committed, becomes)
             } else {
