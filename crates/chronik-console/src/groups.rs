@@ -123,7 +123,12 @@ pub(crate) fn reset_plan(collector: &Arc<Collector>, group: &str, query: &Query)
     };
     let (now, deadline) = (collector.host().now(), Deadline::after(CHANGE_TIMEOUT));
     match Reset::from_query(query).and_then(|reset| reset.plan(&client, group, now, deadline)) {
-        Ok(plan) => ConsoleResponse::json(&json!({ "changes": plan.changes, "notes": plan.notes })),
+        Ok(plan) => {
+            let effects: Vec<&str> = plan.changes.iter().map(|change| change.effect.as_str()).collect();
+            ConsoleResponse::json(
+                &json!({ "changes": plan.changes, "effects": effects, "notes": plan.notes }),
+            )
+        }
         Err(error) => ConsoleResponse::failure(&error, 409),
     }
 }

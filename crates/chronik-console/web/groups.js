@@ -48,9 +48,9 @@ const removal = (group) => ({ name: "remove_members", label: "Remove the members
 /** The number of partitions that a plan lists. */
 const PLAN_ROWS_MAX = 200;
 
-const resetPlan = (isShare) => ({ changes, notes }) => html`${table(
+const resetPlan = (isShare) => ({ changes, effects, notes }) => html`${table(
   [["Topic"], ["Partition", "n"], [isShare ? "Start" : "Committed", "n"], ["New", "n"], ["Effect"]],
-  changes.slice(0, PLAN_ROWS_MAX).map((it) => row([[clipped(it.topic)], [it.partition, "n"], [count(it.committed), "n"], [count(it.becomes), "n"], [it.effect]])), "", "Plan")}
+  changes.slice(0, PLAN_ROWS_MAX).map((it, index) => row([[clipped(it.topic)], [it.partition, "n"], [count(it.committed), "n"], [count(it.becomes), "n"], [effects[index]]])), "", "Plan")}
   ${changes.length > PLAN_ROWS_MAX ? html`<p class="muted">And ${counted(changes.length - PLAN_ROWS_MAX, "more partition")}.</p>` : nothing}
   ${notes.length ? html`<ul class="muted" tabindex="0">${notes.slice(0, PLAN_ROWS_MAX).map((note) => html`<li>${note}</li>`)}</ul>` : nothing}`;
 

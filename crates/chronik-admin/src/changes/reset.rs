@@ -110,6 +110,7 @@ pub struct OffsetChange {
     /// The new offset.
     pub becomes: i64,
     /// The effect, such as `1 record is skipped`.
+    #[serde(skip)]
     pub effect: String,
 }
 
