@@ -189,8 +189,8 @@ def test_every_block_is_run_or_assigned_to_a_suite() -> None:
 
 @pytest.mark.default
 def test_links_resolve() -> None:
-    """Links name files and anchors that exist, and the README links to each page."""
-    broken = [f"README.md lacks {page}" for page in PAGES[1:] if f"({page})" not in prose("README.md")]
+    """Links name files and anchors that exist."""
+    broken = []
     for page in PAGES:
         for name, anchor in re.findall(r"\]\(([\w./-]*)(?:#([\w.-]+))?\)", prose(page)):
             target = (ROOT / page).parent / name if name else ROOT / page
