@@ -67,7 +67,7 @@ def test_name_that_no_broker_reads_is_refused(secured: Secured, setting: str, re
     for options in (["--yes"], ["--dry-run"], ["--yes", "--node", "1"]):
         error = secured.tool.error_text("config", "set", setting, *options)
         assert remedy in error, error
-    assert remedy in secured.tool.error_text("config", "unset", setting.split("=", maxsplit=1)[0], "--yes")
+    assert remedy in warnings(secured.tool, f"config unset {setting.partition('=')[0]} --yes")
 
 
 def test_name_of_a_plugin_is_accepted_only_by_kafka(secured: Secured, is_kafka: bool) -> None:

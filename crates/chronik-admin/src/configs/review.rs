@@ -18,7 +18,7 @@ pub struct ConfigReview {
     pub warnings: Vec<String>,
 }
 
-/// Fails if [`alter_configs`] would, or if the change sets a name that no node reads. A stored name can always be unset.
+/// Fails if [`alter_configs`] would, or if the change sets a name that no node reads. Any name can be unset.
 pub fn review_configs(
     client: &Client,
     resource: &Resource,
@@ -41,7 +41,7 @@ pub fn review_configs(
     let is_set = |name: &str| current.iter().any(|config| config.name == name && config.source == own_source);
     if matches!(resource, Resource::Node(_) | Resource::AllNodes) {
         let new = changes.iter().filter(|(name, value)| value.is_some() || !is_set(name));
-        let names: Vec<&str> = new.map(|(name, _)| name.as_str()).collect();
+        let names: Vec<_> = new.map(|(name, value)| (name.as_str(), value.is_none())).collect();
         warnings.extend(check_broker_names(client, resource, &names, deadline)?);
     }
     if let Resource::Topic(topic) = resource {
@@ -65,25 +65,28 @@ pub fn review_configs(
     Ok(ConfigReview { current, warnings })
 }
 
-/// Refuses names that are no broker settings, and returns the warnings about those that may be.
+/// Refuses to set names that are no broker settings, and returns the warnings about the others. Each name comes with
+/// whether it is unset.
 fn check_broker_names(
     client: &Client,
     resource: &Resource,
-    names: &[&str],
+    names: &[(&str, bool)],
     deadline: Deadline,
 ) -> Result<Vec<String>, AdminError> {
-    if names.iter().all(|name| is_always_known(name) && !name.starts_with("listener.name.")) {
+    if names.iter().all(|(name, _)| is_always_known(name) && !name.starts_with("listener.name.")) {
         return Ok(Vec::new());
     }
     let (settings, mut warnings) = (BrokerSettings::fetch(client, deadline), Vec::new());
-    for name in names {
+    for &(name, is_unset) in names {
         let Some(unknown) = settings.unknown(name) else {
             warnings.extend(
                 settings.unknown_listener(name).map(|reason| format!("{name} has no effect: {reason}")),
             );
             continue;
         };
-        if unknown.may_be_of_plugin && settings.0.is_empty() {
+        if is_unset {
+            warnings.push(format!("{name} has no effect: {}", unknown.reason));
+        } else if unknown.may_be_of_plugin && settings.0.is_empty() {
             warnings.push(format!(
                 "cannot check that {name} is a broker setting: no node has described its settings"
             ));
@@ -92,7 +95,7 @@ fn check_broker_names(
                 "{name} is not a setting of Kafka, and has no effect unless a plug-in reads it"
             ));
         } else {
-            let operation = format!("cannot change {name} for {}", resource.display_name());
+            let operation = format!("cannot set {name} for {}", resource.display_name());
             return Err(AdminError::Rejected { operation, reason: unknown.reason });
         }
     }
