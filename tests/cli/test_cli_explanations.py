@@ -116,7 +116,7 @@ def test_killed_node_is_one_event_and_each_offline_topic_another(
     offline, counts = [line for line in done.stdout.decode().splitlines() if cause in line]
     assert "! Topic 'solo' has 1 offline partition" in offline
     assert "1 offline partition in " in counts
-    assert f"node {victim.node_id} is offline" in done.stderr.decode()
+    assert done.stderr.decode().count(f"node {victim.node_id}") == 1
     assert "has no leader" in tool.text("events", "solo")
     assert "ISR of __consumer_offsets-" in tool.text("events", "--details")
     assert any(event.get("is_detail") for event in tool.json_lines("events"))

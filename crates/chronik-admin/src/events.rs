@@ -123,7 +123,9 @@ pub fn events(client: &Client, deadline: Deadline) -> Result<Events, AdminError>
 pub fn events_by_query(client: &Client, query: &str, deadline: Deadline) -> Result<Events, AdminError> {
     let (reported, mut missing) =
         fetch_from_all::<Events>(client, &format!("/api/v1/events?own=1{query}"), "events", deadline)?;
-    let offline = describe_cluster(client, deadline).fenced.into_keys();
+    // The metadata may still list an offline node, which has its message then.
+    let (fenced, listed) = (describe_cluster(client, deadline).fenced, client.nodes());
+    let offline = fenced.into_keys().filter(|id| listed.iter().all(|node| node.id != *id));
     missing.extend(offline.map(|node| format!("node {node} is offline, so its own events are missing")));
     missing.extend(reported.iter().flat_map(|node| &node.missing).cloned().collect::<BTreeSet<_>>());
     let mut events: Vec<Event> = reported.into_iter().flat_map(|node| node.events).collect();

@@ -811,6 +811,7 @@ mod tests {
         let mut changes: Vec<PartitionChange> = (0..50).map(failover).collect();
         changes.push(change("solo", 2, state(Some(1), &[1]), state(None, &[1])));
         changes.push(change("slow", 0, state(Some(3), &[3, 4]), state(Some(3), &[3])));
+        changes.push(change("__consumer_offsets", 0, state(Some(3), &[3]), state(Some(3), &[3, 4])));
         changes.push(change("risky", 0, state(Some(1), &[1]), state(Some(4), &[4])));
         let image = image();
         let before = broker_states(&image);

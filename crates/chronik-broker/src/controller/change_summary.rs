@@ -5,6 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_controller::is_internal_topic;
+
 use super::change_lines::{Cause, ChangeKind, Line, PartitionName, names};
 
 /// Up to this many changes with one cause need no summary: one partition's leader and ISR.
@@ -47,10 +49,13 @@ impl Summary {
         summary
     }
 
-    /// Whether the summary accounts for a change.
+    /// Whether a change is only a detail: the summary accounts for it, or an internal partition returns to normal. The
+    /// replicas of a restarted node catch up in many small entries.
     pub(super) fn covers(&self, line: &Line) -> bool {
+        let is_recovery = matches!(line.causes.as_slice(), [Cause::CaughtUp(_) | Cause::Preferred]);
         !may_lose_records(line)
-            && (line.kind == ChangeKind::Leader(None)
+            && ((is_recovery && is_internal_topic(&line.topic))
+                || line.kind == ChangeKind::Leader(None)
                 || self.by_cause.contains_key(&line.causes.first().copied()))
     }
 
