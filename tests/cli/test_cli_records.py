@@ -81,6 +81,13 @@ def test_filters_find_the_matching_records_or_fail(chronik: Tool) -> None:
     assert "was searched as text" in chronik.error_text("consume", topic, "--filter", "state=PAID", code=0)
 
 
+def test_filter_sees_decoded_values_whatever_their_output_format(chronik: Tool, tmp_path: Path) -> None:
+    topic = make_topic(chronik, "decoded", "-p", "1")
+    (tmp_path / "id.avsc").write_text('{"type": "record", "name": "Id", "fields": [{"name": "id", "type": "int"}]}')
+    chronik.text("produce", topic, "--value-schema", str(tmp_path / "id.avsc"), given=b'{"id": 1}\n{"id": 2}\n')
+    assert re.fullmatch(r"00\w{8}04\n", chronik.text("consume", topic, "--filter", "$.id = 2", "--value-format", "hex"))
+
+
 def test_copy_through_json_keeps_every_byte_and_warns_of_retention(chronik: Tool) -> None:
     source, target = make_topic(chronik, "source", "-p", "1", "retention.ms=-1"), make_topic(chronik, "copy", "-p", "1")
     repeated = [{"name": "a", "value": "1"}, {"name": "a", "value": None}, {"name": "", "value_base64": "/wA="}]

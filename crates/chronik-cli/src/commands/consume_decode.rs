@@ -41,10 +41,14 @@ impl<'a> Selector<'a> {
         let [(key, lacks_key), (value, lacks_value)] =
             [Part::Key, Part::Value].map(|part| self.decode(&record, part));
         self.failure_count += usize::from(lacks_key || lacks_value);
-        let decoded = DecodedRecord { record, key, value };
+        let mut decoded = DecodedRecord { record, key, value };
         let passes = |filter: &Filter| filter.matches(&decoded.readable());
         let is_selected = self.arguments.grep.as_deref().is_none_or(|text| contains(&decoded, text))
             && self.arguments.filter.as_ref().is_none_or(passes);
+        if self.arguments.payloads.of(Part::Value).is_some_and(|format| format != PayloadFormat::Schema) {
+            // The value was decoded only for the search.
+            decoded.value = Decoded::Absent;
+        }
         is_selected.then_some(decoded)
     }
 
@@ -52,7 +56,12 @@ impl<'a> Selector<'a> {
     fn decode(&mut self, record: &Record, part: Part) -> (Decoded, bool) {
         let format = self.arguments.payloads.of(part);
         let is_required = format == Some(PayloadFormat::Schema);
-        let Some(decoder) = self.decoder.as_mut().filter(|_| is_required || format.is_none()) else {
+        // A number can resemble a schema id, but these formats also suit a value that has a schema.
+        let is_searched = part == Part::Value
+            && self.arguments.is_search()
+            && matches!(format, Some(PayloadFormat::Text | PayloadFormat::Hex | PayloadFormat::SchemaId));
+        let Some(decoder) = self.decoder.as_mut().filter(|_| is_required || is_searched || format.is_none())
+        else {
             return (Decoded::Absent, false);
         };
         let result = decoder.decode(record, part);
