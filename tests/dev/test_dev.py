@@ -10,6 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -113,7 +114,11 @@ def next_line(process: subprocess.Popen[str]) -> str:
 
 def post(url: str, body: object, opener: urllib.request.OpenerDirector | None = None) -> Any:
     request = urllib.request.Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"})
-    with (opener or urllib.request.build_opener()).open(request) as response:
+    try:
+        response = (opener or urllib.request.build_opener()).open(request)
+    except urllib.error.HTTPError as error:
+        raise AssertionError(f"{url}: {error.code} {error.read()!r}") from None
+    with response:
         return json.load(response)
 
 
@@ -293,10 +298,10 @@ def test_registry_and_console_are_writable_at_once_and_defaults_apply(machine: M
     browser.open(run.ready["console_url"]).close()
     console = run.ready["console_url"].partition("/?")[0]
     browser.addheaders += [("Origin", console)]
-    post(f"{console}/api/v1/topics", {"name": "orders"}, browser)
+    post(f"{console}/api/v1/topics", {"topic": "orders"}, browser)
     run.text("consume orders --group billing")
     topics = run.json("topic describe orders __consumer_offsets")["topics"]
-    shapes = {topic["name"]: [len(partition["in_sync"]) for partition in topic["partitions"]] for topic in topics}
+    shapes = {topic["topic"]: [len(partition["in_sync"]) for partition in topic["partitions"]] for topic in topics}
     assert shapes == {"orders": [3, 3], "__consumer_offsets": [3, 3, 3]}
     assert all(Path(node["log_file"]).is_file() for node in run.ready["nodes"])
     assert Path(run.ready["directory"]).stat().st_mode & 0o777 == 0o700
@@ -369,7 +374,7 @@ def test_killed_consumer_is_removed_unless_that_is_turned_off(
             eventually("a removal", lambda: "closed its last connection" in log.read_text(), timeout_s=3)
     else:
         eventually("the removal", lambda: "closed its last connection" in log.read_text())
-    assert [group["members"] for group in run.json("group list")["groups"]] == [members]
+    assert [group["member_count"] for group in run.json("group list")["groups"]] == [members]
 
 
 @pytest.mark.heavy

@@ -21,10 +21,8 @@ pytestmark = [pytest.mark.suite("wheel", area="ops"), pytest.mark.full, pytest.m
 FAILING = """
 import pytest
 
-def test_fails(chronik_cluster):
-    chronik_cluster.node(2).kill()
-    while not (chronik_cluster.node(1).warnings() or chronik_cluster.node(3).warnings()):
-        chronik_cluster.run("node", "list")
+@pytest.mark.chronik(settings={"num.io.threads": 3})
+def test_fails(chronik):
     assert False
 
 @pytest.mark.chronik(settings={"num.partitons": 1})
@@ -119,7 +117,7 @@ def test_example_and_manual_pass_with_a_killed_leader(project: Project) -> None:
 def test_failures_show_the_warnings_and_the_cause(project: Project) -> None:
     (project.home / "test_failing.py").write_text(FAILING)
     output = project.run("pytest", "test_failing.py").stdout
-    assert "1 failed, 1 error" in output and re.search(r"Warnings of Chronik node \d -+\n.* WARN ", output), output
+    assert "1 failed, 1 error" in output and re.search(r"Warnings of Chronik node 1 -+\n.* WARN .*num.io", output), output
     assert "did you mean num.partitions?" in output
 
 
