@@ -117,7 +117,8 @@ def test_example_and_manual_pass_with_a_killed_leader(project: Project) -> None:
 def test_failures_show_the_warnings_and_the_cause(project: Project) -> None:
     (project.home / "test_failing.py").write_text(FAILING)
     output = project.run("pytest", "test_failing.py").stdout
-    assert "1 failed, 1 error" in output and re.search(r"Warnings of Chronik node 1 -+\n.* WARN .*num.io", output), output
+    assert "1 failed, 1 error" in output, output
+    assert re.search(r"Warnings of Chronik node 1 -+\n.* WARN .*num.io", output), output
     assert "did you mean num.partitions?" in output
 
 
