@@ -50,6 +50,19 @@ def test_lone_node_names_the_nodes_that_it_waits_for(binary: Path, is_secured: b
             assert early.request(wire.API_VERSIONS, 0, b"").i16() == 0, "an early connection is served"
 
 
+def test_early_clients_leave_a_starting_node_enough_files(binary: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Cluster(binary) as cluster, contextlib.ExitStack() as clients:
+        first = cluster.nodes[0]
+        command = ["prlimit", "--nofile=200", *first.command()]
+        monkeypatch.setattr(first, "command", lambda: command)
+        first.spawn()
+        eventually("the node waits", lambda: lines_with(first, "Waiting for a majority"))
+        for _ in range(200):
+            clients.enter_context(socket.create_connection(("127.0.0.1", first.port), 30))
+        cluster.nodes[1].spawn()
+        eventually("the node starts", lambda: lines_with(first, "is ready"), 30)
+
+
 def test_events_and_clients_accept_a_password_on_loopback_and_say_what_they_lack(binary: Path, tmp_path: Path) -> None:
     settings = {"CHRONIK_CLUSTER_SECRET": "s" * 32, "CHRONIK_ADMIN_PASSWORD": PASSWORD}
     with security.broker(binary, tmp_path, settings) as node:

@@ -15,29 +15,35 @@ use crate::listener::Socket;
 
 /// How often the sockets are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The connections that are kept for one socket. Beyond it, the oldest is closed, and its client connects again.
+/// The most connections that are kept for one socket. Beyond it, the oldest is closed, and its client connects again.
 const WAITING_MAX: usize = 256;
 
-/// Responds to probes until `serving` completes, and returns the sockets. The argument of `explain` is whether the
-/// listener is open to everybody, and may therefore give details.
+/// Responds to probes until `serving` completes, and returns the sockets. Their kept connections share `files_max`
+/// descriptors. The argument of `explain` is whether the listener is open to everybody, and may therefore give details.
 pub async fn explain_startup(
     mut sockets: Vec<Socket>,
+    files_max: usize,
     mut serving: oneshot::Receiver<()>,
     explain: impl Fn(bool) -> String,
 ) -> Vec<Socket> {
+    let kept_max = (files_max / sockets.len().max(1)).clamp(1, WAITING_MAX);
     while timeout(CHECK_INTERVAL, &mut serving).await.is_err() {
         for socket in &mut sockets {
-            check(socket, &explain);
+            check(socket, kept_max, &explain);
         }
     }
     sockets
 }
 
-fn check(Socket { security, socket, waiting, .. }: &mut Socket, explain: &impl Fn(bool) -> String) {
+fn check(
+    Socket { security, socket, waiting, .. }: &mut Socket,
+    kept_max: usize,
+    explain: &impl Fn(bool) -> String,
+) {
     for _ in 0..WAITING_MAX {
         let accepting = socket.poll_accept(&mut Context::from_waker(Waker::noop()));
         let Poll::Ready(Ok((stream, peer))) = accepting else { break };
-        if waiting.len() == WAITING_MAX {
+        if waiting.len() == kept_max {
             waiting.pop_front();
         }
         if let Ok(stream) = stream.into_std() {

@@ -393,7 +393,8 @@ fn start_and_wait(
     let (serving, is_serving) = oneshot::channel();
     let (source, node_id) = (Arc::clone(&telemetry), config.node_id);
     let explain = move |has_details| source.health.explain_startup(node_id, source.node(), has_details);
-    let explaining = runtime.spawn(chronik_net::explain_startup(sockets, is_serving, explain));
+    let files_max = config.file_shares(open_files_max).clients;
+    let explaining = runtime.spawn(chronik_net::explain_startup(sockets, files_max, is_serving, explain));
     import.run(&config, &telemetry.health, clock)?;
     if let Some(cluster) = &mut cluster {
         let finding = peers::find_cluster(&mut config, &cluster.sockets, &security.raft, &telemetry.health);
