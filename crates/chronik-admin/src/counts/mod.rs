@@ -1,4 +1,4 @@
-//! Counts the records between offsets (ADR 86).
+//! Counts the records between offsets (ADR 81).
 //!
 //! Transaction markers, aborted records and compaction leave offsets that a consumer never receives. Only partitions
 //! that can have such offsets are read, within a budget. An offset that was not read counts as a record.

@@ -1,4 +1,4 @@
-//! A node's side of `chronik dev`: it inherits its listening sockets, and never outlives the supervisor (ADR 87).
+//! A node's side of `chronik dev`: it inherits its listening sockets, and never outlives the supervisor (ADR 82).
 //!
 //! Standard input is a socket to the supervisor. Its end ends the node, and the node reports its readiness on it.
 

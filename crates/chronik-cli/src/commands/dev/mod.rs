@@ -1,4 +1,4 @@
-//! `dev`: runs a throwaway cluster on this machine (ADR 87).
+//! `dev`: runs a throwaway cluster on this machine (ADR 82).
 //!
 //! This process is the supervisor. It binds the ports, runs each node as a child process, and serves the controls. All
 //! children are started by the main thread, because Linux ties the parent-death signal to that thread.
