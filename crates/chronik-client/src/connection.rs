@@ -168,6 +168,7 @@ impl Connection {
     ) -> Result<Bytes, ClientError> {
         let frame = frame::encode_request(0, Some(CLIENT_ID), request, version)
             .map_err(|source| self.protocol_error::<Q>(source))?;
+        self.correlation_ids.abandon();
         let mut length = [0; frame::FRAME_LENGTH_BYTES];
         let begun = self.write_frame(&frame, deadline).and_then(|()| self.read_fully(&mut length, deadline));
         begun.map_err(|source| self.io_error(short_name::<Q>(), source, deadline.limit()))?;

@@ -35,6 +35,11 @@ impl CorrelationIds {
         numbered
     }
 
+    /// Gives up the requests in flight, so that a late response cannot pass for that of the next request.
+    pub(crate) fn abandon(&mut self) {
+        self.in_flight.clear();
+    }
+
     /// Checks that a response without its length prefix belongs to the oldest request in flight, and gives it the id that
     /// the request was encoded with. After an error, the connection must be discarded.
     pub fn check(&mut self, response: &mut [u8]) -> io::Result<()> {
@@ -62,6 +67,15 @@ mod tests {
 
     fn requests(ids: &[i32]) -> Vec<u8> {
         ids.iter().flat_map(|id| encode_request(*id, None, &MetadataRequest::default(), 4).unwrap()).collect()
+    }
+
+    #[test]
+    fn a_late_response_is_not_taken_for_that_of_the_next_request() {
+        let mut ids = CorrelationIds::default();
+        ids.assign(&requests(&[0]));
+        ids.abandon();
+        ids.assign(&requests(&[0]));
+        assert!(ids.check(&mut 1_i32.to_be_bytes()).is_err());
     }
 
     #[test]
