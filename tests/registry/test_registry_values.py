@@ -104,6 +104,18 @@ def test_copy_into_a_newer_schema_keeps_the_value_or_fails(site: RegistrySite) -
     assert "would change the value" in error, error
 
 
+def test_copy_converts_one_record_type_but_does_not_merge_two(site: RegistrySite) -> None:
+    created, _ = with_schema(site, avro_record("Created", id="long"), "AVRO", b"\x0e")
+    deleted, schema_id = with_schema(site, avro_record("Deleted", id="long"), "AVRO", b"\x10")
+    first, second = (site.tool.raw("consume", it, "--format", "json") for it in (created, deleted))
+    site.tool.json("produce", deleted, "--value-schema", "latest", given=first)
+    expect("the records", site.values(deleted), [framed(schema_id, b"\x10"), framed(schema_id, b"\x0e")])
+    error = site.tool.error_text(
+        "produce", deleted, "--format", "json", "--value-schema", "latest", given=first + second, code=2
+    )
+    assert "both would become Deleted" in error, error
+
+
 def test_text_is_not_stored_as_the_bytes_of_a_decimal(site: RegistrySite) -> None:
     topic, schema_id = with_schema(site, avro_record("Price", p=DECIMAL))
     for text in ["12,50", "+5.00", ".5", " 1.50", "$5", "1e3", "n/a"]:

@@ -1,13 +1,14 @@
 //! Encodes the JSON keys and values of `produce` with the schemas of a registry.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_admin::NewRecord;
 use chronik_admin::schemas::{Decoder, Part, Version, context_of};
 use chronik_schema::json::Json;
-use chronik_schema::{Budget, Format, Frame, Schema, SchemaId};
+use chronik_schema::{Budget, Format, Frame, Policy, Schema, SchemaId};
 use clap::Args;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -53,6 +54,8 @@ struct Encoder {
     topic: String,
     /// Finds the schemas of the records that are copied.
     decoder: RefCell<Decoder>,
+    /// For each record or message of the schema, the simple name of the type that has been copied to it.
+    origins: RefCell<BTreeMap<String, String>>,
 }
 
 /// Encodes the parts that have a schema.
@@ -91,6 +94,7 @@ impl Encoder {
         original: Option<Frame<'_>>,
     ) -> Result<Vec<u8>, String> {
         let value = Json::parse(text).map_err(|cause| format!("it is not JSON: {cause}"))?;
+        let has_same_id = original.as_ref().is_some_and(|frame| frame.id == SchemaId::Id(self.id));
         let source = original.and_then(|frame| Some((self.source_schema(&frame, &value)?, frame)));
         let is_unnamed = self.message.is_none() && value.get("@type").is_none();
         let message = described["message"].as_str().map(str::to_owned).filter(|_| is_unnamed).or_else(|| {
@@ -107,6 +111,9 @@ impl Encoder {
             let option = if self.part == Part::Key { "--key-message" } else { "--message" };
             return Err(format!("it fits several messages; choose one with {option}"));
         }
+        if is_unnamed && (has_same_id || source.is_some()) {
+            self.check_origin(source.as_ref(), &copy)?;
+        }
         match source.and_then(|(schema, frame)| schema.lost_value(&frame, &self.schema, &copy)) {
             Some(lost) => Err(format!(
                 "its field with {lost} has another type there, which would change the value; edit {0}_decoded, or \
@@ -115,6 +122,40 @@ impl Encoder {
             )),
             None => Ok(bytes),
         }
+    }
+
+    /// Refuses to copy two types to one, after which nobody could tell them apart. Without `source`, the record already
+    /// has this schema.
+    fn check_origin(
+        &self,
+        source: Option<&(Arc<Schema>, Frame<'_>)>,
+        copy: &Frame<'_>,
+    ) -> Result<(), String> {
+        let Some(name) = self.schema.record_name(copy).filter(|_| self.schema.format() != Format::Json)
+        else {
+            return Ok(());
+        };
+        let simple = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
+        let other = source.and_then(|(schema, frame)| {
+            let other = simple(&schema.record_name(frame)?);
+            // An Avro alias makes both names one type.
+            let is_readable = || {
+                let comparison = self.schema.can_read(schema, Policy::Strict, &mut Budget::for_comparison());
+                comparison.is_ok_and(|it| it.is_compatible())
+            };
+            (schema.format() == self.schema.format() && other != simple(&name) && !is_readable())
+                .then_some(other)
+        });
+        let (origin, mut origins) = (other.unwrap_or_else(|| simple(&name)), self.origins.borrow_mut());
+        let first = origins.entry(name.clone()).or_insert_with(|| origin.clone());
+        if *first == origin {
+            return Ok(());
+        }
+        Err(format!(
+            "its type is {origin} and that of an earlier line is {first}, but both would become {name}; use a schema \
+             that has both types, or omit --{}-schema to copy the stored bytes",
+            self.part.name()
+        ))
     }
 
     /// The schema that decodes the stored bytes to this value. There is none if the value was edited, or if the record
@@ -147,7 +188,8 @@ impl Encoders {
                 )));
             }
             let (message, decoder) = (message.clone(), RefCell::new(decoder));
-            encoders.push(Encoder { part, id, schema, message, topic: topic.to_owned(), decoder });
+            let (topic, origins) = (topic.to_owned(), RefCell::default());
+            encoders.push(Encoder { part, id, schema, message, topic, decoder, origins });
         }
         Ok(Self(encoders))
     }
