@@ -334,9 +334,16 @@ mod tests {
 
     #[test]
     fn text_that_resembles_a_condition_has_a_hint() {
-        for (filter, has_hint) in
-            [("amount>100", true), ("key:c-*", true), ("not paid", true), ("\"a=b\" header:a=b paid", false)]
-        {
+        for (filter, has_hint) in [
+            ("amount>100", true),
+            ("key:c-*", true),
+            ("not paid", true),
+            ("$.name = Ann Lee", true),
+            ("$.a = 1 xor $.b = 1", true),
+            ("$.state =", true),
+            ("$.name = 'Ann Lee' and paid", false),
+            ("\"a=b\" header:a=b paid", false),
+        ] {
             assert_eq!(Filter::parse(filter).unwrap().hint().is_some(), has_hint, "{filter}");
         }
     }

@@ -92,7 +92,8 @@ impl<'a> Lexer<'a> {
             tokens.push(lexer.token(tokens.is_empty())?);
             lexer.rest = lexer.rest.trim_start();
         }
-        Ok((tokens, lexer.hint))
+        let hint = lexer.hint.or_else(|| text_after_comparison(&tokens));
+        Ok((tokens, hint))
     }
 
     fn skip(&mut self, prefix: &str) -> bool {
@@ -302,6 +303,9 @@ impl<'a> Lexer<'a> {
         if QUOTES.iter().any(|(open, _)| value.starts_with(*open)) {
             return Err(format!("Missing closing quote after {value}."));
         }
+        if value.is_empty() && self.hint.is_none() {
+            self.hint = Some("A comparison has no value, and was made with the empty text.".to_owned());
+        }
         Ok((value, false))
     }
 
@@ -350,6 +354,16 @@ impl<'a> Lexer<'a> {
         self.rest = rest;
         Ok((word.to_owned(), false))
     }
+}
+
+/// Returns a hint about search text that may belong to the value before it, or be an unknown operator.
+fn text_after_comparison(tokens: &[Token]) -> Option<String> {
+    tokens.windows(2).find_map(|pair| {
+        let [Token::Term(before), Token::Term(Condition::Anywhere(text))] = pair else { return None };
+        let advice = "Put a value with spaces in quotes, and join conditions with 'and' or 'or'.";
+        matches!(before, Condition::Field { .. } | Condition::Equals(..))
+            .then(|| format!("{text} was searched as text. {advice}"))
+    })
 }
 
 fn leading_symbol(text: &str) -> &str {
