@@ -173,6 +173,10 @@ def test_dry_run_fails_if_the_replay_would(chronik: Tool) -> None:
         ("--offsets 0:1-2", "ends before offset 2"),
     ):
         assert message in chronik.error_text("replay", queue, "--dry-run", *words.split())
+    write(chronik, queue, [{"value": "x", "headers": headers({"__connect.errors.topic": "no topic"})}])
+    error = chronik.error_text("replay", queue, "--dry-run", "--from", "2")
+    assert f"cannot replay {queue}-0:2" in error
+    assert "(--to)" in error
 
 
 def test_letter_of_a_share_group_is_replayed_from_its_original(chronik: Tool) -> None:

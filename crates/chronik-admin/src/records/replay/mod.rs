@@ -152,8 +152,16 @@ impl Replay {
             proceed().map_err(AdminError::Invalid)?;
             plan.scanned_count += 1;
             let Some((topic, record)) = self.convert(&letter)? else { continue };
-            let check = self.target(&topic)?.check(&record);
-            check
+            // A target that the user has named is open already.
+            let target = self.target(&topic).map_err(|error| {
+                if matches!(error, AdminError::Invalid(_) | AdminError::Rejected { .. }) {
+                    refusal(&letter, &format!("{error}. Replay this letter to another topic (--to)"))
+                } else {
+                    error
+                }
+            })?;
+            target
+                .check(&record)
                 .map_err(|cause| refusal(&letter, &format!("{topic} {cause}; change the topic's config")))?;
             let planned = targets.entry(topic.clone()).or_insert_with(|| PlannedReplay {
                 topic,
