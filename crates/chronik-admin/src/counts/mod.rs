@@ -124,8 +124,9 @@ impl RecordCounts {
             let Some(&end) = offsets.last() else { continue };
             let known = self.0.get(&id).filter(|it| it.end <= end && it.expiry.remaining().is_some());
             let parts = offsets.iter().zip(offsets.iter().skip(1)).map(|(&from, &until)| {
-                let mut begun = known.iter().flat_map(|it| &it.parts);
-                let begun = begun.find(|it| it.from == from && it.next <= until);
+                let begun = known
+                    .and_then(|it| it.parts.get(it.parts.partition_point(|part| part.from < from)))
+                    .filter(|it| it.from == from && it.next <= until);
                 begun.map_or(Part { from, until, next: from, records: 0 }, |it| Part { until, ..*it })
             });
             let parts = parts.collect();
