@@ -315,6 +315,19 @@ def test_secured_cluster_gets_its_file_and_its_demo_data(machine: Machine) -> No
 
 
 @pytest.mark.heavy
+def test_nodes_are_in_sync_although_a_partition_with_a_lost_log_is_offline(machine: Machine) -> None:
+    run = machine.start("--nodes", "3")
+    run.text("topic create orders -p 1")
+    run.text("produce orders paid")
+    for node in (2, 3, 1):
+        run.text(f"dev stop {node}")
+    shutil.rmtree(Path(run.ready["directory"]) / "node-1" / "orders-0")
+    for node in (1, 2, 3):
+        run.text(f"dev start {node}")
+    assert "orders-0 is offline" in run.attempt("status").stdout
+
+
+@pytest.mark.heavy
 def test_each_control_has_taken_effect_when_it_returns(machine: Machine) -> None:
     run = machine.start("--nodes", "3")
     run.text("topic create orders -p 1")

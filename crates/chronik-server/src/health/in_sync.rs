@@ -27,14 +27,18 @@ struct ReplicaCounts {
 
 impl ReplicaCounts {
     fn of(image: &MetadataImage, node: NodeId) -> Self {
-        let is_active = |node: &NodeId| image.broker(*node).is_some_and(|broker| broker.is_active());
         // A pending election counts as a leader: a replaced disk leaves its partitions leaderless briefly.
-        let is_missed = |state: &PartitionImage| {
+        let is_missed = |topic_id, index, state: &PartitionImage| {
+            let can_lead = |other: &NodeId| {
+                image.broker(*other).is_some_and(|broker| broker.is_active())
+                    && !image.is_replica_offline(*other, topic_id, index)
+            };
             state.replicas.contains(&node)
                 && !state.isr.contains(&node)
-                && state.isr.iter().chain(state.elr.iter()).any(is_active)
+                && state.isr.iter().chain(state.elr.iter()).any(can_lead)
         };
-        let pending_count = image.leaderless().filter(|(_, _, state)| is_missed(state)).count();
+        let pending_count =
+            image.leaderless().filter(|(topic, index, state)| is_missed(topic.id, *index, state)).count();
         let counts = image.node_counts(node);
         Self { total: counts.replicas, out_of_sync: counts.out_of_sync + pending_count }
     }
