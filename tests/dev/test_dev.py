@@ -312,6 +312,8 @@ def test_secured_cluster_gets_its_file_and_its_demo_data(machine: Machine) -> No
     run = machine.start("--set", "admin.password=a-long-test-password", "-f", "acls.yaml", "--demo")
     assert "shop" in run.text(f"acl list --command-config {run.ready['directory']}/admin.properties")
     assert run.attempt("topic list").returncode != 0
+    done = machine.run("dev", "--set", "admin.password=a-long-test-password", "--", "chronik", "topic", "list")
+    assert done.returncode == 0, done
 
 
 @pytest.mark.heavy

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::arguments::Common;
 use crate::error::{CliError, Exit};
 use crate::output::note;
-use crate::profile::BOOTSTRAP_VARIABLE;
+use crate::profile::{BOOTSTRAP_VARIABLE, COMMAND_CONFIG_VARIABLE};
 use crate::session::Session;
 use child::{Guarded, Signals};
 use cluster::Cluster;
@@ -159,7 +159,7 @@ fn supervise(session: &mut Session, arguments: &Arguments) -> Result<u8, Failure
     ready::print(session, &cluster, arguments, &settings).map_err(Failure::of("write the output"))?;
 
     let is_interactive = io::stdin().is_terminal();
-    let mut command = start_command(&cluster, &arguments.command, is_interactive)?;
+    let mut command = start_command(&cluster, &settings, &arguments.command, is_interactive)?;
     let mut is_stopping = false;
     loop {
         match (cluster.signals.take(), &command) {
@@ -182,6 +182,7 @@ fn supervise(session: &mut Session, arguments: &Arguments) -> Result<u8, Failure
 
 fn start_command(
     cluster: &Cluster,
+    settings: &Settings,
     words: &[OsString],
     is_interactive: bool,
 ) -> Result<Option<Guarded>, Failure> {
@@ -196,6 +197,9 @@ fn start_command(
         .env("SCHEMA_REGISTRY_URL", cluster.first_node().registry_url())
         .env(BOOTSTRAP_VARIABLE, cluster.bootstrap_servers())
         .env(DIRECTORY_VARIABLE, cluster.directory.path());
+    if settings.is_secured() {
+        command.env(COMMAND_CONFIG_VARIABLE, cluster.directory.path().join(seed::ADMIN_PROPERTIES));
+    }
     Guarded::spawn(&mut command, is_interactive).map(Some).map_err(|error| Failure {
         // The exit codes of a shell.
         code: if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 },
