@@ -10,6 +10,7 @@ use crate::groups::describe_group;
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, missing_offset_error, offsets_at};
 use crate::records::Isolation;
+use crate::text::counted;
 use crate::time::{iso_time, parse_timestamp};
 
 /// A position in a partition, as a user enters it.
@@ -180,8 +181,9 @@ impl Selection<'_> {
             {
                 let count = topic.1.partitions.len();
                 return Err(AdminError::Invalid(format!(
-                    "partition {wanted} does not exist: {} has {count} partitions",
-                    topic.0
+                    "partition {wanted} does not exist: {} has {}",
+                    topic.0,
+                    counted(count, "partition")
                 )));
             }
         }

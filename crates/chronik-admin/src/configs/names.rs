@@ -41,6 +41,23 @@ pub(super) fn suggestion<'a>(name: &str, candidates: impl Iterator<Item = &'a st
     similar_name(name, candidates.map(str::to_owned)).map(|similar| format!("; did you mean {similar}?"))
 }
 
+/// Returns the name under which a broker setting can be changed for this resource, if that is another one.
+pub(super) fn replacement(resource: &Resource, name: &str) -> Option<&'static str> {
+    let dynamic = match name {
+        "log.retention.hours" | "log.retention.minutes" => "log.retention.ms",
+        "log.roll.hours" => "log.roll.ms",
+        "log.roll.jitter.hours" => "log.roll.jitter.ms",
+        _ => name,
+    };
+    let def = TOPIC_CONFIGS.iter().find(|def| def.broker_synonym == Some(dynamic))?;
+    let replacement = match resource {
+        Resource::Topic(_) => Some(def.name),
+        Resource::Node(_) | Resource::AllNodes => def.broker_synonym,
+        Resource::Group(_) => None,
+    };
+    replacement.filter(|replacement| *replacement != name)
+}
+
 impl BrokerSettings {
     /// Asks all nodes, because they may run different releases.
     pub(crate) fn fetch(client: &Client, deadline: Deadline) -> Self {
@@ -153,6 +170,16 @@ mod tests {
         for name in ["max.groups", "restored.setting"].into_iter().chain(unlisted).chain(THROTTLE_RATES) {
             assert!(settings().unknown(name).is_none(), "{name}");
         }
+    }
+
+    #[test]
+    fn refused_setting_is_replaced_by_the_name_for_its_resource() {
+        let topic = Resource::Topic("orders".to_owned());
+        assert_eq!(replacement(&Resource::AllNodes, "log.retention.hours"), Some("log.retention.ms"));
+        assert_eq!(replacement(&Resource::AllNodes, "log.retention.ms"), None);
+        assert_eq!(replacement(&topic, "log.retention.hours"), Some("retention.ms"));
+        assert_eq!(replacement(&topic, "log.cleanup.policy"), Some("cleanup.policy"));
+        assert_eq!(replacement(&topic, "min.insync.replicas"), None);
     }
 
     #[test]

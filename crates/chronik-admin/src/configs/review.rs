@@ -4,7 +4,7 @@
 use chronik_client::{Client, Deadline};
 use chronik_controller::configs::GROUP_CONFIGS;
 
-use super::names::{BrokerSettings, is_always_known};
+use super::names::{BrokerSettings, is_always_known, replacement};
 use super::{Config, Resource, Source, alter_configs, describe_configs, ignored_warnings, topic_warnings};
 use crate::error::AdminError;
 use crate::probe::is_chronik;
@@ -26,7 +26,8 @@ pub fn review_configs(
     deadline: Deadline,
 ) -> Result<ConfigReview, AdminError> {
     // This comes first, because a Chronik node then describes all earlier changes.
-    alter_configs(client, resource, changes, true, deadline)?;
+    alter_configs(client, resource, changes, true, deadline)
+        .map_err(|error| with_remedy(error, resource, changes))?;
     let mut warnings = ignored_warnings(client, changes, deadline);
     let Some(Ok(current)) = describe_configs(client, std::slice::from_ref(resource), None, deadline)?.pop()
     else {
@@ -63,6 +64,21 @@ pub fn review_configs(
         );
     }
     Ok(ConfigReview { current, warnings })
+}
+
+/// Adds the name to use, if the broker has refused a setting that has another name for this resource.
+fn with_remedy(
+    mut error: AdminError,
+    resource: &Resource,
+    changes: &[(String, Option<String>)],
+) -> AdminError {
+    if let AdminError::Rejected { reason, .. } = &mut error {
+        let mut refused = changes.iter().filter(|(name, _)| reason.contains(name.as_str()));
+        if let Some(name) = refused.find_map(|(name, _)| replacement(resource, name)) {
+            *reason = format!("{reason}; use {name}");
+        }
+    }
+    error
 }
 
 /// Refuses to set names that are no broker settings, and returns the warnings about the others. Each name comes with

@@ -15,6 +15,7 @@ use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 use super::RecordHeader;
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
+use crate::text::counted;
 
 /// The number of bytes buffered before a send: half of a topic's default `max.message.bytes`.
 pub const BATCH_BYTES_MAX: usize = 512 * 1024;
@@ -141,9 +142,10 @@ impl Producer {
                 Ok(partition)
             }
             (Some(partition), _) => Err(AdminError::Invalid(format!(
-                "partition {partition} does not exist: {} has {count} partitions; choose one of them, or partition by \
-                 key (--by-key)",
-                self.topic
+                "partition {partition} does not exist: {} has {}; choose one that exists, or partition by key \
+                 (--by-key)",
+                self.topic,
+                counted(count, "partition")
             ))),
             (None, Some(key)) => {
                 Ok(partition_of_key(key, i32::try_from(count).unwrap_or(i32::MAX)).unwrap_or(0))
