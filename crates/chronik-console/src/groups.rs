@@ -57,6 +57,11 @@ fn in_form_terms(error: impl Into<PlanError>) -> AdminError {
 
 impl Reset {
     fn from_query(query: &Query) -> Result<Self, AdminError> {
+        if let Some(name) = query.unknown(&["to", "topic", "partitions", "remove_members"]) {
+            return Err(AdminError::Invalid(format!(
+                "unknown parameter '{name}'; use to, topic, partitions or remove_members"
+            )));
+        }
         let list = query.get("partitions").unwrap_or_default();
         let partitions: Result<Vec<i32>, _> =
             list.split([',', ' ']).filter(|word| !word.is_empty()).map(str::parse).collect();
