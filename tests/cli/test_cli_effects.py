@@ -105,6 +105,8 @@ def test_stored_names_are_reported_and_the_advice_removes_them(secured: Secured)
         ("topic create new min.compaction.lag.ms=1h", "without 'compact' in cleanup.policy"),
         ("topic create new preallocate=true", "preallocate has no effect"),
         ("acl create --deny-principal app-* --topic orders", "is not a wildcard"),
+        ("acl create --deny-principal ANONYMOUS --topic orders", "is a super user"),
+        ("acl create --deny-principal admin --topic orders", ""),
     ],
 )
 @pytest.mark.chronik_only

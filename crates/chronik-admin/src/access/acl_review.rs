@@ -1,17 +1,52 @@
 //! Finds the ACLs, new or stored, that match no request in a given cluster, or probably not the intended ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{Client, Deadline};
 use chronik_security::{Acl, Principal};
 
 use super::acl_input::check_match;
 use super::{AclBinding, list_acls};
+use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::error::AdminError;
-use crate::probe::is_chronik;
+use crate::probe::{cluster_operations, is_chronik};
 
 /// The principal with which the import of a Kafka volume keeps a resource closed. It matches no client on purpose.
 const PLACEHOLDER: &str = "Placeholder:no-client";
+
+/// The settings that create the built-in administrator, unless `security` is `off`.
+const ADMIN_SETTINGS: [&str; 4] =
+    ["admin.password", "admin.password.file", "cluster.secret", "cluster.secret.file"];
+
+/// Returns the warning about an ACL for each super user of one node. It is empty if the node does not tell the user.
+pub(crate) fn super_user_warnings(client: &Client, deadline: Deadline) -> BTreeMap<String, String> {
+    // A denied request would be written to the audit log.
+    let may_ask = cluster_operations(client, deadline).unwrap_or_default().may_describe_configs();
+    let Some(node) = client.nodes().first().map(|node| node.id).filter(|_| may_ask) else {
+        return BTreeMap::new();
+    };
+    let described =
+        describe_configs(client, &[Resource::Node(node)], None, deadline.at_most(deadline.straggler_max()));
+    let configs: Vec<Config> = described.unwrap_or_default().into_iter().flatten().flatten().collect();
+    let value = |name: &str| {
+        configs.iter().find(|it| it.name == name).and_then(|it| it.value.clone()).unwrap_or_default()
+    };
+    let mut warnings = BTreeMap::new();
+    let has_admin =
+        configs.iter().any(|it| it.source == Source::Static && ADMIN_SETTINGS.contains(&it.name.as_str()));
+    if has_admin && !value("security").eq_ignore_ascii_case("off") {
+        let admin = Principal::built_in_admin().to_string();
+        let warning =
+            format!("{admin} is a super user, and ignores ACLs, if it logs in with the admin password");
+        warnings.insert(admin, warning);
+    }
+    for user in value("super.users").split(';').map(str::trim).filter(|user| !user.is_empty()) {
+        let warning =
+            format!("{user} is a super user, and ignores ACLs; to restrict it, remove it from super.users");
+        warnings.insert(user.to_owned(), warning);
+    }
+    warnings
+}
 
 /// Fails if an ACL matches no request. Otherwise returns the warnings about names that are probably mistakes.
 pub(crate) fn review_acl(acl: &Acl, is_chronik: bool) -> Result<Vec<String>, String> {
@@ -57,7 +92,9 @@ pub fn review_new_acls(
     deadline: Deadline,
 ) -> Result<Vec<String>, AdminError> {
     let (is_chronik, mut warnings) = (is_chronik(client, deadline)?, BTreeSet::new());
+    let super_users = super_user_warnings(client, deadline);
     for acl in acls {
+        warnings.extend(super_users.get(&*acl.0.entry.principal).cloned());
         warnings.extend(review_acl(&acl.0, is_chronik).map_err(AdminError::Invalid)?);
     }
     Ok(warnings.into_iter().collect())

@@ -12,8 +12,8 @@ use chronik_types::ErrorCode;
 pub use acl_input::{
     check_new_acl, parse_acl_host, parse_acl_operation, parse_principal, parse_resource_type, same_acl_host,
 };
-pub(crate) use acl_review::review_acl;
 pub use acl_review::{ineffective_acls, review_new_acls};
+pub(crate) use acl_review::{review_acl, super_user_warnings};
 pub(crate) use acls::acl_probe;
 pub use acls::{AclBinding, CLUSTER_RESOURCE, create_acls, delete_acls, list_acls, validate_acl_change};
 pub use quota_input::{check_new_quota, format_quota, parse_quota, quota_key};
