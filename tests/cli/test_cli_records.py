@@ -115,6 +115,8 @@ def test_options_without_effect_are_reported(chronik: Tool) -> None:
         (f"consume {topic} --key-format hex", 0, "--key-format has no effect"),
         (f"consume {topic} --from end", 0, "add --follow"),
         (f"consume {topic} --from 2 --until 1", 0, "--until selects no records"),
+        (f"consume {topic} --from 1h --until 2h", 0, "--until selects no records"),
+        (f"replay {topic} --from 10 --until 5", 2, "--from is after --until"),
         (f"consume {topic} --property key.separator=:", 0, "without --property print.key=true"),
         (f"--format json consume {topic} -f %k", 2, "cannot be"),
         (f"produce {topic} --property key.separator=:", 0, "without --property parse.key=true"),

@@ -74,6 +74,15 @@ impl Position {
         if let Self::Time(time) = self { iso_time(time) } else { None }
     }
 
+    /// Whether both positions are offsets, or both are times, and this one is later.
+    pub fn is_after(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Offset(one), Self::Offset(other)) => one > other,
+            (Self::Time(one), Self::Time(other)) => one.0 > other.0,
+            _ => false,
+        }
+    }
+
     /// Resolves this position in each partition. A shift counts forward from the start, or back from the end.
     pub fn resolve(
         self,

@@ -294,10 +294,12 @@ fn ranges(
         parts.push((id, range));
     }
     if parts.iter().all(|(_, range)| range.from >= range.until) {
+        let is_reversed =
+            arguments.from.zip(arguments.until).is_some_and(|(from, until)| from.is_after(until));
         if arguments.from == Some(Position::End) && !arguments.follow {
             note("--from end selects no records; add --follow to wait for new ones");
-        } else if parts.iter().any(|(_, range)| range.from > range.until) {
-            note("--until selects no records, because it is before the first position");
+        } else if is_reversed || parts.iter().any(|(_, range)| range.from > range.until) {
+            note("warning: --until selects no records, because it is before the first position");
         }
     }
     Ok(parts)

@@ -76,6 +76,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             note(&format!("{label} {time}"));
         }
     }
+    if arguments.from.zip(arguments.until).is_some_and(|(from, until)| from.is_after(until)) {
+        return Err(CliError::Usage(
+            "--from is after --until, which selects no letters; swap them".to_owned(),
+        ));
+    }
     let mut replay =
         Replay::new(session.connect()?, session.decoder()?, arguments.options(), session.timeout());
     let mut progress = Progress::new(None, true);
