@@ -341,6 +341,9 @@ mod tests {
             ("$.name = Ann Lee", true),
             ("$.a = 1 xor $.b = 1", true),
             ("$.state =", true),
+            ("$.amount > abc", true),
+            ("$.state = PAID;", true),
+            ("$.amount > 1e3 $.name > 'abc' $.state = 'PAID;'", false),
             ("$.name = 'Ann Lee' and paid", false),
             ("\"a=b\" header:a=b paid", false),
         ] {

@@ -6,7 +6,7 @@
 use std::iter::Peekable;
 use std::vec::IntoIter;
 
-use super::{Condition, Filter, Operator, Subject};
+use super::{Condition, Decimal, Filter, Operator, Subject};
 
 /// The maximum nesting of parentheses and negations.
 const DEPTH_MAX: usize = 32;
@@ -249,7 +249,13 @@ impl<'a> Lexer<'a> {
                 "{name} needs an operator and a value, as in {name} = paid. The operators are =, !=, <, <=, > and >=."
             )
         })?;
-        Ok(Condition::Field { path, operator, value: self.value()?.0 })
+        let (value, is_quoted) = self.value()?;
+        let is_order = !matches!(operator, Operator::Is | Operator::IsNot);
+        if is_order && !is_quoted && self.hint.is_none() && Decimal::parse(&value).is_none() {
+            self.hint =
+                Some(format!("{value} is not a number, so it was compared only with fields that are text."));
+        }
+        Ok(Condition::Field { path, operator, value })
     }
 
     /// Returns `None` for a path that selects several fields, such as `$..sku` or `$.items[*]`.
@@ -305,6 +311,9 @@ impl<'a> Lexer<'a> {
         }
         if value.is_empty() && self.hint.is_none() {
             self.hint = Some("A comparison has no value, and was made with the empty text.".to_owned());
+        }
+        if value.ends_with([';', ',']) && self.hint.is_none() {
+            self.hint = Some(format!("The last character of {value} was compared as part of the value."));
         }
         Ok((value, false))
     }
