@@ -70,6 +70,11 @@ def test_name_that_no_broker_reads_is_refused(secured: Secured, setting: str, re
     assert remedy in warnings(secured.tool, f"config unset {setting.partition('=')[0]} --yes")
 
 
+def test_node_that_never_existed_is_not_called_offline(secured: Secured) -> None:
+    for line in ("set log.retention.ms=1d --yes", "unset log.retention.ms --yes", "get"):
+        assert "node 9 does not exist" in secured.tool.error_text("config", *line.split(), "--node", "9")
+
+
 def test_name_of_a_plugin_is_accepted_only_by_kafka(secured: Secured, is_kafka: bool) -> None:
     done = secured.tool.run("config", "set", "vendor.option=1", "--dry-run")
     assert done.returncode == (0 if is_kafka else 1) and b"is not a" in done.stderr, printed(done)

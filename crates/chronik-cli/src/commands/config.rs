@@ -1,7 +1,8 @@
 //! `config`: shows and changes the dynamic configuration of nodes, topics and groups.
 
 use chronik_admin::{
-    Config, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs, review_configs,
+    AdminError, Config, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs, member_nodes,
+    review_configs,
 };
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -91,13 +92,25 @@ pub(crate) struct ResourceArgs {
 }
 
 impl ResourceArgs {
-    fn resource(&self) -> Resource {
-        match (&self.topic, self.node, &self.group) {
+    /// Fails for a node that the cluster does not have, which a request would report as offline.
+    fn resource(&self, session: &mut Session) -> Result<Resource, CliError> {
+        if let Some(id) = self.node {
+            session.execute(|client, deadline| {
+                let is_missing = client.nodes().iter().all(|node| node.id != id)
+                    && member_nodes(client, deadline).is_ok_and(|all| all.iter().all(|it| it.node != id));
+                if is_missing {
+                    let text = format!("node {id} does not exist; run 'chronik node list' to see all nodes");
+                    return Err(AdminError::Invalid(text));
+                }
+                Ok(())
+            })?;
+        }
+        Ok(match (&self.topic, self.node, &self.group) {
             (Some(topic), _, _) => Resource::Topic(topic.clone()),
             (None, Some(node), _) => Resource::Node(node),
             (None, None, Some(group)) => Resource::Group(group.clone()),
             (None, None, None) => Resource::AllNodes,
-        }
+        })
     }
 }
 
@@ -121,10 +134,12 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Get(get) => show(session, &get),
         Command::Set(set) => {
             let changes = set.settings.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>();
-            change(session, &set.target.resource(), &changes.map_err(CliError::Usage)?, set.confirmation)
+            let changes = changes.map_err(CliError::Usage)?;
+            let resource = set.target.resource(session)?;
+            change(session, &resource, &changes, set.confirmation)
         }
         Command::Unset(unset) => {
-            let resource = unset.target.resource();
+            let resource = unset.target.resource(session)?;
             let changes = unset.names.iter().map(|name| Ok((stored_name(session, &resource, name)?, None)));
             let changes = changes.collect::<Result<Vec<Change>, CliError>>()?;
             change(session, &resource, &changes, unset.confirmation)
@@ -145,7 +160,7 @@ fn stored_name(session: &mut Session, resource: &Resource, name: &str) -> Result
 }
 
 fn show(session: &mut Session, get: &Get) -> Result<Exit, CliError> {
-    let mut resource = get.target.resource();
+    let mut resource = get.target.resource(session)?;
     if resource == Resource::AllNodes {
         // Describe one node: it reports the cluster-wide values as well as its own static configuration.
         let first = session.execute(|client, _| Ok(client.nodes().first().map(|node| node.id)))?;
@@ -192,7 +207,7 @@ fn configs(session: &mut Session, resource: &Resource, names: &[String]) -> Resu
     let resources = std::slice::from_ref(resource);
     let mut described = session.execute(|client, deadline| {
         let described = describe_configs(client, resources, names, deadline)?.into_iter().next();
-        described.unwrap_or_else(|| Ok(Vec::new())).map_err(|reason| chronik_admin::AdminError::Rejected {
+        described.unwrap_or_else(|| Ok(Vec::new())).map_err(|reason| AdminError::Rejected {
             operation: format!("cannot describe the settings of {}", resource.display_name()),
             reason,
         })
