@@ -98,6 +98,7 @@ def test_stored_names_are_reported_and_the_advice_removes_them(secured: Secured)
     ("line", "warning"),
     [
         ("config set log.retention.ms=14d leader.replication.throttled.rate=9", ""),
+        ("config set follower.replication.throttled.rate=1MB cluster.move.bytes.per.second=1MB/s", ""),
         ("config set num.io.threads=4", "num.io.threads has no effect"),
         ("config set listener.name.PLAINTEXT.max.connections=9", "use one of plaintext, sasl_plaintext"),
         ("config set listener.name.plaintext.max.connections=9", ""),

@@ -58,6 +58,10 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
     let number = match name.rsplit('.').next() {
         Some("ms") => parse_duration(value).map(|span| span.as_millis().to_string()),
         Some("bytes") => parse_size(value).map(|bytes| bytes.to_string()),
+        Some("size") if name.ends_with(".buffer.size") => parse_size(value).map(|bytes| bytes.to_string()),
+        Some(_) if name.ends_with(".throttled.rate") || name.ends_with(".bytes.per.second") => {
+            parse_size(value.strip_suffix("/s").unwrap_or(value)).map(|bytes| bytes.to_string())
+        }
         Some(_) | None => None,
     };
     Ok((name.to_owned(), Some(number.unwrap_or_else(|| value.to_owned()))))
@@ -119,6 +123,9 @@ mod tests {
         check("retention=10GB", "retention.bytes", Some("10000000000"));
         check("retention.ms=-1", "retention.ms", Some("-1"));
         check("segment.bytes=64MiB", "segment.bytes", Some("67108864"));
+        check("leader.replication.throttled.rate=1MB", "leader.replication.throttled.rate", Some("1000000"));
+        check("cluster.move.bytes.per.second=1KiB/s", "cluster.move.bytes.per.second", Some("1024"));
+        check("log.cleaner.io.buffer.size=1KiB", "log.cleaner.io.buffer.size", Some("1024"));
         check("cleanup.policy=compact,delete", "cleanup.policy", Some("compact,delete"));
         check("retention.ms=", "retention.ms", None);
         assert_eq!(format_value("retention.ms", "2592000000"), "30d");
