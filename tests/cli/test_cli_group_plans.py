@@ -176,6 +176,11 @@ def test_pattern_deletes_topics_but_no_internal_or_protected_one(tool: Tool) -> 
     assert [it["topic"] for it in tool.json("topic", "list", prefix)["topics"]] == [f"_{prefix}-1"]
 
 
+def test_plan_of_a_reset_says_that_it_creates_the_group(tool: Tool) -> None:
+    done = tool.run("group", "reset", "biling", "--to", "start", "--topic", make_topic(tool, "new"), "--dry-run")
+    assert b"group biling does not exist, and will be created" in done.stderr
+
+
 def test_options_without_effect_are_refused_or_noted(tool: Tool) -> None:
     topic = make_topic(tool, "options", "-p", "2")
     group = new_group(tool, topic, "start")

@@ -144,7 +144,9 @@ impl ResetPlan {
             layout.topics.extend(selected.topics);
         }
         target.check_topics(client, layout.topics.keys().map(|name| &**name), deadline)?;
-        if target.is_share && target.group.is_some() {
+        if target.group.is_none() {
+            notes.push(format!("group {} does not exist, and will be created", target.name));
+        } else if target.is_share {
             notes.push("acknowledged records after the new start offsets will be delivered again".to_owned());
         } else if target.group.as_ref().is_some_and(|group| group.topology.is_some()) {
             notes.push("the state stores and internal topics are not reset".to_owned());
