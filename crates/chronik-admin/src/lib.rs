@@ -55,7 +55,7 @@ pub use changes::group_offsets::{CommittedOffset, committed_offsets, copy_offset
 pub use changes::members::{GroupChange, Removal};
 pub use changes::reset::{OffsetChange, OffsetTarget, PlanError, ResetPlan, ResetScope};
 pub use changes::share_offsets::{delete_share_offsets, reset_share_offsets, share_start_offsets};
-pub use changes::topic_deletion::check_topic_deletion;
+pub use changes::topic_deletion::{check_topic_deletion, managed_topics};
 pub use changes::{
     Creation, NewTopic, add_partitions, commit_offsets, create_each_topic, create_topics, delete_group,
     delete_topics, trim, validate_trim,

@@ -18,6 +18,37 @@ fn has(configs: &[Config], name: &str, value: &str) -> bool {
     found.is_some_and(|found| found.trim().eq_ignore_ascii_case(value))
 }
 
+fn is_managed(snapshot: &Snapshot, name: &str, configs: &[Config]) -> bool {
+    has(configs, MANAGED, "true") && !snapshot.mirrors.contains_key(name)
+}
+
+/// Returns the configs that can prevent a deletion, for the topics whose configs the user may describe.
+fn readable_configs(
+    client: &Client,
+    names: &[String],
+    deadline: Deadline,
+) -> Result<Vec<(String, Vec<Config>)>, AdminError> {
+    let mut readable = topic_operations(client, names.iter().map(String::as_str), deadline);
+    readable.retain(|_, operations| operations.may_describe_configs());
+    let resources: Vec<Resource> = readable.keys().cloned().map(Resource::Topic).collect();
+    let described = describe_configs(client, &resources, Some(&[PROTECTION, MANAGED]), deadline)?;
+    Ok(readable.into_keys().zip(described.into_iter().map(Result::unwrap_or_default)).collect())
+}
+
+/// Returns those of the topics that cannot be deleted because the schema registry manages them.
+pub fn managed_topics(
+    client: &Client,
+    snapshot: &Snapshot,
+    names: &[String],
+    deadline: Deadline,
+) -> Result<Vec<String>, AdminError> {
+    let described = readable_configs(client, names, deadline)?.into_iter();
+    Ok(described
+        .filter(|(name, configs)| is_managed(snapshot, name, configs))
+        .map(|(name, _)| name)
+        .collect())
+}
+
 /// Fails if a permission, or a config that the user may describe, prevents the deletion of one of the topics.
 pub fn check_topic_deletion(
     client: &Client,
@@ -41,13 +72,8 @@ pub fn check_topic_deletion(
             ));
         }
     }
-    let mut readable = topic_operations(client, names.iter().map(String::as_str), deadline);
-    readable.retain(|_, operations| operations.may_describe_configs());
-    let resources: Vec<Resource> = readable.keys().cloned().map(Resource::Topic).collect();
-    let described = describe_configs(client, &resources, Some(&[PROTECTION, MANAGED]), deadline)?;
-    for (name, configs) in readable.keys().zip(described) {
-        let configs = configs.unwrap_or_default();
-        let message = if has(&configs, MANAGED, "true") && !snapshot.mirrors.contains_key(name) {
+    for (name, configs) in readable_configs(client, names, deadline)? {
+        let message = if is_managed(snapshot, &name, &configs) {
             "the schema registry manages it. To hand the topic to Kafka clients or another registry, run `chronik \
              schema release`"
                 .to_owned()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_admin::{Layout, Snapshot, check_topic_deletion, delete_topics};
+use chronik_admin::{Layout, Snapshot, check_topic_deletion, delete_topics, managed_topics};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
@@ -17,8 +17,8 @@ use crate::session::Session;
 /// Delete topics and their records, after showing their size and consumer groups.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A regular expression never selects internal topics, and selects a name that starts with _ only if it \
-    starts with _ itself.\n\nExamples:\n  chronik topic delete refunds --dry-run\n  \
+    after_help = "A regular expression never selects internal topics or the schema registry's topic, and selects a \
+    name that starts with _ only if it starts with _ itself.\n\nExamples:\n  chronik topic delete refunds --dry-run\n  \
     chronik topic delete --regex 'ref.*' --dry-run\n  chronik topic delete refunds --yes"
 )]
 pub(crate) struct Arguments {
@@ -40,7 +40,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let mut names = existing(&snapshot.layout, &arguments.topics, arguments.if_exists)?;
     let mut selected: BTreeSet<String> = names.iter().cloned().collect();
     for pattern in &arguments.patterns {
-        let matches = matching(&snapshot.layout, pattern);
+        let mut matches = matching(&snapshot.layout, pattern);
+        for name in
+            session.execute(|client, deadline| managed_topics(client, &snapshot, &matches, deadline))?
+        {
+            note(&format!("{name} is kept, because the schema registry manages it"));
+            matches.retain(|other| *other != name);
+        }
         if matches.is_empty() {
             if !arguments.if_exists {
                 return Err(pattern.no_match("topic"));
