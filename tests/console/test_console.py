@@ -449,8 +449,8 @@ def test_reset_of_an_active_group_is_rejected_and_names_its_members(
 ) -> None:
     eventually("a member", lambda: api(port, "groups/search")["members"])
     with reset_form(browser, cluster, "search") as page:
-        page.keyboard.press("Enter")
         page.get_by_role("alert").get_by_text("stop its consumers first: search-1").wait_for()
+        expect("the button without a plan", page.get_by_role("button", name="Reset", exact=True).is_enabled(), False)
         check_both_themes(page, "a form with an error")
         expect("success messages", page.get_by_text(log_messages.GROUP_RESET.format(group="search")).count(), 0)
 
@@ -500,6 +500,7 @@ def test_group_page_shows_the_assignments_of_a_consumer_protocol_group(
 def test_group_can_be_reset_on_a_topic_that_it_never_consumed(browser: Browser, cluster: Cluster) -> None:
     with reset_form(browser, cluster, "billing") as page:
         page.get_by_label("Topic", exact=True).fill("payments")
+        page.get_by_role("region", name="Plan").get_by_text("payments").first.wait_for()
         page.keyboard.press("Enter")
         page.get_by_text("Reset billing to start in 3 partitions").wait_for()
         page.get_by_role("link", name="payments").first.wait_for()

@@ -90,6 +90,7 @@ def test_share_group_is_shown_and_reset(binary: Path, node: Chronik, console: Co
         page.get_by_role("button", name="Reset…").click()
         page.get_by_text("acknowledged records after them are delivered again").wait_for()
         page.get_by_label("To, UTC").fill("end")
+        page.get_by_role("region", name="Plan").wait_for()
         page.keyboard.press("Enter")
         await_row(page, "Partitions", "jobs", "0", "0", "3", "3")
 

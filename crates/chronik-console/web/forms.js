@@ -47,7 +47,8 @@ function entered(form) {
 
 /**
  * Discards the preview, which describes other values now. If it has a `path` for these values, it is fetched again.
- * Otherwise, its `verb` is a button that posts them to `action`. With `isRequired`, only a shown preview can be submitted.
+ * Its `verb` is a button that does the same, or without a `path` posts them to `action`.
+ * With `isRequired`, only a shown preview can be submitted.
  */
 function edited(app, form) {
   if (!form.preview) return;
@@ -130,7 +131,7 @@ export const dialog = (app) => html`<dialog id="form" class=${open?.isWide ? "br
     ${open.preview && !open.error ? previewArea(open) : nothing}
     ${open.error ?? open.previewed?.error ? html`<p class="bad" role="alert">${open.error ?? open.previewed.error}</p>` : nothing}
     <p class="actions"><button type="submit" class=${open.confirmName || open.isFinal ? "final" : "main"} ?disabled=${open.isSending || (open.preview?.isRequired && !open.previewed?.result) || (open.confirmName && ![open.confirmName, escaped(open.confirmName)].includes(open.values.name))}>${open.isSending ? "…" : open.verb}</button>
-      ${open.preview?.verb ? html`<button type="button" @click=${() => check(app, open)}>${open.preview.verb}</button>` : nothing}
+      ${open.preview?.verb ? html`<button type="button" @click=${() => (open.preview.path ? edited : check)(app, open)}>${open.preview.verb}</button>` : nothing}
       <button type="button" @click=${() => document.querySelector("#form").close()}>Cancel</button></p></form>` : html`<h1 id="form-title">No form is open</h1>`}</dialog>`;
 
 /** A form for a permanent deletion, which the user confirms by typing the name. */

@@ -71,7 +71,7 @@ function resetForm(group, preset = {}) {
     ],
     preview: {
       path: (values) => values.to.trim() && `${path}?${new URLSearchParams(Object.entries(body(values)).filter(([, value]) => value))}`,
-      draw: resetPlan(group.type === "share"), hint: "Enter a position to see the plan.",
+      draw: resetPlan(group.type === "share"), hint: "Enter a position to see the plan.", verb: "Refresh plan", isRequired: true,
     },
   };
 }
