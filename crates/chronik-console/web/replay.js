@@ -5,9 +5,10 @@ import { button } from "./forms.js";
 import { row, table } from "./parts.js";
 import { count, counted } from "./format.js";
 
-const drawPlan = ({ plan: { targets, scanned_count: scanned } }) => html`<p>${count(targets.reduce((sum, target) => sum + target.record_count, 0))} of ${counted(scanned, "dead letter")} will be replayed.</p>
+const drawPlan = ({ plan: { targets, scanned_count: scanned, warnings = [] } }) => html`<p>${count(targets.reduce((sum, target) => sum + target.record_count, 0))} of ${counted(scanned, "dead letter")} will be replayed.</p>
   ${table([["To topic"], ["Records", "n"], ["Offsets in the queue"]], targets.map((target) =>
-    row([[target.topic, "wrap"], [count(target.record_count), "n"], [target.offsets, "mono wrap"]])), "", "Plan")}`;
+    row([[target.topic, "wrap"], [count(target.record_count), "n"], [target.offsets, "mono wrap"]])), "", "Plan")}
+  ${warnings.map((warning) => html`<p class="muted">Warning: ${warning}.</p>`)}`;
 
 /** `selection` has the first values of the fields `filter`, `partition`, `from` and `offsets`. */
 export function replayButton(app, queue, text, selection) {

@@ -16,6 +16,8 @@ pub(super) struct TopicRules {
     pub(super) is_managed: bool,
     /// `max.message.bytes`.
     pub(super) batch_bytes_max: Option<usize>,
+    /// `min.insync.replicas`.
+    pub(super) min_in_sync: usize,
     /// The parts that must have a schema.
     pub(super) validated: Vec<Part>,
 }
@@ -40,6 +42,7 @@ impl TopicRules {
             is_compacted: has("cleanup.policy", "compact"),
             is_managed: has("schema.registry.managed", "true"),
             batch_bytes_max: config("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
+            min_in_sync: config("min.insync.replicas").and_then(|count| count.parse().ok()).unwrap_or(0),
             validated: [Part::Key, Part::Value]
                 .into_iter()
                 .filter(|part| has(&format!("confluent.{}.schema.validation", part.name()), "true"))

@@ -10,7 +10,7 @@ use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
 use crate::interrupt::Interrupt;
-use crate::output::{Progress, Table, note};
+use crate::output::{Progress, Table, note, warn};
 use crate::session::Session;
 
 /// Write the records of dead letters to the topics that they came from.
@@ -104,6 +104,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     note(&format!(
         "{selected} in {queue} are selected; their records get new timestamps, and are partitioned by key"
     ));
+    warn(planned.warnings.iter().cloned());
     let mut table = Table::new(&["TO TOPIC", ">RECORDS", "OFFSETS IN THE QUEUE"]);
     for target in &planned.targets {
         table.row([

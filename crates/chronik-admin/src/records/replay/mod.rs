@@ -60,6 +60,9 @@ pub struct ReplayPlan {
     pub offsets: OffsetRanges,
     /// The number of letters that were read, including those that the filter excludes.
     pub scanned_count: usize,
+    /// The unavailable partitions of the targets, to which no letter goes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The letters for one topic.
@@ -163,6 +166,15 @@ impl Replay {
             target
                 .check(&record)
                 .map_err(|cause| refusal(&letter, &format!("{topic} {cause}; change the topic's config")))?;
+            if let Some(cause) = target.outage(&record) {
+                return Err(AdminError::Unavailable {
+                    operation: format!(
+                        "cannot replay {}-{}:{}",
+                        letter.topic, letter.partition, letter.offset
+                    ),
+                    reason: format!("{cause}; run 'chronik status' for details"),
+                });
+            }
             let planned = targets.entry(topic.clone()).or_insert_with(|| PlannedReplay {
                 topic,
                 record_count: 0,
@@ -176,6 +188,8 @@ impl Replay {
             return Err(self.rejected(format!("{notice}; try again")));
         }
         plan.targets = targets.into_values().collect();
+        let outages = self.targets.values().flat_map(|target| target.unavailable.values());
+        plan.warnings = outages.map(|cause| format!("{cause}, but no selected letter goes there")).collect();
         Ok(plan)
     }
 

@@ -1,11 +1,14 @@
 //! Checks beforehand that a topic accepts the records of a replay.
 
-use chronik_client::{Client, Deadline};
+use std::collections::BTreeMap;
+
+use chronik_client::{Client, Deadline, partition_of_key};
 use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchOptions, Compression};
 use chronik_schema::Frame;
 use chronik_types::TimestampMs;
 
 use crate::error::AdminError;
+use crate::layout::Partition;
 use crate::links::mirror_links;
 use crate::permissions::topic_operations;
 use crate::records::NewRecord;
@@ -20,9 +23,32 @@ pub(super) struct Target {
     rules: Option<TopicRules>,
     /// A record that its producer has compressed may fit only in that form.
     pub(super) compression: Compression,
+    partition_count: i32,
+    /// The partitions that accept no records now, and why.
+    pub(super) unavailable: BTreeMap<i32, String>,
 }
 
 impl Target {
+    fn new(topic: &str, rules: Option<TopicRules>, partitions: &[Partition]) -> Self {
+        let min_in_sync = rules.as_ref().map_or(0, |rules| rules.min_in_sync);
+        let unavailable = partitions.iter().filter_map(|partition| {
+            let cause = if partition.leader.is_none() {
+                "has no leader"
+            } else if partition.in_sync.len() < min_in_sync.min(partition.replicas.len()) {
+                "has fewer in-sync replicas than min.insync.replicas"
+            } else {
+                return None;
+            };
+            Some((partition.index, format!("{topic}-{} {cause}", partition.index)))
+        });
+        Self {
+            rules,
+            compression: Compression::None,
+            partition_count: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
+            unavailable: unavailable.collect(),
+        }
+    }
+
     /// Fails if the topic accepts no records from the user.
     pub(super) fn open(client: &Client, topic: &str, deadline: Deadline) -> Result<Self, AdminError> {
         let layout = target_layout(client, topic, deadline)?;
@@ -44,7 +70,8 @@ impl Target {
         {
             "only the cluster writes to it; name another target topic (--to)".to_owned()
         } else {
-            return Ok(Self { rules, compression: Compression::None });
+            let partitions = layout.topics.get(topic).map_or(&[][..], |it| it.partitions.as_slice());
+            return Ok(Self::new(topic, rules, partitions));
         };
         Err(AdminError::Rejected { operation, reason })
     }
@@ -52,6 +79,14 @@ impl Target {
     /// Whether only the broker can tell if it accepts a record.
     pub(super) fn may_reject(&self) -> bool {
         self.rules.as_ref().is_none_or(|rules| !rules.validated.is_empty())
+    }
+
+    /// Returns why the partition of a record is unavailable. A record without a key can go to any partition.
+    pub(super) fn outage(&self, record: &NewRecord) -> Option<&String> {
+        match &record.key {
+            Some(key) => self.unavailable.get(&partition_of_key(key, self.partition_count).unwrap_or(0)),
+            None => self.unavailable.values().next(),
+        }
     }
 
     /// Returns why the topic would reject a record.
@@ -96,7 +131,7 @@ mod tests {
 
     fn target(name: &str, value: &str) -> Target {
         let rules = TopicRules::read(|wanted| (wanted == name).then(|| value.to_owned()));
-        Target { rules: Some(rules), compression: Compression::None }
+        Target::new("t", Some(rules), &[])
     }
 
     fn record(value: &[u8]) -> NewRecord {
@@ -109,6 +144,27 @@ mod tests {
         let mut validating = target("confluent.value.schema.validation", "true");
         assert!(validating.check(&record(b"plain")).unwrap_err().contains("requires a schema for the value"));
         assert_eq!((validating.check(&record(b"\0\0\0\0\x01\x02")), validating.may_reject()), (Ok(()), true));
+    }
+
+    #[test]
+    fn only_records_that_can_reach_an_unavailable_partition_have_an_outage() {
+        let keyed = NewRecord { key: Some(Bytes::from_static(b"k")), ..record(b"v") };
+        let own = partition_of_key(b"k", 2).unwrap_or(0);
+        let healthy =
+            Partition { leader: Some(1), replicas: vec![1, 2], in_sync: vec![1, 2], ..Partition::default() };
+        for broken in
+            [Partition { leader: None, ..healthy.clone() }, Partition { in_sync: vec![1], ..healthy.clone() }]
+        {
+            for index in 0..2 {
+                let partitions = [
+                    Partition { index, ..broken.clone() },
+                    Partition { index: 1 - index, ..healthy.clone() },
+                ];
+                let found = Target::new("t", target("min.insync.replicas", "3").rules, &partitions);
+                assert_eq!(found.outage(&keyed).is_some(), index == own);
+                assert!(found.outage(&record(b"v")).unwrap().starts_with(&format!("t-{index} has")));
+            }
+        }
     }
 
     #[test]
