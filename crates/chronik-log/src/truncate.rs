@@ -92,7 +92,8 @@ impl Log {
         };
         writer.active_file = self.dir.shared.active_files.keep(&file);
         let delay_ms = self.config().file_delete_delay_ms;
-        for segment in &removed_segments {
+        // The last one goes first, so that a crash leaves no gap that recovery would take for a loss.
+        for segment in removed_segments.iter().rev() {
             self.retire_segment(&mut writer, now, segment.base_offset, delay_ms)?;
         }
         let later = writer.snapshots.iter().copied().filter(|snapshot| end_offset < *snapshot).collect();

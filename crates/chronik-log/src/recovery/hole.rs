@@ -122,9 +122,11 @@ impl Recovery<'_> {
         }
     }
 
-    /// Whether the previous process has appended since the checkpoint, which may therefore not list all segments.
+    /// Whether the previous process has appended since the checkpoint, which may therefore not list all segments. The
+    /// entry of a truncation also covers the appends after it.
     fn may_have_new_segments(&self) -> bool {
-        self.prior.last_writer == LastWriter::Chronik && self.has_journal_entry(JournalEntryKind::Append)
+        self.prior.last_writer == LastWriter::Chronik
+            && (self.has_journal_entry(JournalEntryKind::Append) || self.was_truncated())
     }
 
     /// Returns the base offsets of missing segments that were created after the checkpoint. Segments are contiguous
@@ -136,7 +138,12 @@ impl Recovery<'_> {
         }
         let start = self.known_start();
         let kept_below = self.cleaned_end().max(self.cleaned_up_to().unwrap_or(i64::MIN)).max(start);
-        let is_new = |base_offset| kept_below < base_offset && self.known_segment(base_offset).is_none();
+        // After a truncation, a new segment may start at the offset of a listed one.
+        let truncated_at = self.truncation_offset().unwrap_or(i64::MAX);
+        let is_new = |base_offset| {
+            kept_below < base_offset
+                && (truncated_at < base_offset || self.known_segment(base_offset).is_none())
+        };
         let pairs = segments.iter().zip(segments.iter().skip(1));
         pairs
             .filter(|(before, after)| before.next_offset < after.base_offset && is_new(after.base_offset))

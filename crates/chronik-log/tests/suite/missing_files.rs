@@ -254,6 +254,18 @@ fn a_segment_that_no_checkpoint_lists_is_missed_after_a_kill() {
 }
 
 #[test]
+fn a_segment_written_again_after_a_truncation_is_missed_after_a_kill() {
+    let (node, known) = reopened();
+    let log = node.log();
+    assert!(log.truncate_to(now_at(0), Offset(known[1])).unwrap());
+    append_values(&log, 40);
+    drop(log);
+    let bases = bases(&node.disk);
+    remove_segment(&node.disk, bases[1]);
+    check_guarded(node.restart(Crash::Process, "boot-1"), bases[1]..bases[2], "after a truncation");
+}
+
+#[test]
 fn read_committed_waits_before_a_gap_that_may_have_had_markers() {
     let (node, bases) = reopened();
     remove_segment(&node.disk, bases[1]);
