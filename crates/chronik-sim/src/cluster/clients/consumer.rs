@@ -339,6 +339,10 @@ impl Consumer {
                 self.back_off(context, key);
                 return;
             }
+            // An unclean election may have lost the first records.
+            if context.checkers.is_lossy() {
+                expected = expected.max(*offset);
+            }
             if *offset != expected {
                 let text = format!("{key}: expected offset {expected}, but read {offset}");
                 context.checkers.report(Rule::Skips, text);
