@@ -256,6 +256,11 @@ impl LogDirs {
                 self.set_aside(&stale, false, now);
             }
         }
+        // The placement of a new log is stored only before its first batch. The other copy may be of a deleted topic.
+        if let Some(at) = (1 < found.len()).then(|| found.iter().position(Task::is_unwritten)).flatten() {
+            self.set_aside(&found.swap_remove(at), true, now);
+            self.shared.report_data_loss();
+        }
         if let [first, second, ..] = found.as_slice() {
             let error = LogError::directory(format_args!(
                 "both {} and {} contain {partition}, and it is unknown which copy is current; stop the broker and move \

@@ -166,7 +166,9 @@ impl Recovery<'_> {
     /// they were deleted, and a power loss or a full disk has dropped the journal entry. The leader's log start offset
     /// shows which. This does not apply to Kafka's directories, whose files do not always give the log start offset.
     fn missing_start(&self, segments: &[Segment]) -> Option<i64> {
-        let may_be_unlisted = self.may_have_new_segments() && self.deleted.is_empty();
+        // A log that has moved here has only journal entries until the next checkpoint.
+        let has_moved = self.prior.checkpoint.is_none() && self.has_journal_entry(JournalEntryKind::Clean);
+        let may_be_unlisted = (self.may_have_new_segments() || has_moved) && self.deleted.is_empty();
         if !self.prior.rebooted && !may_be_unlisted || self.prior.last_writer != LastWriter::Chronik {
             return None;
         }

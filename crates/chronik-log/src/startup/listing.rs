@@ -26,6 +26,12 @@ pub(crate) struct Task {
 }
 
 impl Task {
+    /// Whether the directory has a topic id and nothing else, as before a log's first batch.
+    pub(crate) fn is_unwritten(&self) -> bool {
+        let entries = self.dir.disk.read_dir(&self.dir.partition_path(&self.partition));
+        entries.is_ok_and(|entries| matches!(&*entries, [only] if only.name == names::PARTITION_METADATA))
+    }
+
     /// Returns the topic id of an expected log whose directory has none of its files.
     pub(crate) fn emptied(&self) -> Option<TopicId> {
         let (disk, path) = (&self.dir.disk, self.dir.partition_path(&self.partition));

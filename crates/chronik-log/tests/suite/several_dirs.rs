@@ -253,6 +253,30 @@ fn lost_placement_is_rebuilt_and_duplicates_stay_offline() {
     assert_values(&machine.start().get(&other()).unwrap(), 10);
 }
 
+#[test]
+fn first_segment_of_a_moved_log_is_missed_after_a_kill() {
+    let mut machine = Machine::new(small_segments());
+    let manager = machine.start();
+    drop(machine.create(&manager, &partition(), A, 40));
+    move_to(&manager, B);
+    drop(manager);
+    machine.crash(Crash::Process);
+    machine.disks[B].remove_file(Path::new("/b/orders-0/00000000000000000000.log")).unwrap();
+    assert_eq!(machine.start().get(&partition()).unwrap().hole(), Some(chronik_types::Offset::ZERO));
+}
+
+#[test]
+fn copy_that_was_never_written_is_no_duplicate() {
+    let machine = used_machine();
+    machine.disks[META].remove_file(Path::new("/meta/placement")).unwrap();
+    let topic_id = machine.disks[A].read_file(Path::new("/a/orders-1/partition.metadata")).unwrap();
+    machine.disks[B].create_dir_all(Path::new("/b/orders-1")).unwrap();
+    machine.disks[B].replace_file(Path::new("/b/orders-1/partition.metadata"), &topic_id).unwrap();
+    let manager = machine.start();
+    assert_values(&manager.get(&other()).unwrap(), 10);
+    assert!(manager.has_lost_records(), "the remaining copy may be outdated");
+}
+
 /// KAFKA-13773.
 #[test]
 fn disk_that_fills_during_recovery_is_not_marked_clean() {
