@@ -479,7 +479,7 @@ impl World {
             Some(PlantedBug::StopScrubbers) => Some(Task::Node(NodeTask::Scrub)),
             _ => None,
         };
-        let is_over = self.are_clients_stopped && task == Task::Node(NodeTask::Scrub);
+        let is_over = self.is_healed && self.are_clients_stopped && task == Task::Node(NodeTask::Scrub);
         if is_over || self.is_healed && stopped == Some(task) {
             return;
         }
