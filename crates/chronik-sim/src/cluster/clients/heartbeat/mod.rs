@@ -237,6 +237,7 @@ impl HeartbeatMember {
     fn on_heartbeat(&mut self, context: &mut Context<'_>, sent_ms: u64, heartbeat: &Heartbeat) {
         let (group, member) = (self.protocol.group(), self.id());
         (self.epoch, self.is_heartbeat_due) = (heartbeat.epoch, false);
+        let mut until_ms = sent_ms + OWNERSHIP_MS;
         if let Some(assigned) = &heartbeat.assigned {
             context.trace.record(format_args!(
                 "{} {member} owns {assigned:?} in epoch {}",
@@ -244,6 +245,10 @@ impl HeartbeatMember {
             ));
             let mut before = std::mem::take(&mut self.owned);
             self.owned = assigned.iter().map(|it| (*it, before.remove(it).unwrap_or(false))).collect();
+            if !before.is_empty() {
+                // The rebalance timeout may have begun long ago, and runs until the next heartbeat confirms this.
+                until_ms = sent_ms;
+            }
             for partition in
                 before.into_keys().filter(|_| context.bug != Some(PlantedBug::KeepRevokedPartitions))
             {
@@ -251,7 +256,7 @@ impl HeartbeatMember {
             }
         }
         for partition in self.owned.keys() {
-            let owner = Owner { member: member.clone(), epoch: self.epoch, until_ms: sent_ms + OWNERSHIP_MS };
+            let owner = Owner { member: member.clone(), epoch: self.epoch, until_ms };
             context.checkers.owns(context.now_ms, (group, *partition), owner);
         }
     }
