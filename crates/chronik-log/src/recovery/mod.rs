@@ -206,6 +206,10 @@ impl Recovery<'_> {
                     names::LOG,
                     "earlier data was lost; removing this segment and all later segments",
                 );
+                // Before the first checkpoint of a boot, a kill looks like a power loss here, but not to the controller.
+                if self.prior.rebooted && self.dir.shared.options.dirs.is_same_boot {
+                    self.dir.shared.report_data_loss();
+                }
                 lost.extend(bases.iter().skip(at).map(|(base_offset, _)| *base_offset));
                 break;
             }

@@ -266,6 +266,23 @@ fn a_segment_written_again_after_a_truncation_is_missed_after_a_kill() {
 }
 
 #[test]
+fn a_segment_lost_after_a_kill_before_the_first_checkpoint_is_reported() {
+    // After a reboot, the controller assumes a loss anyway.
+    for is_same_boot in [true, false] {
+        let node = Node::new(small_segments());
+        append_values(&node.log(), 40);
+        remove_segment(&node.disk, bases(&node.disk)[1]);
+        let disk = node.disk.clone();
+        disk.crash(Crash::Process);
+        drop(node);
+        let mut options = options(if is_same_boot { "boot-1" } else { "boot-2" });
+        options.dirs.is_same_boot = is_same_boot;
+        let node = Node::with_options(disk, small_segments(), options);
+        assert_eq!(node.manager.has_lost_records(), is_same_boot);
+    }
+}
+
+#[test]
 fn read_committed_waits_before_a_gap_that_may_have_had_markers() {
     let (node, bases) = reopened();
     remove_segment(&node.disk, bases[1]);
