@@ -87,11 +87,14 @@ impl Partition {
     /// Whether this replica has to withdraw from the partition before it can fetch the records that it lacks.
     pub(crate) fn must_withdraw(&self, image: &MetadataImage) -> bool {
         let node = self.services.node_id;
-        self.log.hole_within().is_some()
+        let (has_hole, is_within) = (self.log.hole().is_some(), self.log.hole_within().is_some());
+        has_hole
             && self.state_in(image).is_some_and(|state| {
                 let has_fetched_past_hole = state.leader_epoch == self.leader_epoch()
                     && !self.fetches_from_hole.load(Ordering::Acquire);
-                state.isr.contains(&node) || state.elr.contains(&node) || has_fetched_past_hole
+                // With a hole before its start, a follower falls out of the ISR by itself, but never out of the ELR.
+                state.elr.contains(&node) && (is_within || state.leader.is_some())
+                    || is_within && (state.isr.contains(&node) || has_fetched_past_hole)
             })
     }
 }
