@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.suite("stored", area="upgrade"), pytest.mark.default, 
 
 ARCHIVES = sorted(Path(__file__).resolve().parent.glob("format-*/registry.tar.xz"))
 INVALID_RECORD = 87
+ALL_VERSIONS = "/schemas?deleted=true&subjectPrefix=:*:"
 
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.parent.name)
@@ -29,6 +30,15 @@ def test_stored_schemas_settings_and_ids_are_kept(binary: Path, tmp_path: Path, 
     try:
         start_with_registry(node)
         with RegistryPort(node) as port, wire.Connection(node.bootstrap) as connection:
+            # Release 4's GUIDs of schemas with metadata still resolve, but responses have Confluent's.
+            for version in stored[ALL_VERSIONS]:
+                expect(
+                    "the schema of a GUID",
+                    port.get(f"/schemas/guids/{version['guid']}").body["schema"],
+                    version["schema"],
+                )
+                if "metadata" in version:
+                    version["guid"] = port.get(f"/schemas/ids/{version['id']}").body["guid"]
             expect("the responses", {path: port.get(path).body for path in stored}, stored)
             eventually("the next id is assigned", lambda: port.register("new").body.get("id") == NEXT_ID)
             batch = wire.batch(b"unframed").encode()
