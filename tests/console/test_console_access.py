@@ -290,7 +290,8 @@ def test_trim_by_time_keeps_newer_records_behind_an_open_transaction(secured: Si
     expect("unsent records", producer.flush(60), 0)
     with secured.page("") as page:
         response = post(page, "topics/recent/trim", {"name": "recent", "before": "1h"})
-    expect("the response", response, (200, '{"done":"Deleted 0 records from recent."}'))
+    done = "recent has no records before that position; nothing was changed."
+    expect("the response", response, (200, f'{{"done":"{done}"}}'))
 
 
 @pytest.mark.long
