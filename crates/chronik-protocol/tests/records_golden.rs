@@ -220,7 +220,7 @@ fn our_batches() -> Vec<(String, BytesMut)> {
 }
 
 #[test]
-#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test runs it"]
+#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test --clients runs it"]
 fn kafka_reads_chronik_batches() {
     let libs = std::env::var("KAFKA_LIBS").expect("set KAFKA_LIBS to the directory of Apache Kafka's jars");
     let mut text = String::new();

@@ -54,7 +54,7 @@ fn faults(libs: &str, dirs: &[PathBuf], extra: &[&str]) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test runs it"]
+#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test --clients runs it"]
 fn kafkas_tool_finds_nothing_wrong() {
     let libs = std::env::var("KAFKA_LIBS").expect("set KAFKA_LIBS to the directory of Apache Kafka's jars");
     let temp = tempfile::tempdir().unwrap();
@@ -118,7 +118,7 @@ fn kafkas_tool_finds_nothing_wrong() {
 
 /// The index of aborted transactions, as Kafka's own code reads it.
 #[test]
-#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test runs it"]
+#[ignore = "needs Kafka's jars in KAFKA_LIBS; scripts/test --clients runs it"]
 fn kafkas_tool_reads_the_index_of_aborted_transactions() {
     let libs = std::env::var("KAFKA_LIBS").expect("set KAFKA_LIBS to the directory of Apache Kafka's jars");
     let temp = tempfile::tempdir().unwrap();
