@@ -20,6 +20,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::admission_queue::{AdmissionQueue, QueuedConnection};
+use crate::blocking::Watched;
 use crate::budget::Admission;
 use crate::budgets::{Budgets, Peer};
 use crate::clock::Clock;
@@ -182,8 +183,9 @@ pub(crate) async fn run_admitted(
 
 async fn serve(mut task: Task) {
     task.shared.stats.opened(&task.connection);
+    let mut watched = Watched::default();
     let reason = loop {
-        match poll_fn(|cx| task.poll_turn(cx)).await {
+        match poll_fn(|cx| watched.poll(cx, |cx| task.poll_turn(cx))).await {
             // If the task woke itself instead, tokio would wake another thread to steal it.
             Ok(()) => tokio::task::yield_now().await,
             Err(reason) => break reason,

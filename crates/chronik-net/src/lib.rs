@@ -4,6 +4,7 @@
 //! responses that are ready. Requests are not handed to other tasks.
 
 mod admission_queue;
+pub mod blocking;
 mod budget;
 mod budgets;
 mod clock;
