@@ -273,6 +273,30 @@ def injected(cluster: Cluster, fault: str, path_contains: str) -> Fault:
     return turned_on
 
 
+def test_hung_writes_of_one_topic_delay_no_other_request(binary: Path) -> None:
+    records, partitions = wire.batch(b"value").encode(), range(30)
+    settings = {"CHRONIK_NUM_NETWORK_THREADS": "1", "CHRONIK_DISK_STALL_TIMEOUT_MS": "600000"}
+    with Cluster(binary, ids=[1], settings=settings) as cluster, contextlib.ExitStack() as connections:
+        hung, node = injected(cluster, "hang", "/hung-"), cluster.nodes[0]
+        cluster.start()
+        other, doomed, *writers = (connections.enter_context(node.connect()) for _ in range(2 + len(partitions)))
+        for topic, count in {"hung": len(partitions), "hung-doomed": 1}.items():
+            wire.new_topic(other, topic, count)
+            expect("first", {wire.produce(other, topic, records, partition=it) for it in range(count)}, {(0, 0)})
+        with hung(node):
+            doomed.send(wire.PRODUCE, 7, wire.produce_body("hung-doomed", records))
+            for index in partitions:
+                writers[index].send(wire.PRODUCE, 7, wire.produce_body("hung", records, index, timeout_ms=600_000))
+            expect("a parked fetch expires", wire.fetch(other, "hung", 0, 1, wait_ms=300), (0, 1, b""))
+            expect("a deletion", wire.delete_topic(other, "hung-doomed"), 0)
+            wire.new_topic(other, TOPIC)
+            expect("another topic", [wire.produce(other, TOPIC, records) for _ in range(2)], [(0, 0), (0, 1)])
+        for writer in writers:
+            writer.receive()
+        expect("end offsets", {wire.fetch(other, "hung", index)[1] for index in partitions}, {2})
+        eventually("the log is deleted", lambda: not (node.data_dir / "hung-doomed-0").exists())
+
+
 @pytest.mark.parametrize(
     "is_controller", [pytest.param(True, id="controller"), pytest.param(False, id="follower", marks=pytest.mark.long)]
 )

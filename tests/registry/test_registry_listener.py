@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import resource
 import socket
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -27,7 +27,12 @@ CLUSTERED = {"CHRONIK_CLUSTER_ENABLED": "true", "CHRONIK_NODE_ID": "1"}
 def thread_names(node: Chronik) -> set[str]:
     """Return the names of a node's threads."""
     assert node.process
-    return {(task / "comm").read_text().strip() for task in Path(f"/proc/{node.process.pid}/task").iterdir()}
+    names = set()
+    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
+        # An idle thread may end meanwhile.
+        with suppress(OSError):
+            names.add((task / "comm").read_text().strip())
+    return names
 
 
 def announces_registry(port: int) -> bool:

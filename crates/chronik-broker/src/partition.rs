@@ -1,7 +1,8 @@
 //! One partition on this broker: its log, its role, and the requests that wait for it.
 //!
 //! This is the only place on the data path where threads share state: the append queue, the high watermark and the
-//! waiting requests. The thread that gets the append lock writes all queued batches.
+//! waiting requests. The thread that gets the append lock writes all queued batches, or offloads that to a disk thread
+//! if it must not wait (ADR 84).
 //!
 //! Locks are taken in this order: `changing_role`, `appending`, `replicas`, `subscribers`. No callback runs with any
 //! of them held.
@@ -31,7 +32,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering}
 use bytes::BytesMut;
 #[cfg(test)]
 use chronik_log::AppendOrigin;
-use chronik_log::{AppendError, Appended, FlushQueue, Log, LogError, PendingBatch, ValidatedBatch};
+use chronik_log::{AppendError, Appended, FlushQueue, IoMutex, Log, LogError, PendingBatch, ValidatedBatch};
 use chronik_metadata::MetadataLog;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
@@ -90,7 +91,7 @@ pub(crate) struct PartitionServices {
 /// | `fetches_from_hole` | a change to follower, the end of a hole | read by followers only |
 /// | `role_change_failed` | a role change that ran | any; the role may differ from the image |
 /// | `is_role_change_postponed` | every attempted role change | any; the role may differ from the image |
-/// | `is_identifying` | the append path | any; appends stay queued while it is set |
+/// | `is_identifying`, `is_offloaded` | the append path | any; another thread drains the queue after clearing it |
 /// | `is_disk_full`, `is_unreadable` | appends, reads | any; they only suppress repeated log lines |
 ///
 /// Role changes skip a removed partition, so its flags keep their last values.
@@ -131,8 +132,10 @@ pub(crate) struct Partition {
     high_watermark: AtomicI64,
     /// Whether a sync of the log's identity (its topic id) has been requested and is pending.
     is_identifying: AtomicBool,
+    /// Whether a disk thread has a job to write the queued batches.
+    is_offloaded: AtomicBool,
     appends: Mutex<Queued>,
-    appending: Mutex<()>,
+    appending: IoMutex<()>,
     replicas: Mutex<Replicas>,
     redirects: Redirects,
     stable_bytes: StableBytes,
@@ -141,6 +144,9 @@ pub(crate) struct Partition {
     remote: RemoteFlags,
     mirror: MirrorFlags,
 }
+
+/// The result of a batch's validation, and its size before that.
+type Validation = (Result<ValidatedBatch, AppendError>, u64);
 
 /// The appends that are written together, usually just one.
 type Queued = SmallVec<[AppendJob; 1]>;
@@ -207,8 +213,9 @@ impl Partition {
             recent_reads: RecentReads::default(),
             high_watermark: AtomicI64::new(high_watermark.get()),
             is_identifying: AtomicBool::new(false),
+            is_offloaded: AtomicBool::new(false),
             appends: Mutex::default(),
-            appending: Mutex::new(()),
+            appending: IoMutex::default(),
             replicas: Mutex::default(),
             redirects: Redirects::default(),
             stable_bytes: StableBytes::default(),
@@ -293,7 +300,13 @@ impl Partition {
         pending: PendingBatch,
         done: AppendDone,
     ) {
-        self.enqueue(now, pending, Confirmation::Committed, Some(epoch), done);
+        self.queue_in(now, epoch, pending, done);
+        self.drain(now);
+    }
+
+    /// Like [`Self::append_in`], without disk IO. The caller must [`drain`](Self::drain) the queue afterwards.
+    pub(crate) fn queue_in(&self, now: Now, epoch: LeaderEpoch, pending: PendingBatch, done: AppendDone) {
+        self.queue(now, self.validate(now, pending), Confirmation::Committed, Some(epoch), done);
     }
 
     /// Queues a batch that has its own buffer.
@@ -309,8 +322,7 @@ impl Partition {
         self.enqueue(now, PendingBatch::new(batch, origin), confirmation, None, done);
     }
 
-    /// Validates a batch on this thread and queues it. Either this call writes it, or a thread that is currently
-    /// writing to this partition does.
+    /// Validates a batch on this thread and queues it. Either this call writes it, or another thread does.
     pub(crate) fn enqueue(
         self: &Arc<Self>,
         now: Now,
@@ -319,21 +331,31 @@ impl Partition {
         only_in: Option<LeaderEpoch>,
         done: AppendDone,
     ) {
-        let received_bytes = pending.batch.len() as u64;
-        self.enqueue_validated(
-            now,
-            (self.log.validate(now, pending), received_bytes),
-            confirmation,
-            only_in,
-            done,
-        );
+        self.enqueue_validated(now, self.validate(now, pending), confirmation, only_in, done);
     }
 
-    /// Like [`Self::enqueue`], with the result of the validation and the batch's size before it.
+    fn validate(&self, now: Now, pending: PendingBatch) -> Validation {
+        let received_bytes = pending.batch.len() as u64;
+        (self.log.validate(now, pending), received_bytes)
+    }
+
+    /// Like [`Self::enqueue`], for a batch that is validated already.
     pub(crate) fn enqueue_validated(
         self: &Arc<Self>,
         now: Now,
-        (validated, received_bytes): (Result<ValidatedBatch, AppendError>, u64),
+        validation: Validation,
+        confirmation: Confirmation,
+        only_in: Option<LeaderEpoch>,
+        done: AppendDone,
+    ) {
+        self.queue(now, validation, confirmation, only_in, done);
+        self.drain(now);
+    }
+
+    fn queue(
+        &self,
+        now: Now,
+        (validated, received_bytes): Validation,
         confirmation: Confirmation,
         only_in: Option<LeaderEpoch>,
         done: AppendDone,
@@ -352,7 +374,6 @@ impl Partition {
                     only_in,
                     done,
                 });
-                self.drain(now);
             }
             Err(error) => {
                 self.traffic.rejected(error.error_code(), received_bytes);
@@ -391,7 +412,12 @@ impl Partition {
 
     /// Writes the queued batches, unless another thread is doing so. Any code that holds `appending` for another reason
     /// must call this afterwards, as [`without_appends`](Self::without_appends) does.
-    fn drain(self: &Arc<Self>, now: Now) {
+    pub(crate) fn drain(self: &Arc<Self>, now: Now) {
+        self.write_queued(now, false);
+    }
+
+    /// `may_wait` applies to the first write only, so that the partitions of a slow disk take turns on its threads.
+    fn write_queued(self: &Arc<Self>, now: Now, mut may_wait: bool) {
         // The lock holder checks the queue again after unlocking, so a batch that was queued while it held the lock is
         // not stranded.
         while !self.appends.lock().is_empty() {
@@ -408,6 +434,17 @@ impl Partition {
                 if is_held() {
                     return;
                 }
+                continue;
+            }
+            if !std::mem::take(&mut may_wait)
+                && self.lifecycle.get() == Lifecycle::Leading
+                && (self.is_offloaded.load(Ordering::SeqCst) || self.log.should_offload_append(now))
+            {
+                drop(appending);
+                if self.offload_queued() {
+                    return;
+                }
+                may_wait = true;
                 continue;
             }
             let mut jobs = std::mem::take(&mut *self.appends.lock());
@@ -444,6 +481,21 @@ impl Partition {
         }
     }
 
+    /// Leaves the queued batches to a disk thread. Returns false if those threads have stopped.
+    fn offload_queued(self: &Arc<Self>) -> bool {
+        let partition = Arc::clone(self);
+        let write = move || {
+            partition.write_queued(partition.services.clock.now(), true);
+            partition.is_offloaded.store(false, Ordering::SeqCst);
+            partition.drain(partition.services.clock.now());
+        };
+        let is_offloaded = self.is_offloaded.swap(true, Ordering::SeqCst) || self.log.offload(write);
+        if !is_offloaded {
+            self.is_offloaded.store(false, Ordering::SeqCst);
+        }
+        is_offloaded
+    }
+
     /// Returns whether the queue must wait until the log's identity is synced, as it must before the first batch.
     /// Network threads never wait for a sync, so the sync thread drains the queue afterwards.
     fn awaits_identity(self: &Arc<Self>) -> bool {
@@ -453,7 +505,7 @@ impl Partition {
             let partition = Arc::clone(self);
             self.after_identity_sync(move |now| {
                 partition.is_identifying.store(false, Ordering::Release);
-                partition.drain(now);
+                partition.write_queued(now, true);
             });
         }
         is_awaited
@@ -491,6 +543,7 @@ impl Partition {
     /// Whether batches wait in memory to be written.
     pub(crate) fn has_queued_appends(&self) -> bool {
         !self.appends.lock().is_empty()
+            || self.is_offloaded.load(Ordering::SeqCst) && self.appending.is_locked()
     }
 
     /// Returns whether no write is in progress and all records are committed.

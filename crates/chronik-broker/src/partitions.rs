@@ -4,6 +4,7 @@
 //! cost only their entries in the image.
 
 mod metadata_queue;
+mod removal;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -11,14 +12,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
-use chronik_log::{DirRules, Log, LogError, LogManager};
+use chronik_log::{DirRules, Log, LogError, LogManager, wait_for_lock};
 use chronik_metadata::{
     ConfigResource, Delta, MetadataImage, PARITY_FORMAT, PartitionChange, PartitionImage, PartitionKey,
     TopicImage,
 };
 use chronik_replication::{FetchPosition, LeaderSettings};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, PartitionIndex, TopicId, TopicPartition};
-use parking_lot::{Mutex, ReentrantMutex};
+use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard};
 use rpds::HashTrieMapSync;
 
 use crate::cluster::Cluster;
@@ -37,7 +38,7 @@ const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// The logs that the metadata has removed from this broker, and that may still exist.
 #[derive(Default)]
 struct Removals {
-    /// Deleted topics that the apply thread has not removed yet.
+    /// Deleted topics whose logs are not removed yet.
     deleted_topics: BTreeSet<TopicId>,
     /// Whether the image has caught up with the cluster, so that a topic missing from it no longer exists.
     is_image_current: bool,
@@ -54,12 +55,13 @@ pub struct Partitions {
     pub(crate) deleted_topics: DeletedTopics,
     pub(crate) first_batches: FirstBatches,
     removals: Mutex<Removals>,
+    removal_queue: removal::RemovalQueue,
     /// The partitions whose role changes the apply thread has to try again.
     postponed: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
     services: Arc<PartitionServices>,
     /// Requests read this without a lock. It is replaced under `changing`.
     open: ArcSwap<HashTrieMapSync<(TopicId, PartitionIndex), Arc<Partition>>>,
-    /// Held while a partition is opened or a log is deleted, so that no partition of a just-deleted topic is opened.
+    /// Held while a partition is opened or closed, so that no partition of a just-deleted topic is opened.
     /// Role changes do not take it. It is reentrant.
     changing: ReentrantMutex<()>,
     /// The traffic of closed partitions, so that the broker's totals never decrease.
@@ -92,12 +94,17 @@ impl Partitions {
             deleted_topics: DeletedTopics::default(),
             first_batches: FirstBatches::default(),
             removals: Mutex::default(),
+            removal_queue: removal::RemovalQueue::default(),
             postponed: Mutex::default(),
             services,
             open: ArcSwap::default(),
             changing: ReentrantMutex::new(()),
             closed_traffic: Mutex::default(),
         }
+    }
+
+    fn lock_changing(&self) -> ReentrantMutexGuard<'_, ()> {
+        self.changing.try_lock().unwrap_or_else(|| wait_for_lock(|| self.changing.lock()))
     }
 
     pub(crate) fn get(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Arc<Partition>> {
@@ -137,8 +144,9 @@ impl Partitions {
     /// Updates the partitions in `delta` to the newest image. `all_configs` means that broker configs changed too.
     /// Called on the apply thread.
     pub(crate) fn apply(&self, delta: &Delta, all_configs: bool) {
+        self.await_removal_of_returning(delta);
         // Wait for any partition that is being opened with an older image, so that it is in `open`.
-        drop(self.changing.lock());
+        drop(self.lock_changing());
         let image = self.cluster.metadata.image();
         // Update logs too, because a recovered log may have no open partition yet.
         if all_configs {
@@ -177,20 +185,6 @@ impl Partitions {
                     );
                 }
             }
-        }
-    }
-
-    /// Closes the partitions that `delta` removes from this broker, and deletes their logs. Called on the apply thread.
-    pub(crate) fn remove(&self, delta: &Delta) {
-        for topic in &delta.topics_deleted {
-            for (index, _) in topic.partitions() {
-                let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
-                self.retire(topic.id, &name);
-            }
-            self.removals.lock().deleted_topics.remove(&topic.id);
-        }
-        for change in delta.partitions_changed.iter().filter(|change| self.is_reassigned_away(change)) {
-            self.remove_reassigned(change);
         }
     }
 
@@ -248,7 +242,7 @@ impl Partitions {
     #[cfg(test)]
     pub(crate) fn while_locked(&self, work: impl FnOnce()) {
         let _locks =
-            (self.changing.lock(), self.removals.lock(), self.postponed.lock(), self.closed_traffic.lock());
+            (self.lock_changing(), self.removals.lock(), self.postponed.lock(), self.closed_traffic.lock());
         work();
     }
 
@@ -268,49 +262,6 @@ impl Partitions {
                     self.update_role_or_postpone(&partition);
                 }
             }
-        }
-    }
-
-    /// Closes a partition of a deleted topic, and deletes its log.
-    fn retire(&self, topic_id: TopicId, name: &TopicPartition) {
-        let now = self.cluster.clock.now();
-        if let Some(partition) = self.get(topic_id, name.partition) {
-            partition.retire(now);
-        }
-        let _changing = self.changing.lock();
-        self.close((topic_id, name.partition));
-        self.delete_log(now, topic_id, name);
-    }
-
-    /// Closes a partition that was reassigned away, and deletes its log. Entries replayed at startup may remove a
-    /// partition that later came back, so until the image is current the log is left for
-    /// [`clean_up_stray_logs`](Self::clean_up_stray_logs).
-    fn remove_reassigned(&self, change: &PartitionChange) {
-        let (now, key) = (self.cluster.clock.now(), (change.topic_id, change.partition));
-        // A later entry may have assigned the partition to this broker again, and its log may be in the ISR by now.
-        let is_back = || {
-            let image = self.cluster.metadata.image();
-            let state = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1));
-            state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id()))
-        };
-        let partition = {
-            let _changing = self.changing.lock();
-            if is_back() {
-                return;
-            }
-            self.get(key.0, key.1)
-        };
-        if let Some(partition) = &partition {
-            partition.mark_reassigned(now);
-        }
-        let _changing = self.changing.lock();
-        if partition.is_some() {
-            self.close(key);
-        }
-        let is_image_current = self.removals.lock().is_image_current;
-        if is_image_current && !is_back() && self.get(key.0, key.1).is_none() {
-            let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
-            self.delete_log(now, change.topic_id, &name);
         }
     }
 
@@ -345,12 +296,12 @@ impl Partitions {
         if let Some(partition) = self.get(topic_id, name.partition) {
             partition.mark_reassigned(self.cluster.clock.now());
         }
-        let _changing = self.changing.lock();
+        let _changing = self.lock_changing();
         self.close((topic_id, name.partition));
         self.logs.release(name, topic_id);
     }
 
-    /// Whether a topic was deleted, and the apply thread has not removed its logs yet.
+    /// Whether a topic was deleted, and its logs are not removed yet.
     fn awaits_deletion(&self, topic_id: TopicId) -> bool {
         self.removals.lock().deleted_topics.contains(&topic_id)
     }
@@ -392,7 +343,7 @@ impl Partitions {
         for log in self.logs.logs() {
             let name = log.topic_partition();
             // Another thread may have set this log aside to open a new topic's partition with the same name.
-            let _changing = self.changing.lock();
+            let _changing = self.lock_changing();
             if !self.logs.get(name).is_some_and(|found| Arc::ptr_eq(&found, &log)) {
                 continue;
             }
@@ -448,7 +399,7 @@ impl Partitions {
         for (name, topic_id, _) in
             self.logs.impaired().into_iter().filter(|(name, _, _)| failed.contains(name))
         {
-            let _changing = self.changing.lock();
+            let _changing = self.lock_changing();
             let image = self.cluster.metadata.image();
             // A log whose topic id is unknown is at most set aside.
             let topic =
@@ -572,7 +523,7 @@ impl Partitions {
         if !state.replicas.contains(&self.cluster.node_id()) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        let _changing = self.changing.lock();
+        let _changing = self.lock_changing();
         if let Some(partition) = self.get(topic.id, index) {
             return Ok(partition);
         }
@@ -584,13 +535,19 @@ impl Partitions {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+        if self.removal_queue.is_deleting(&name) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         let config = self.cluster.log_config_of(&image, &topic.name);
         let open = || self.logs.get_or_create(&name, topic.id, Arc::clone(&config));
         let mut opened = open();
-        // The topic was deleted and created again, and the apply thread is behind. It closes the old partition later.
+        // The topic was deleted and created again, and its removal is behind. That closes the old partition later.
         if let Err(LogError::InconsistentTopicId { found, .. }) = &opened
             && self.awaits_deletion(*found)
         {
+            if self.removal_queue.is_running() {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
             self.delete_log(self.cluster.clock.now(), *found, &name);
             opened = open();
         }

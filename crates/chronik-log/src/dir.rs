@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use chronik_disk::{Disk, DiskFile, FileSystem, OpenMode, is_disk_full};
@@ -21,6 +21,7 @@ use crate::dirs::placement::{DirId, Placement};
 use crate::error::is_out_of_files;
 use crate::file_cache::FileCache;
 use crate::flush::{FlushQueue, SyncClass, SyncExecutor, SyncTarget};
+use crate::io_mutex::IoMutex;
 use crate::journal::{Journal, JournalEntry, JournalEntryKind};
 use crate::names;
 use crate::producer_state::limits::ProducerLimits;
@@ -188,6 +189,10 @@ pub(crate) struct LogDir {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) path: PathBuf,
     pub(crate) id: DirId,
+    /// Its place among the open directories, which selects its threads in the executor.
+    pub(crate) position: AtomicUsize,
+    /// The monotonic time until which its closed files are taken to be uncached.
+    pub(crate) cold_until_ms: AtomicU64,
     /// See [`LogDirs::set_full`](crate::LogDirs::set_full).
     pub(crate) is_full: AtomicBool,
     pub(crate) shared: Arc<Shared>,
@@ -197,7 +202,7 @@ pub(crate) struct LogDir {
     offline: OnceLock<Arc<str>>,
     /// The first failed sync. It is set at once, whereas `offline` waits for the failed-sync marker.
     sync_failure: OnceLock<LogError>,
-    journal: Mutex<Journal>,
+    journal: IoMutex<Journal>,
     /// The generation of `journal`, readable without its lock. A log whose last entry is from an older generation
     /// writes a new entry before it appends.
     generation: AtomicU64,
@@ -232,12 +237,14 @@ pub(crate) struct LogDir {
 
 impl LogDir {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, id: DirId, shared: Arc<Shared>) -> Self {
-        let journal = Mutex::new(Journal::new(path.clone(), 0));
+        let journal = IoMutex::new(Journal::new(path.clone(), 0));
         let file_system = disk.file_system(&path).ok();
         Self {
             disk,
             path,
             id,
+            position: AtomicUsize::new(0),
+            cold_until_ms: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             shared,
             file_system,

@@ -32,6 +32,7 @@ use crate::dirs::slot::DirSlot;
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
 use crate::flush::{FlushDone, Requests, TopicIdSyncDone};
+use crate::io_mutex::IoMutex;
 use crate::journal::JournalEntryKind;
 use crate::open_transactions::{EndedTransaction, UnstableTransactions};
 use crate::producer_state::ProducerState;
@@ -79,7 +80,7 @@ pub struct Log {
     cleaned_up_to: AtomicI64,
     pub(crate) pending_topic_id_sync: PendingTopicIdSync,
     /// Whether the directory exists. Held while it is created, and taken after `writer`.
-    pub(crate) is_created: Mutex<bool>,
+    pub(crate) is_created: IoMutex<bool>,
     pub(crate) flush_requests: Mutex<Requests<FlushDone>>,
     pub(crate) topic_id_requests: Mutex<Requests<TopicIdSyncDone>>,
     /// Whether the flush queue has synced the log. The first sync covers several files and directories.
@@ -87,18 +88,18 @@ pub struct Log {
     /// Whether the first segment had a future timestamp at the last retention check.
     pub(crate) is_ahead_of_clock: AtomicBool,
     /// See [`Log::hole`]; sorted. Locked after all others.
-    pub(crate) holes: Mutex<Vec<i64>>,
+    pub(crate) holes: IoMutex<Vec<i64>>,
     /// Reads below this offset fail if they would skip a [gap](Log::gaps).
     pub(crate) guarded_below: AtomicI64,
     /// See [`Log::lost_offset_count`].
     pub(crate) lost_offset_count: AtomicU64,
     /// Held while segments are replaced or removed (by truncation, retention, compaction or closing the log), and while
     /// a checkpoint lists them. Taken before all other locks.
-    pub(crate) segments_lock: Mutex<()>,
+    pub(crate) segments_lock: IoMutex<()>,
     /// Held during a sync and during a truncation, so that the range being synced is not truncated. Taken before
     /// `writer`.
-    pub(crate) sync_lock: Mutex<()>,
-    pub(crate) writer: Mutex<Writer>,
+    pub(crate) sync_lock: IoMutex<()>,
+    pub(crate) writer: IoMutex<Writer>,
     pub(crate) view: Mutex<View>,
 }
 
@@ -131,6 +132,8 @@ pub(crate) struct Writer {
     /// The time of the oldest unsynced append.
     pub(crate) unsynced_since: Option<MonotonicMs>,
     pub(crate) last_append: MonotonicMs,
+    /// The log end offset at the last [`Log::warm_up`].
+    pub(crate) warmed_at: Option<Offset>,
     /// See [`Log::check_active_file`].
     pub(crate) next_file_check: MonotonicMs,
     /// See [`Log::record_election`].
@@ -227,19 +230,19 @@ impl Log {
             unclaimed: AtomicBool::new(false),
             cleaned_up_to: AtomicI64::new(parts.cleaned_up_to.unwrap_or(NEVER_CLEANED)),
             pending_topic_id_sync: parts.pending_topic_id_sync,
-            is_created: Mutex::new(parts.is_created),
+            is_created: IoMutex::new(parts.is_created),
             flush_requests: Mutex::default(),
             topic_id_requests: Mutex::default(),
             was_flushed: AtomicBool::new(false),
             is_ahead_of_clock: AtomicBool::new(false),
             reads: crate::reader::ReadState::default(),
             remote: crate::remote::RemoteState::default(),
-            holes: Mutex::new(parts.holes),
+            holes: IoMutex::new(parts.holes),
             guarded_below: AtomicI64::new(crate::gaps::UNGUARDED),
             lost_offset_count: AtomicU64::new(0),
-            segments_lock: Mutex::new(()),
-            sync_lock: Mutex::new(()),
-            writer: Mutex::new(Writer {
+            segments_lock: IoMutex::new(()),
+            sync_lock: IoMutex::new(()),
+            writer: IoMutex::new(Writer {
                 producers: parts.producers,
                 snapshots: parts.snapshots,
                 // The previous process may have created or renamed files without a sync, and the checkpoint does not

@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::changes::Visitor;
 use crate::dir::{LogDir, Shared};
 use crate::dirs::{Impairment, LogDirDescription, LogDirs, MoveError};
+use crate::io_mutex::IoMutex;
 use crate::journal::JournalEntryKind;
 use crate::log::{LogParts, replace_unsynced};
 use crate::recovery::PriorState;
@@ -40,9 +41,11 @@ pub struct LogManager {
     failed: RwLock<BTreeMap<TopicPartition, FailedLog>>,
     /// Directories that are named like partitions but contain no partition files.
     others: BTreeSet<TopicPartition>,
-    /// Held while a log is created, deleted or marked as stray, and while a recovery starts or ends. It is never held
-    /// during a recovery, because the metadata thread may need it to delete a log.
-    creating: Mutex<()>,
+    /// Held while a log is deleted, marked as stray or released. Taken before `creating`.
+    removing: IoMutex<()>,
+    /// Held while a log is created, marked as stray or released, while an unrecovered log is deleted, and while a
+    /// recovery starts or ends. It is never held during a recovery.
+    creating: IoMutex<()>,
     flush_queue: Arc<FlushQueue>,
     /// See [`LogManager::pause_deletions`].
     holds_deletions: AtomicBool,
@@ -75,7 +78,8 @@ impl LogManager {
             logs: RwLock::new(recovered.logs),
             failed: RwLock::new(recovered.failed),
             others: recovered.others,
-            creating: Mutex::new(()),
+            removing: IoMutex::default(),
+            creating: IoMutex::default(),
             flush_queue,
             holds_deletions: AtomicBool::new(false),
             maintenance,
@@ -179,8 +183,11 @@ impl LogManager {
 
     /// Closes the partition's log and renames its directory, which maintenance removes later. Returns false if there is
     /// no such log. A log that is being recovered is never served, and is deleted when the recovery ends.
+    ///
+    /// Other logs can be created meanwhile. This one keeps its name until the call returns.
     pub fn delete(&self, now: Now, partition: &TopicPartition) -> Result<bool, LogError> {
-        let _creating = self.creating.lock();
+        let _removing = self.removing.lock();
+        let _creating = Some(self.creating.lock()).filter(|_| self.get(partition).is_none());
         if let Some(failed) = self.failed.write().get_mut(partition).filter(|log| log.is_being_recovered()) {
             failed.mark_deleted();
             return Ok(true);
@@ -188,7 +195,7 @@ impl LogManager {
         self.delete_now(now, partition)
     }
 
-    /// The caller holds `creating`.
+    /// The caller holds `removing` if the log is recovered, and otherwise `creating`.
     fn delete_now(&self, now: Now, partition: &TopicPartition) -> Result<bool, LogError> {
         let delay_ms = self.get(partition).map_or(0, |log| log.config().file_delete_delay_ms);
         if self.forget_unavailable(partition) || self.discard_uncreated(partition) {
@@ -204,7 +211,7 @@ impl LogManager {
     /// Closes a log that is missing from the metadata and renames its directory to `…-stray`, which is kept for an
     /// operator to inspect. Returns false if there is no such log.
     pub fn retire_stray(&self, now: Now, partition: &TopicPartition) -> Result<bool, LogError> {
-        let _creating = self.creating.lock();
+        let _locks = (self.removing.lock(), self.creating.lock());
         if let Some(failed) = self.failed.read().get(partition).filter(|log| log.is_being_recovered()) {
             return Err(failed.error.clone());
         }
@@ -216,8 +223,7 @@ impl LogManager {
         Ok(true)
     }
 
-    /// Closes the partition's log. If it has no directory, also removes it and returns true. The caller holds
-    /// `creating`.
+    /// Closes the partition's log. If it has no directory, also removes it and returns true.
     fn discard_uncreated(&self, partition: &TopicPartition) -> bool {
         let Some(log) = self.get(partition) else { return false };
         log.close();
@@ -228,8 +234,7 @@ impl LogManager {
         is_uncreated
     }
 
-    /// If the partition is offline or lost, removes it without touching
-    /// its files and returns true. The caller holds `creating`.
+    /// If the partition is offline or lost, removes it without touching its files and returns true.
     fn forget_unavailable(&self, partition: &TopicPartition) -> bool {
         let is_unavailable = self.dirs.unavailable_entry(partition).is_some();
         if is_unavailable {
@@ -245,7 +250,7 @@ impl LogManager {
     /// Gives up a replica whose directory is offline or missing, so that an empty one can take its place. Its files
     /// are not touched. Does nothing if the partition is available, or belongs to another topic.
     pub fn release(&self, partition: &TopicPartition, topic_id: TopicId) {
-        let _creating = self.creating.lock();
+        let _locks = (self.removing.lock(), self.creating.lock());
         let is_recovering = self.failed.read().get(partition).is_some_and(FailedLog::is_being_recovered);
         if !is_recovering
             && self.dirs.unavailable_entry(partition).is_some_and(|entry| entry.topic_id == topic_id)
@@ -255,12 +260,13 @@ impl LogManager {
     }
 
     fn remove(&self, partition: &TopicPartition) {
-        self.logs.write().remove(partition);
         self.failed.write().remove(partition);
         self.shared.place(|table| table.set(partition, None));
+        // Last, because it frees the name for a new log.
+        self.logs.write().remove(partition);
     }
 
-    /// The caller holds `creating`, and the log is closed and not being recovered.
+    /// The log must be closed, and not being recovered.
     fn rename_dir(
         &self,
         now: Now,
@@ -490,7 +496,8 @@ impl LogManager {
     /// Sets the threads that sync and create logs. Only the first call has an effect.
     pub fn set_sync_executor(&self, executor: Arc<dyn SyncExecutor>) {
         let executor = self.shared.executor.get_or_init(|| executor);
-        for dir in self.dirs.open.iter().map(Arc::clone) {
+        for (position, dir) in self.dirs.open.iter().map(Arc::clone).enumerate() {
+            dir.position.store(position, Ordering::Relaxed);
             // Otherwise the first new log waits for these syncs. A failure takes the directory offline.
             executor.execute(
                 SyncClass::Background,

@@ -356,8 +356,13 @@ impl Environment {
         let open_files_max = config.file_shares(self.open_files_max).logs;
         // Each job may open a file.
         let threads_max = MemoryLimits::detect().sync_threads(config.memory().total).min(open_files_max);
-        let (pool, worker) =
-            start_sync_pool(threads_max, config.network_threads(), self.clock, &self.on_panic)?;
+        let (pool, worker) = start_sync_pool(
+            threads_max,
+            config.network_threads(),
+            config.log_dirs().len(),
+            self.clock,
+            &self.on_panic,
+        )?;
         recovered.logs.set_sync_executor(pool);
         Ok(worker)
     }

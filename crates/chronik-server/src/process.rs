@@ -13,7 +13,7 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use chronik_metadata::Roles;
-use chronik_net::{Clock, Limits, Listener, LiveLimits, Service, Socket};
+use chronik_net::{Clock, Limits, Listener, LiveLimits, Service, Socket, blocking};
 use chronik_types::Now;
 use chronik_types::log_event::PROGRESS;
 use tokio::net::TcpListener;
@@ -349,7 +349,8 @@ fn start_and_wait(
     let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
     let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
     let security = NodeSecurity::open(&mut config)?;
-    let (mut cluster, cluster_runtimes) = bind_raft_port(&mut config, threads, &security)?.unzip();
+    let (mut cluster, cluster_runtimes) =
+        bind_raft_port(&mut config, threads, blocking_threads, &security)?.unzip();
     let (listeners, sockets) = Listeners::bind(&config, &runtime, sockets, &security)?;
     let (certificates, listeners) = (listeners.certificates(), Arc::new(listeners));
     let controller = listeners.controller().zip(cluster.as_mut()).map(|((name, security), cluster)| {
@@ -514,12 +515,8 @@ fn log_configuration(config: &Config, memory_source: &str) {
 fn start_network_runtime(config: &Config, blocking_threads: usize) -> io::Result<(Runtime, usize)> {
     let memory_bytes = config.memory().total;
     let threads = config.network_threads();
-    let runtime = Builder::new_multi_thread()
-        .worker_threads(threads)
-        .max_blocking_threads(blocking_threads)
-        .thread_name("network")
-        .enable_all()
-        .build()?;
+    let runtime = blocking::start_runtime("network", threads, blocking_threads)?;
+    chronik_log::set_lock_waiter(|wait| blocking::brief(wait));
     runtime.spawn(memory::trim_near_limit(memory_bytes));
     Ok((runtime, threads))
 }
@@ -531,6 +528,7 @@ type ClusterRuntimes = [Runtime; 2];
 fn bind_raft_port(
     config: &mut Config,
     network_threads: usize,
+    blocking_threads: usize,
     security: &NodeSecurity,
 ) -> Result<Option<(ClusterContext, ClusterRuntimes)>, Box<dyn Error>> {
     if config.own_address.is_none() {
@@ -540,11 +538,7 @@ fn bind_raft_port(
         Builder::new_multi_thread().worker_threads(PEER_THREADS).thread_name("peers").enable_all().build()?;
     let Some(sockets) = peer_runtime.block_on(peers::bind(config))? else { return Ok(None) };
     // Followers append on their own threads, because they wait for fsync when a log is truncated.
-    let replica_runtime = Builder::new_multi_thread()
-        .worker_threads(network_threads)
-        .thread_name("replicas")
-        .enable_all()
-        .build()?;
+    let replica_runtime = blocking::start_runtime("replicas", network_threads, blocking_threads)?;
     let context = ClusterContext {
         sockets,
         runtime: replica_runtime.handle().clone(),

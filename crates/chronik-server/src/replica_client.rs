@@ -177,8 +177,8 @@ impl ReplicaClient {
         };
         let (sender, calls) = mpsc::channel(WAITING_MAX);
         let transfer_ms = Arc::default();
-        let task =
-            self.runtime.spawn(serve(calls, self.credentials.clone(), bounds, Arc::clone(&transfer_ms)));
+        let serving = serve(calls, self.credentials.clone(), bounds, Arc::clone(&transfer_ms));
+        let task = self.runtime.spawn(chronik_net::blocking::watched(serving));
         let on_panic = Arc::clone(&self.on_panic);
         self.runtime.spawn(async move {
             if let Err(error) = task.await

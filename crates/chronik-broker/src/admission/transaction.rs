@@ -167,8 +167,10 @@ impl Verification {
         let cluster = Arc::clone(&self.admissions.partitions.cluster);
         if adds && codes.contains(&ErrorCode::ConcurrentTransactions) && now.monotonic < self.retried_until {
             // The coordinator is about to complete the previous transaction. Retrying here is faster than a client
-            // retry.
-            return cluster.timers.run_at(now.monotonic.plus_ms(RETRY_MS), move |now| self.send(now));
+            // retry. Its response may wait for an append, which the timer thread must not.
+            let logs = Arc::clone(&self.admissions.partitions.logs);
+            let retry = move |now| logs.offload(move || self.send(now));
+            return cluster.timers.run_at(now.monotonic.plus_ms(RETRY_MS), retry);
         }
         let codes = codes.iter().copied().chain(std::iter::repeat(ErrorCode::NetworkException));
         // A node that cannot write its metadata log does not learn that it was deposed, and may have queried its own

@@ -1,7 +1,7 @@
-//! Creates the coordinators of one internal topic and loads them in the background: sequentially, in chunks, on the
-//! timer thread.
+//! Creates the coordinators of one internal topic and loads them in the background: sequentially, in turns that a
+//! timer starts on a disk thread.
 //!
-//! A turn reads at most [`TURN_BYTES_MAX`], so other timers are delayed by milliseconds at most, however large the log
+//! A turn reads at most [`TURN_BYTES_MAX`], so a shutdown or a more urgent load waits briefly, however large the log
 //! is. Requests never wait for a load; they fail with `COORDINATOR_LOAD_IN_PROGRESS`.
 
 use std::collections::VecDeque;
@@ -24,7 +24,7 @@ use super::topic_deletions::TopicDeletions;
 const TURN_BYTES_MAX: usize = CHUNK_BYTES_MAX;
 /// The cost of opening a log, in bytes of a turn. Its files may have to be created.
 const OPEN_COST_BYTES: usize = 64 * 1024;
-/// The pause between two turns, during which other timers run.
+/// The pause between two turns.
 const TURN_PAUSE_MS: u64 = 1;
 /// The polling interval while the rest of a log is uncommitted. Followers normally catch up within milliseconds.
 const NOT_COMMITTED_PAUSE_MS: u64 = 20;
@@ -43,6 +43,8 @@ pub(super) struct Loader<C: Coordinator> {
     /// The current settings.
     config: RwLock<C::Config>,
     queue: Mutex<Queue<C>>,
+    /// Held during a turn.
+    turning: Mutex<()>,
 }
 
 /// The shards being loaded. Bounded by the topic's partition count, because each partition has one shard.
@@ -76,6 +78,7 @@ impl<C: Coordinator> Loader<C> {
             deletions: TopicDeletions::default(),
             config: RwLock::new(config),
             queue: Mutex::new(queue),
+            turning: Mutex::new(()),
         }
     }
 
@@ -290,9 +293,12 @@ impl<C: Coordinator> Expire for Loader<C> {
             drop(dropped);
             return;
         }
-        self.queue.lock().armed.take_if(|armed| *armed <= now.monotonic);
-        if let Some(next) = self.turn(&partitions, now) {
-            self.arm(&partitions, next);
-        }
+        Arc::clone(&partitions.logs).offload(move || {
+            let _turning = self.turning.lock();
+            self.queue.lock().armed.take_if(|armed| *armed <= now.monotonic);
+            if let Some(next) = self.turn(&partitions, now) {
+                self.arm(&partitions, next);
+            }
+        });
     }
 }

@@ -1,9 +1,9 @@
 //! A shard: the coordinator of one internal partition in one leader epoch, and its pending requests.
 //!
-//! The coordinator runs under the shard's lock, and its writes are appended under that lock, so they appear in the log
-//! in id order. The partition reports a write's outcome from within the append or later, on any thread. Outcomes are
-//! therefore queued, and the next thread that finds the lock free delivers them; an outcome never blocks on the lock
-//! that its own append holds. Responses are sent with no lock held.
+//! The coordinator runs under the shard's lock, and its writes are queued under that lock, so they appear in the log
+//! in id order. The partition reports a write's outcome at once or later, on any thread. Outcomes are therefore queued,
+//! and the next thread that finds the lock free delivers them. Responses are sent and batches are written with no lock
+//! held, so a slow disk delays no request that writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -83,11 +83,13 @@ type PendingRequest<R> = Arc<Waiting<(ResponseCallback<R>, Option<R>)>>;
 struct DeferredWork<C: Coordinator> {
     responses: Vec<(PendingRequest<C::Response>, C::Response)>,
     actions: Vec<C::ExternalAction>,
+    /// The partition, if batches were queued in it.
+    queued_in: Option<Arc<Partition>>,
 }
 
 impl<C: Coordinator> Default for DeferredWork<C> {
     fn default() -> Self {
-        Self { responses: Vec::new(), actions: Vec::new() }
+        Self { responses: Vec::new(), actions: Vec::new(), queued_in: None }
     }
 }
 
@@ -267,8 +269,8 @@ impl<C: Coordinator> Shard<C> {
         found
     }
 
-    /// Reads from the coordinator unless the shard is locked. The lock may be held during disk IO, which some threads
-    /// must not wait for.
+    /// Reads from the coordinator unless the shard is locked. A large assignment holds the lock for longer than some
+    /// threads can wait.
     pub(crate) fn try_read<T>(self: &Arc<Self>, now: Now, read: impl FnOnce(&C) -> T) -> Option<T> {
         let found = read(&self.state.try_lock()?.coordinator);
         self.deliver_outcomes(now);
@@ -344,7 +346,7 @@ impl<C: Coordinator> Shard<C> {
         self.after(now, deferred);
     }
 
-    /// Appends the writes, collects the responses and actions, and rearms the timer.
+    /// Queues the writes, collects the responses and actions, and rearms the timer.
     fn apply_effects(
         self: &Arc<Self>,
         state: &mut State<C>,
@@ -370,7 +372,8 @@ impl<C: Coordinator> Shard<C> {
             let Some(partition) = &state.partition else { continue };
             let (shard, generation) = (Arc::clone(self), state.generation);
             state.writes.begin(id);
-            partition.append_in(
+            deferred.queued_in.get_or_insert_with(|| Arc::clone(partition));
+            partition.queue_in(
                 now,
                 self.leader_epoch(),
                 PendingBatch::new(batch, origin),
@@ -400,8 +403,8 @@ impl<C: Coordinator> Shard<C> {
         self.deliver_outcomes(now);
     }
 
-    /// Sends the responses and starts the actions.
-    fn finish(self: &Arc<Self>, now: Now, DeferredWork { responses, actions }: DeferredWork<C>) {
+    /// Sends the responses, starts the actions, and writes the queued batches.
+    fn finish(self: &Arc<Self>, now: Now, DeferredWork { responses, actions, queued_in }: DeferredWork<C>) {
         for (waiting, response) in responses {
             waiting.with_request(|(_, slot)| *slot = Some(response));
             waiting.end(now);
@@ -412,6 +415,9 @@ impl<C: Coordinator> Shard<C> {
             for action in actions {
                 loader.actions.run(now, self, action);
             }
+        }
+        if let Some(partition) = queued_in {
+            partition.drain(now);
         }
     }
 

@@ -239,7 +239,7 @@ impl Groups {
     }
 
     /// Starts loading all group shards that this broker leads, so that session timeouts and offset retention run
-    /// without waiting for a request. The loads continue on the timer thread.
+    /// without waiting for a request. The loads continue in the background.
     pub fn load(&self, now: Now) {
         let shard_count = self.shards_led(now).len();
         tracing::debug!(shard_count, "coordinating groups");

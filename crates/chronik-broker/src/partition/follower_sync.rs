@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_log::LogError;
-use chronik_types::Offset;
+use chronik_types::{Now, Offset};
 use parking_lot::Mutex;
 
 use super::{LeaderResponse, Partition};
@@ -18,7 +18,8 @@ use super::{LeaderResponse, Partition};
 pub(super) struct FollowerSyncs {
     /// The syncs that `flush.messages` requires. One that fails stays counted (LOG-3).
     record_sync_count: AtomicUsize,
-    topic_id_sync_count: AtomicUsize,
+    /// The syncs of the topic id and the reads of a cold log, which precede an append.
+    preparation_count: AtomicUsize,
     on_synced: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
@@ -54,13 +55,33 @@ impl Partition {
         if !self.needs_identity_sync() || !changes_log() {
             return false;
         }
-        self.follower_syncs.topic_id_sync_count.fetch_add(1, Ordering::AcqRel);
+        self.follower_syncs.preparation_count.fetch_add(1, Ordering::AcqRel);
         let partition = Arc::clone(self);
-        self.after_identity_sync(move |_| {
-            partition.follower_syncs.topic_id_sync_count.fetch_sub(1, Ordering::AcqRel);
-            partition.sync_finished();
-        });
+        self.after_identity_sync(move |_| partition.preparation_finished());
         self.needs_identity_sync()
+    }
+
+    /// Has a disk thread prepare the log if appending `response` would wait, so that the fetcher's other partitions do
+    /// not. Returns whether it does. The caller then proceeds as for [`Self::sync_topic_id_for`].
+    pub(crate) fn warm_up_for(self: &Arc<Self>, now: Now, response: &LeaderResponse) -> bool {
+        if response.records.is_empty() || !self.log.would_append_wait(now) {
+            return false;
+        }
+        self.follower_syncs.preparation_count.fetch_add(1, Ordering::AcqRel);
+        let partition = Arc::clone(self);
+        let is_offloaded = self.log.offload(move || {
+            partition.log.warm_up();
+            partition.preparation_finished();
+        });
+        if !is_offloaded {
+            self.preparation_finished();
+        }
+        is_offloaded
+    }
+
+    fn preparation_finished(&self) {
+        self.follower_syncs.preparation_count.fetch_sub(1, Ordering::AcqRel);
+        self.sync_finished();
     }
 
     /// Returns whether fetched records are being synced. A leader counts its whole log toward the high watermark, so
@@ -72,7 +93,7 @@ impl Partition {
     /// Returns whether the next fetch must wait for a sync.
     pub(crate) fn is_syncing(&self) -> bool {
         0 < self.follower_syncs.record_sync_count.load(Ordering::Acquire)
-            || 0 < self.follower_syncs.topic_id_sync_count.load(Ordering::Acquire)
+            || 0 < self.follower_syncs.preparation_count.load(Ordering::Acquire)
             || self.is_flushing_initial_sync()
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_log::LogError;
+use chronik_log::{LogError, wait_for_lock};
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_replication::{Effects, Leader, LeaderPartitionState};
 use chronik_types::{LeaderEpoch, NodeId, Now, Offset};
@@ -107,10 +107,15 @@ impl Partition {
         image.topic_by_id(self.topic_id)?.partition(self.index)
     }
 
-    /// Only the first attempt waits for the lock.
+    /// Only the first attempt waits, and not for an offloaded write: a slow disk has many of those.
+    fn role_change_wait(&self) -> Duration {
+        let is_slow =
+            self.is_role_change_postponed.load(Ordering::Acquire) || self.is_offloaded.load(Ordering::SeqCst);
+        if is_slow { Duration::ZERO } else { ROLE_CHANGE_WAIT }
+    }
+
     fn lock_for_role_change<'a>(&self, lock: &'a Mutex<()>) -> Result<MutexGuard<'a, ()>, RoleChangeError> {
-        let may_wait = || !self.is_role_change_postponed.load(Ordering::Acquire);
-        let guard = lock.try_lock().or_else(|| may_wait().then(|| lock.try_lock_for(ROLE_CHANGE_WAIT))?);
+        let guard = lock.try_lock().or_else(|| wait_for_lock(|| lock.try_lock_for(self.role_change_wait())));
         guard.ok_or(RoleChangeError::Postponed)
     }
 
@@ -188,7 +193,9 @@ impl Partition {
         if state.leader_epoch < self.leader_epoch() || self.lifecycle.is_removed() {
             return Ok(());
         }
-        if self.is_syncing_fetched() {
+        // Nothing would repeat the first role change, which opens the partition.
+        let is_open = self.leader_epoch() != LeaderEpoch::NONE;
+        if self.is_syncing_fetched() || is_open && !self.log.wait_for_writer(self.role_change_wait()) {
             return Err(RoleChangeError::Postponed);
         }
         self.apply_mirror_reset(now, state.leader_epoch)?;

@@ -13,7 +13,7 @@ use super::topic::PARTITION;
 use crate::partition::{Isolation, Partition};
 use crate::partition_reader::PartitionReader;
 
-/// The size of a response, unless its first batch is larger. The timer thread replays it in one step.
+/// The size of a response, unless its first batch is larger. It is replayed in one step.
 const FETCH_BYTES_MAX: usize = 512 << 10;
 
 impl Registry {

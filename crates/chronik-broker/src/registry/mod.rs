@@ -5,7 +5,7 @@
 //! leader (REG-2). A change runs on that leader, one at a time, and only on a state that has the whole log (`writer`,
 //! REG-1). The leader follows its own log like any other node, so it has nothing to load after a failover.
 //!
-//! The tasks run on the timer thread, and give parsing and comparison to workers.
+//! The tasks run on one disk thread at a time, and give parsing and comparison to workers.
 
 mod follower;
 mod forward;
@@ -117,7 +117,7 @@ impl Registry {
             follower: follower::Follower::new(&limit),
             limit,
             cache: SchemaCache::new(cluster.config.schema_cache_bytes_max),
-            executor: executor_on_timers(cluster),
+            executor: executor_on_disk_threads(partitions),
             workers: OnceLock::new(),
             fetch_channel: SerialChannel::new(peers, PeerChannel::SchemaFetches),
             forward_channel: SerialChannel::new(peers, PeerChannel::SchemaChanges),
@@ -186,22 +186,25 @@ async fn unless<T>(end: impl Future<Output = ()>, future: impl Future<Output = T
     }
 }
 
-/// An executor whose tasks the timer thread polls, so that the registry needs no thread of its own.
-fn executor_on_timers(cluster: &Arc<Cluster>) -> Arc<Executor> {
-    let executor = Arc::<Executor>::default();
-    let (cluster, weak, is_armed) =
-        (Arc::downgrade(cluster), Arc::downgrade(&executor), Arc::new(AtomicBool::new(false)));
+/// An executor whose tasks a timer has a disk thread poll, so that the registry needs no thread of its own.
+fn executor_on_disk_threads(partitions: &Arc<Partitions>) -> Arc<Executor> {
+    let (executor, polling) = (Arc::<Executor>::default(), Arc::new(Mutex::new(())));
+    let (partitions, weak, is_armed) =
+        (Arc::downgrade(partitions), Arc::downgrade(&executor), Arc::new(AtomicBool::new(false)));
     executor.set_waker(Box::new(move || {
-        let Some(cluster) = cluster.upgrade().filter(|_| !is_armed.swap(true, Ordering::AcqRel)) else {
+        let Some(partitions) = partitions.upgrade().filter(|_| !is_armed.swap(true, Ordering::AcqRel)) else {
             return;
         };
-        let (weak, is_armed) = (weak.clone(), Arc::clone(&is_armed));
-        cluster.timers.run_at(cluster.clock.now().monotonic, move |_| {
+        let (weak, is_armed, polling) = (weak.clone(), Arc::clone(&is_armed), Arc::clone(&polling));
+        let poll = move || {
+            let _polling = polling.lock();
             is_armed.swap(false, Ordering::AcqRel);
             if let Some(executor) = weak.upgrade() {
                 executor.run();
             }
-        });
+        };
+        let (cluster, logs) = (&partitions.cluster, Arc::clone(&partitions.logs));
+        cluster.timers.run_at(cluster.clock.now().monotonic, move |_| logs.offload(poll));
     }));
     executor
 }

@@ -27,12 +27,12 @@ fn sync(fixture: &Fixture) {
     thread::scope(|scope| scope.spawn(|| fixture.run(Task::Sync)).join()).unwrap();
 }
 
-fn produce(fixture: &Fixture, topic: &str, index: i32) -> Pending {
+pub(super) fn produce(fixture: &Fixture, topic: &str, index: i32) -> Pending {
     let now = fixture.broker.cluster.clock.now().wall.get();
     fixture.send(8, &request(-1, &[(topic, index, &keyed(now))]))
 }
 
-fn base_offset(pending: &Pending) -> i64 {
+pub(super) fn base_offset(pending: &Pending) -> i64 {
     let response: ProduceResponse = take_response(pending, 8);
     let found = &response.responses[0].partition_responses[0];
     assert_eq!(found.error_code, 0);

@@ -21,6 +21,7 @@ use super::Fixture;
 use super::fetchers::decode_fetch;
 use super::followers::{as_stored, batch};
 use super::leadership::{apply, three_brokers_with};
+use super::offload::DiskThreads;
 use crate::node::Task;
 use crate::{BrokerConfig, PeerCallback, PeerChannel, PeerClient};
 
@@ -377,6 +378,23 @@ fn topic_id_syncs_of_new_partitions_do_not_delay_another_topic() {
     fixture.run(Task::Sync);
     leader.settle();
     assert_eq!((synced_count(), leader.offsets(BUSY)), (300, vec![1; 300]));
+}
+
+#[test]
+fn cold_logs_are_read_on_disk_threads_while_another_topic_is_fetched() {
+    let (fixture, leader) = follower(BrokerConfig::default());
+    create(&fixture, BUSY, 20, &[]);
+    create(&fixture, OTHER, 1, &[]);
+    leader.settle();
+    leader.respond(MAIN, BUSY, 0..20, &record(0, 1));
+    let threads = DiskThreads::after_a_pause(&fixture);
+    leader.respond(MAIN, BUSY, 0..20, &record(1, 1));
+    fixture.advance(1);
+    leader.respond(MAIN, OTHER, 0..1, &record(0, 1));
+    assert_eq!((leader.offsets(BUSY).len(), leader.offsets(OTHER)), (0, vec![1]));
+    assert_eq!(threads.run(), 20);
+    leader.settle();
+    assert_eq!(leader.offsets(BUSY), [2; 20]);
 }
 
 /// Returns a follower that has received the first records of ten partitions, and is syncing their topic ids.

@@ -46,6 +46,7 @@ mod lost_brokers;
 mod many_partitions;
 mod markers;
 mod missing_logs;
+mod offload;
 mod placement;
 mod produce;
 mod producers;

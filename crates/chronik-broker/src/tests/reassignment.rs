@@ -68,7 +68,7 @@ fn alter(fixture: &Fixture, partitions: &[(&str, i32, Option<&[i32]>)]) -> Vec<E
         .collect()
 }
 
-fn reassign(fixture: &Fixture, target: &[i32]) {
+pub(super) fn reassign(fixture: &Fixture, target: &[i32]) {
     assert_eq!(alter(fixture, &[("shared", 0, Some(target))]), [ErrorCode::None]);
 }
 
@@ -259,7 +259,7 @@ fn each_partition_gets_its_own_error_and_valid_ones_are_reassigned() {
     );
 }
 
-fn remove_local_replica(fixture: &Fixture) {
+pub(super) fn remove_local_replica(fixture: &Fixture) {
     let others = [2, 3].map(NodeId);
     let epoch = fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().partition_epoch;
     let next = chronik_types::PartitionEpoch(epoch.get() + 1);

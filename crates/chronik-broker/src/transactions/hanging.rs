@@ -157,7 +157,10 @@ fn abort(
 
 impl Expire for HangingTransactions {
     fn expire(self: Arc<Self>, now: Now) {
-        self.check(now);
-        self.arm(now);
+        // The check waits for the appends in progress.
+        Arc::clone(&self.partitions.logs).offload(move || {
+            self.check(now);
+            self.arm(now);
+        });
     }
 }

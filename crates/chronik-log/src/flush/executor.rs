@@ -1,4 +1,4 @@
-//! The interface to the threads that run syncs. This crate starts none itself.
+//! The interface to the threads that run syncs, and other work that waits for the disk. This crate starts none itself.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use crate::dir::LogDir;
 use crate::{Log, LogError};
 
-/// A kind of sync. Each has its own threads, so that it never waits for another kind.
+/// A kind of job. Each has its own threads, so that it never waits for another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SyncClass {
     /// Records that a caller or `flush.ms` waits for.
@@ -16,6 +16,13 @@ pub enum SyncClass {
     NewLog,
     /// Rolled segments, which are large and which no caller waits for.
     Background,
+    /// Appends and reads that would hold up the other work of their thread.
+    Request {
+        /// The position of the log directory. Each has its own threads, so that a disk that hangs delays no other.
+        dir: usize,
+    },
+    /// The disk work of the timer and apply threads.
+    Task,
 }
 
 /// Work that blocks on the disk.
@@ -25,6 +32,11 @@ pub type SyncJob = Box<dyn FnOnce() + Send>;
 pub trait SyncExecutor: Send + Sync {
     /// Queues a job for a log of `topic`. Returns false, and drops the job, if the executor has stopped.
     fn execute(&self, class: SyncClass, topic: &Arc<str>, job: SyncJob) -> bool;
+
+    /// Whether the calling thread can afford an append that unexpectedly blocks.
+    fn may_caller_append(&self) -> bool {
+        true
+    }
 }
 
 /// One sync of a file or directory.

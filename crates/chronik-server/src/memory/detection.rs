@@ -17,7 +17,7 @@ const BLOCKING_THREADS_MAX: usize = 512;
 pub(crate) const LIMITED_BLOCKING_THREADS_MAX: usize = 16;
 /// The memory that justifies one more blocking thread, which uses about a twentieth of it.
 const BYTES_PER_BLOCKING_THREAD: u64 = 4 * MIB;
-/// Under a process limit, the memory that justifies one more sync thread of each class. Their stacks take a tenth of it.
+/// Under a process limit, the memory that justifies one more sync thread of each class. Their stacks take a sixth of it.
 const LIMITED_BYTES_PER_SYNC_THREAD: u64 = 16 * MIB;
 /// Assumed if the system reports no limit and no physical memory.
 const UNKNOWN_BYTES: u64 = 4_096 * MIB;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use chronik_net::blocking::SPARE_THREADS;
 use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
 use tokio::runtime::RuntimeMetrics;
@@ -39,7 +40,7 @@ impl Idle {
             let count = self.runtime.num_workers();
             let sum: Duration =
                 (0..count).map(|worker| self.runtime.worker_total_busy_duration(worker)).sum();
-            let busy = sum / u32::try_from(count).unwrap_or(u32::MAX).max(1);
+            let busy = sum / u32::try_from(count.saturating_sub(SPARE_THREADS)).unwrap_or(u32::MAX).max(1);
             let idle_share = window.saturating_sub(busy.saturating_sub(last.busy)).div_duration_f64(window);
             *last = Reading { at: now, busy, idle_share };
         }

@@ -1,159 +1,88 @@
-//! A disk layer for tokio threads, which keeps the other connections served while one task waits for the disk.
-//!
-//! A fetch or an offset lookup opens files and reads index entries and batch headers. If these are not cached, the
-//! thread first hands its other tasks to a thread of the blocking pool. The size of that pool bounds the number of
-//! tasks that can wait like this; any further one blocks its worker.
+//! A disk layer that tells the runtime which calls may block, so that its other connections stay served (ADR 84).
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-use chronik_disk::{Disk, DiskFile, DiskLayer, FileLayer, OpenMode};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use chronik_disk::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, FileSystem, OpenMode};
+use chronik_net::blocking::{brief, long};
 
-/// A disk whose reads block only the calling task, and whose syncs and renames only the calling worker.
+/// A disk whose operations block only the calling task.
 pub(crate) struct RuntimeDisk<D>(pub(crate) D);
 
 struct RuntimeFile(Arc<dyn DiskFile>);
 
-/// Hands this worker's tasks to another thread, and then reads.
-fn reading<T>(read: impl FnOnce() -> T) -> T {
-    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
-        tokio::task::block_in_place(read)
-    } else {
-        read()
-    }
+/// Makes a call that never waits for the disk.
+fn instant<T>(call: impl FnOnce() -> T) -> T {
+    call()
 }
 
-/// Wakes an idle worker, and then waits. Idle workers poll no sockets while one worker runs a task.
-fn waiting<T>(wait: impl FnOnce() -> T) -> T {
-    if let Ok(runtime) = Handle::try_current() {
-        // A worker keeps its newest task to itself. The second pushes the first into the queue, and that wakes another
-        // worker.
-        for _ in 0..2 {
-            drop(runtime.spawn(async {}));
-        }
-    }
-    wait()
+/// Delegates each method through the function that is named before it.
+macro_rules! delegate {
+    ($($kind:ident $name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {
+        $(fn $name(&self, $($argument: $type),*) $(-> $result)? {
+            $kind(|| self.0.$name($($argument),*))
+        })*
+    };
 }
 
-impl<D: Disk> DiskLayer for RuntimeDisk<D> {
-    fn inner(&self) -> &dyn Disk {
-        &self.0
-    }
-
+impl<D: Disk> Disk for RuntimeDisk<D> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let open = || self.0.open(path, mode);
-        Ok(Arc::new(RuntimeFile(if mode == OpenMode::Read { reading(open) } else { open() }?)))
+        Ok(Arc::new(RuntimeFile(if mode == OpenMode::Read { long(open) } else { brief(open) }?)))
     }
 
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        waiting(|| self.0.sync_dir(path))
-    }
-
-    // Creating a log and the first append of a leader epoch each rename a file. After a failover one request may do so
-    // for thousands of partitions.
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        waiting(|| self.0.rename(from, to))
+    delegate! {
+        brief create_dir_all(path: &Path) -> io::Result<()>;
+        long read_dir(path: &Path) -> io::Result<Vec<DirEntry>>;
+        brief rename(from: &Path, to: &Path) -> io::Result<()>;
+        brief remove_file(path: &Path) -> io::Result<()>;
+        long remove_dir_all(path: &Path) -> io::Result<()>;
+        brief exists(path: &Path) -> io::Result<bool>;
+        long sync_dir(path: &Path) -> io::Result<()>;
+        brief file_system(path: &Path) -> io::Result<Arc<dyn FileSystem>>;
+        brief space(path: &Path) -> io::Result<DiskSpace>;
+        brief lock(path: &Path) -> io::Result<Box<dyn DiskLock>>;
     }
 }
 
-impl FileLayer for RuntimeFile {
-    fn inner(&self) -> &dyn DiskFile {
-        &*self.0
-    }
-
+impl DiskFile for RuntimeFile {
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
         let is_task = tokio::task::try_id().is_some();
-        let cached = if is_task { self.0.read_cached_at(buffer, offset_bytes)? } else { 0 };
+        let cached = if is_task { self.read_cached_at(buffer, offset_bytes)? } else { 0 };
         // A shorter read has met either the end of the file or a page that is not cached.
         let Some(rest) = buffer.get_mut(cached..).filter(|rest| !rest.is_empty()) else { return Ok(cached) };
-        Ok(cached + reading(|| self.0.read_at(rest, offset_bytes.saturating_add(cached as u64)))?)
+        Ok(cached + long(|| self.0.read_at(rest, offset_bytes.saturating_add(cached as u64)))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        waiting(|| self.0.sync_data())
-    }
-
-    fn raw_fd(&self) -> Option<i32> {
-        self.0.raw_fd()
+    delegate! {
+        // A miss starts a read, which waits if the disk's queue is full.
+        brief read_cached_at(buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize>;
+        instant is_cached(offset_bytes: u64, len_bytes: usize) -> bool;
+        brief write_all_at(bytes: &[u8], offset_bytes: u64) -> io::Result<()>;
+        brief write_all_vectored_at(slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()>;
+        long truncate(len_bytes: u64) -> io::Result<()>;
+        brief reserve(len_bytes: u64) -> io::Result<()>;
+        long sync_data() -> io::Result<()>;
+        brief len_bytes() -> io::Result<u64>;
+        instant evict_from_cache(offset_bytes: u64, len_bytes: u64);
+        long read_ahead(offset_bytes: u64, len_bytes: u64);
+        instant raw_fd() -> Option<i32>;
     }
 }
 
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests {
-    use std::os::unix::net::UnixDatagram;
     use std::sync::mpsc;
     use std::time::Duration;
 
-    use chronik_disk::RealDisk;
+    use chronik_disk::{DiskLayer, FileLayer, RealDisk};
+    use chronik_net::blocking::{start_runtime, watched};
     use tokio::runtime::Builder;
+    use tokio::task::yield_now;
 
     use super::*;
-
-    /// A disk that completes an operation only after a task of the runtime has echoed on its socket, and fails if none
-    /// does.
-    #[derive(Clone)]
-    struct SlowDisk(Arc<UnixDatagram>);
-
-    /// A file of a [`SlowDisk`]. Through its descriptor it is read at once.
-    struct SlowFile(Arc<dyn DiskFile>, SlowDisk);
-
-    impl SlowDisk {
-        fn start() -> Self {
-            let (own, other) = UnixDatagram::pair().unwrap();
-            own.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-            other.set_nonblocking(true).unwrap();
-            let other = tokio::net::UnixDatagram::from_std(other).unwrap();
-            tokio::spawn(async move {
-                while other.recv(&mut [0]).await.is_ok() && other.send(&[0]).await.is_ok() {}
-            });
-            Self(Arc::new(own))
-        }
-
-        fn wait_for_echo(&self) -> io::Result<()> {
-            self.0.send(&[0])?;
-            self.0.recv(&mut [0]).map(drop)
-        }
-    }
-
-    impl DiskLayer for SlowDisk {
-        fn inner(&self) -> &dyn Disk {
-            &RealDisk
-        }
-
-        fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-            Ok(Arc::new(SlowFile(RealDisk.open(path, mode)?, self.clone())))
-        }
-
-        fn sync_dir(&self, _path: &Path) -> io::Result<()> {
-            self.wait_for_echo()
-        }
-
-        fn rename(&self, _from: &Path, _to: &Path) -> io::Result<()> {
-            self.wait_for_echo()
-        }
-    }
-
-    impl FileLayer for SlowFile {
-        fn inner(&self) -> &dyn DiskFile {
-            &*self.0
-        }
-
-        fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
-            self.1.wait_for_echo()?;
-            self.0.read_at(buffer, offset_bytes)
-        }
-
-        fn sync_data(&self) -> io::Result<()> {
-            self.1.wait_for_echo()
-        }
-
-        fn raw_fd(&self) -> Option<i32> {
-            self.0.raw_fd()
-        }
-    }
 
     fn written(disk: &dyn Disk, dir: &Path) -> Arc<dyn DiskFile> {
         let file = disk.open(&dir.join("file"), OpenMode::CreateNew).unwrap();
@@ -168,28 +97,7 @@ mod tests {
         buffer
     }
 
-    #[test]
-    fn sockets_are_served_while_a_worker_waits_for_the_disk() {
-        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let task = runtime.spawn(async {
-            let (disk, dir) = (RuntimeDisk(SlowDisk::start()), tempfile::tempdir().unwrap());
-            let file = written(&disk, dir.path());
-            // Both workers fall asleep, and only the one that polls sockets and timers wakes up.
-            let rest = || tokio::time::sleep(Duration::from_millis(20));
-            rest().await;
-            file.sync_data().unwrap();
-            rest().await;
-            Disk::sync_dir(&disk, dir.path()).unwrap();
-            rest().await;
-            Disk::rename(&disk, dir.path(), dir.path()).unwrap();
-            rest().await;
-            // A read past the end looks like a read into an uncached page: it returns fewer bytes.
-            assert_eq!(read(&*file, 9, 2), b"ader");
-        });
-        runtime.block_on(task).unwrap();
-    }
-
-    /// A disk or file whose opens and reads report themselves, and wait until the report is dropped.
+    /// A disk or file whose operations report themselves, and wait until the report is dropped.
     struct Gated<T>(T, mpsc::Sender<mpsc::Sender<()>>);
 
     impl<T> Gated<T> {
@@ -220,26 +128,37 @@ mod tests {
             self.wait();
             self.0.read_at(buffer, offset_bytes)
         }
+
+        fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
+            self.wait();
+            self.0.write_all_at(bytes, offset_bytes)
+        }
+
+        fn sync_data(&self) -> io::Result<()> {
+            self.wait();
+            self.0.sync_data()
+        }
     }
 
     #[test]
-    fn one_worker_serves_sockets_while_fifty_tasks_wait_to_open_or_read() {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    fn fifty_tasks_of_one_worker_wait_for_each_operation_at_once() {
+        let runtime = start_runtime("test", 1, 128).unwrap();
         let (dir, (gate, reports)) = (tempfile::tempdir().unwrap(), mpsc::channel());
-        written(&RealDisk, dir.path());
-        let echo = runtime.block_on(async { SlowDisk::start() });
         let tasks = [(); 50].map(|()| {
             let (disk, path) = (RuntimeDisk(Gated(RealDisk, gate.clone())), dir.path().join("file"));
-            runtime.spawn(async move {
-                let file = Disk::open(&disk, &path, OpenMode::Read).unwrap();
-                // Return to the worker.
-                tokio::task::yield_now().await;
+            runtime.spawn(watched(async move {
+                let file = disk.open(&path, OpenMode::Create).unwrap();
+                // Each yield returns the task to a worker.
+                yield_now().await;
+                file.write_all_at(b"header", 0).unwrap();
+                yield_now().await;
+                file.sync_data().unwrap();
+                yield_now().await;
                 read(&*file, 6, 0)
-            })
+            }))
         });
-        for operation in ["open", "read"] {
+        for operation in ["open", "write", "sync", "read"] {
             let _blocked = [(); 50].map(|()| reports.recv_timeout(Duration::from_secs(20)).expect(operation));
-            echo.wait_for_echo().unwrap();
         }
         for task in tasks {
             assert_eq!(runtime.block_on(task).unwrap(), b"header");

@@ -1,4 +1,4 @@
-//! The threads that sync and create logs.
+//! The threads that sync and create logs, and do the disk work that other threads must not wait for.
 //!
 //! They wait for the disk, so their number follows the load and not the cores. Each [`SyncClass`] has its own threads,
 //! and within a class the topics take turns. One permanent thread starts the others, which end when they are idle.
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use chronik_disk::thread_shard;
 use chronik_log::{SyncClass, SyncExecutor, SyncJob};
-use chronik_net::{Clock, panic_text};
+use chronik_net::{Clock, blocking, panic_text};
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
@@ -24,35 +24,50 @@ use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
 const FLUSH_THREADS_MAX: usize = 256;
 const NEW_LOG_THREADS_MAX: usize = 256;
 const BACKGROUND_THREADS_MAX: usize = 16;
+/// For each log directory. A disk rarely queues more requests.
+const REQUEST_THREADS_MAX: usize = 64;
+/// Enough for two turns of each coordinator loader and of the registry, and for all other tasks.
+const TASK_THREADS_MAX: usize = 16;
 /// The network threads that share one group of flush threads.
 const NETWORK_THREADS_PER_GROUP: usize = 8;
 /// A thread ends after this long without a job.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 const STACK_BYTES: usize = 512 << 10;
+/// Tasks decode records, and poll futures.
+const TASK_STACK_BYTES: usize = 2 << 20;
 
 /// Starts the pool. No class gets more threads than `threads_max`. Stopping the worker
 /// completes the queued jobs.
 pub(crate) fn start_sync_pool(
     threads_max: usize,
     network_threads: usize,
+    dir_count: usize,
     clock: Clock,
     on_panic: &OnPanic,
 ) -> io::Result<(Arc<dyn SyncExecutor>, Worker)> {
-    let threads = |name, count_max: usize| {
+    let with_stack = |name, count_max: usize, stack_bytes| {
         Arc::new(Threads {
             name,
             count_max: count_max.min(threads_max),
+            stack_bytes,
             state: Mutex::default(),
             ended: Condvar::new(),
             on_panic: Arc::clone(on_panic),
         })
     };
+    let threads = |name, count_max| with_stack(name, count_max, STACK_BYTES);
     let group_count =
         network_threads.div_ceil(NETWORK_THREADS_PER_GROUP).min(threads_max / FLUSH_THREADS_MAX);
     let pool = SyncPool {
         flush: (0..group_count.max(1)).map(|_| threads("fsync-flush", FLUSH_THREADS_MAX)).collect(),
         new_log: threads("fsync-new-log", NEW_LOG_THREADS_MAX),
         background: threads("fsync-rolled", BACKGROUND_THREADS_MAX),
+        request: (0..dir_count.max(1)).map(|_| threads("disk-request", REQUEST_THREADS_MAX)).collect(),
+        task: with_stack(
+            "disk-task",
+            TASK_THREADS_MAX.min(threads_max.div_ceil(TASK_STACK_BYTES / STACK_BYTES)),
+            TASK_STACK_BYTES,
+        ),
         starter: Waker::new(),
     };
     let worker =
@@ -65,6 +80,8 @@ struct SyncPool {
     flush: Vec<Arc<Threads>>,
     new_log: Arc<Threads>,
     background: Arc<Threads>,
+    request: Vec<Arc<Threads>>,
+    task: Arc<Threads>,
     starter: Waker,
 }
 
@@ -72,6 +89,7 @@ struct SyncPool {
 struct Threads {
     name: &'static str,
     count_max: usize,
+    stack_bytes: usize,
     state: Mutex<State>,
     ended: Condvar,
     on_panic: OnPanic,
@@ -121,6 +139,8 @@ impl SyncExecutor for SyncPool {
             SyncClass::Flush => &self.flush[thread_shard() % self.flush.len()],
             SyncClass::NewLog => &self.new_log,
             SyncClass::Background => &self.background,
+            SyncClass::Request { dir } => &self.request[dir % self.request.len()],
+            SyncClass::Task => &self.task,
         };
         let mut state = threads.state.lock();
         if state.is_stopped {
@@ -137,12 +157,20 @@ impl SyncExecutor for SyncPool {
         }
         true
     }
+
+    fn may_caller_append(&self) -> bool {
+        blocking::has_brief_capacity()
+    }
 }
 
 impl SyncPool {
-    /// All groups of threads, in the order in which they stop: the jobs of new logs request flushes.
+    /// All groups of threads, in the order in which they stop: the jobs of each queue jobs for the later ones.
     fn groups(&self) -> impl Iterator<Item = &Arc<Threads>> {
-        [&self.new_log].into_iter().chain(&self.flush).chain([&self.background])
+        [&self.task, &self.new_log]
+            .into_iter()
+            .chain(&self.request)
+            .chain(&self.flush)
+            .chain([&self.background])
     }
 }
 
@@ -173,7 +201,7 @@ impl Threads {
         state.thread_count += 1;
         drop(state);
         let own = Arc::clone(self);
-        let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
+        let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(self.stack_bytes);
         if let Err(error) = builder.spawn(move || own.serve()) {
             tracing::debug!(%error, "cannot start another sync thread; raise the limit on threads for faster syncs");
             let mut state = self.state.lock();
@@ -242,7 +270,7 @@ mod tests {
 
     fn start(threads_max: usize, network_threads: usize) -> (Arc<dyn SyncExecutor>, Worker) {
         let on_panic: OnPanic = Arc::new(|name, text| panic!("{name}: {text}"));
-        start_sync_pool(threads_max, network_threads, Clock::start(), &on_panic).unwrap()
+        start_sync_pool(threads_max, network_threads, 2, Clock::start(), &on_panic).unwrap()
     }
 
     #[test]
@@ -250,8 +278,14 @@ mod tests {
         let (pool, worker) = start(usize::MAX, 2);
         let (gate, (sender, started)) = (Arc::new(RwLock::new(())), channel());
         let closed = gate.write();
-        for (class, count) in [(SyncClass::Background, 16), (SyncClass::NewLog, 256), (SyncClass::Flush, 256)]
-        {
+        for (class, count) in [
+            (SyncClass::Background, 16),
+            (SyncClass::NewLog, 256),
+            (SyncClass::Flush, 256),
+            (SyncClass::Request { dir: 0 }, 64),
+            (SyncClass::Request { dir: 1 }, 64),
+            (SyncClass::Task, 16),
+        ] {
             for _ in 0..count + 10 {
                 let (gate, sender) = (Arc::clone(&gate), sender.clone());
                 let job = move || {
@@ -264,7 +298,7 @@ mod tests {
         }
         drop(closed);
         worker.stop();
-        assert_eq!(started.try_iter().count(), 30, "stopping completes the queued jobs");
+        assert_eq!(started.try_iter().count(), 60, "stopping completes the queued jobs");
         assert!(!pool.execute(SyncClass::Flush, &"orders".into(), Box::new(|| ())));
     }
 

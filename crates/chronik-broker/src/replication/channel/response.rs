@@ -127,7 +127,9 @@ impl ReplicaFetchers {
         };
         let is_added = topic.partition(index).is_some_and(|state| state.is_copying(self.cluster.node_id()));
         // No producer waits for the initial sync channel, so it syncs the topic id itself.
-        if channel.kind != ChannelKind::InitialSync && partition.sync_topic_id_for(&response) {
+        if channel.kind != ChannelKind::InitialSync
+            && (partition.sync_topic_id_for(&response) || partition.warm_up_for(now, &response))
+        {
             let first_records = self.keep_first_records(&partition, requested, is_added, response);
             return (Applied::Wait { position: requested, delay_ms: 0 }, Some(partition), first_records);
         }

@@ -89,8 +89,16 @@ impl Shares {
         leader: &Arc<ShareLeader>,
         letters: &[DeadLetters],
     ) {
-        if let Err(error) = self.start_write(now, leader, letters, Adaptation::NONE) {
-            leader.dead_letters_written(now, Err(error));
+        let log = leader.partition().log();
+        let (shares, leader, letters) = (Arc::clone(self), Arc::clone(leader), letters.to_vec());
+        let write = move || {
+            if let Err(error) = shares.start_write(now, &leader, &letters, Adaptation::NONE) {
+                leader.dead_letters_written(now, Err(error));
+            }
+        };
+        // The records may have to be read from the disk, and this may be the timer thread.
+        if !log.offload(write.clone()) {
+            write();
         }
     }
 
