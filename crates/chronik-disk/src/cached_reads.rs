@@ -3,24 +3,31 @@
 //! `RWF_NOWAIT` does so in one call, but a miss wastes a read, and some file systems do not support it. `mincore` takes
 //! three calls and works on all. A file uses `RWF_NOWAIT` until that fails, and then `mincore` until its data is cached
 //! again. Before `sendfile`, such a file uses `mincore` too, and any other uses `cachestat`, which does not lock the
-//! process's address space.
+//! process's address space. `cachestat` also counts pages that are still being read, so it is not trusted during a
+//! read-ahead.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
+use std::num::NonZeroU64;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 /// The number of consecutive hits after which a file tries `RWF_NOWAIT` again.
 const CHECKED_READS: u32 = 32;
+/// Linux limits the read-ahead of one call to the disk's maximum request size, which is at least this on most disks.
+const ADVICE_BYTES_MAX: usize = 128 << 10;
 
 /// Selects how one file is read.
 #[derive(Debug, Default)]
 pub(crate) struct CachedReads {
     /// The reads that still use `mincore`.
     checks_left: AtomicU32,
+    /// The calls of [`load`](Self::load) in flight.
+    load_count: AtomicU32,
 }
 
 impl CachedReads {
@@ -49,7 +56,10 @@ impl CachedReads {
 
     /// See [`DiskFile::is_cached`](crate::DiskFile::is_cached).
     pub(crate) fn is_cached(&self, file: &File, offset_bytes: u64, len_bytes: usize) -> bool {
-        if self.checks_left.load(Ordering::Relaxed) == 0 && has_all_pages(file, offset_bytes, len_bytes) {
+        if self.checks_left.load(Ordering::Relaxed) == 0
+            && has_all_pages(file, offset_bytes, len_bytes)
+            && self.load_count.load(Ordering::SeqCst) == 0
+        {
             return true;
         }
         let is_cached = page_states(file, offset_bytes, len_bytes)
@@ -58,6 +68,34 @@ impl CachedReads {
             self.checks_left.store(CHECKED_READS, Ordering::Relaxed);
         }
         is_cached
+    }
+
+    /// See [`DiskFile::read_ahead`](crate::DiskFile::read_ahead). The reader of the range reports any error.
+    pub(crate) fn load(&self, file: &File, offset_bytes: u64, len_bytes: u64) {
+        let end = offset_bytes.saturating_add(len_bytes);
+        let steps = (offset_bytes..end)
+            .step_by(ADVICE_BYTES_MAX)
+            .map(|start| (start, (end - start).min(ADVICE_BYTES_MAX as u64)));
+        self.load_count.fetch_add(1, Ordering::SeqCst);
+        // One call makes the largest requests. The steps cover any pages beyond its limit.
+        let whole = (len_bytes > ADVICE_BYTES_MAX as u64).then_some((offset_bytes, len_bytes));
+        for (start, len_bytes) in whole.into_iter().chain(steps) {
+            fadvise(file, start, NonZeroU64::new(len_bytes), Advice::WillNeed).unwrap_or_default();
+        }
+        // Requests complete in any order, so wait for each page that is still being read.
+        let page_bytes = rustix::param::page_size() as u64;
+        let first_missing = || {
+            page_states(file, offset_bytes, usize::try_from(len_bytes).ok()?)?
+                .iter()
+                .position(|page| page & 1 == 0)
+        };
+        let mut awaited = None;
+        while let Some(page) = first_missing().filter(|page| awaited < Some(*page))
+            && matches!(file.read_at(&mut [0], (offset_bytes / page_bytes + page as u64) * page_bytes), Ok(1))
+        {
+            awaited = Some(page);
+        }
+        self.load_count.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

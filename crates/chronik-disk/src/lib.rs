@@ -188,15 +188,15 @@ pub trait DiskFile: Send + Sync + 'static {
     /// The file's length in bytes.
     fn len_bytes(&self) -> io::Result<u64>;
     /// Advises the kernel to drop a range from the page cache, so that it does not displace data that others read.
-    /// Dirty pages stay. This is only a hint, and does nothing on unsupported platforms.
+    /// Dirty pages stay. This is only a hint, never blocks, and does nothing on unsupported platforms.
     fn evict_from_cache(&self, _offset_bytes: u64, _len_bytes: u64) {}
     /// The former name of [`evict_from_cache`](Self::evict_from_cache). Chronik no longer calls it.
     #[deprecated(note = "renamed to `evict_from_cache`")]
     fn forget(&self, offset_bytes: u64, len_bytes: u64) {
         self.evict_from_cache(offset_bytes, len_bytes);
     }
-    /// Advises the kernel to read a range into the page cache. Like [`evict_from_cache`](Self::evict_from_cache), this
-    /// is only a hint and never blocks.
+    /// Loads a range into the page cache. This is only a hint. A real file waits for the disk, so that the number of
+    /// calling threads bounds the reads in flight.
     fn read_ahead(&self, _offset_bytes: u64, _len_bytes: u64) {}
     /// The file descriptor, if there is one, for zero-copy sends.
     fn raw_fd(&self) -> Option<i32> {

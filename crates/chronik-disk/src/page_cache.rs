@@ -1,5 +1,5 @@
-//! Runs `posix_fadvise` on a background thread. The call starts reading or writing its range and can block on the disk,
-//! so it must not run on the threads that serve clients.
+//! Evicts ranges from the page cache on a background thread. `posix_fadvise` starts writing their dirty pages and can
+//! block on the disk, so it must not run on the threads that serve clients.
 
 use std::fs::File;
 use std::num::NonZeroU64;
@@ -11,34 +11,28 @@ use rustix::fs::{Advice, fadvise};
 /// The maximum number of queued ranges; each holds a descriptor. The ranges of one initial sync overlap, so the next
 /// range makes up for a dropped one.
 const QUEUED_RANGES_MAX: usize = 8;
-/// Linux limits the readahead of one call to the disk's maximum request size, which is at least this on most disks.
-const READ_BYTES_MAX: usize = 128 << 10;
 
-/// A descriptor, an offset, a length and the advice.
-type Range = (File, u64, u64, Advice);
+/// A descriptor, an offset and a length. `posix_fadvise` would treat a length of 0 as the rest of the file.
+type Range = (File, u64, NonZeroU64);
 
 /// The queue of the background thread, which starts on first use. `None` if the thread could not be started.
 static RANGES: LazyLock<Option<SyncSender<Range>>> = LazyLock::new(|| {
     let (sender, ranges) = sync_channel::<Range>(QUEUED_RANGES_MAX);
     let advise = move || {
-        for (file, offset_bytes, len_bytes, advice) in ranges {
-            let step_bytes = if advice == Advice::WillNeed { READ_BYTES_MAX } else { usize::MAX };
-            // No step may be empty: `posix_fadvise` treats a length of 0 as the rest of the file.
-            for done_bytes in (0..len_bytes).step_by(step_bytes) {
-                let len_bytes = NonZeroU64::new((len_bytes - done_bytes).min(step_bytes as u64));
-                // Failed advice is harmless.
-                fadvise(&file, offset_bytes.saturating_add(done_bytes), len_bytes, advice)
-                    .unwrap_or_default();
-            }
+        for (file, offset_bytes, len_bytes) in ranges {
+            // Failed advice is harmless.
+            fadvise(&file, offset_bytes, Some(len_bytes), Advice::DontNeed).unwrap_or_default();
         }
     };
     std::thread::Builder::new().name("page-cache".to_owned()).spawn(advise).ok().map(|_| sender)
 });
 
-/// Queues advice for a range. Never blocks: the advice is dropped if the queue is full.
-pub(crate) fn advise(file: &File, offset_bytes: u64, len_bytes: u64, advice: Advice) {
-    if let (Some(ranges), Ok(file)) = (&*RANGES, file.try_clone()) {
-        drop(ranges.try_send((file, offset_bytes, len_bytes, advice)));
+/// Queues a range. Never blocks: the range is dropped if the queue is full.
+pub(crate) fn evict(file: &File, offset_bytes: u64, len_bytes: u64) {
+    if let (Some(ranges), Some(len_bytes), Ok(file)) =
+        (&*RANGES, NonZeroU64::new(len_bytes), file.try_clone())
+    {
+        drop(ranges.try_send((file, offset_bytes, len_bytes)));
     }
 }
 
@@ -48,6 +42,6 @@ pub(crate) fn advise(file: &File, offset_bytes: u64, len_bytes: u64, advice: Adv
 pub(crate) fn wait_until_idle() {
     let (mut reader, writer) = std::io::pipe().unwrap();
     let writer = File::from(std::os::fd::OwnedFd::from(writer));
-    RANGES.as_ref().unwrap().send((writer, 0, 0, Advice::Normal)).unwrap();
+    RANGES.as_ref().unwrap().send((writer, 0, NonZeroU64::MIN)).unwrap();
     assert_eq!(std::io::Read::read(&mut reader, &mut [0]).unwrap(), 0);
 }

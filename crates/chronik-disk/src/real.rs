@@ -358,12 +358,12 @@ impl DiskFile for RealFile {
 
     #[cfg(target_os = "linux")]
     fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
-        page_cache::advise(&self.0, offset_bytes, len_bytes, rustix::fs::Advice::DontNeed);
+        page_cache::evict(&self.0, offset_bytes, len_bytes);
     }
 
     #[cfg(target_os = "linux")]
     fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
-        page_cache::advise(&self.0, offset_bytes, len_bytes, rustix::fs::Advice::WillNeed);
+        self.1.load(&self.0, offset_bytes, len_bytes);
     }
 
     fn raw_fd(&self) -> Option<i32> {
@@ -409,6 +409,7 @@ mod tests {
         };
         let read_second = || {
             file.evict_from_cache(0, 2 * PART);
+            page_cache::wait_until_idle();
             file.read_ahead(PART, PART);
         };
         // A tmpfs keeps files only in memory.

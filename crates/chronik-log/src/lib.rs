@@ -96,7 +96,7 @@ pub use names::{
     DIR_IDENTITY, KAFKA_META_PROPERTIES, NEW_DISK, PLACEMENT, is_chronik_file, is_kafka_checkpoint,
 };
 pub use producer_state::ProducerSummary;
-pub use reader::{FileRegion, ReadData, ReadRequest, ReadResult, ReadSource};
+pub use reader::{FETCH_READ_AHEAD_BYTES_MAX, FileRegion, ReadData, ReadRequest, ReadResult, ReadSource};
 pub use remote::{CleaningPause, RemoteBounds, SegmentSummary};
 pub use repair::Repair;
 pub use scrub::{Corruption, ScrubStep, Scrubber, ScrubberOptions};

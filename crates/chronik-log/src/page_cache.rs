@@ -7,9 +7,6 @@ use crate::{FileRegion, Log};
 /// The number of bytes to evict before the region being read. Recently sent pages may still be in use by the socket, so
 /// one attempt may not evict them.
 const EVICT_BEHIND_BYTES: u64 = 16 << 20;
-/// The leader reads ahead this much, or twice the fetch size if that is larger. A network thread reads this range for
-/// the follower's next fetches.
-const READ_AHEAD_BYTES: u64 = 6 << 20;
 /// Advise the kernel only once per this many bytes read. Each call walks its whole range and interrupts the other
 /// cores.
 const ADVISE_INTERVAL_BYTES: u64 = 2 << 20;
@@ -17,15 +14,11 @@ const ADVISE_INTERVAL_BYTES: u64 = 2 << 20;
 const PAGE_BYTES_MAX: u64 = 2 << 20;
 
 impl FileRegion {
-    /// Advises the kernel that the file is being read once, sequentially: reads ahead of this region and evicts the
-    /// data before it.
-    pub fn advise_sequential_read(&self) {
-        if 0 < self.position && self.position % ADVISE_INTERVAL_BYTES + self.len_bytes < ADVISE_INTERVAL_BYTES
-        {
+    /// Evicts the data before this region from the page cache, for a reader that reads the file once.
+    pub fn evict_preceding_from_cache(&self) {
+        if self.position % ADVISE_INTERVAL_BYTES + self.len_bytes < ADVISE_INTERVAL_BYTES {
             return;
         }
-        let ahead_bytes = READ_AHEAD_BYTES.max(self.len_bytes.saturating_mul(2));
-        self.file.read_ahead(self.position.saturating_add(self.len_bytes), ahead_bytes);
         let from = self.position.saturating_sub(EVICT_BEHIND_BYTES);
         self.file.evict_from_cache(from, self.position - from);
     }

@@ -5,6 +5,7 @@
 //! records themselves.
 
 mod cursor;
+mod read_ahead;
 mod response_file;
 mod state;
 
@@ -24,7 +25,11 @@ use crate::stats::add;
 use crate::{LogError, names};
 
 use cursor::Cursor;
+pub use read_ahead::FETCH_READ_AHEAD_BYTES_MAX;
+use read_ahead::ProbedFile;
+pub(crate) use read_ahead::QUEUED_BYTES_MAX;
 use response_file::Origin;
+use state::ReadEnd;
 pub(crate) use state::ReadState;
 
 /// The parameters of a read.
@@ -72,6 +77,8 @@ pub struct FileRegion {
     pub position: u64,
     /// How long it is, in bytes.
     pub len_bytes: u64,
+    /// Whether a read that located it has missed the page cache.
+    pub is_cold: bool,
     /// Set if the region comes from a log.
     origin: Option<Origin>,
 }
@@ -79,7 +86,7 @@ pub struct FileRegion {
 impl FileRegion {
     /// A region of a file that the caller has opened.
     pub fn new(file: Arc<dyn DiskFile>, position: u64, len_bytes: u64) -> Self {
-        Self { file, position, len_bytes, origin: None }
+        Self { file, position, len_bytes, is_cold: false, origin: None }
     }
 }
 
@@ -113,19 +120,34 @@ pub struct ReadResult {
 pub(crate) const ATTEMPTS_MAX: usize = 8;
 
 /// A snapshot of the chosen segment, so that the read can continue without the view lock.
+#[derive(Clone, Copy)]
 struct Target {
     base_offset: i64,
     next_offset: i64,
     size_bytes: u64,
     /// Distinguishes the segment's files from earlier ones with the same name.
     file_generation: u64,
+    /// The number of truncations of the log so far.
+    truncation_count: u64,
+}
+
+impl Target {
+    /// See [`choose_segment`].
+    fn at(view: &View, offset: i64) -> Option<Self> {
+        let Segment { base_offset, next_offset, size_bytes, .. } = *choose_segment(&view.segments, offset)?;
+        let View { file_generation, truncation_count, .. } = *view;
+        Some(Self { base_offset, next_offset, size_bytes, file_generation, truncation_count })
+    }
+
+    fn key(&self) -> FileKey {
+        FileKey { log: self.file_generation, base_offset: self.base_offset, kind: FileKind::Log }
+    }
 }
 
 /// The part of a read that is decided under the view lock.
 enum Plan {
     Done(ReadResult),
-    /// The segment, and the number of truncations of the log so far.
-    File(Target, u64),
+    File(Target),
 }
 
 impl Log {
@@ -140,11 +162,11 @@ impl Log {
         let mut attempts_left = ATTEMPTS_MAX;
         loop {
             self.check_usable()?;
-            let (target, truncation_count) = match self.plan_read(&request, source)? {
+            let target = match self.plan_read(&request, source)? {
                 Plan::Done(result) => return Ok(result),
-                Plan::File(target, truncation_count) => (target, truncation_count),
+                Plan::File(target) => target,
             };
-            let found = self.read_file(&request, &target, truncation_count);
+            let found = self.read_file(&request, &target);
             if self.view.lock().file_generation != target.file_generation && attempts_left > 0 {
                 // The segment was replaced concurrently, so the result may come from a different file than planned.
                 attempts_left -= 1;
@@ -218,18 +240,7 @@ impl Log {
             return Ok(Plan::Done(result));
         }
         self.check_not_in_gap(&view, start_offset)?;
-        Ok(match choose_segment(&view.segments, start_offset.get()) {
-            None => Plan::Done(result),
-            Some(segment) => Plan::File(
-                Target {
-                    base_offset: segment.base_offset,
-                    next_offset: segment.next_offset,
-                    size_bytes: segment.size_bytes,
-                    file_generation: view.file_generation,
-                },
-                view.truncation_count,
-            ),
-        })
+        Ok(Target::at(&view, start_offset.get()).map_or(Plan::Done(result), Plan::File))
     }
 
     fn record_lag(&self, lag_bytes: u64) {
@@ -237,36 +248,21 @@ impl Log {
     }
 
     /// Finds the file region of the requested batches. Returns `None` if the segment ends before the offset.
-    fn read_file(
-        &self,
-        request: &ReadRequest,
-        target: &Target,
-        truncation_count: u64,
-    ) -> Result<Option<ReadResult>, ScanError> {
+    fn read_file(&self, request: &ReadRequest, target: &Target) -> Result<Option<ReadResult>, ScanError> {
         let base_offset = target.base_offset;
-        let file = self.open_file(target.file_generation, base_offset, FileKind::Log)?;
+        let file = ProbedFile::new(self.open_file(target.file_generation, base_offset, FileKind::Log)?);
         let start_offset = request.start_offset.get();
         let upper_bound = request.upper_bound_offset.get();
-        let mut cursor = Cursor::new(self, target, &*file);
-        cursor.skip_to_offset(start_offset)?;
-        // The offset after the previous batch.
-        let mut previous_end = base_offset;
-        let first = loop {
-            match cursor.next_header()? {
-                None => return Ok(None),
-                Some(found) if found.last_offset() < start_offset => {
-                    let overlaps_previous = found.header.base_offset.get() < previous_end;
-                    if overlaps_previous && !is_followed_by(&found, start_offset, &*file, target) {
-                        // This is the requested batch, but its header is corrupt.
-                        self.report_suspected_corruption(request.start_offset);
-                        break found;
-                    }
-                    previous_end = previous_end.max(found.last_offset().saturating_add(1));
-                }
-                Some(found) if self.overstates_last_offset(&found, start_offset, &*file, target) => {}
-                Some(found) => break found,
+        let previous = self.reads.ends.take(start_offset);
+        let mut cursor = Cursor::new(self, target, &file, previous.and_then(|end| end.entry_number));
+        let first = match previous.and_then(|end| end.batch_in(target)) {
+            Some(first) => {
+                cursor.resume_after(&first, request.max_bytes);
+                Some(first)
             }
+            None => self.find_first(&mut cursor, start_offset, &file, target)?,
         };
+        let Some(first) = first else { return Ok(None) };
         let mut result = ReadResult {
             data: ReadData::Empty,
             len_bytes: 0,
@@ -280,6 +276,9 @@ impl Log {
         let first_is_too_large = first.header.size_bytes as u64 > max_bytes;
         if upper_bound <= first.last_offset() || (first_is_too_large && !request.at_least_one_batch) {
             result.is_held_back = true;
+            if let Some(previous) = previous {
+                self.reads.ends.insert(previous);
+            }
             if result.log_end_offset.get() <= first.last_offset() {
                 // No valid batch extends beyond the log end offset. The header is corrupt, and no read would ever
                 // return this batch.
@@ -291,6 +290,7 @@ impl Log {
         let mut end_position = first.end_position();
         // Make sure that the reader advances even if the header is corrupt.
         let mut next_offset = first.last_offset().max(start_offset).saturating_add(1);
+        let mut next_batch = None;
         if end_position < limit {
             if target.next_offset <= upper_bound && target.size_bytes <= limit {
                 // The rest of the segment fits, so its headers need not be read.
@@ -300,6 +300,12 @@ impl Log {
                 cursor.skip_to_end(limit, upper_bound)?;
                 while let Some(found) = cursor.next_header()? {
                     if limit < found.end_position() || upper_bound <= found.last_offset() {
+                        // The next read trusts this header only if the index or the previous batch confirms it.
+                        let is_confirmed =
+                            end_position < found.position || found.header.base_offset.get() == next_offset;
+                        next_batch = Some(found).filter(|found| {
+                            is_confirmed && found.last_offset() < upper_bound.min(target.next_offset)
+                        });
                         // Any batches that the index lookup skipped precede this one.
                         end_position = end_position.max(found.position);
                         next_offset = next_offset.max(found.header.base_offset.get());
@@ -311,21 +317,58 @@ impl Log {
             }
         }
         let len_bytes = end_position - first.position;
-        if let Some(entry_number) = cursor.entry_number.filter(|_| end_position < target.size_bytes) {
-            self.reads.index_hints.insert(next_offset, entry_number);
+        let is_cold = file.has_missed();
+        // A cold reader reads its first header again, so that it detects the next miss early.
+        let (entry_number, batch) = (cursor.entry_number, next_batch.filter(|_| !is_cold));
+        if end_position < target.size_bytes && (entry_number.is_some() || batch.is_some()) {
+            self.reads.ends.insert(ReadEnd { offset: next_offset, entry_number, batch, target: *target });
         }
         if self.view.lock().segments.last().is_some_and(|active| active.base_offset == base_offset) {
             self.record_lag(target.size_bytes - first.position);
         }
-        let key = FileKey { log: target.file_generation, base_offset, kind: FileKind::Log };
         let is_committed = next_offset <= self.high_watermark().get();
-        let origin = Some(Origin { key, truncation_count, is_committed });
-        result.data = ReadData::File(FileRegion { file, position: first.position, len_bytes, origin });
+        let origin =
+            Some(Origin { key: target.key(), truncation_count: target.truncation_count, is_committed });
+        result.data = ReadData::File(FileRegion {
+            file: file.file,
+            position: first.position,
+            len_bytes,
+            is_cold,
+            origin,
+        });
         result.len_bytes = len_bytes;
         result.first_offset = first.header.base_offset;
         result.next_offset = Offset(next_offset);
         add(self.dir.shared.counters.read_from_file_count.local(), 1);
         Ok(Some(result))
+    }
+
+    /// Moves the cursor past the batch that contains `start_offset`, or past the first batch after it.
+    fn find_first(
+        &self,
+        cursor: &mut Cursor<'_>,
+        start_offset: i64,
+        file: &dyn DiskFile,
+        target: &Target,
+    ) -> Result<Option<FoundBatch>, ScanError> {
+        cursor.skip_to_offset(start_offset)?;
+        // The offset after the previous batch.
+        let mut previous_end = target.base_offset;
+        loop {
+            match cursor.next_header()? {
+                Some(found) if found.last_offset() < start_offset => {
+                    let overlaps_previous = found.header.base_offset.get() < previous_end;
+                    if overlaps_previous && !is_followed_by(&found, start_offset, file, target) {
+                        // This is the requested batch, but its header is corrupt.
+                        self.report_suspected_corruption(Offset(start_offset));
+                        return Ok(Some(found));
+                    }
+                    previous_end = previous_end.max(found.last_offset().saturating_add(1));
+                }
+                Some(found) if self.overstates_last_offset(&found, start_offset, file, target) => {}
+                found => return Ok(found),
+            }
+        }
     }
 
     /// Whether a corrupt header claims that its batch reaches `start_offset`, although the next batch starts at or
@@ -351,9 +394,10 @@ impl Log {
         size_bytes: u64,
         offset: i64,
     ) -> Result<u64, ScanError> {
-        let target = Target { base_offset, next_offset: i64::MAX, size_bytes, file_generation };
+        let target =
+            Target { base_offset, next_offset: i64::MAX, size_bytes, file_generation, truncation_count: 0 };
         let file = self.open_file(file_generation, base_offset, FileKind::Log)?;
-        let mut cursor = Cursor::new(self, &target, &*file);
+        let mut cursor = Cursor::new(self, &target, &*file, None);
         cursor.skip_to_offset(offset)?;
         Ok(cursor.position())
     }

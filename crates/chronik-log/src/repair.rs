@@ -50,6 +50,7 @@ impl Log {
         };
         file.write_all_at(batches, position)
             .map_err(|source| self.dir.write_failed("repair", &path, source))?;
+        self.reads.ends.clear();
         file.sync_data().map_err(|source| self.dir.sync_failed(&path, source))?;
         add(&self.dir.shared.counters.repaired_batch_count, 1);
         Ok(Repair::Done { len_bytes: batches.len() as u64 })

@@ -46,6 +46,8 @@ pub(crate) struct Sender {
     queued_bytes: u64,
     /// A blocking read of the next chunk of the first file region.
     cold_read: Option<ColdRead>,
+    /// The number of parts that were pushed after the last read-ahead.
+    new_part_count: usize,
 }
 
 /// One part of a response.
@@ -98,6 +100,7 @@ impl Sender {
             queue: VecDeque::new(),
             queued_bytes: 0,
             cold_read: None,
+            new_part_count: 0,
         }
     }
 
@@ -120,6 +123,7 @@ impl Sender {
                 continue;
             }
             self.queued_bytes = self.queued_bytes.saturating_add(len_bytes);
+            self.new_part_count = self.new_part_count.saturating_add(1);
             let memory_bytes = memory_bytes(&part);
             self.memory_bytes += memory_bytes;
             let data = match part {
@@ -254,6 +258,10 @@ impl Sender {
                     let _lease = lease;
                     read.await
                 }));
+                // A region that holds no descriptor gets here even if it is cached.
+                if file.raw_fd().is_some() {
+                    self.read_ahead();
+                }
                 return self.poll_chunk(cx, index);
             }
             (buffer, read)
@@ -263,6 +271,17 @@ impl Sender {
         }
         self.put_chunk(index, buffer, read);
         Poll::Ready(Ok(()))
+    }
+
+    /// Starts loading the queued regions concurrently, each once. The fetch has not done so if it found their batch
+    /// headers cached.
+    fn read_ahead(&mut self) {
+        let first = self.queue.len().saturating_sub(std::mem::take(&mut self.new_part_count));
+        for part in self.queue.range(first..) {
+            if let Data::File { file, position, len_bytes } = &part.data {
+                file.read_ahead(*position, *len_bytes);
+            }
+        }
     }
 
     /// Inserts a chunk before the rest of its file region, or replaces the region if the chunk covers all of it.

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use crate::limits::FileSend;
 
 /// Below this size, the additional system calls cost more than the copies that they save (ADR 46).
-const AUTO_BYTES_MIN: u64 = 64 * 1024;
+const AUTO_BYTES_MIN: u64 = 32 * 1024;
 
 /// The largest piece that is checked and sent at once.
 const PIECE_BYTES_MAX: usize = 1024 * 1024;

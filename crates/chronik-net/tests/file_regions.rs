@@ -121,6 +121,16 @@ fn a_mebibyte_takes_four_reads_unless_sendfile_applies() {
 }
 
 #[test]
+fn only_an_uncached_region_is_read_ahead_and_only_once() {
+    each_way(|server, file| {
+        let mut client = server.connect();
+        client.send(REGION, 1, &region(0, 1 << 20));
+        client.receive();
+        assert_eq!(file.read_ahead_count.load(SeqCst), usize::from(!file.is_cached.load(SeqCst)));
+    });
+}
+
+#[test]
 fn cached_regions_are_sent_while_more_readers_than_threads_wait_for_the_disk() {
     let server = Server::start(Limits { cold_reads_max: 4, ..Limits::default() });
     let fetch = || {

@@ -27,6 +27,8 @@ pub(crate) struct PartitionReader<'a> {
     pub(crate) memory: Option<&'a Arc<RecordMemory>>,
     /// The bytes that earlier partitions have put into the response.
     pub(crate) preceding_bytes: u64,
+    /// The partitions of the request, which share its read-ahead.
+    pub(crate) partition_count: usize,
     /// Set if the request may wait for evicted records.
     pub(crate) download_waker: Option<&'a Arc<DownloadWaker>>,
 }
@@ -120,6 +122,7 @@ impl PartitionReader<'_> {
             }
         }
         if let ReadData::File(region) = &mut read.data {
+            log.read_ahead_of(region, self.partition_count);
             log.hold_for_response(region);
         }
         self.partition.record_read(true);

@@ -60,6 +60,7 @@ impl Registry {
             remote: Some(&self.remote),
             memory: None,
             preceding_bytes: 0,
+            partition_count: 1,
             download_waker: None,
         };
         let high_watermark = partition.high_watermark();

@@ -59,6 +59,7 @@ pub(crate) struct Budget<'a> {
     pub(crate) max_bytes: u64,
     /// The bytes that earlier partitions have put into the response.
     pub(crate) used_bytes: u64,
+    pub(crate) partition_count: usize,
     pub(crate) memory: &'a Arc<RecordMemory>,
     pub(crate) remote: &'a Remote,
     pub(crate) download_waker: Option<&'a Arc<DownloadWaker>>,
@@ -214,6 +215,7 @@ fn read_batches(
         remote: Some(budget.remote),
         memory: Some(budget.memory),
         preceding_bytes: budget.used_bytes,
+        partition_count: budget.partition_count,
         download_waker: budget.download_waker,
     };
     let mut read = Read::default();

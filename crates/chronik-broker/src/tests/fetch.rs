@@ -2,11 +2,13 @@
 
 use std::sync::{Arc, mpsc};
 
+use chronik_log::{SyncClass, SyncExecutor, SyncJob};
 use chronik_metadata::{AssignPartition, CreateTopic, SetPartitionLeader, UpdateIsr};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
+use parking_lot::Mutex;
 
 use super::leadership::apply;
 use super::{Fixture, NODE, Pending, code, take_response};
@@ -204,4 +206,30 @@ fn records_come_from_files_while_unsent_responses_hold_the_record_memory() {
     assert_eq!((is_from_file(&first), is_from_file(&second)), (false, true));
     assert_eq!(take_response::<FetchResponse>(&first, 11), take_response::<FetchResponse>(&second, 11));
     assert!(!is_from_file(&fetch()), "the first response has released its memory");
+}
+
+/// Records the topic of each read-ahead job, and drops the job.
+#[derive(Default)]
+struct ReadAheadTopics(Mutex<Vec<String>>);
+
+impl SyncExecutor for ReadAheadTopics {
+    fn execute(&self, class: SyncClass, topic: &Arc<str>, _job: SyncJob) -> bool {
+        self.0.lock().extend((class == SyncClass::ReadAhead).then(|| topic.to_string()));
+        false
+    }
+}
+
+#[test]
+fn the_first_miss_starts_the_reads_of_the_other_partitions_that_have_records() {
+    let fixture = fixture();
+    for (topic, index) in [("a", 0), ("a", 1), ("b", 0), ("b", 1)] {
+        fixture.append(topic, index, &[1], BatchOptions::default());
+    }
+    // The tail rings are now empty, and every read of a simulated disk is a miss.
+    let (fixture, jobs) = (fixture.restart(), Arc::<ReadAheadTopics>::default());
+    fixture.broker.partitions.logs.set_sync_executor(Arc::clone(&jobs) as Arc<dyn SyncExecutor>);
+    let _: FetchResponse =
+        fixture.call(11, &request(0, &[("a", &[(0, 0), (1, 0)]), ("b", &[(0, 0), (1, 1)])]));
+    // The first region, the two other partitions, and then their regions.
+    assert_eq!(*jobs.0.lock(), ["a", "a", "b", "a", "b"]);
 }

@@ -23,6 +23,8 @@ pub enum SyncClass {
     },
     /// The disk work of the timer and apply threads.
     Task,
+    /// Reads into the page cache. They are only hints, so an executor that stops may drop them.
+    ReadAhead,
 }
 
 /// Work that blocks on the disk.

@@ -66,12 +66,14 @@ impl<E: IndexEntry> IndexSearch<E> {
             let center = guess.take().unwrap_or_else(|| low + interpolate(target, &keys, high - low));
             let start = center.saturating_sub(entries / 2).min(high.saturating_sub(entries)).max(low);
             let end = start.saturating_add(entries).min(high);
-            self.load(start.saturating_sub(1)..end.saturating_add(LOOKAHEAD_ENTRIES).min(self.count))?;
+            self.load(start.saturating_sub(1)..end.saturating_add(LOOKAHEAD_ENTRIES))?;
             entries = entries.saturating_mul(WINDOW_GROWTH).min(entries_max);
         }
     }
 
-    fn load(&mut self, window: Range<u32>) -> io::Result<()> {
+    /// Reads the entries that the next search tries first.
+    pub(crate) fn load(&mut self, mut window: Range<u32>) -> io::Result<()> {
+        window.end = window.end.min(self.count);
         let mut bytes = vec![0; window.len() * E::BYTES];
         let read = self.file.read_at(&mut bytes, u64::from(window.start) * E::BYTES as u64)?;
         bytes.truncate(read);

@@ -1,7 +1,9 @@
 //! Moves through the batch headers of one segment with the help of its offset index. The searches for the start and
-//! the end of a read share their buffers, so a sequential fetch reads the index once and the headers up to three times.
+//! the end of a read share their buffers, so a fetch usually reads the index once and the headers up to three times. A
+//! fetch that continues another reads each once.
 
 use std::io;
+use std::ops::Range;
 
 use chronik_disk::DiskFile;
 
@@ -18,15 +20,33 @@ pub(super) struct Cursor<'a> {
     target: &'a Target,
     walker: BatchWalker<'a>,
     index: Option<IndexSearch<OffsetEntry>>,
-    /// The result of the last search in the index file.
+    /// The entries of the index file among which a resumed read must end.
+    expected_entries: Option<Range<u32>>,
+    /// The result of the last search in the index file, by this read or the one that it continues.
     pub(super) entry_number: Option<u32>,
 }
 
 impl<'a> Cursor<'a> {
-    pub(super) fn new(log: &'a Log, target: &'a Target, file: &'a dyn DiskFile) -> Self {
+    pub(super) fn new(
+        log: &'a Log,
+        target: &'a Target,
+        file: &'a dyn DiskFile,
+        entry_number: Option<u32>,
+    ) -> Self {
         let walker = BatchWalker::headers(file, 0, target.size_bytes)
             .with_index_interval(log.config().index_interval_bytes);
-        Self { log, target, walker, index: None, entry_number: None }
+        Self { log, target, walker, index: None, expected_entries: None, entry_number }
+    }
+
+    /// Moves past the batch at which the previous read ended, for a read of `max_bytes`.
+    pub(super) fn resume_after(&mut self, first: &FoundBatch, max_bytes: usize) {
+        self.walker.seek(first.end_position());
+        let count = max_bytes as u64 / self.log.config().index_interval_bytes.max(1);
+        // A search also needs the entry on each side of its result.
+        self.expected_entries = self
+            .entry_number
+            .zip(u16::try_from(count).ok())
+            .map(|(number, count)| number.saturating_sub(1)..number.saturating_add(u32::from(count) + 2));
     }
 
     pub(super) fn position(&self) -> u64 {
@@ -39,7 +59,7 @@ impl<'a> Cursor<'a> {
 
     /// Skips to the last indexed batch that ends at or before `offset`.
     pub(super) fn skip_to_offset(&mut self, offset: i64) -> Result<(), ScanError> {
-        let entry = self.find_offset(offset, self.log.reads.index_hints.get(offset))?;
+        let entry = self.find_offset(offset, self.entry_number)?;
         self.skip_to(entry)
     }
 
@@ -100,6 +120,9 @@ impl<'a> Cursor<'a> {
                 Err(error) => return Err(error),
             },
         };
+        if let Some(entries) = self.expected_entries.take() {
+            index.load(entries)?;
+        }
         let (number, entry) = index.find(
             key,
             wanted.min(end_key.saturating_sub(1)),

@@ -80,10 +80,9 @@ impl DiskFile for ResponseFile {
         }
     }
 
+    /// Only queues the range, so it never waits.
     fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
-        if let Some(file) = &self.pinned {
-            file.read_ahead(offset_bytes, len_bytes);
-        }
+        self.log.load(self.origin.key, offset_bytes..offset_bytes.saturating_add(len_bytes), true);
     }
 
     /// After `sendfile` returns, the socket still refers to the file's pages, and a truncation would change them. So

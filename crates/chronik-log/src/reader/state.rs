@@ -4,34 +4,64 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
+use super::Target;
+use super::read_ahead::Windows;
 use crate::file_cache::RecentFiles;
+use crate::scan::FoundBatch;
 use crate::tail_ring::TailDemand;
 
 /// The number of reads per log whose end is remembered.
-const INDEX_HINTS_MAX: usize = 16;
+const READ_ENDS_MAX: usize = 16;
 
 /// The read state of one log.
 #[derive(Default)]
 pub(crate) struct ReadState {
     pub(crate) files: RecentFiles,
     pub(crate) tail: TailDemand,
-    pub(super) index_hints: IndexHints,
+    pub(crate) ends: ReadEnds,
+    pub(super) windows: Windows,
 }
 
-/// The offsets at which recent reads ended, each with the number of a nearby entry in the index file.
-#[derive(Default)]
-pub(super) struct IndexHints(Mutex<VecDeque<(i64, u32)>>);
+/// Where a read ended, and the next read of the same client starts.
+#[derive(Clone, Copy)]
+pub(super) struct ReadEnd {
+    pub(super) offset: i64,
+    /// The number of a nearby entry in the index file.
+    pub(super) entry_number: Option<u32>,
+    /// The batch that starts at the offset.
+    pub(super) batch: Option<FoundBatch>,
+    pub(super) target: Target,
+}
 
-impl IndexHints {
-    pub(super) fn get(&self, offset: i64) -> Option<u32> {
-        self.0.lock().iter().rev().find(|(hinted, _)| *hinted == offset).map(|(_, number)| *number)
+impl ReadEnd {
+    /// The batch, if `target` has it at the same position.
+    pub(super) fn batch_in(&self, target: &Target) -> Option<FoundBatch> {
+        let contents = |of: &Target| (of.file_generation, of.base_offset, of.truncation_count);
+        self.batch.filter(|batch| {
+            contents(&self.target) == contents(target) && batch.end_position() <= target.size_bytes
+        })
+    }
+}
+
+/// The ends of recent reads. Each serves one read, so a client that repeats a fetch has the headers read again.
+#[derive(Default)]
+pub(crate) struct ReadEnds(Mutex<VecDeque<ReadEnd>>);
+
+impl ReadEnds {
+    pub(super) fn take(&self, offset: i64) -> Option<ReadEnd> {
+        let mut ends = self.0.lock();
+        let at = ends.iter().position(|end| end.offset == offset)?;
+        ends.remove(at)
     }
 
-    pub(super) fn insert(&self, offset: i64, entry_number: u32) {
-        let mut hints = self.0.lock();
-        if hints.len() == INDEX_HINTS_MAX {
-            hints.pop_front();
-        }
-        hints.push_back((offset, entry_number));
+    pub(super) fn insert(&self, end: ReadEnd) {
+        let mut ends = self.0.lock();
+        ends.truncate(READ_ENDS_MAX - 1);
+        ends.push_front(end);
+    }
+
+    /// Call this after overwriting batches.
+    pub(crate) fn clear(&self) {
+        self.0.lock().clear();
     }
 }

@@ -38,6 +38,7 @@ mod page_cache;
 mod power_loss;
 mod producer_histories;
 mod producers;
+mod read_ahead;
 mod read_costs;
 mod recreated_topics;
 mod scrub;

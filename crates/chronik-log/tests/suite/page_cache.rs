@@ -14,14 +14,8 @@ use crate::common::*;
 
 const MIB: u64 = 1 << 20;
 
-/// Advice given to the kernel, for any file.
-#[derive(Debug, PartialEq, Eq)]
-enum Advice {
-    Evict(Range<u64>),
-    ReadAhead(Range<u64>),
-}
-
-type AdviceLog = Arc<Mutex<Vec<Advice>>>;
+/// The evicted ranges of all files.
+type AdviceLog = Arc<Mutex<Vec<Range<u64>>>>;
 
 struct RecordingDisk(SimDisk, AdviceLog);
 
@@ -43,11 +37,7 @@ impl FileLayer for RecordingFile {
     }
 
     fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {
-        self.1.lock().push(Advice::Evict(offset_bytes..offset_bytes + len_bytes));
-    }
-
-    fn read_ahead(&self, offset_bytes: u64, len_bytes: u64) {
-        self.1.lock().push(Advice::ReadAhead(offset_bytes..offset_bytes + len_bytes));
+        self.1.lock().push(offset_bytes..offset_bytes + len_bytes);
     }
 }
 
@@ -71,8 +61,8 @@ fn a_region_that_is_held_for_a_response_passes_on_its_advice() {
     };
     let ReadData::File(mut region) = log.read_from(request, ReadSource::File).unwrap().data else { panic!() };
     log.hold_for_response(&mut region);
-    region.advise_sequential_read();
-    assert!(matches!(advice.lock()[..], [Advice::ReadAhead(_), Advice::Evict(_)]));
+    region.file.evict_from_cache(0, 1);
+    assert_eq!(advice.lock().len(), 1);
 }
 
 #[test]
@@ -84,28 +74,22 @@ fn the_last_page_stays_cached_until_the_next_eviction() {
         append(&log, piece.clone()).unwrap();
     }
     log.evict_tail_from_cache(piece_bytes, 0);
-    // A page is at most 2 MiB.
-    assert_eq!(*advice.lock(), [Advice::Evict(3 * piece_bytes - 2 * MIB - 1..4 * piece_bytes - 1)]);
     log.evict_tail_from_cache(piece_bytes, piece_bytes);
-    assert_eq!(
-        advice.lock()[1..],
-        [Advice::Evict(0..3 * piece_bytes)],
-        "the next piece is not on the disk yet"
-    );
+    // A page is at most 2 MiB. The second call keeps a piece that is not on the disk yet.
+    assert_eq!(*advice.lock(), [3 * piece_bytes - 2 * MIB - 1..4 * piece_bytes - 1, 0..3 * piece_bytes]);
 }
 
 #[test]
-fn a_sequential_read_prefetches_ahead_and_evicts_behind() {
+fn a_sequential_read_evicts_behind() {
     let advice = AdviceLog::default();
     let disk = RecordingDisk(SimDisk::new(), Arc::clone(&advice));
     let file = Disk::open(&disk, Path::new("/segment"), OpenMode::Create).unwrap();
     let after = |position: u64| {
-        FileRegion::new(Arc::clone(&file), position, MIB).advise_sequential_read();
+        FileRegion::new(Arc::clone(&file), position, MIB).evict_preceding_from_cache();
         std::mem::take(&mut *advice.lock())
     };
-    assert_eq!(after(0), [Advice::ReadAhead(MIB..7 * MIB), Advice::Evict(0..0)]);
-    assert_eq!(after(20 * MIB), []);
-    assert_eq!(after(21 * MIB), [Advice::ReadAhead(22 * MIB..28 * MIB), Advice::Evict(5 * MIB..21 * MIB)]);
-    FileRegion::new(Arc::clone(&file), 0, 10 * MIB).advise_sequential_read();
-    assert_eq!(advice.lock()[0], Advice::ReadAhead(10 * MIB..30 * MIB), "all of the next fetch");
+    assert_eq!(
+        [0, 20, 21, 22, 23].map(|mib| after(mib * MIB)).concat(),
+        [5 * MIB..21 * MIB, 7 * MIB..23 * MIB]
+    );
 }

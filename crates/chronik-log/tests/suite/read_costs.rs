@@ -62,6 +62,10 @@ impl FileLayer for HeaderFile {
         })
     }
 
+    fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        FileLayer::read_at(self, buffer, position)
+    }
+
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
         if !self.is_segment {
             return self.file.write_all_vectored_at(slices, position);
@@ -112,12 +116,12 @@ fn most_reads(runs: &[(BytesMut, usize)]) -> [usize; 2] {
 }
 
 #[test]
-fn a_fetch_from_the_densest_index_is_located_in_four_reads() {
-    assert_eq!(most_reads(&[(sized(2_020, 2), 1_025)]), [3, 4]);
+fn a_fetch_from_the_densest_index_is_located_in_three_reads_and_the_next_in_two() {
+    assert_eq!(most_reads(&[(sized(2_020, 2), 1_025)]), [3, 2]);
 }
 
 #[test]
-fn a_fetch_among_uneven_batches_is_located_in_five_reads_and_the_next_in_four() {
+fn a_fetch_among_uneven_batches_is_located_in_five_reads_and_the_next_in_two() {
     let runs = [
         (sized(100, 1), 4),
         (sized(4_100, 1), 300),
@@ -125,7 +129,7 @@ fn a_fetch_among_uneven_batches_is_located_in_five_reads_and_the_next_in_four() 
         (sized(100, 150), 350),
         (sized(1_000_000, 1), 100),
     ];
-    assert_eq!(most_reads(&runs), [5, 4]);
+    assert_eq!(most_reads(&runs), [5, 2]);
 }
 
 #[test]

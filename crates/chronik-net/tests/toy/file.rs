@@ -14,6 +14,7 @@ pub struct TestFile {
     pub is_cached: AtomicBool,
     pub shows_descriptor: AtomicBool,
     pub read_count: AtomicUsize,
+    pub read_ahead_count: AtomicUsize,
     /// Uncached reads wait while this is locked for writing.
     pub gate: RwLock<()>,
 }
@@ -29,6 +30,7 @@ impl TestFile {
             is_cached: true.into(),
             shows_descriptor: true.into(),
             read_count: 0.into(),
+            read_ahead_count: 0.into(),
             gate: RwLock::default(),
         });
         *server.toy.file.lock() = Some(Arc::clone(&file) as Arc<dyn DiskFile>);
@@ -57,6 +59,10 @@ impl FileLayer for TestFile {
 
     fn is_cached(&self, _offset_bytes: u64, _len_bytes: usize) -> bool {
         self.is_cached.load(Ordering::SeqCst)
+    }
+
+    fn read_ahead(&self, _offset_bytes: u64, _len_bytes: u64) {
+        self.read_ahead_count.fetch_add(1, Ordering::SeqCst);
     }
 
     fn raw_fd(&self) -> Option<i32> {

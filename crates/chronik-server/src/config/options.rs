@@ -315,7 +315,7 @@ with_group_options! {
         /// The receive buffer of each connection in bytes. -1 leaves it to the operating system, which adapts it.
         "socket.receive.buffer.bytes" socket_receive_buffer_bytes: i64 = "-1" in -1..=INT;
         /// When to send records from the page cache with `sendfile`, on Linux and without TLS. `auto` does so from
-        /// 64 KiB per partition.
+        /// 32 KiB per partition.
         "socket.sendfile" socket_sendfile: FileSend = "auto";
         /// The maximum size of a fetch response, in bytes. A single larger batch is still returned.
         "fetch.max.bytes" fetch_max_bytes: i32 = "57671680" in 1024..=INT;

@@ -28,6 +28,8 @@ const BACKGROUND_THREADS_MAX: usize = 16;
 const REQUEST_THREADS_MAX: usize = 64;
 /// Enough for two turns of each coordinator loader and of the registry, and for all other tasks.
 const TASK_THREADS_MAX: usize = 16;
+/// Each has up to 256 KiB in flight. Other IO queues behind that, for 34 ms on a disk of 125 MB/s.
+const READ_AHEAD_THREADS_MAX: usize = 16;
 /// The network threads that share one group of flush threads.
 const NETWORK_THREADS_PER_GROUP: usize = 8;
 /// A thread ends after this long without a job.
@@ -37,7 +39,7 @@ const STACK_BYTES: usize = 512 << 10;
 const TASK_STACK_BYTES: usize = 2 << 20;
 
 /// Starts the pool. No class gets more threads than `threads_max`. Stopping the worker
-/// completes the queued jobs.
+/// completes the queued jobs, except for read-ahead.
 pub(crate) fn start_sync_pool(
     threads_max: usize,
     network_threads: usize,
@@ -68,6 +70,7 @@ pub(crate) fn start_sync_pool(
             TASK_THREADS_MAX.min(threads_max.div_ceil(TASK_STACK_BYTES / STACK_BYTES)),
             TASK_STACK_BYTES,
         ),
+        read_ahead: threads("read-ahead", READ_AHEAD_THREADS_MAX),
         starter: Waker::new(),
     };
     let worker =
@@ -82,6 +85,7 @@ struct SyncPool {
     background: Arc<Threads>,
     request: Vec<Arc<Threads>>,
     task: Arc<Threads>,
+    read_ahead: Arc<Threads>,
     starter: Waker,
 }
 
@@ -141,6 +145,8 @@ impl SyncExecutor for SyncPool {
             SyncClass::Background => &self.background,
             SyncClass::Request { dir } => &self.request[dir % self.request.len()],
             SyncClass::Task => &self.task,
+            SyncClass::ReadAhead if cfg!(target_os = "linux") => &self.read_ahead,
+            SyncClass::ReadAhead => return false,
         };
         let mut state = threads.state.lock();
         if state.is_stopped {
@@ -166,7 +172,7 @@ impl SyncExecutor for SyncPool {
 impl SyncPool {
     /// All groups of threads, in the order in which they stop: the jobs of each queue jobs for the later ones.
     fn groups(&self) -> impl Iterator<Item = &Arc<Threads>> {
-        [&self.task, &self.new_log]
+        [&self.read_ahead, &self.task, &self.new_log]
             .into_iter()
             .chain(&self.request)
             .chain(&self.flush)
@@ -181,6 +187,8 @@ impl BackgroundTask for SyncPool {
     }
 
     fn finish(&mut self, _now: Now) {
+        // No reader is left for these jobs.
+        while self.read_ahead.state.lock().pop().is_some() {}
         for threads in self.groups() {
             threads.stop();
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_log::{AbortedTransaction, EpochEndOffset, ReadData, ReadRequest};
+use chronik_log::{AbortedTransaction, EpochEndOffset, FETCH_READ_AHEAD_BYTES_MAX, ReadData, ReadRequest};
 use chronik_replication::FollowerFetch;
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
@@ -14,6 +14,9 @@ use crate::remote::{DownloadWaker, Remote};
 use crate::reply::{RecordLease, RecordMemory};
 
 use super::rack::Rack;
+
+/// The partitions for which one fetch starts reads, so that it leaves most of the node's queue to other fetches.
+const READ_AHEAD_PARTITIONS_MAX: usize = 1024;
 
 /// The parameters that apply to all partitions of a fetch.
 #[derive(Clone)]
@@ -54,7 +57,12 @@ impl FetchLimits {
         self.replica.is_none() && !self.any_replica
     }
 
-    fn partition_reader<'a>(&'a self, partition: &'a Partition, preceding_bytes: u64) -> PartitionReader<'a> {
+    fn partition_reader<'a>(
+        &'a self,
+        partition: &'a Partition,
+        preceding_bytes: u64,
+        partition_count: usize,
+    ) -> PartitionReader<'a> {
         PartitionReader {
             partition,
             isolation: self.isolation,
@@ -62,6 +70,7 @@ impl FetchLimits {
             // The number of followers and `replica.fetch.response.max.bytes` bound their responses.
             memory: self.replica.is_none().then_some(&self.record_memory),
             preceding_bytes,
+            partition_count,
             download_waker: self.download_waker.as_ref(),
         }
     }
@@ -227,7 +236,9 @@ impl Reading {
 pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
     let mut reading = Reading { outcomes: Vec::with_capacity(targets.len()), bytes: 0, is_urgent: false };
     let max_bytes = u64::try_from(limits.max_bytes).unwrap_or(0);
-    for target in targets {
+    let lagging_count = lagging(targets).count();
+    let (mut rest, mut has_missed) = (targets.iter(), false);
+    while let Some(target) = rest.next() {
         let outcome = match &target.partition {
             Err(error) => {
                 // As on Kafka, unknown and unauthorized topics do not end the wait. Other errors do.
@@ -242,7 +253,13 @@ pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
             Ok(partition) => {
                 let remaining = max_bytes.saturating_sub(reading.bytes);
                 let wanted = remaining.min(u64::try_from(target.fetch.max_bytes).unwrap_or(0));
-                let outcome = read_one(limits, partition, &target.fetch, wanted, reading.bytes);
+                let reader = limits.partition_reader(partition, reading.bytes, lagging_count);
+                let outcome = read_one(limits, &reader, &target.fetch, wanted);
+                if !has_missed && matches!(&outcome.data, ReadData::File(region) if region.is_cold) {
+                    has_missed = true;
+                    // The next fetch starts with the partitions that do not fit into this one.
+                    read_ahead(limits, rest.as_slice(), remaining + max_bytes);
+                }
                 // A failing bucket is reported after the wait, so that clients do not repeat their fetches at once.
                 let is_evicted = || target.fetch.fetch_offset < partition.log().log_start_offset().get();
                 let is_delayed = outcome.error == ErrorCode::KafkaStorageError && is_evicted();
@@ -258,14 +275,38 @@ pub(crate) fn read_all(limits: &FetchLimits, targets: &[Target]) -> Reading {
     reading
 }
 
+/// Returns the targets whose fetch offset is below the log end offset.
+fn lagging(targets: &[Target]) -> impl Iterator<Item = &Target> {
+    targets.iter().filter(|target| {
+        target
+            .partition
+            .as_ref()
+            .is_ok_and(|partition| target.fetch.fetch_offset < partition.log().log_end_offset().get())
+    })
+}
+
+/// Starts the disk reads of `targets` concurrently. Those beyond `max_bytes` are only located.
+fn read_ahead(limits: &FetchLimits, targets: &[Target], max_bytes: u64) {
+    let mut left_bytes = max_bytes.min(FETCH_READ_AHEAD_BYTES_MAX);
+    for Target { partition, fetch, .. } in lagging(targets).take(READ_AHEAD_PARTITIONS_MAX) {
+        let offset = Offset(fetch.fetch_offset);
+        if let Ok(partition) = partition
+            && offset < limits.end_of(partition)
+            && limits.check_role(partition).is_ok()
+        {
+            let wanted = left_bytes.min(u64::try_from(fetch.max_bytes).unwrap_or(0));
+            left_bytes -= partition.log().read_ahead_from(offset, wanted);
+        }
+    }
+}
+
 fn read_one(
     limits: &FetchLimits,
-    partition: &Partition,
+    reader: &PartitionReader<'_>,
     fetch: &PartitionFetch,
     max_bytes: u64,
-    preceding_bytes: u64,
 ) -> Outcome {
-    let read = try_read(limits, partition, fetch, max_bytes, preceding_bytes);
+    let (partition, read) = (reader.partition, try_read(limits, reader, fetch, max_bytes));
     let has_records = read.as_ref().is_ok_and(|outcome| outcome.len_bytes > 0);
     if limits.is_client() && !has_records && partition.may_be_deposed() {
         // Committed records are always safe to return, but only the current leader can report that there are no more.
@@ -290,17 +331,17 @@ fn read_one(
 
 fn try_read(
     limits: &FetchLimits,
-    partition: &Partition,
+    reader: &PartitionReader<'_>,
     fetch: &PartitionFetch,
     max_bytes: u64,
-    preceding_bytes: u64,
 ) -> Result<Outcome, ErrorCode> {
+    let partition = reader.partition;
     // Check the epoch first, as Kafka does, so that a follower that learned of the election before this leader did
     // retries at once.
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
     limits.check_role(partition)?;
     check_follower(limits, partition, fetch)?;
-    let (log, reader) = (partition.log(), limits.partition_reader(partition, preceding_bytes));
+    let log = partition.log();
     let preferred_replica = limits.preferred_replica(partition, Offset(fetch.fetch_offset));
     let diverging_epoch = match preferred_replica {
         Some(_) => None,
@@ -335,7 +376,7 @@ fn try_read(
     let request = ReadRequest {
         start_offset: Offset(fetch.fetch_offset),
         max_bytes: usize::try_from(max_bytes).unwrap_or(usize::MAX),
-        at_least_one_batch: preceding_bytes == 0,
+        at_least_one_batch: reader.preceding_bytes == 0,
         upper_bound_offset: match limits.replica {
             Some(_) => log.log_end_offset(),
             None if limits.isolation == Isolation::ReadCommitted => last_stable_offset,

@@ -95,7 +95,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
             if let (ReadData::File(region), Some(replica)) = (&outcome.data, plan.limits.replica)
                 && partition.is_initial_sync_target(replica.node)
             {
-                region.advise_sequential_read();
+                region.evict_preceding_from_cache();
             }
             if matches!(outcome.data, ReadData::File(_))
                 && partition.recent_reads.record(

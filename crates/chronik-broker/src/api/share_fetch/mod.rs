@@ -269,6 +269,7 @@ fn acquire(
         batch_size: plan.batch_size,
         max_bytes: plan.max_bytes,
         used_bytes: 0,
+        partition_count: leaders.len(),
         memory: &broker.record_memory,
         remote: &broker.remote,
         download_waker: plan.download_waker.as_ref(),

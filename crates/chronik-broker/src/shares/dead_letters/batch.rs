@@ -176,6 +176,7 @@ impl Source<'_> {
             remote: Some(self.remote),
             memory: None,
             preceding_bytes: 0,
+            partition_count: 1,
             download_waker: None,
         };
         let (first, start_offset) =
