@@ -29,8 +29,9 @@ impl Default for TransactionConfig {
 }
 
 /// How long a request waits for a pending transition, in milliseconds. It blocks later responses on its connection, so
-/// this must be short. A transition takes two writes, with a round trip to the partition leaders in between.
-pub(crate) const PARK_MS: u64 = 100;
+/// this must be short. A transition takes two writes, with a round trip to the partition leaders in between: up to
+/// six round trips, which this covers for nodes that are 100 ms apart.
+pub(crate) const PARK_MS: u64 = 750;
 
 /// The maximum number of requests parked for one id. A client has one in flight; the others are abandoned retries, or
 /// come from other producers with the same id.

@@ -15,6 +15,18 @@ fn new_producer_aborts_its_predecessors_transaction() {
     harness.add(3, new, 0).unwrap();
 }
 
+#[test]
+fn request_outlasts_a_completion_of_six_round_trips_of_100_ms() {
+    let mut harness = Harness::new();
+    let old = harness.init(None).unwrap();
+    harness.add(3, old, 0).unwrap();
+    harness.auto_write_markers = false;
+    let request = harness.send_init(5, None);
+    harness.advance(600);
+    harness.write_all_markers();
+    assert_eq!(harness.response(request), Ok((old.0, 2)));
+}
+
 /// Otherwise repeated failures would exhaust the epochs.
 #[test]
 fn failed_fencing_write_consumes_no_epoch() {

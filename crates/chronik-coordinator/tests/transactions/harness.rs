@@ -24,7 +24,7 @@ pub(crate) const ID: &str = "payments";
 /// The transaction timeout that producers request, in milliseconds.
 pub(crate) const TIMEOUT_MS: i32 = 60_000;
 /// How long a request stays parked behind a pending transition, in milliseconds.
-pub(crate) const PARK_MS: u64 = 100;
+pub(crate) const PARK_MS: u64 = 750;
 
 /// Why reading and writing the log cannot fail.
 const READABLE: &str = "the coordinator writes what Kafka's schemas can read";
