@@ -18,6 +18,10 @@ use crate::cluster::Planned;
 /// The retry interval for a reassignment that could not be completed, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
+/// The polling interval while a proposal is in flight, in milliseconds. More reassignments may become ready meanwhile,
+/// and its end does not wake the controller.
+const POLL_MS: u64 = 50;
+
 /// The longest pause of appends during a completion, in milliseconds. A controller failover delays the proposal for
 /// longer.
 const PAUSE_MS_MAX: u64 = 500;
@@ -51,7 +55,7 @@ impl Controller {
         }
         let mut state = self.reassignments.0.lock();
         if state.is_proposing {
-            return Some(now.monotonic.plus_ms(RETRY_MS));
+            return Some(now.monotonic.plus_ms(POLL_MS));
         }
         if now.monotonic < state.not_before {
             return Some(state.not_before);
