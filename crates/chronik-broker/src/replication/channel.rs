@@ -38,7 +38,7 @@ pub(super) struct ChannelState {
     caught_up: BTreeSet<Key>,
     /// The partitions that lacked committed records in the leader's last response for them. A later response may omit
     /// such a partition, or have no records for it, only because it was full.
-    behind: BTreeSet<Key>,
+    pub(super) behind: BTreeSet<Key>,
     /// The partitions that are throttled until they first catch up, with their rates.
     pub(super) throttled: BTreeMap<Key, Rates>,
     /// The throttled partitions whose last response did not reduce their lag.
@@ -107,15 +107,17 @@ impl ChannelState {
     }
 
     /// Returns the size limit for the response to the current request, if all its partitions are throttled. Other
-    /// responses are not limited, because producers may wait for them.
-    fn throttled_bytes_max(&self) -> Option<i32> {
+    /// responses are not limited, because producers may wait for them. On the initial sync channel, a partition that
+    /// has caught up does not lift the limit for the others: it leaves the channel with this response.
+    fn throttled_bytes_max(&self, kind: ChannelKind) -> Option<i32> {
         if self.throttled.is_empty() {
             return None;
         }
-        let bytes_max = self.fetcher.requested().try_fold(0, |most: u64, key| {
+        let counts = |key: &Key| kind != ChannelKind::InitialSync || self.throttled.contains_key(key);
+        let bytes_max = self.fetcher.requested().filter(counts).try_fold(0, |most: u64, key| {
             Some(most.max(response_bytes_max(self.throttled.get(&key)?, self.round_trip_ms.unwrap_or(0))?))
         });
-        bytes_max?.try_into().ok()
+        bytes_max.filter(|bytes| 0 < *bytes)?.try_into().ok()
     }
 
     /// Removes a partition, and returns its position if this channel had it.
@@ -217,8 +219,8 @@ impl ReplicaFetchers {
             CATCH_UP_WAIT_MS
         };
         let [partition_bytes, response_bytes] =
-            self.windows.limits(&state.window, self.parallel_count(channel));
-        let throttled_bytes = state.throttled_bytes_max();
+            self.windows.limits(&state.window, self.initial_response_bytes(channel));
+        let throttled_bytes = state.throttled_bytes_max(channel.kind);
         let bounds = Bounds {
             max_wait_ms: max_wait_ms.min(state.held_wait_ms_max(now.monotonic).unwrap_or(i32::MAX)),
             max_bytes: response_bytes.min(throttled_bytes.unwrap_or(i32::MAX)),
@@ -253,9 +255,10 @@ impl ReplicaFetchers {
         self.peers.call(leader, channel.peer_channel(), address, frame, done);
     }
 
-    /// Returns the number of channels of this kind to one leader.
-    fn parallel_count(&self, channel: &Channel) -> u8 {
-        if channel.kind == ChannelKind::InitialSync { 1 } else { self.fetcher_count() }
+    /// Returns a channel's response limit before its window grows.
+    fn initial_response_bytes(&self, channel: &Channel) -> u64 {
+        let count = if channel.kind == ChannelKind::InitialSync { 1 } else { self.fetcher_count() };
+        self.windows.initial_response_bytes(count)
     }
 
     fn rearm(self: &Arc<Self>, state: &mut ChannelState, channel: &Channel, at: MonotonicMs) {

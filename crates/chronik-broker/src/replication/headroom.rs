@@ -15,7 +15,7 @@ pub type IdleGauge = Box<dyn Fn(MonotonicMs) -> Option<u64> + Send + Sync>;
 const IDLE_PERCENT_ENOUGH: u64 = 35;
 /// Below this idle percentage, the p99 latency of producers is several times higher than usual.
 const IDLE_PERCENT_NONE: u64 = 15;
-/// The largest slowdown factor, because a partition may be under-replicated until its sync finishes.
+/// The largest slowdown factor, so that a node that is always busy still completes its reassignments.
 const SLOWDOWN_MAX: u64 = 5;
 /// The lowest rate that a slowdown can cause, in bytes per second. It costs a few percent of one core.
 const RATE_MIN: u64 = 10_000_000;

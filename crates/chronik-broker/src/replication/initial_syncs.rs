@@ -1,10 +1,10 @@
-//! Schedules the initial syncs of replicas that are being added to this broker, a few at a time.
+//! Schedules the initial syncs of replicas that are being added to this broker.
 //!
 //! | state of the replica | handling |
 //! |---|---|
-//! | new, and fewer than [`INITIAL_SYNCS_MAX`] syncs are running | fetched on the initial sync channel |
-//! | new, and all sync slots are taken | queued; partitions with the smallest ISR go first |
-//! | caught up and flushed to disk | moved to the catch-up channel, which frees its slot |
+//! | admitted by the [`SyncQueue`] | fetched on the initial sync channel |
+//! | new, or larger than its share | queued; partitions with the smallest ISR go first |
+//! | caught up and flushed to disk | moved to the catch-up channel, which frees its share |
 //! | caught up earlier, and now has another leader | fetched on the catch-up channel at once |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,11 +16,10 @@ use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
 use super::channel::ChannelState;
+use super::sync_queue::SyncQueue;
 use super::throttle::throttle_name;
 use super::{Channel, ChannelKind, Key, ReplicaFetchers};
 
-/// The number of concurrent initial syncs: enough to keep a disk busy, and few enough that the first finish soon.
-const INITIAL_SYNCS_MAX: usize = 4;
 /// Initial syncs pause below this percentage of free disk space, because a full disk would take all other partitions
 /// out of sync too.
 const FREE_PERCENT_MIN: u64 = 5;
@@ -38,9 +37,7 @@ pub(super) struct InitialSyncs(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     running: BTreeMap<Key, Progress>,
-    /// The queued partitions, ordered by ISR size. `in_sync` indexes them by key.
-    waiting: BTreeSet<(usize, Key)>,
-    in_sync: BTreeMap<Key, usize>,
+    queue: SyncQueue,
     /// The partitions that have caught up once.
     completed: BTreeSet<Key>,
     /// Whether the lack of disk space has been logged.
@@ -54,43 +51,26 @@ struct Progress {
     since: MonotonicMs,
 }
 
-/// Where a partition is fetched.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Placement {
-    /// On this channel.
-    Into(ChannelKind),
-    /// Nowhere yet: it is queued.
-    Queued,
-}
-
 impl InitialSyncs {
-    /// Registers a followed partition, and returns where to fetch it.
-    pub(super) fn enter(&self, key: Key, state: &PartitionImage, own: NodeId) -> Placement {
+    /// Queues a followed partition if it needs an initial sync, and returns whether it does.
+    pub(super) fn enter(&self, key: Key, state: &PartitionImage, own: NodeId) -> bool {
         let mut syncs = self.0.lock();
         if !state.is_copying(own) {
             syncs.completed.remove(&key);
-            return Placement::Into(ChannelKind::CatchUp);
+            return false;
         }
-        if syncs.completed.contains(&key) {
-            return Placement::Into(ChannelKind::CatchUp);
+        let is_needed = !syncs.completed.contains(&key);
+        if is_needed {
+            syncs.queue.push(key, state.isr.len());
         }
-        syncs.waiting.insert((state.isr.len(), key));
-        syncs.in_sync.insert(key, state.isr.len());
-        let is_first = syncs.waiting.first().is_some_and(|(_, first)| *first == key);
-        if syncs.running.len() < INITIAL_SYNCS_MAX && is_first {
-            syncs.take_first();
-            return Placement::Into(ChannelKind::InitialSync);
-        }
-        Placement::Queued
+        is_needed
     }
 
     /// Removes a partition from the running and queued syncs, when it is no longer followed or its leader changes.
     pub(super) fn leave(&self, key: &Key) {
         let mut syncs = self.0.lock();
         syncs.running.remove(key);
-        if let Some(in_sync) = syncs.in_sync.remove(key) {
-            syncs.waiting.remove(&(in_sync, *key));
-        }
+        syncs.queue.remove(key);
     }
 
     /// Forgets that a partition has caught up, when this broker no longer replicates it.
@@ -102,14 +82,32 @@ impl InitialSyncs {
     fn completed(&self, key: Key) {
         let mut syncs = self.0.lock();
         if syncs.running.remove(&key).is_some() {
+            syncs.queue.remove(&key);
             syncs.completed.insert(key);
         }
     }
 
-    /// Starts and returns the next queued sync, if a slot is free.
+    /// Starts and returns the next queued sync, if it fits.
     fn next(&self) -> Option<Key> {
         let mut syncs = self.0.lock();
-        if INITIAL_SYNCS_MAX <= syncs.running.len() { None } else { syncs.take_first() }
+        let key = syncs.queue.start_next()?;
+        syncs.running.insert(key, Progress { missing_records: i64::MAX, since: MonotonicMs(0) });
+        Some(key)
+    }
+
+    /// Returns whether a response has shown that a sync lacks records.
+    pub(super) fn is_behind(&self, key: &Key) -> bool {
+        self.0.lock().queue.is_behind(key)
+    }
+
+    /// Updates the size of a running sync. Returns false if it is queued again.
+    fn resize(&self, key: Key, missing_bytes: u64) -> bool {
+        let mut syncs = self.0.lock();
+        let continues = syncs.queue.resize(key, missing_bytes);
+        if !continues {
+            syncs.running.remove(&key);
+        }
+        continues
     }
 
     /// Returns how many bytes of a response with `record_count` records reduced a sync's lag below its previous
@@ -144,13 +142,15 @@ impl InitialSyncs {
     }
 }
 
-impl State {
-    fn take_first(&mut self) -> Option<Key> {
-        let (_, key) = self.waiting.pop_first()?;
-        self.in_sync.remove(&key);
-        self.running.insert(key, Progress { missing_records: i64::MAX, since: MonotonicMs(0) });
-        Some(key)
-    }
+/// Estimates the size of the missing records from a response with `record_count` records, unless it had none.
+pub(super) fn estimate_missing_bytes(
+    size_bytes: u64,
+    record_count: i64,
+    missing_records: i64,
+) -> Option<u64> {
+    size_bytes
+        .saturating_mul(missing_records.max(0).cast_unsigned())
+        .checked_div(record_count.try_into().ok()?)
 }
 
 /// Returns whether a disk has enough free space for initial syncs.
@@ -160,21 +160,37 @@ fn has_disk_space(space: DiskSpace) -> bool {
 }
 
 impl ReplicaFetchers {
-    /// Starts queued syncs while slots are free. Returns the leaders to fetch from.
-    pub(super) fn start_queued_syncs(self: &Arc<Self>, image: &MetadataImage) -> BTreeSet<NodeId> {
+    /// Starts queued syncs while they fit. Returns the leaders to fetch from.
+    pub(super) fn start_queued_syncs(self: &Arc<Self>) -> BTreeSet<NodeId> {
         let mut leaders = BTreeSet::new();
         // Held throughout, so that a concurrent `stop` finds the partition in its channel.
         let followed = self.followed.lock();
+        // Read under the lock, so that it is as new as every queued partition.
+        let image = self.cluster.metadata.image();
         while let Some(key) = self.initial_syncs.next() {
             let Some((followed, topic)) = followed.get(&key).zip(image.topic_by_id(key.0)) else {
                 self.initial_syncs.leave(&key);
                 continue;
             };
             let position = self.partitions.fetch_position(topic, key.1, followed.leader_epoch);
-            self.follow_in(image, &followed.catch_up.sibling(ChannelKind::InitialSync), key, position);
+            self.follow_in(&image, &followed.catch_up.sibling(ChannelKind::InitialSync), key, position);
             leaders.insert(followed.catch_up.leader.node);
         }
         leaders
+    }
+
+    /// Takes the missing bytes of running syncs. Queues those that no longer fit, and starts those that do now.
+    pub(super) fn resize_syncs(self: &Arc<Self>, initial_sync: &Channel, sizes: &[(Key, u64)]) {
+        for (key, missing_bytes) in sizes {
+            // Held so that the sync cannot start again before it has left the channel.
+            let _followed = self.followed.lock();
+            let mut state = initial_sync.lock();
+            // A replica that is no longer throttled may be in the ISR.
+            if state.throttled.contains_key(key) && !self.initial_syncs.resize(*key, *missing_bytes) {
+                state.stop(key);
+            }
+        }
+        self.fetch_at_once(self.start_queued_syncs());
     }
 
     /// Moves partitions that have completed their initial sync to their catch-up channels.
@@ -186,7 +202,7 @@ impl ReplicaFetchers {
                 self.initial_syncs.completed(*key);
             }
         }
-        let mut leaders = self.start_queued_syncs(&self.cluster.metadata.image());
+        let mut leaders = self.start_queued_syncs();
         leaders.insert(initial_sync.leader.node);
         self.fetch_at_once(leaders);
     }
@@ -281,30 +297,21 @@ mod tests {
     }
 
     #[test]
-    fn syncs_are_limited_and_the_next_starts_when_one_completes() {
+    fn completed_sync_is_repeated_only_if_the_replica_is_added_again() {
         let (syncs, own) = (InitialSyncs::default(), NodeId(4));
-        let entries: Vec<Placement> = (0..7)
-            .map(|index| syncs.enter(key(index), &moving(if index == 6 { 1 } else { 3 }), own))
-            .collect();
-        let (now, later) = (Placement::Into(ChannelKind::InitialSync), Placement::Queued);
-        assert_eq!(entries, [now, now, now, now, later, later, later]);
-        assert_eq!(syncs.next(), None);
+        assert!(syncs.enter(key(0), &moving(3), own));
+        assert_eq!((syncs.next(), syncs.next()), (Some(key(0)), None));
         syncs.completed(key(0));
-        assert_eq!((syncs.next(), syncs.next()), (Some(key(6)), None), "it has a single replica in sync");
-        syncs.leave(&key(1));
-        syncs.leave(&key(4));
-        assert_eq!(syncs.next(), Some(key(5)), "partition 4 left the queue");
-        let again = syncs.enter(key(0), &moving(3), own);
-        assert_eq!(again, Placement::Into(ChannelKind::CatchUp), "it already completed its initial sync");
+        assert!(!syncs.enter(key(0), &moving(3), own));
         syncs.forget(&key(0));
-        syncs.leave(&key(2));
-        assert_eq!(syncs.enter(key(0), &moving(3), own), now, "it was removed and added again");
+        assert!(syncs.enter(key(0), &moving(3), own));
     }
 
     #[test]
     fn gain_excludes_records_added_by_producers() {
         let syncs = InitialSyncs::default();
         syncs.enter(key(0), &moving(3), NodeId(4));
+        syncs.next();
         let gained = |record_count, missing| syncs.gained_bytes(&key(0), 1_000_000, record_count, missing);
         assert_eq!(gained(100, 900), 1_000_000, "the first response");
         syncs.is_stalled(MonotonicMs(0), &key(0), 900);
@@ -320,6 +327,7 @@ mod tests {
     fn stalled_sync_is_reported_every_ten_minutes() {
         let (syncs, minutes) = (InitialSyncs::default(), |minutes: u64| MonotonicMs(minutes * 60_000));
         syncs.enter(key(0), &moving(3), NodeId(4));
+        syncs.next();
         let stalled =
             [(0, 900), (9, 800), (18, 800), (19, 801), (20, 802), (28, 802), (29, 802), (39, 100), (40, 100)];
         let stalled = stalled.map(|(at, missing)| syncs.is_stalled(minutes(at), &key(0), missing));

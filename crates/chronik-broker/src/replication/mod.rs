@@ -13,6 +13,7 @@ mod initial_syncs;
 mod leader_channels;
 mod repair;
 mod request;
+mod sync_queue;
 mod throttle;
 mod unreachable;
 mod window;
@@ -37,14 +38,15 @@ pub use headroom::IdleGauge;
 use compacted_offsets::CompactedOffsetQueries;
 pub(crate) use compacted_offsets::{COMPACTED_OFFSET, metadata_stamp};
 use headroom::Headroom;
-use initial_syncs::{InitialSyncs, Placement};
+use initial_syncs::InitialSyncs;
 use leader_channels::{Channel, ChannelKind, LeaderChannels};
 pub(crate) use repair::Repairs;
 pub(crate) use request::ANY_REPLICA_READER;
 pub use request::is_from_node;
+pub(crate) use sync_queue::{LARGE_SYNCS_MAX, SMALL_SYNC_BYTES_MAX, SMALL_SYNCS_MAX};
 use throttle::Throttle;
 use unreachable::{UnreachableLeader, UnreachableLeaders};
-use window::Windows;
+pub(crate) use window::{Round, Window, Windows};
 
 /// Identifies a partition.
 pub(crate) type Key = (TopicId, PartitionIndex);
@@ -78,7 +80,7 @@ pub struct ReplicaFetchers {
     blocked: Mutex<BTreeSet<Key>>,
     leaders: Mutex<BTreeMap<NodeId, Arc<LeaderChannels>>>,
     fetcher_count: AtomicU8,
-    windows: Windows,
+    pub(crate) windows: Arc<Windows>,
     /// The size of the records that wait for the sync of a topic id.
     first_records_bytes: Arc<AtomicUsize>,
     unreachable: UnreachableLeaders,
@@ -94,7 +96,7 @@ impl ReplicaFetchers {
         Self {
             repairs: Repairs::new(&partitions.logs, cluster.config.scrubber),
             fetcher_count: AtomicU8::new(cluster.config.num_replica_fetchers.clamp(1, REPLICA_FETCHERS_MAX)),
-            windows: Windows::new(&cluster.config),
+            windows: Arc::new(Windows::new(&cluster.config)),
             first_records_bytes: Arc::default(),
             cluster,
             partitions,
@@ -171,7 +173,7 @@ impl ReplicaFetchers {
             // This broker may have just registered, which allows it to fetch.
             touched.extend(self.leaders.lock().keys());
         }
-        touched.extend(self.start_queued_syncs(image));
+        touched.extend(self.start_queued_syncs());
         self.fetch_at_once(touched);
     }
 
@@ -246,9 +248,10 @@ impl ReplicaFetchers {
             partition.flush_initial_sync(None, 0);
         }
         let catch_up = self.assign(key, leader, state.leader_epoch, image.read_only_mirror(topic).is_some());
-        let entry = self.initial_syncs.enter(key, state, self.cluster.node_id());
-        let Placement::Into(kind) = entry else { return None };
-        self.follow_in(image, &catch_up.sibling(kind), key, position);
+        if self.initial_syncs.enter(key, state, self.cluster.node_id()) {
+            return None;
+        }
+        self.follow_in(image, &catch_up, key, position);
         Some(leader)
     }
 
@@ -266,6 +269,10 @@ impl ReplicaFetchers {
             state.follow_throttled(key, position, rates);
         } else {
             state.follow(key, position);
+        }
+        // The leader's session may still have a sync that was queued again, and omit it from a full response.
+        if channel.kind == ChannelKind::InitialSync && self.initial_syncs.is_behind(&key) {
+            state.behind.insert(key);
         }
         // Even a new leader may admit this replica to the ISR on its first fetch, so keep waiting for the flush.
         self.hold_while_syncing(channel, &mut state, key);
@@ -303,6 +310,7 @@ impl ReplicaFetchers {
                 None => drop(blocked.remove(&key)),
             }
         }
+        touched.extend(self.start_queued_syncs());
         self.fetch_at_once(touched);
     }
 
@@ -359,8 +367,6 @@ impl Expire for ReplicaCheck {
         };
         fetchers.partitions.check_replicas(now);
         fetchers.follow_blocked();
-        let waited = fetchers.start_queued_syncs(&fetchers.cluster.metadata.image());
-        fetchers.fetch_at_once(waited);
         fetchers.warn_of_unreachable_leaders(now);
         fetchers.partitions.first_batches.forget_old(now.monotonic);
         fetchers.cluster.timers.arm(now.monotonic.plus_ms(self.pause_ms), self);

@@ -45,7 +45,8 @@ pub(super) enum Account {
     Received,
     /// A leader's outbound traffic to this broker.
     Sent(NodeId),
-    /// This broker's CPU, charged for the net gain of syncs (`headroom.rs`). Kafka's throttles do not use it.
+    /// This broker's CPU, charged for the net gain of syncs (`headroom.rs`). Kafka's throttles do not use it, nor does a
+    /// partition with fewer in-sync replicas than its replication factor.
     Cores,
 }
 
@@ -172,7 +173,7 @@ impl ReplicaFetchers {
         let rates = [
             (Account::Received, received.or(default)),
             (Account::Sent(leader), sent.or(default).map(share)),
-            (Account::Cores, default),
+            (Account::Cores, default.filter(|_| state.target().len() <= state.isr.len())),
         ];
         rates.into_iter().filter_map(|(account, rate)| Some((account, rate?))).collect()
     }

@@ -1,4 +1,4 @@
-//! The fetch window: how many bytes one request asks for, per partition and in total (ADR 44).
+//! The fetch window: how many bytes one request of a follower or a link asks for, per partition and in total (ADR 44).
 //!
 //! A channel receives one window per round trip, so 1 MiB at 30 ms is 33 MiB/s on any link. A limit doubles if a
 //! response fills it and the channel spent much of the round waiting for the first byte. It halves with each response
@@ -24,16 +24,16 @@ const KEEP_WAIT_DIVISOR: u64 = 16;
 const SHRINK_AFTER_MS: u64 = 2_000;
 
 /// The measurements of one request and its response.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Round {
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Round {
     /// The most record bytes of one partition.
-    pub(super) partition_bytes: u64,
+    pub(crate) partition_bytes: u64,
     /// The record bytes of all partitions.
-    pub(super) response_bytes: u64,
+    pub(crate) response_bytes: u64,
     /// From the request to the first byte of the response.
-    pub(super) wait_ms: u64,
+    pub(crate) wait_ms: u64,
     /// From the request until the response was applied.
-    pub(super) total_ms: u64,
+    pub(crate) total_ms: u64,
 }
 
 /// The growth of one limit beyond its initial value.
@@ -64,16 +64,16 @@ impl Growth {
     }
 }
 
-/// The window of one channel.
+/// The window of one channel, or of one of a link's fetchers.
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(crate) struct Window {
     partition: Growth,
     response: Growth,
 }
 
-/// Sizes the windows of all channels within one memory budget.
+/// Sizes all windows within one memory budget.
 #[derive(Debug)]
-pub(super) struct Windows {
+pub(crate) struct Windows {
     partition_bytes: u64,
     is_partition_fixed: bool,
     response_bytes: u64,
@@ -92,14 +92,14 @@ impl Windows {
     }
 
     /// The fetchers of a leader share the initial limit, so that more fetchers need no more memory.
-    fn initial_response_bytes(&self, fetcher_count: u8) -> u64 {
+    pub(super) fn initial_response_bytes(&self, fetcher_count: u8) -> u64 {
         let share_count = if self.free_bytes.is_some() { fetcher_count } else { 1 };
         (self.response_bytes / u64::from(share_count)).max(SHARE_BYTES_MIN).min(self.response_bytes)
     }
 
-    /// Returns the limit per partition and the limit of the response.
-    pub(super) fn limits(&self, window: &Window, fetcher_count: u8) -> [i32; 2] {
-        let response_bytes = self.initial_response_bytes(fetcher_count) + window.response.bytes;
+    /// Returns the limit per partition and the limit of the response, which starts at `initial_bytes`.
+    pub(crate) fn limits(&self, window: &Window, initial_bytes: u64) -> [i32; 2] {
+        let response_bytes = initial_bytes + window.response.bytes;
         [self.partition_bytes + window.partition.bytes, response_bytes]
             .map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX))
     }
@@ -110,18 +110,17 @@ impl Windows {
     }
 
     /// Grows or shrinks a window after a round.
-    pub(super) fn adapt(&self, now: MonotonicMs, window: &mut Window, fetcher_count: u8, round: Round) {
+    pub(crate) fn adapt(&self, now: MonotonicMs, window: &mut Window, initial_bytes: u64, round: Round) {
         if !self.is_partition_fixed {
             window.partition.bytes =
                 window.partition.wanted(now, self.partition_bytes, round.partition_bytes, round);
         }
-        let initial_bytes = self.initial_response_bytes(fetcher_count);
         let wanted = window.response.wanted(now, initial_bytes, round.response_bytes, round);
         self.resize(&mut window.response, wanted);
     }
 
     /// Returns a window to its initial size.
-    pub(super) fn reset(&self, window: &mut Window) {
+    pub(crate) fn reset(&self, window: &mut Window) {
         window.partition.bytes = 0;
         self.resize(&mut window.response, 0);
     }
@@ -141,14 +140,15 @@ mod tests {
 
     /// Returns the limits in MiB after one partition has filled ten responses.
     fn fill(windows: &Windows, window: &mut Window, wait_ms: u64, ms_per_mib: u64) -> [i32; 2] {
+        let initial_bytes = windows.initial_response_bytes(2);
         for _ in 0..10 {
-            let [partition, response] = windows.limits(window, 2);
+            let [partition, response] = windows.limits(window, initial_bytes);
             let bytes = u64::from(partition.min(response).unsigned_abs());
             let total_ms = wait_ms + (bytes >> 20) * ms_per_mib;
             let round = Round { partition_bytes: bytes, response_bytes: bytes, wait_ms, total_ms };
-            windows.adapt(MonotonicMs(0), window, 2, round);
+            windows.adapt(MonotonicMs(0), window, initial_bytes, round);
         }
-        windows.limits(window, 2).map(|bytes| bytes >> 20)
+        windows.limits(window, initial_bytes).map(|bytes| bytes >> 20)
     }
 
     #[test]

@@ -641,7 +641,7 @@ impl PeerClient for Disks {
             };
             let topics = vec![DescribeLogDirsTopic {
                 name: "sized".to_owned(),
-                partitions: (0..8).map(sized).collect(),
+                partitions: (0..12).map(sized).collect(),
             }];
             let without_sizes = DescribeLogDirsRequest { topics: Some(Vec::new()) };
             let without_sizes = encode_request(0, Some(CLIENT_ID), &without_sizes, 4).unwrap();
@@ -652,6 +652,19 @@ impl PeerClient for Disks {
             done(Ok(encode_response(0, &body, 4).unwrap().slice(FRAME_LENGTH_BYTES..)));
         }
     }
+}
+
+#[test]
+fn re_replication_starts_all_small_partitions_but_only_eight_large_ones() {
+    let disks = Arc::new(Disks(Mutex::new([2, 3].map(|id| (NodeId(id), 10)).into())));
+    let fixture = brokers(2);
+    create(&fixture, "sized", 12);
+    create(&fixture, "small", 40);
+    let fixture = fixture.kill_and_restart(disks);
+    join(&fixture, 3);
+    run_for(&fixture, 5_000, false);
+    let moving = |name: &str| fixture.image().moving().filter(|(topic, ..)| &*topic.name == name).count();
+    assert_eq!(["sized", "small"].map(moving), [8, 40]);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Initial syncs of replicas that a reassignment adds to this broker: their concurrency, throttling and durability.
 
+mod admission;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +28,7 @@ use crate::node::Task;
 use crate::{PeerCallback, PeerChannel, PeerClient};
 
 const MOVED: TopicId = TopicId(8);
-const PARTITION_COUNT: i32 = 6;
+const PARTITION_COUNT: i32 = 4;
 
 /// A channel's fetch session as fetch offsets by partition, and the callback of its request in flight.
 type Session = (BTreeMap<i32, i64>, Option<PeerCallback>);
@@ -82,18 +84,18 @@ impl MockLeaders {
 
     /// Leader 2 responds on a channel, with `given` for one partition and no records for the others.
     fn respond_on(&self, channel: PeerChannel, given: &PartitionData) {
-        let (session, done) = {
-            let mut channels = self.0.lock();
-            let (session, waiting) =
-                channels.get_mut(&(NodeId(2), channel)).expect("the channel has a session");
-            (session.clone(), waiting.take().expect("a request is in flight"))
-        };
-        let partitions = session.into_keys().map(|partition_index| {
+        let partitions = self.fetching(2, channel).into_iter().map(|(partition_index, _)| {
             let records = Some(Bytes::new());
             let empty = PartitionData { partition_index, high_watermark: 9, records, ..Default::default() };
             if partition_index == given.partition_index { given.clone() } else { empty }
         });
-        let partitions = partitions.collect();
+        self.complete(channel, partitions.collect());
+    }
+
+    /// Leader 2 responds on a channel with exactly these partitions.
+    fn complete(&self, channel: PeerChannel, partitions: Vec<PartitionData>) {
+        let done = self.0.lock().get_mut(&(NodeId(2), channel)).and_then(|(_, waiting)| waiting.take());
+        let done = done.expect("a request is in flight");
         let topic = FetchableTopicResponse { topic_id: MOVED, partitions, ..Default::default() };
         let body = FetchResponse { session_id: 1, responses: vec![topic], ..Default::default() };
         done(Ok(encode_response(0, &body, 16).unwrap().slice(FRAME_LENGTH_BYTES..)));
@@ -102,14 +104,16 @@ impl MockLeaders {
 
 /// A reassignment adds this broker to all partitions of a topic on brokers 2 and 3. The disk syncs only when the test
 /// runs the sync task.
-fn reassigned() -> (Fixture, Arc<MockLeaders>) {
+fn reassigned_to(target: &[i32], partition_count: i32) -> (Fixture, Arc<MockLeaders>) {
     let leader = Arc::new(MockLeaders::default());
     let fixture = three_brokers().kill_and_restart(Arc::clone(&leader) as Arc<dyn PeerClient>);
     fixture.hold_syncs();
-    let (others, all): (Arc<[NodeId]>, Arc<[NodeId]>) =
-        ([2, 3].map(NodeId).into(), [2, 3, 1].map(NodeId).into());
-    let mut commands = vec![CreateTopic::new("moved", MOVED, PARTITION_COUNT, 2).into()];
-    for index in (0..PARTITION_COUNT).map(PartitionIndex) {
+    let others: Arc<[NodeId]> = [2, 3].map(NodeId).into();
+    let target: Arc<[NodeId]> = target.iter().copied().map(NodeId).collect();
+    let all: Vec<NodeId> =
+        target.iter().chain(others.iter().filter(|node| !target.contains(node))).copied().collect();
+    let mut commands = vec![CreateTopic::new("moved", MOVED, partition_count, 2).into()];
+    for index in (0..partition_count).map(PartitionIndex) {
         commands.push(AssignPartition::new(MOVED, index, &others).into());
         commands.push(SetPartitionLeader::new(MOVED, index, Some(NodeId(2))).into());
         commands.push(UpdateIsr::new(MOVED, index, &others, None).into());
@@ -117,12 +121,27 @@ fn reassigned() -> (Fixture, Arc<MockLeaders>) {
     apply(&fixture, commands);
     let epoch =
         fixture.image().topic_by_id(MOVED).unwrap().partition(PartitionIndex(0)).unwrap().partition_epoch;
-    let moving = Reassignment { origin: others, target: Arc::clone(&all), is_automatic: false };
-    let moves = (0..PARTITION_COUNT).map(PartitionIndex);
+    let moving = Reassignment { origin: others, target, is_automatic: false };
+    let moves = (0..partition_count).map(PartitionIndex);
     let moves = moves.map(|index| SetReplicas::new(MOVED, index, epoch, &all, Some(&moving)).into());
     apply(&fixture, moves.collect());
     assert!(PartitionEpoch(0) < epoch);
     (fixture, leader)
+}
+
+/// This broker replaces broker 3, and its empty logs are ready for their first records.
+fn reassigned() -> (Fixture, Arc<MockLeaders>) {
+    let (fixture, leader) = reassigned_to(&[2, 1], PARTITION_COUNT);
+    sync_topic_ids(&fixture, PARTITION_COUNT);
+    (fixture, leader)
+}
+
+fn sync_topic_ids(fixture: &Fixture, partition_count: i32) {
+    for index in 0..partition_count {
+        let partition = fixture.partition("moved", index);
+        fixture.broker.partitions.logs.flush_queue().sync_topic_id(partition.log(), Box::new(drop));
+    }
+    fixture.run(Task::Sync);
 }
 
 fn record() -> Bytes {
@@ -130,7 +149,7 @@ fn record() -> Bytes {
 }
 
 /// A batch with one record of `size_bytes`, as stored by the leader of epoch 0.
-fn record_at(offset: i64, size_bytes: usize) -> Bytes {
+pub(super) fn record_at(offset: i64, size_bytes: usize) -> Bytes {
     let options = BatchOptions {
         base_offset: Offset(offset),
         partition_leader_epoch: LeaderEpoch(0),
@@ -189,7 +208,7 @@ fn a_new_replica_is_flushed_before_the_first_fetch_after_a_restart() {
 /// The replica is in the ISR by then, and the record's producer waits for the replica's next fetch.
 #[test]
 fn the_first_record_after_an_empty_initial_sync_waits_for_no_flush() {
-    let (fixture, leader) = reassigned();
+    let (fixture, leader) = reassigned_to(&[2, 1], PARTITION_COUNT);
     let partition = fixture.partition("moved", 1);
     leader.respond(1, &Bytes::new(), 0);
     let first = PartitionData { partition_index: 1, records: Some(record()), ..Default::default() };
@@ -243,7 +262,7 @@ fn an_initial_sync_continues_during_a_flush_until_32_mib_are_queued() {
 }
 
 #[test]
-fn four_partitions_sync_at_a_time_and_are_flushed_before_they_count_as_caught_up() {
+fn partitions_are_flushed_before_they_count_as_caught_up() {
     let (fixture, leader) = reassigned();
     assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(0, 0), (1, 0), (2, 0), (3, 0)]);
     leader.respond(1, &record(), 1);
@@ -260,11 +279,7 @@ fn four_partitions_sync_at_a_time_and_are_flushed_before_they_count_as_caught_up
     assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(0, 0), (1, 1), (2, 0), (3, 0)]);
     leader.respond(1, &Bytes::new(), 1);
     assert_eq!(leader.fetching(2, PeerChannel::CatchUp(0)), [(1, 1)], "partition 1 has caught up");
-    assert_eq!(
-        leader.fetching(2, PeerChannel::InitialSync),
-        [(0, 0), (2, 0), (3, 0), (4, 0)],
-        "partition 4 takes its slot"
-    );
+    assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(0, 0), (2, 0), (3, 0)]);
 }
 
 #[test]
@@ -455,6 +470,8 @@ fn a_replica_that_has_caught_up_is_not_throttled() {
     fixture.run(Task::Sync);
     fixture.advance(5);
     assert_eq!(leader.fetching(2, PeerChannel::InitialSync), [(1, 1)]);
+    let max_bytes = leader.1.lock()[&PeerChannel::InitialSync];
+    assert_eq!(max_bytes, fixture.broker.cluster.config.replica_fetch_response_max_bytes);
 }
 
 /// A full disk would also push all other partitions of the broker out of their ISRs.
@@ -477,7 +494,7 @@ fn initial_syncs_pause_while_disk_space_is_low() {
 }
 
 #[test]
-fn fetches_are_sized_by_the_rate_until_a_new_replica_can_delay_producers() {
+fn fetches_are_sized_by_the_rate_while_any_partition_is_throttled() {
     let (fixture, leader) = reassigned();
     let max_bytes = || leader.1.lock()[&PeerChannel::InitialSync];
     assert_eq!(max_bytes(), 250_000, "5 ms at 50 MB/s");
@@ -490,7 +507,7 @@ fn fetches_are_sized_by_the_rate_until_a_new_replica_can_delay_producers() {
     fixture.run(Task::Sync);
     fixture.advance(5);
     leader.respond(0, &Bytes::new(), 9);
-    assert_eq!(max_bytes(), fixture.broker.cluster.config.replica_fetch_response_max_bytes);
+    assert_eq!(max_bytes(), 250_000, "partition 1 has caught up, but the others must keep to the rate");
 }
 
 /// Brokers 2 and 1 get a partition, which 2 leads.
@@ -504,7 +521,7 @@ fn add_partition_in_sync(fixture: &Fixture, topic: TopicId, index: i32) {
     apply(fixture, commands);
 }
 
-/// No initial sync gets a response here, and more are queued.
+/// No initial sync gets a response here.
 #[test]
 fn a_new_partition_is_fetched_immediately_while_initial_syncs_wait() {
     let (fixture, leader) = reassigned();

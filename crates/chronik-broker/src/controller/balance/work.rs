@@ -1,15 +1,19 @@
-//! Executes a balancing plan: a few moves at a time, and one new replica per partition at a time.
+//! Executes a balancing plan: a few large moves or many small ones at a time, and one new replica per partition at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::balance::{Cause, Disk, Move, Plan, Summary};
 use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::NodeId;
 
-/// The maximum number of concurrent moves to one node. The node syncs fewer at once, so it always has the next ones
+use super::Key;
+use crate::replication::{LARGE_SYNCS_MAX, SMALL_SYNC_BYTES_MAX, SMALL_SYNCS_MAX};
+
+/// The maximum numbers of concurrent moves to one node. The node syncs fewer at once, so it always has the next ones
 /// queued.
-const ARRIVING_MAX: usize = 8;
+const LARGE_ARRIVING_MAX: usize = 2 * LARGE_SYNCS_MAX;
+const SMALL_ARRIVING_MAX: usize = 2 * SMALL_SYNCS_MAX;
 /// The maximum number of moves started at once. Most moves of a batch this large only change leaders or drop replicas,
 /// and copy no data.
 const STARTED_AT_ONCE_MAX: usize = 1_000;
@@ -24,11 +28,19 @@ pub(super) struct Work {
     /// The last reported disk usage, adjusted for the moves started since.
     pub(super) disks: BTreeMap<NodeId, Disk>,
     waiting: Vec<Move>,
+    /// The partitions of the plan that are known to be small.
+    small: BTreeSet<Key>,
 }
 
 impl Work {
     pub(super) fn new(cause: Cause, is_urgent: bool, plan: Plan, disks: BTreeMap<NodeId, Disk>) -> Self {
-        Self { cause, is_urgent, summary: Summary::new(&plan), disks, waiting: plan.moves }
+        // A node reports no size for a partition that was never written.
+        let is_reported = |change: &Move| change.origin.iter().any(|node| disks.contains_key(node));
+        let is_small = |change: &&Move| {
+            change.bytes.map_or_else(|| is_reported(change), |bytes| bytes <= SMALL_SYNC_BYTES_MAX)
+        };
+        let small = plan.moves.iter().filter(is_small).map(|change| (change.topic, change.index)).collect();
+        Self { cause, is_urgent, summary: Summary::new(&plan), disks, waiting: plan.moves, small }
     }
 
     /// Returns the number of moves that have not started.
@@ -39,10 +51,10 @@ impl Work {
     /// Returns the moves to start now. Drops a move if its partition was reassigned or lost its leader since planning,
     /// or if its target disk has filled up. The next plan covers those partitions.
     pub(super) fn begin(&mut self, image: &MetadataImage) -> Vec<Move> {
-        let mut arriving: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for (_, _, state) in image.moving().filter(|(_, _, state)| can_move(state)) {
+        let mut arriving: BTreeMap<(NodeId, bool), usize> = BTreeMap::new();
+        for (topic, index, state) in image.moving().filter(|(_, _, state)| can_move(state)) {
             for node in state.replicas.iter().filter(|node| state.is_copying(**node)) {
-                *arriving.entry(*node).or_default() += 1;
+                *arriving.entry((*node, self.small.contains(&(topic.id, index)))).or_default() += 1;
             }
         }
         let mut started = Vec::new();
@@ -55,8 +67,10 @@ impl Work {
                 return true;
             }
             if let Some(node) = change.added().next() {
-                let count = arriving.entry(node).or_default();
-                if ARRIVING_MAX <= *count {
+                let is_small = self.small.contains(&(change.topic, change.index));
+                let count = arriving.entry((node, is_small)).or_default();
+                let count_max = if is_small { SMALL_ARRIVING_MAX } else { LARGE_ARRIVING_MAX };
+                if count_max <= *count {
                     return true;
                 }
                 let disk = self.disks.get_mut(&node);

@@ -73,6 +73,10 @@ impl ReplicaFetchers {
         }
         if first.response.high_watermark <= position.fetch_offset {
             state.behind.remove(&key);
+            // The next fetch may admit this replica to the ISR, where producers wait for it.
+            if state.throttled.remove(&key).is_some() {
+                state.fetcher.delay(&key, now.monotonic.plus_ms(delay_ms));
+            }
         }
         self.hold_while_syncing(channel, &mut state, key);
     }

@@ -12,6 +12,7 @@ use chronik_types::{ErrorCode, Now, PartitionIndex};
 use super::first_records::FirstRecords;
 use crate::partition::{Applied, LeaderResponse, Partition};
 use crate::peer::PeerError;
+use crate::replication::initial_syncs::estimate_missing_bytes;
 use crate::replication::request::{DecodedResponse, decode, to_leader_response};
 use crate::replication::window::Round;
 use crate::replication::{Channel, ChannelKind, ReplicaFetchers};
@@ -81,7 +82,7 @@ impl ReplicaFetchers {
             wait_ms: took_ms.saturating_sub(transfer_ms),
             total_ms: applied_at.since_ms(state.requested_at),
         };
-        self.windows.adapt(applied_at, &mut state.window, self.parallel_count(channel), round);
+        self.windows.adapt(applied_at, &mut state.window, self.initial_response_bytes(channel), round);
         if channel.kind == ChannelKind::Main {
             state.linger_for_syncs(applied_at, now.monotonic);
         }
@@ -126,9 +127,9 @@ impl ReplicaFetchers {
             }
         };
         let is_added = topic.partition(index).is_some_and(|state| state.is_copying(self.cluster.node_id()));
-        // No producer waits for the initial sync channel, so it syncs the topic id itself.
-        if channel.kind != ChannelKind::InitialSync
-            && (partition.sync_topic_id_for(&response) || partition.warm_up_for(now, &response))
+        // No producer waits for the initial sync channel, which also evicts what it has written.
+        if partition.sync_topic_id_for(&response)
+            || channel.kind != ChannelKind::InitialSync && partition.warm_up_for(now, &response)
         {
             let first_records = self.keep_first_records(&partition, requested, is_added, response);
             return (Applied::Wait { position: requested, delay_ms: 0 }, Some(partition), first_records);
@@ -141,7 +142,7 @@ impl ReplicaFetchers {
         let image = self.cluster.metadata.image();
         let mut named = BTreeSet::new();
         let mut fallen_behind = Vec::new();
-        let mut synced = Vec::new();
+        let (mut synced, mut sizes) = (Vec::new(), Vec::new());
         for (key, data) in decoded.partitions {
             let Some(requested) = channel.lock().fetcher.sent_position(&key) else { continue };
             if channel.kind != ChannelKind::Main {
@@ -162,7 +163,11 @@ impl ReplicaFetchers {
             let missing = high_watermark.get().saturating_sub(end);
             if channel.kind == ChannelKind::InitialSync && 0 < size_bytes {
                 let record_count = end.saturating_sub(requested.fetch_offset.get());
-                let gained_bytes = self.initial_syncs.gained_bytes(&key, size_bytes, record_count, missing);
+                sizes.extend(estimate_missing_bytes(size_bytes, record_count, missing).map(|it| (key, it)));
+                let gained_bytes = match first_records {
+                    Some(_) => size_bytes,
+                    None => self.initial_syncs.gained_bytes(&key, size_bytes, record_count, missing),
+                };
                 self.charge_gained(now.monotonic, channel, key, gained_bytes);
             }
             let mut state = channel.lock();
@@ -251,6 +256,9 @@ impl ReplicaFetchers {
         }
         if !synced.is_empty() {
             self.promote_synced(channel, &synced);
+        }
+        if !sizes.is_empty() {
+            self.resize_syncs(channel, &sizes);
         }
         if !fallen_behind.is_empty() {
             self.demote_lagging(channel, &fallen_behind);
