@@ -8,7 +8,9 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from itertools import count, islice
+from pathlib import Path
 
 import pytest
 from link_site import Site
@@ -72,6 +74,24 @@ def test_many_mirrored_partitions_stay_within_the_memory_setting(
         expect(f"batches of {topic}-{index}", *copies)
 
 
+def test_partitions_are_appended_on_several_threads_that_start_with_the_link(
+    link: Link, source: Source, destination: Site
+) -> None:
+    def thread_count() -> int:
+        names = []
+        for path in Path(f"/proc/{destination.nodes[0].pid()}/task").glob("*/comm"):
+            # Other threads may end meanwhile.
+            with suppress(OSError):
+                names.append(path.read_text())
+        return names.count("link-jobs\n")
+
+    source.create_topic("wide", 60)
+    write_all_partitions(source, "wide", wire.batch(bytes(100_000)).encode())
+    expect("threads without a link", thread_count(), 0)
+    link.mirror()
+    assert thread_count() >= 2
+
+
 class InterleavedProducer:
     """Keeps one Produce in flight, and measures its wait in the bytes that the link fetches meanwhile.
 
@@ -119,12 +139,14 @@ class InterleavedProducer:
         self.results.append((reader.i16(), reader.i64()))
 
 
-def test_local_producers_are_served_during_catch_up(link: Link, source: Source, destination: Site) -> None:
+def test_local_producers_are_served_during_catch_up(new_link: NewLink, source: Source, new_site: NewSite) -> None:
     """No Produce waits while the link fetches half of its backlog.
 
     Both topics have the same replicas, so a node that stalls delays both. The link runs at most about 16 MiB and one
-    response ahead of a follower.
+    response ahead of a follower, and the setting keeps that response from growing.
     """
+    destination = new_site({"replica.fetch.response.max.bytes": str(10 * MIB)})
+    link = new_link(source, destination)
     batch, rounds = wire.batch(bytes(250_000)).encode(), 400
     source.create_topic("backlog")
     for _ in range(rounds):

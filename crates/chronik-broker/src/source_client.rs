@@ -28,6 +28,11 @@ pub trait SourceClient: Send + Sync {
     /// one address on one channel are sent in order. Never blocks, and every call ends within a deadline of
     /// the implementation.
     fn call(&self, address: &(String, u16), channel: SourceChannel, frame: Bytes, done: SourceCallback);
+
+    /// Returns the milliseconds between the first and the last byte of a channel's latest response.
+    fn transfer_ms(&self, _address: &(String, u16), _channel: SourceChannel) -> u64 {
+        0
+    }
 }
 
 /// Creates the clients of links.

@@ -41,6 +41,7 @@ pub struct Connection {
     /// When to authenticate again, if the SASL session expires.
     session_renewal: Option<Deadline>,
     correlation_ids: CorrelationIds,
+    transfer_time: Duration,
 }
 
 impl Connection {
@@ -54,6 +55,7 @@ impl Connection {
             features: BTreeMap::new(),
             session_renewal: None,
             correlation_ids: CorrelationIds::default(),
+            transfer_time: Duration::ZERO,
         };
         connection.negotiate(deadline)?;
         connection.start_session(security, deadline)?;

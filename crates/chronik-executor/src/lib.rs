@@ -1,10 +1,15 @@
 //! Polls futures on the thread that calls [`Executor::run`], in the order in which they were woken.
+//!
+//! They hand work that takes CPU time or waits for a disk to [`Executor::offload`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};
 
-use async_task::{Runnable, Task};
+use async_task::{Builder, Runnable, Task};
 use parking_lot::Mutex;
+
+/// Submits a job to other threads. Returns false if it will not run.
+pub type Pool = Box<dyn Fn(Box<dyn FnOnce() + Send>) -> bool + Send + Sync>;
 
 /// Runs futures. The queue holds each at most once, so the callers' limits on their tasks bound it.
 #[derive(Default)]
@@ -13,12 +18,32 @@ pub struct Executor {
     /// The unfinished tasks by their serial number, and the next number. Dropping a task cancels it.
     tasks: Mutex<(BTreeMap<u64, Task<()>>, u64)>,
     waker: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    pool: OnceLock<Pool>,
 }
 
 impl Executor {
     /// Sets the callback that any thread calls when [`run`](Self::run) has work. Only the first call has an effect.
     pub fn set_waker(&self, waker: Box<dyn Fn() + Send + Sync>) {
         self.waker.get_or_init(|| waker);
+    }
+
+    /// Sets the pool for [`offload`](Self::offload). Only the first call has an effect. Stop it after the last run.
+    pub fn set_pool(&self, pool: Pool) {
+        self.pool.get_or_init(|| pool);
+    }
+
+    /// Starts a job in the pool, or runs it at once if no pool accepts it. A panic continues in the task that awaits the
+    /// result. Dropping the result cancels a job that has not started.
+    pub fn offload<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+        // The future completes in its first poll, so it is never scheduled.
+        let (runnable, result) =
+            Builder::new().propagate_panic(true).spawn(|()| async { job() }, drop::<Runnable>);
+        let slot = Arc::new(Mutex::new(Some(runnable)));
+        let run = move || _ = slot.lock().take().map(Runnable::run);
+        if !self.pool.get().is_some_and(|pool| pool(Box::new(run.clone()))) {
+            run();
+        }
+        result
     }
 
     /// Starts a task. It is first polled by the next run.
@@ -81,6 +106,24 @@ mod tests {
         executor.run();
         assert_eq!(*seen.lock(), Some(7));
         assert!(executor.tasks.lock().0.is_empty());
+    }
+
+    #[test]
+    fn job_runs_at_once_if_no_pool_accepts_it() {
+        let executor = Executor::default();
+        assert!(executor.offload(|| ()).is_finished());
+        executor.set_pool(Box::new(|_| false));
+        assert!(executor.offload(|| ()).is_finished());
+    }
+
+    #[test]
+    #[should_panic(expected = "the job has a bug")]
+    fn panic_in_the_pool_continues_in_the_executor() {
+        let executor = Arc::<Executor>::default();
+        executor
+            .set_pool(Box::new(|job| std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).is_ok()));
+        executor.spawn(executor.offload(|| panic!("the job has a bug")));
+        executor.run();
     }
 
     #[test]

@@ -113,7 +113,7 @@ impl FetchSession {
     pub fn request(
         &mut self,
         version_max: i16,
-        max_bytes: i32,
+        [partition_max_bytes, max_bytes]: [i32; 2],
         starved: &BTreeSet<PartitionKey>,
     ) -> (i16, FetchRequest) {
         let mut keys: Vec<_> = std::mem::take(&mut self.changed).into_iter().collect();
@@ -153,7 +153,7 @@ impl FetchSession {
                 partition: key.index.get(),
                 current_leader_epoch: fetch.assignment.leader_epoch,
                 fetch_offset: fetch.offset.get(),
-                partition_max_bytes: max_bytes / 2,
+                partition_max_bytes,
                 ..Default::default()
             };
             match request.topics.last_mut().filter(|last| *last.topic == **topic) {
@@ -218,11 +218,11 @@ mod tests {
         for (change, expected) in cases {
             let mut session = FetchSession::default();
             (0..2).for_each(|index| set(&mut session, key(index), 7, true));
-            session.request(13, 100, &BTreeSet::new());
+            session.request(13, [50, 100], &BTreeSet::new());
             assert_eq!(session.on_response(70, 0), Err(LinkError::Code(70)));
             session.on_response(0, 5).unwrap();
             change(&mut session);
-            let (version, request) = session.request(13, 100, &[key(1)].into());
+            let (version, request) = session.request(13, [50, 100], &[key(1)].into());
             let added: Vec<_> =
                 request.topics.iter().flat_map(|it| &it.partitions).map(|it| it.partition).collect();
             let removed: Vec<_> =
@@ -239,13 +239,13 @@ mod tests {
     fn epoch_wraps_to_one_and_keeps_a_change_made_during_the_request() {
         let mut session = FetchSession::default();
         set(&mut session, key(0), 7, true);
-        session.request(13, 100, &BTreeSet::new());
+        session.request(13, [50, 100], &BTreeSet::new());
         session.on_response(0, 5).unwrap();
         session.epoch = i32::MAX;
-        assert_eq!(session.request(13, 100, &BTreeSet::new()).1.session_epoch, i32::MAX);
+        assert_eq!(session.request(13, [50, 100], &BTreeSet::new()).1.session_epoch, i32::MAX);
         set(&mut session, key(1), 7, true);
         session.on_response(0, 5).unwrap();
-        let request = session.request(13, 100, &BTreeSet::new()).1;
+        let request = session.request(13, [50, 100], &BTreeSet::new()).1;
         let added: Vec<_> =
             request.topics.iter().flat_map(|it| &it.partitions).map(|it| it.partition).collect();
         assert_eq!((request.session_id, request.session_epoch, added), (5, 1, vec![1]));

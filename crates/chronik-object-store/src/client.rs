@@ -20,8 +20,10 @@ use crate::settings::Settings;
 use crate::variables::Variables;
 use crate::{Caller, OpenError, Opened};
 
-/// The threads for HTTP and for callbacks. One can hash an upload while the other serves reads.
-const WORKER_THREADS: usize = 2;
+/// HTTP and the callbacks, which verify downloads, get a thread per core within these bounds. One can hash an upload
+/// while another serves reads.
+const WORKER_THREADS_MIN: usize = 2;
+const WORKER_THREADS_MAX: usize = 16;
 /// How many writes may be in flight.
 pub(crate) const WRITES_MAX: usize = 8;
 /// How many writes of checkpoints and owner objects may be in flight, in addition.
@@ -71,8 +73,9 @@ struct Client<B> {
 
 impl<B: Backend> Client<B> {
     fn start(backend: B, location: &Location, caller: Caller, timeout: Duration) -> Result<Store, String> {
+        let core_count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let runtime = Builder::new_multi_thread()
-            .worker_threads(WORKER_THREADS)
+            .worker_threads(core_count.clamp(WORKER_THREADS_MIN, WORKER_THREADS_MAX))
             .max_blocking_threads(
                 B::READS_MAX + WRITES_MAX + CONTROL_WRITES_MAX + MAINTENANCE_MAX + SPARE_BLOCKING_THREADS,
             )

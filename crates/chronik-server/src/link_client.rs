@@ -96,6 +96,8 @@ struct Routes {
 struct Route {
     queue: SyncSender<Call>,
     socket: Option<TcpStream>,
+    /// How long the latest response took from its first byte.
+    transfer_time: Duration,
 }
 
 impl Drop for Route {
@@ -139,6 +141,12 @@ impl SourceClient for LinkClient {
             call.finish(Err(one_line(&message)));
         }
     }
+
+    fn transfer_ms(&self, address: &(String, u16), channel: SourceChannel) -> u64 {
+        let key = (Address { host: address.0.clone(), port: address.1 }, channel);
+        let time = self.routes.lock().open.get(&key).map(|route| route.transfer_time);
+        time.unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+    }
 }
 
 impl LinkClient {
@@ -167,7 +175,11 @@ impl LinkClient {
         if let Err(cause) = self.spawn(key, calls) {
             return Err((call, format!("cannot connect to {address}: {cause}")));
         }
-        let route = routes.open.entry(key.clone()).or_insert(Route { queue, socket: None });
+        let route = routes.open.entry(key.clone()).or_insert(Route {
+            queue,
+            socket: None,
+            transfer_time: Duration::ZERO,
+        });
         route.queue.try_send(call).map_err(|(TrySendError::Full(call) | TrySendError::Disconnected(call))| {
             (call, format!("the connection to {address} has failed"))
         })
@@ -240,6 +252,11 @@ impl Worker {
         let frames: Vec<&[u8]> = pending.iter().map(|call| &*call.frame).collect();
         let mut response = self.exchange(&frames.concat())?;
         while let Some(call) = pending.pop_front() {
+            if let Some((routes, connection)) = self.routes.upgrade().zip(self.connection.as_ref())
+                && let Some(route) = routes.lock().open.get_mut(&self.key)
+            {
+                route.transfer_time = connection.transfer_time();
+            }
             call.finish(Ok(response));
             let Some(mut connection) = self.connection.take_if(|_| !pending.is_empty()) else { break };
             // The request is already sent.

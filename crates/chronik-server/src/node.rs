@@ -183,10 +183,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     }));
     let broker = Arc::clone(&node.broker);
     broker.links.set_connector(Arc::new(LinkConnector::new(config.link_oauthbearer_allowed_urls.clone())));
-    // Every node needs them, because it may lead the registry's topic.
-    let schema_pools = [JobPool::new("schemas", 1), JobPool::new("payloads", system::core_count())];
-    let [requests, payloads] = schema_pools.each_ref().map(JobPool::submitter);
-    broker.registry.set_workers(requests, payloads);
+    let job_pools = set_job_pools(&broker);
     broker.set_tls_reload(listeners.reload_tls());
     if let Some(loggers) = loggers {
         broker.set_loggers(Box::new(loggers));
@@ -245,12 +242,32 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let listening = env.start_cleaning(&config, &node, listeners, &mut workers)?;
 
     let shut_down = Box::new(move |now| {
-        for pool in &schema_pools {
+        for pool in &job_pools {
             pool.stop();
         }
         Ok(node.shut_down(now)?)
     });
     Ok(process::Node { service, ready, removed, leaving, workers, listening, shut_down })
+}
+
+/// Gives the broker its pools, whose threads start on first use.
+fn set_job_pools(broker: &Broker) -> [Arc<JobPool>; 4] {
+    let core_count = system::core_count();
+    // Even on one core, a job that waits for the disk must not stop all others.
+    let disk_threads = core_count.max(2);
+    let pools = [
+        ("schemas", 1),
+        ("payloads", core_count),
+        ("link-jobs", disk_threads),
+        ("remote-jobs", disk_threads),
+    ]
+    .map(|(name, threads_max)| JobPool::new(name, threads_max));
+    let [requests, payloads, links, remote] = pools.each_ref().map(JobPool::submitter);
+    // Every node needs them, because it may lead the registry's topic.
+    broker.registry.set_workers(requests, payloads);
+    broker.links.set_pool(links);
+    broker.remote.set_pool(remote);
+    pools
 }
 
 /// The parts of the process that the phases of [`open`] share.

@@ -7,8 +7,8 @@
 //! | the controller | follows topics, partitions and configs; ends unfinished promotions; looks for late records | `topics`, `upkeep` |
 //! | the broker that receives a request | collects the state of all brokers; drives a promotion | `report`, `promotion` |
 //!
-//! All of it runs as futures on one thread, which a broker without links never wakes. The rules are in
-//! [`chronik_link`].
+//! All of it runs as futures on one thread, which a broker without links never wakes. Records are appended on a pool of
+//! threads. The rules are in [`chronik_link`].
 
 mod configs;
 mod copy;
@@ -22,14 +22,15 @@ mod source;
 mod topics;
 mod upkeep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use chronik_executor::Executor;
+use chronik_executor::{Executor, Pool};
 use chronik_link::{LinkError, StopReason};
 use chronik_metadata::{
-    Command, Delta, LinkImage, MetadataImage, MirrorImage, MirrorState, ProposeError, SetMirror, TopicImage,
+    Command, Delta, LinkImage, MetadataImage, MirrorImage, MirrorState, PartitionKey, ProposeError,
+    SetMirror, TopicImage,
 };
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
@@ -42,6 +43,7 @@ use crate::partitions::Partitions;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, SerialChannel};
 use crate::remote::Remote;
+use crate::replication::Windows;
 use crate::share_state::ShareStates;
 use crate::source_client::SourceConnector;
 
@@ -94,6 +96,9 @@ pub struct Links {
     groups: Arc<Groups>,
     share_states: Arc<ShareStates>,
     controller: Arc<Controller>,
+    windows: Arc<Windows>,
+    /// The partitions with a response that is being applied. Each has one job, which bounds the queue of the pool.
+    appending: Mutex<BTreeSet<PartitionKey>>,
     reports: Arc<SerialChannel>,
     refreshes: Arc<SerialChannel>,
     connector: OnceLock<Arc<dyn SourceConnector>>,
@@ -158,6 +163,7 @@ impl Links {
         share_states: &Arc<ShareStates>,
         controller: &Arc<Controller>,
         peers: &Arc<Peers>,
+        windows: &Arc<Windows>,
     ) -> Arc<Self> {
         Arc::new(Self {
             cluster: Arc::clone(&partitions.cluster),
@@ -168,6 +174,8 @@ impl Links {
             groups: Arc::clone(groups),
             share_states: Arc::clone(share_states),
             controller: Arc::clone(controller),
+            windows: Arc::clone(windows),
+            appending: Mutex::default(),
             reports: SerialChannel::new(peers, PeerChannel::LinkReports),
             refreshes: SerialChannel::new(peers, PeerChannel::LinkRefresh),
             connector: OnceLock::new(),
@@ -181,6 +189,11 @@ impl Links {
     pub fn set_connector(&self, connector: Arc<dyn SourceConnector>) {
         self.connector.get_or_init(|| connector);
         self.wake_if_in_use(&self.image());
+    }
+
+    /// Sets the threads that convert, validate and append records. Without them, the links' task does.
+    pub fn set_pool(&self, pool: Pool) {
+        self.executor.set_pool(pool);
     }
 
     /// Sets the callback that schedules [`run`](Self::run). Call it once.

@@ -111,6 +111,11 @@ impl Source {
         self.brokers.lock().len()
     }
 
+    /// The milliseconds between the first and the last byte of a broker's latest fetch response.
+    pub(super) fn transfer_ms(&self, address: &Address) -> u64 {
+        self.client.transfer_ms(address, SourceChannel::Records)
+    }
+
     /// The newest version within `wanted` that a broker supports.
     pub(crate) async fn version<Q: Message>(
         &self,

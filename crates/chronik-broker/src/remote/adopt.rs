@@ -146,7 +146,8 @@ impl Remote {
                         .filter(|read| offset < read.next_offset)
                         .ok_or("the manifest ends before its head")?;
                     for batches in read.batches {
-                        partition.append_adopted(self.now(), epoch, batches)?;
+                        let (partition, now) = (Arc::clone(partition), self.now());
+                        self.executor.offload(move || partition.append_adopted(now, epoch, batches)).await?;
                     }
                     (offset, failure_count) = (read.next_offset, 0);
                     yield_now().await;

@@ -2,7 +2,7 @@
 //! and the adoption of uploaded records by a leader that lacks them.
 //!
 //! `schedule` decides what each partition needs. The work that waits for the bucket runs as futures on one thread, so
-//! no request thread ever waits for it.
+//! no request thread ever waits for it. They read, checksum and append records on a pool of threads (ADR 85).
 //!
 //! Eviction follows two commits (ADR 51). The leader uploads records and commits the partition's new head. The
 //! controller then writes a checkpoint to the bucket, and marks the heads that it covers. `eviction` deletes segments
@@ -30,7 +30,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{TopicOperation, allows};
-use chronik_executor::Executor;
+use chronik_executor::{Executor, Pool};
 use chronik_metadata::{Command, ConfigResource, MetadataImage, PartitionKey, ProposeError, RemoteHead};
 use chronik_remote::{Reader, Store};
 use chronik_types::{MonotonicMs, Now};
@@ -157,6 +157,11 @@ impl Remote {
             || image.remote_state().is_some()
             || image.remote_location_of(self.cluster.node_id()).is_some()
             || chronik_remote::restore::is_pending(image)
+    }
+
+    /// Sets the threads that build objects and append downloaded records. Without them, the task of remote storage does.
+    pub fn set_pool(&self, pool: Pool) {
+        self.executor.set_pool(pool);
     }
 
     /// Sets the callback that schedules [`run`](Self::run). Call it once.

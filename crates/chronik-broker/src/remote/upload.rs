@@ -252,15 +252,20 @@ impl<'a> Upload<'a> {
         let capacity = usize::try_from(limit_bytes.min(log.size_bytes()))? + TRAILER_BYTES;
         let batches = self.remote.spare_buffer.take(capacity);
         let mut object = NewObject { batches, next: self.next, ..NewObject::default() };
-        while object.next < until && object.read(log, until, limit_bytes)? {
+        while object.next < until {
+            let log = Arc::clone(log);
+            let read = move || object.read(&log, until, limit_bytes).map(|has_read| (object, has_read));
+            let has_read;
+            (object, has_read) = self.remote.executor.offload(read).await?;
+            if !has_read {
+                break;
+            }
             yield_now().await;
         }
-        let NewObject { builder, batches, aborted, epochs, next } = object;
-        let Some((entry, bytes)) =
-            builder.finish(self.new_name(Kind::Data), batches, aborted, now.wall.get())
-        else {
-            return Ok(false);
-        };
+        let (NewObject { builder, batches, aborted, epochs, next }, name) =
+            (object, self.new_name(Kind::Data));
+        let finish = move || builder.finish(name, batches, aborted, now.wall.get());
+        let Some((entry, bytes)) = self.remote.executor.offload(finish).await else { return Ok(false) };
         self.put(&entry.name, bytes.clone()).await?;
         self.remote.spare_buffer.keep(&self.remote.cluster, bytes);
         self.next = next;

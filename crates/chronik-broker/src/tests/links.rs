@@ -1,5 +1,7 @@
 //! The requests for links.
 
+mod copying;
+
 use chronik_metadata::{Command, LinkImage, LinkSettings, PARITY_FORMAT, SetFormatVersion, SetLink};
 use chronik_protocol::messages::alter_link_request::LinkSetting;
 use chronik_protocol::messages::{

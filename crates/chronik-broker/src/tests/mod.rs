@@ -43,6 +43,7 @@ mod links;
 mod list_offsets;
 mod log_dirs;
 mod lost_brokers;
+mod manual_pool;
 mod many_partitions;
 mod markers;
 mod missing_logs;

@@ -41,6 +41,11 @@ impl Connection {
             .map_err(|source| self.io_error(request, source, stall_max))
     }
 
+    /// Returns the time between the first and the last byte of the response that was relayed last.
+    pub fn transfer_time(&self) -> Duration {
+        self.transfer_time
+    }
+
     /// Authenticates again if the SASL session is about to expire, or has expired (KIP-368). After an error, the
     /// connection must be discarded.
     pub fn renew_session(&mut self, security: &Security, deadline: Deadline) -> Result<(), ClientError> {
@@ -74,6 +79,7 @@ impl Connection {
                 Err(error) => return Err(error),
             }
         }
+        self.transfer_time = TRANSFER_MAX.saturating_sub(transfer.remaining().unwrap_or_default());
         Ok(response)
     }
 }

@@ -194,7 +194,7 @@ impl PartitionCopy {
         log.leader_epoch == Some(self.epoch) && self.fetch(log).as_ref() == Some(fetch)
     }
 
-    /// Handles a response, whose records are `converted`. `last_header` reads the local batch at the fetch offset.
+    /// Handles a response, whose records are `converted`. `last_header` is of the local batch at the fetch offset.
     pub fn on_response(
         &mut self,
         now: TimestampMs,
@@ -202,7 +202,7 @@ impl PartitionCopy {
         log: &MirrorLog,
         data: &PartitionData,
         converted: Converted,
-        last_header: impl FnOnce() -> Result<Option<BatchHeader>, LinkError>,
+        last_header: Result<Option<BatchHeader>, LinkError>,
     ) -> Result<Outcome, LinkError> {
         if !self.is_current(fetch, log) {
             return Ok(Outcome::Stale);
@@ -231,7 +231,7 @@ impl PartitionCopy {
                 None if fetch.offset < log.end => return Ok(Outcome::Unchanged),
                 Some(theirs) if fetch.offset < log.end && theirs.base_offset < log.end => {
                     let differs = |ours| !is_same(&ours, &theirs, log.is_compacted);
-                    if theirs.last_offset() != Some(fetch.offset) || last_header()?.is_some_and(differs) {
+                    if theirs.last_offset() != Some(fetch.offset) || last_header?.is_some_and(differs) {
                         return Ok(Outcome::Suspect(Suspect::Diverged));
                     }
                     batches.advance(theirs.size_bytes);

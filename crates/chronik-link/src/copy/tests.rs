@@ -47,7 +47,7 @@ fn respond(copy: &mut PartitionCopy, log: &MirrorLog, batches: &[Bytes], end: i6
         ..Default::default()
     };
     let records = convert(batches.concat().into());
-    copy.on_response(TimestampMs(5_000), &fetch, log, &data, records, || first_header(&last())).unwrap()
+    copy.on_response(TimestampMs(5_000), &fetch, log, &data, records, first_header(&last())).unwrap()
 }
 
 #[test]

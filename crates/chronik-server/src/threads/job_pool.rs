@@ -1,4 +1,4 @@
-//! Threads for jobs that parse untrusted input. They start on first use, so an unused pool has none.
+//! Threads for the jobs of schemas, links and remote storage. They start on first use, so an unused pool has none.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -4,21 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::BytesMut;
-use chronik_link::batches::filler;
-use chronik_link::copy::Outcome;
 use chronik_link::fetch_session::FetchSession;
 use chronik_link::recovery::Suspect;
-use chronik_link::{Address, FETCH_VERSIONS, LinkError, legacy};
+use chronik_link::{Address, FETCH_VERSIONS, LinkError};
 use chronik_metadata::{MirrorImage, PartitionKey};
-use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
-use chronik_types::Offset;
 
-use super::local::{local_header, mirror_log};
+use super::append::{AppendPermit, Interruption};
+use super::local::mirror_log;
 use super::recovery::source_header;
 use super::state::Sent;
 use crate::link::{Links, Session};
+use crate::replication::{Round, Window};
 use crate::source_client::SourceChannel;
 
 /// How long the source may hold a fetch.
@@ -34,10 +31,11 @@ const IDLE_PROBES_MAX: usize = 50;
 
 /// The state of one fetcher.
 struct Fetcher<'a> {
-    links: &'a Links,
-    session: &'a Session,
+    links: &'a Arc<Links>,
+    session: &'a Arc<Session>,
     address: &'a Address,
     fetch_session: FetchSession,
+    window: Window,
     /// The partitions that wait for their followers.
     paused: BTreeSet<PartitionKey>,
     /// The partitions that the last response lacks, although the source has more records.
@@ -60,6 +58,7 @@ impl Links {
             session: &session,
             address: &address,
             fetch_session: FetchSession::default(),
+            window: Window::default(),
             paused: BTreeSet::new(),
             starved: BTreeSet::new(),
         };
@@ -69,6 +68,7 @@ impl Links {
                 result => break result.err().map(|cause| LinkError::Fetch(cause.into())),
             }
         };
+        self.windows.reset(&mut fetcher.window);
         let mut state = session.copier.lock();
         let assigned = state.parts.iter().filter(|(_, part)| part.copy.address() == Some(&address));
         for key in assigned.map(|(key, _)| *key).collect::<Vec<_>>() {
@@ -86,15 +86,20 @@ impl Fetcher<'_> {
         self.update_partitions();
         if self.fetch_session.keys().next().is_none() {
             self.fetch_session.restart();
+            self.adapt_window(Round::default());
             return Ok(!self.paused.is_empty() && links.pause(session, SHORT_WAIT_MS.into()).await);
         }
-        let (version, mut request) = self.fetch_session.request(version_max, self.max_bytes(), &self.starved);
+        let (version, mut request) = self.fetch_session.request(version_max, self.limits(), &self.starved);
         request.max_wait_ms = if self.paused.is_empty() { WAIT_MS } else { SHORT_WAIT_MS }.into();
+        let requested_at = links.now().monotonic;
+        let elapsed_ms = || links.now().monotonic.since_ms(requested_at);
         let response: FetchResponse = session.source.call_in(to, version, &request).await?;
         self.fetch_session.on_response(response.error_code, response.session_id)?;
         let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
-        let bytes = self.apply(response).await;
-        let delay_ms = self.pace(bytes, throttle_ms);
+        let wait_ms = elapsed_ms().saturating_sub(session.source.transfer_ms(self.address));
+        let sizes = self.apply(response).await;
+        self.adapt_window(Round { wait_ms, total_ms: elapsed_ms(), ..sizes });
+        let delay_ms = self.pace(sizes.response_bytes, throttle_ms);
         Ok(delay_ms == 0 || links.pause(session, delay_ms).await)
     }
 
@@ -117,12 +122,24 @@ impl Fetcher<'_> {
         }
     }
 
-    /// The size limit of the next response.
-    fn max_bytes(&self) -> i32 {
+    /// The response limit before the window grows. The fetchers of a link share two responses of a follower.
+    fn initial_bytes(&self) -> u64 {
         let total = u64::try_from(self.links.cluster.config.replica_fetch_response_max_bytes).unwrap_or(0);
-        let state = self.session.copier.lock();
-        let share = (2 * total / state.fetchers.len().max(2) as u64).min(state.rate.response_bytes_max());
-        i32::try_from(share.max(RESPONSE_BYTES_MIN)).unwrap_or(i32::MAX)
+        (2 * total / self.session.copier.lock().fetchers.len().max(2) as u64).max(RESPONSE_BYTES_MIN)
+    }
+
+    /// The limit per partition and the limit of the next response.
+    fn limits(&self) -> [i32; 2] {
+        let [partition_bytes, response_bytes] = self.links.windows.limits(&self.window, self.initial_bytes());
+        let by_rate = self.session.copier.lock().rate.response_bytes_max().max(RESPONSE_BYTES_MIN);
+        let response_bytes = response_bytes.min(by_rate.try_into().unwrap_or(i32::MAX));
+        // No producer waits for these responses, so a partition may always fill half of one.
+        [partition_bytes.max(response_bytes / 2), response_bytes]
+    }
+
+    fn adapt_window(&mut self, round: Round) {
+        let initial_bytes = self.initial_bytes();
+        self.links.windows.adapt(self.links.now().monotonic, &mut self.window, initial_bytes, round);
     }
 
     /// Counts copied bytes, and returns how long the link's rate and the source's quota require to wait.
@@ -146,14 +163,15 @@ impl Fetcher<'_> {
         Some(Sent { partition, fetch: self.fetch_session.get(key)?.clone() })
     }
 
-    /// Appends the records of a response, and returns their size.
-    async fn apply(&mut self, response: FetchResponse) -> u64 {
-        let (mut deferred, mut bytes) = (Deferred::default(), 0);
+    /// Appends the records of a response's partitions in parallel, and returns their sizes.
+    async fn apply(&mut self, response: FetchResponse) -> Round {
+        let (mut deferred, mut sizes, mut jobs) = (Deferred::default(), Round::default(), Vec::new());
         for topic in response.responses {
             let name: Arc<str> = topic.topic.into();
             for data in topic.partitions {
                 let size_bytes = data.records.as_ref().map_or(0, |records| records.len() as u64);
-                bytes += size_bytes;
+                sizes.response_bytes += size_bytes;
+                sizes.partition_bytes = sizes.partition_bytes.max(size_bytes);
                 let key = self.fetch_session.key_of(&name, topic.topic_id, data.partition_index);
                 let Some((key, sent)) = key.and_then(|key| Some((key, self.sent(key)?))) else { continue };
                 if size_bytes == 0 && sent.fetch.offset.get() < data.high_watermark {
@@ -161,13 +179,26 @@ impl Fetcher<'_> {
                 } else {
                     self.starved.remove(&key);
                 }
-                if let Err(problem) = self.apply_partition(sent, data, &mut deferred) {
-                    self.session.copier.lock().unassign(key, problem);
+                match AppendPermit::try_acquire(self.links, key) {
+                    None => self.session.copier.lock().unassign(key, None),
+                    Some(permit) if size_bytes == 0 => {
+                        self.on_applied(key, permit.apply(self.session, sent, data), &mut deferred);
+                    }
+                    Some(permit) => {
+                        let session = Arc::clone(self.session);
+                        jobs.push((
+                            key,
+                            self.links.executor.offload(move || permit.apply(&session, sent, data)),
+                        ));
+                    }
                 }
             }
         }
+        for (key, job) in jobs {
+            self.on_applied(key, job.await, &mut deferred);
+        }
         if response.throttle_time_ms == 0 && response.error_code == 0 {
-            self.fill_gaps(if bytes == 0 { IDLE_PROBES_MAX } else { 1 }).await;
+            self.fill_gaps(if sizes.response_bytes == 0 { IDLE_PROBES_MAX } else { 1 }).await;
         }
         if !deferred.first_gaps.is_empty() {
             let mark =
@@ -175,47 +206,19 @@ impl Fetcher<'_> {
             self.links.update_mirrors(&self.session.link.name, mark).await.ok();
         }
         self.links.examine(self.session, self.address, deferred.suspects).await;
-        bytes
+        sizes
     }
 
-    /// Appends the records of one partition. An error unassigns it, and has the problem to show, if it is one.
-    fn apply_partition(
-        &self,
-        sent: Sent,
-        mut data: PartitionData,
-        deferred: &mut Deferred,
-    ) -> Result<(), Option<LinkError>> {
-        let (Sent { partition, fetch }, records) =
-            (&sent, legacy::convert(data.records.take().unwrap_or_default()));
-        let (now, log, mut state) = (self.links.now(), mirror_log(partition), self.session.copier.lock());
-        let Some(copy) = state.copy_of(&sent) else { return Ok(()) };
-        let last_header = || local_header(partition.log(), fetch.offset);
-        let (batches, has_gap, error) =
-            match copy.on_response(now.wall, fetch, &log, &data, records, last_header)? {
-                Outcome::Append { batches, has_gap, error } => (batches, has_gap, error),
-                Outcome::Unchanged => return Ok(()),
-                Outcome::Stale => return Err(None),
-                Outcome::Suspect(suspect) => {
-                    deferred.suspects.push((sent, suspect));
-                    return Ok(());
-                }
-            };
-        state.mark_changed(partition.key());
-        drop(state);
-        if has_gap
-            && !log.is_compacted
-            && self.links.image().mirror_named(&partition.topic).is_some_and(|it| !it.has_gaps)
-        {
-            deferred.first_gaps.insert(Arc::clone(&partition.topic));
-            return Err(None);
+    fn on_applied(&self, key: PartitionKey, result: Result<(), Interruption>, deferred: &mut Deferred) {
+        match result {
+            Ok(()) => {}
+            Err(Interruption::Unassigned(problem)) => self.session.copier.lock().unassign(key, problem),
+            Err(Interruption::Suspect(sent, suspect)) => deferred.suspects.push((*sent, suspect)),
+            Err(Interruption::FirstGap(topic)) => {
+                deferred.first_gaps.insert(topic);
+                self.session.copier.lock().unassign(key, None);
+            }
         }
-        if let Some(Err(cause)) =
-            batches.map(|it| partition.append_mirrored(now, fetch.epoch, BytesMut::from(it)))
-        {
-            let is_leading = mirror_log(partition).leader_epoch == Some(fetch.epoch);
-            return Err(is_leading.then(|| LinkError::Append { offset: log.end, cause: cause.to_string() }));
-        }
-        error.map_or(Ok(()), |error| Err(Some(error)))
     }
 
     /// Takes compacted partitions past a gap at the end of the source. It asks the source about at most `probes_left`.
@@ -235,17 +238,12 @@ impl Fetcher<'_> {
                 self.starved.insert(key);
                 continue;
             }
-            let mut state = copier.lock();
-            let Some(copy) = state.copy_of(&sent) else { continue };
-            copy.skip_verification();
-            let source_end = copy.source_end().filter(|end| log.end < *end);
-            state.mark_changed(key);
-            drop(state);
-            if let Some(end) = source_end {
-                sent.partition
-                    .append_mirrored(self.links.now(), sent.fetch.epoch, filler(Offset(end.get() - 1)))
-                    .ok();
-            }
+            let Some(permit) = AppendPermit::try_acquire(self.links, key) else {
+                self.starved.insert(key);
+                continue;
+            };
+            let session = Arc::clone(self.session);
+            self.links.executor.offload(move || permit.fill_gap(&session, &sent, log.end)).await;
         }
     }
 }

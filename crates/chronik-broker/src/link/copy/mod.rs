@@ -1,8 +1,9 @@
 //! Copies the records of the mirrored partitions that this broker leads.
 //!
 //! One task per link assigns the partitions to their leaders at the source (`assign`). One task per such leader fetches
-//! them (`fetcher`). The rules are in [`chronik_link::copy`].
+//! them (`fetcher`), and hands each to a job (`append`). The rules are in [`chronik_link::copy`].
 
+mod append;
 mod assign;
 mod fetcher;
 mod local;

@@ -80,10 +80,12 @@ impl Links {
         suspect: Suspect,
         remedy: Result<Remedy, LinkError>,
     ) -> Result<Vec<Command>, StopReason> {
+        // Checked before the log is read, because a job may end at any time.
+        let is_idle = !self.appending.lock().contains(&sent.partition.key());
         let (key, log, mut state) =
             (sent.partition.key(), mirror_log(&sent.partition), session.copier.lock());
         let Some(copy) = state.copy_of(sent) else { return Ok(Vec::new()) };
-        let remedy = if copy.is_current(&sent.fetch, &log) { remedy } else { Ok(Remedy::Retry) };
+        let remedy = if is_idle && copy.is_current(&sent.fetch, &log) { remedy } else { Ok(Remedy::Retry) };
         if remedy == Ok(Remedy::Continue) {
             copy.skip_verification();
             state.mark_changed(key);

@@ -9,6 +9,34 @@ use chronik_types::{ProducerEpoch, ProducerId, TimestampMs};
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS};
 use crate::clock::Clock as _;
 use crate::tests::leadership::{self, apply, create_shared, produce, replica_fetch};
+use crate::tests::manual_pool::ManualPool;
+
+#[test]
+fn slow_read_of_one_log_delays_no_other_upload_and_a_deposed_leader_discards_it() {
+    let (setup, pool) = (Setup::new(&[]), ManualPool::default());
+    setup.fixture.broker.remote.set_pool(pool.submitter());
+    let run_jobs = || {
+        for _ in 0..4 {
+            setup.pass(UPLOAD_INTERVAL_MS);
+            pool.run_all();
+        }
+    };
+    setup.append(3);
+    setup.pass(2 * UPLOAD_INTERVAL_MS);
+    let slow_read = pool.take().pop().unwrap();
+    setup.fixture.create_topic("other", 1, &[]);
+    setup.fixture.append("other", 0, &[setup.now_ms()], BatchOptions::default());
+    run_jobs();
+    let other = setup.fixture.partition("other", 0).key();
+    assert_eq!(setup.fixture.image().remote_head(other).unwrap().end_offset(), 1);
+    setup.set_leader(false);
+    slow_read();
+    run_jobs();
+    assert_eq!(setup.head().end_offset(), 0);
+    setup.set_leader(true);
+    run_jobs();
+    assert_eq!(setup.head().end_offset(), 3);
+}
 
 #[test]
 fn few_records_wait_for_the_upload_interval() {

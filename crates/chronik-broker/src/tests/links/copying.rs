@@ -1,0 +1,271 @@
+//! The fetch window of links, and their appends on a pool.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+
+use bytes::{Bytes, BytesMut};
+use chronik_metadata::{
+    AssignPartition, BeginLeaderEpoch, CreateTopic, FORMAT_VERSION_MAX, LinkImage, MirrorImage, MirrorState,
+    SetFormatVersion, SetLink, SetMirror, SetPartitionLeader, UpdateIsr,
+};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
+use chronik_protocol::messages::api_versions_response::ApiVersion;
+use chronik_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use chronik_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use chronik_protocol::messages::{
+    ApiVersionsResponse, FetchRequest, FetchResponse, Message, MetadataResponse,
+};
+use chronik_protocol::records::patch_append;
+use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use parking_lot::Mutex;
+
+use crate::config::BrokerConfig;
+use crate::node::Task;
+use crate::tests::fetchers::decode_fetch;
+use crate::tests::initial_sync::record_at;
+use crate::tests::leadership::apply;
+use crate::tests::manual_pool::ManualPool;
+use crate::tests::{Fixture, NODE};
+use crate::{SourceCallback, SourceChannel, SourceClient, SourceConnector};
+
+const TOPIC: &str = "mirror";
+const VERSION: i16 = 12;
+/// Stands for one MiB of the default limits.
+const UNIT_BYTES: i32 = 16 << 10;
+const ROUND_TRIP_MS: u64 = 30;
+
+/// A source whose brokers lead the partitions in turn, and hold fetches until a test responds.
+#[derive(Default)]
+struct MockSource {
+    broker_count: i32,
+    partition_count: i32,
+    first_leader: AtomicI32,
+    transfer_ms: AtomicU64,
+    fetches: Mutex<Vec<(FetchRequest, SourceCallback)>>,
+}
+
+fn respond(done: SourceCallback, response: &impl Message, version: i16) {
+    done(Ok(encode_response(0, response, version).unwrap().slice(FRAME_LENGTH_BYTES..)));
+}
+
+impl MockSource {
+    fn metadata(&self) -> MetadataResponse {
+        let broker = |node_id| MetadataResponseBroker {
+            node_id,
+            host: "source".to_owned(),
+            port: node_id + 1,
+            ..Default::default()
+        };
+        let partition = |partition_index| MetadataResponsePartition {
+            partition_index,
+            leader_id: (self.first_leader.load(Ordering::Relaxed) + partition_index) % self.broker_count,
+            ..Default::default()
+        };
+        let partitions = (0..self.partition_count).map(partition).collect();
+        MetadataResponse {
+            cluster_id: Some("source".to_owned()),
+            brokers: (0..self.broker_count).map(broker).collect(),
+            topics: vec![MetadataResponseTopic {
+                name: Some(TOPIC.to_owned()),
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+}
+
+impl SourceConnector for Arc<MockSource> {
+    fn open(&self, _settings: &BTreeMap<String, Vec<u8>>) -> Result<Arc<dyn SourceClient>, String> {
+        Ok(Self::clone(self))
+    }
+}
+
+impl SourceClient for MockSource {
+    fn call(&self, _address: &(String, u16), _channel: SourceChannel, frame: Bytes, done: SourceCallback) {
+        match i16::from_be_bytes(*frame[FRAME_LENGTH_BYTES..].first_chunk().unwrap()) {
+            FetchRequest::API_KEY => self.fetches.lock().push((decode_fetch(&frame), done)),
+            MetadataResponse::API_KEY => respond(done, &self.metadata(), VERSION),
+            _ => {
+                let supported = |api_key| ApiVersion { api_key, min_version: VERSION, max_version: VERSION };
+                let api_keys = [FetchRequest::API_KEY, MetadataResponse::API_KEY].map(supported).into();
+                respond(done, &ApiVersionsResponse { api_keys, ..Default::default() }, 0);
+            }
+        }
+    }
+
+    fn transfer_ms(&self, _address: &(String, u16), _channel: SourceChannel) -> u64 {
+        self.transfer_ms.load(Ordering::Relaxed)
+    }
+}
+
+/// A broker that leads all partitions of a mirror.
+struct Setup {
+    fixture: Fixture,
+    source: Arc<MockSource>,
+    batch: Bytes,
+}
+
+impl Setup {
+    fn new(broker_count: i32, partition_count: i32) -> Self {
+        let fixture = Fixture::with_config(BrokerConfig {
+            replica_fetch_max_bytes: UNIT_BYTES,
+            replica_fetch_response_max_bytes: 10 * UNIT_BYTES,
+            replica_fetch_growth_bytes_max: (64 * UNIT_BYTES).try_into().ok(),
+            ..BrokerConfig::default()
+        });
+        let source = Arc::new(MockSource { broker_count, partition_count, ..MockSource::default() });
+        fixture.broker.links.set_connector(Arc::new(Arc::clone(&source)));
+        let (name, id) = ("old".to_owned(), TopicId(77));
+        let mirror = MirrorImage {
+            topic: TOPIC.to_owned(),
+            link: name.clone(),
+            topic_id: id.into(),
+            ..Default::default()
+        };
+        let (sources, source_cluster_id) = (vec!["source:1".to_owned()], "source".to_owned());
+        let link = LinkImage { name, revision: 1, sources, source_cluster_id, ..Default::default() };
+        apply(&fixture, vec![SetFormatVersion::new(FORMAT_VERSION_MAX).into()]);
+        apply(&fixture, vec![SetLink { link, ..Default::default() }.into()]);
+        let mut commands = vec![CreateTopic::new(TOPIC, id, partition_count, 1).into()];
+        for index in (0..partition_count).map(PartitionIndex) {
+            commands.push(AssignPartition::new(id, index, &[NODE]).into());
+            commands.push(SetPartitionLeader::new(id, index, Some(NODE)).into());
+            commands.push(UpdateIsr::new(id, index, &[NODE], None).into());
+        }
+        commands.push(SetMirror { mirror, removes: false }.into());
+        apply(&fixture, commands);
+        let setup = Self { fixture, source, batch: record_at(0, 4_000) };
+        setup.pass(1_000);
+        setup
+    }
+
+    /// Advances the clock in steps, and runs the background tasks after each.
+    fn pass(&self, ms: u64) {
+        for _ in 0..10 {
+            self.fixture.advance(ms / 10);
+            for task in [Task::Link, Task::Sync, Task::Apply, Task::Link] {
+                self.fixture.run(task);
+            }
+        }
+    }
+
+    /// Fills the responses from the first `backlog_count` partitions, and returns the units in all of them.
+    fn round_trip(&self, backlog_count: i32) -> i32 {
+        self.fixture.advance(ROUND_TRIP_MS);
+        let (batch_bytes, mut total_bytes) = (i32::try_from(self.batch.len()).unwrap(), 0);
+        for (request, done) in std::mem::take(&mut *self.source.fetches.lock()) {
+            let mut left_bytes = request.max_bytes;
+            let wanted = request.topics[0].partitions.iter().filter(|it| it.partition < backlog_count);
+            let partitions = wanted.map(|wanted| {
+                let (count, mut records) =
+                    (wanted.partition_max_bytes.min(left_bytes) / batch_bytes, BytesMut::new());
+                left_bytes -= count * batch_bytes;
+                for offset in wanted.fetch_offset..wanted.fetch_offset + i64::from(count) {
+                    let position = records.len();
+                    records.extend_from_slice(&self.batch);
+                    patch_append(&mut records[position..], Offset(offset), LeaderEpoch(0));
+                }
+                let (partition_index, records) = (wanted.partition, Some(records.freeze()));
+                PartitionData { partition_index, high_watermark: 1 << 40, records, ..Default::default() }
+            });
+            let topic = FetchableTopicResponse {
+                topic: TOPIC.to_owned(),
+                partitions: partitions.collect(),
+                ..Default::default()
+            };
+            total_bytes += request.max_bytes - left_bytes;
+            respond(done, &FetchResponse { responses: vec![topic], ..Default::default() }, VERSION);
+        }
+        self.pass(0);
+        (total_bytes + UNIT_BYTES / 2) / UNIT_BYTES
+    }
+
+    /// Returns the units in the tenth round trip.
+    fn steady_units(&self, backlog_count: i32) -> i32 {
+        [(); 10].map(|()| self.round_trip(backlog_count))[9]
+    }
+
+    fn with_pool(self) -> (Self, ManualPool) {
+        let pool = ManualPool::default();
+        self.fixture.broker.links.set_pool(pool.submitter());
+        (self, pool)
+    }
+
+    fn end(&self, index: i32) -> i64 {
+        self.fixture.partition(TOPIC, index).log().log_end_offset().get()
+    }
+}
+
+#[test]
+fn windows_grow_until_they_have_used_the_budget() {
+    assert_eq!(Setup::new(1, 1).steady_units(1), 10 + 64);
+    assert_eq!(Setup::new(1, 32).steady_units(32), 10 + 64);
+    assert_eq!(Setup::new(12, 12).steady_units(1), 2 + 64);
+    let of_all_brokers = Setup::new(12, 12).steady_units(12);
+    assert!((80..=20 + 64).contains(&of_all_brokers), "{of_all_brokers}");
+}
+
+#[test]
+fn window_does_not_grow_if_the_bandwidth_is_the_bottleneck() {
+    let setup = Setup::new(1, 1);
+    setup.source.transfer_ms.store(ROUND_TRIP_MS - 5, Ordering::Relaxed);
+    assert_eq!(setup.steady_units(1), 5);
+}
+
+#[test]
+fn failed_fetcher_returns_its_growth_to_the_budget() {
+    let setup = Setup::new(1, 1);
+    setup.steady_units(1);
+    let (_, done) = setup.source.fetches.lock().pop().unwrap();
+    done(Err("the connection is closed".to_owned()));
+    setup.pass(3_000);
+    assert_eq!((setup.round_trip(1), setup.steady_units(1)), (5, 10 + 64));
+}
+
+#[test]
+fn partitions_are_appended_in_parallel_and_a_slow_one_delays_only_its_fetcher() {
+    let (setup, pool) = Setup::new(2, 4).with_pool();
+    setup.round_trip(4);
+    let mut jobs = pool.take();
+    assert_eq!(jobs.len(), 4);
+    for job in jobs.drain(1..) {
+        job();
+    }
+    setup.pass(0);
+    assert_eq!([0, 1, 2, 3].map(|index| 0 < setup.end(index)), [false, true, true, true]);
+    assert_eq!(setup.source.fetches.lock().len(), 1);
+}
+
+#[test]
+fn another_fetcher_appends_only_after_the_pending_job() {
+    let (setup, pool) = Setup::new(2, 1).with_pool();
+    setup.round_trip(1);
+    let pending = pool.take().pop().unwrap();
+    setup.source.first_leader.store(1, Ordering::Relaxed);
+    setup.pass(40_000);
+    assert_eq!((setup.round_trip(1), pool.take().len()), (5, 0));
+    pending();
+    setup.pass(3_000);
+    setup.round_trip(1);
+    pool.run_all();
+    assert_eq!(setup.end(0), 20);
+}
+
+#[test]
+fn job_that_runs_after_the_promotion_appends_nothing() {
+    let (setup, pool) = Setup::new(1, 1).with_pool();
+    setup.round_trip(1);
+    let partition = setup.fixture.partition(TOPIC, 0);
+    let leader_epoch = partition.leader_epoch().get() + 1;
+    let mut mirror = MirrorImage::clone(setup.fixture.image().mirror_named(TOPIC).unwrap());
+    mirror.set_state(MirrorState::Promoted);
+    mirror.promoted_epochs.push(leader_epoch);
+    let epoch = BeginLeaderEpoch { partition: partition.key().into(), leader_epoch };
+    apply(&setup.fixture, vec![epoch.into(), SetMirror { mirror, removes: false }.into()]);
+    pool.take().pop().unwrap()();
+    assert_eq!((setup.end(0), partition.is_mirror()), (0, false));
+}
