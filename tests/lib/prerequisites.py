@@ -25,6 +25,7 @@ INSTALLABLE = {
     "nginx",
     "openssl",
     "prometheus",
+    "xfsprogs",
 }
 
 

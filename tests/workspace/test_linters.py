@@ -91,7 +91,7 @@ def test_python_passes_mypy() -> None:
 
 @pytest.mark.needs("go")
 def test_go_is_formatted() -> None:
-    modules = ("tests/clients/go", "tests/docker/testcontainers/go", "tests/registry/serializers/go")
+    modules = [path.parent for path in files("tests/*/*/go.mod", "tests/*/*/go/go.mod")]
     assert run("gofmt", "-l", *modules) == ""
 
 
