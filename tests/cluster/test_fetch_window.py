@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import socket
-import socketserver
-import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO
 
 import pytest
+from delay_proxy import DelayProxy
 
 import wire
 from cluster import Cluster, Node, create_topics, eventually
@@ -23,43 +19,10 @@ ROUND_TRIP_S = 0.3
 BATCH_BYTES = 500_000
 
 
-def read_frame(stream: BinaryIO) -> bytes:
-    """Return the next frame with its length prefix, or nothing at the end of the stream."""
-    length = stream.read(4)
-    return length + stream.read(int.from_bytes(length))
-
-
-class DelayProxy(socketserver.ThreadingTCPServer):
-    """Delays each request to a broker, and records the largest response of each connection."""
-
-    daemon_threads = True
-
-    def __init__(self, target_port: int) -> None:
-        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
-        self.target_port = target_port
-        self.largest: dict[object, int] = {}
-        self.is_open = threading.Event()
-        self.is_open.set()
-
-    def finish_request(self, request: object, client_address: object) -> None:
-        assert isinstance(request, socket.socket)
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.target_port)) as target:
-            requests, responses = request.makefile("rb"), target.makefile("rb")
-            while frame := read_frame(requests):
-                self.is_open.wait()
-                time.sleep(ROUND_TRIP_S)
-                target.sendall(frame)
-                if not (response := read_frame(responses)):
-                    return
-                self.largest[client_address] = max(self.largest.get(client_address, 0), len(response))
-                request.sendall(response)
-
-
 @contextlib.contextmanager
 def distant_leader(binary: Path, settings: dict[str, str]) -> Iterator[tuple[Node, DelayProxy]]:
     """Start two nodes. The second reaches the first through the proxy."""
-    with Cluster(binary, ids=[1, 2]) as cluster, DelayProxy(cluster.kafka_ports[0]) as proxy:
-        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+    with Cluster(binary, ids=[1, 2]) as cluster, DelayProxy(cluster.kafka_ports[0], ROUND_TRIP_S) as proxy:
         voters = ",".join(f"{number}@127.0.0.1:{port}" for number, port in enumerate(cluster.raft_ports, 1))
         advertised = [proxy.server_address[1], cluster.kafka_ports[1]]
         for node, raft_port, port in zip(cluster.nodes, cluster.raft_ports, advertised, strict=True):
@@ -73,11 +36,8 @@ def distant_leader(binary: Path, settings: dict[str, str]) -> Iterator[tuple[Nod
                 "KAFKA_LISTENERS": f"PLAINTEXT://127.0.0.1:{node.port},CONTROLLER://127.0.0.1:{raft_port}",
                 "KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://127.0.0.1:{port}",
             }
-        try:
-            cluster.start()
-            yield cluster.nodes[0], proxy
-        finally:
-            proxy.shutdown()
+        cluster.start()
+        yield cluster.nodes[0], proxy
 
 
 def replicate_backlog(leader: Node, proxy: DelayProxy, partition_count: int, batch_count: int) -> list[int]:
@@ -93,7 +53,7 @@ def replicate_backlog(leader: Node, proxy: DelayProxy, partition_count: int, bat
         proxy.is_open.set()
         for index in led:
             assert wire.produce(connection, "far", records, partition=index, timeout_ms=80_000)[0] == 0
-    return [size for size in list(proxy.largest.values()) if size >= BATCH_BYTES]
+    return [size for size in map(max, list(proxy.responses.values())) if size >= BATCH_BYTES]
 
 
 def test_bytes_per_round_trip_grow_beyond_the_initial_limits(binary: Path) -> None:
