@@ -1,12 +1,15 @@
 """Compare Chronik with Apache Kafka on this machine, and write results.json, report.md and chart.svg.
 
 cases, by group:
-  traffic  json-lz4 json-lz4-go json-snappy json-zstd json-gzip json-none json-behind bulk json-tls
-           compact-lz4-go compact-zstd compact-gzip compact-small (one node), json-lz4-3 bulk-3 (three nodes)
-  node     small latency produce-100 produce-1k consume-1 consume-8 fsync
-  cluster  replicated idle topics failover (three Chronik nodes)
-  tls      tls-produce tls-consume (Chronik with and without TLS)
-  all      all of these
+  traffic     json-lz4 json-lz4-go json-snappy json-zstd json-gzip json-none json-behind json-behind-50 bulk json-tls
+              compact-lz4-go compact-zstd compact-gzip compact-small (one node), json-lz4-3 bulk-3 (three nodes)
+  node        small latency produce-100 produce-1k consume-1 consume-8 fsync
+  cluster     replicated idle topics failover (three Chronik nodes)
+  tls         tls-produce tls-consume (Chronik with and without TLS)
+  conditions  cold-backlog cold-backlog-200 cold-append slow-writes crash (one node on a cloud disk; needs root)
+              stall-follower stall-controller stall-all (three nodes whose metadata disks stall; needs root)
+              acks window new-replica (three distant nodes)
+  all         all of these
 
 variables:
   CHRONIK_BINARY  a chronik-server to measure instead of building one
@@ -25,16 +28,22 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Generator
+import traceback
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
+import cloud_disk
 import compare_cluster
+import compare_disk
 import compare_docs
+import compare_node
 import compare_traffic
+import compare_zones
 from compare_chart import chart
-from compare_node import TLS_WORKLOADS, WORKLOADS, peak_memory, run_case, running, running_with_tls
+from compare_node import TLS_WORKLOADS, WORKLOADS
 from compare_report import Results, report
-from compare_tools import Options, Samples
+from compare_tools import Options, Runner, Samples
 from compare_traffic import TRAFFIC
 
 from checks import unwind_when_terminated
@@ -45,9 +54,22 @@ GROUPS = {
     "node": list(WORKLOADS),
     "tls": list(TLS_WORKLOADS),
     "cluster": list(compare_cluster.CASES),
+    "conditions": [*compare_disk.CASES, *compare_zones.CASES],
 }
 GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
+ON_CLOUD_DISKS = {*compare_disk.CASES, *compare_zones.STALLS}
 WARM_UP_S = 10.0
+
+Started = contextlib.AbstractContextManager[Runner]
+# The cases that share brokers, in their order, and the function that starts the brokers.
+SETUPS: list[tuple[list[str], Callable[[Options, dict[str, Path], list[str]], Started]]] = [
+    *(([case for case, it in TRAFFIC.items() if it.nodes == nodes], compare_traffic.started) for nodes in (1, 3)),
+    ([*WORKLOADS, "memory"], compare_node.started),
+    (GROUPS["tls"], compare_node.started_with_tls),
+    (list(compare_disk.CASES), compare_disk.started),
+    (list(compare_zones.CASES), compare_zones.started),
+    (GROUPS["cluster"], lambda options, *_: contextlib.nullcontext(lambda it: compare_cluster.CASES[it](options))),
+]
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -66,17 +88,24 @@ def parse_arguments() -> argparse.Namespace:
     add("--scale", type=float, default=1.0, help="multiply volumes, durations and the cluster's partitions and topics")
     add("--output", type=Path, default=CACHE / "compare", metavar="DIR", help="write here (default: .cache/compare)")
     add("--update-docs", action="store_true", help="replace the measured cases in the README and the manual")
+    add("--resume", action="store_true", help="keep the results in the output directory, and run the missing cases")
     add("--render", type=Path, metavar="JSON", help="use the results of an earlier run instead of measuring")
     arguments = parser.parse_args()
     named = {case for name in arguments.cases for case in GROUPS.get(name, [name])}
     if unknown := sorted(named - set(GROUPS["all"])):
         parser.error(f"unknown case '{unknown[0]}'; --help lists the cases")
     arguments.cases = [case for case in GROUPS["all"] if case in named]
+    if WORKLOADS.keys() & named:
+        arguments.cases.append("memory")
+    if (skipped := ON_CLOUD_DISKS & named) and (reason := cloud_disk.unavailable()):
+        print(f"Skipping {', '.join(sorted(skipped))}: {reason}.", file=sys.stderr)
+        arguments.cases = [case for case in arguments.cases if case not in skipped]
     if arguments.rounds < 1 or not arguments.scale > 0:
         parser.error("--rounds and --scale must be positive")
     if any("=" not in setting for setting in arguments.set):
         parser.error("--set needs NAME=VALUE")
-    for path in (arguments.beside, arguments.render, os.environ.get("CHRONIK_BINARY")):
+    resumed = arguments.resume and arguments.output / "results.json"
+    for path in (arguments.beside, arguments.render, resumed, os.environ.get("CHRONIK_BINARY")):
         if path and not Path(path).is_file():
             parser.error(f"{path} is not a file")
     is_reduced = arguments.scale != 1 or arguments.warm_up < WARM_UP_S
@@ -90,13 +119,15 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
     """Install and build what the cases need. Return the options, and the programs of the compared systems."""
     others, needs = {}, ["go"]
     has_traffic = bool(TRAFFIC.keys() & arguments.cases)
-    is_compared = has_traffic or WORKLOADS.keys() & arguments.cases
+    is_compared = has_traffic or {*WORKLOADS, *GROUPS["conditions"]}.intersection(arguments.cases)
     runs_kafka = is_compared and not (arguments.beside or arguments.chronik_only)
     # Kafka's jars include the Java client.
     if runs_kafka or has_traffic:
         needs.append("kafka")
     if has_traffic or TLS_WORKLOADS.keys() & arguments.cases:
         needs.append("openssl")
+    if ON_CLOUD_DISKS.intersection(arguments.cases):
+        needs.append("cloud-disk")
     subprocess.run([ROOT / "scripts/install-test-tools", *needs], check=True)
     if arguments.beside:
         others["other"] = arguments.beside
@@ -138,57 +169,75 @@ def describe_run(options: Options, programs: dict[str, Path]) -> str:
     )
 
 
-def measure(
-    cases: list[str], options: Options, programs: dict[str, Path]
-) -> Generator[tuple[str, Samples], None, None]:
-    """Run the cases, and yield the samples of each."""
-    yield from compare_traffic.measure(cases, options, programs)
-    if selected := [case for case in cases if case in WORKLOADS]:
-        with contextlib.ExitStack() as stack:
-            systems = [stack.enter_context(running(name, program, options)) for name, program in programs.items()]
-            for case in selected:
-                yield case, run_case(case, systems, options)
-            yield "memory", peak_memory(systems)
-    if selected := [case for case in cases if case in TLS_WORKLOADS]:
-        with running("chronik", options.binary, options) as plain, running_with_tls(options) as encrypted:
-            for case in selected:
-                yield case, run_case(case, [plain, encrypted], options)
-    for case in cases:
-        if case in compare_cluster.CASES:
-            yield case, compare_cluster.CASES[case](options)
+def measure(cases: list[str], start: Callable[[list[str]], Started], record: Callable[[str, Samples], None]) -> bool:
+    """Run cases that share brokers, and return whether all succeeded. After a failure, the rest get new brokers."""
+    left, has_succeeded = list(cases), True
+    while left:
+        case = None
+        try:
+            with start(left) as run:
+                while left:
+                    case = left.pop(0)
+                    record(case, run(case))
+        except Exception:
+            print(f"{case or 'Starting the brokers'} failed:\n{traceback.format_exc()}", file=sys.stderr, flush=True)
+            if case is None:
+                return False
+            has_succeeded = False
+    return has_succeeded
 
 
-def save(results: Results, arguments: argparse.Namespace) -> None:
-    """Write the output files, and the documentation if requested."""
-    arguments.output.mkdir(parents=True, exist_ok=True)
-    for name, render in (("results.json", compare_docs.to_json), ("report.md", report), ("chart.svg", chart)):
-        (arguments.output / name).write_text(render(results))
-    if arguments.update_docs:
-        if not all(result["is_standard"] for result in results.values()):
-            sys.exit("cannot update the docs: the results come from a run with non-standard options; measure again")
-        # The published peak covers all single-node cases.
-        new = {case: it for case, it in results.items() if case != "memory" or results.keys() >= WORKLOADS.keys()}
-        for path, content in compare_docs.generate(ROOT, new).items():
-            path.write_text(content)
+def save(results: Results, cases: list[str], output: Path) -> None:
+    """Write the output files. The report names the cases that have no result."""
+    output.mkdir(parents=True, exist_ok=True)
+    missing = ", ".join(f"`{case}`" for case in cases if case not in results)
+    (output / "results.json").write_text(compare_docs.to_json(results))
+    (output / "report.md").write_text(report(results) + (missing and f"\n**Incomplete:** no result for {missing}.\n"))
+    (output / "chart.svg").write_text(chart(results))
+
+
+def publish(results: Results) -> None:
+    """Replace the measured cases in the documentation."""
+    if not all(result["is_standard"] for result in results.values()):
+        sys.exit("cannot update the docs: the results come from a run with non-standard options; measure again")
+    # The published peak covers all single-node cases.
+    new = {case: it for case, it in results.items() if case != "memory" or results.keys() >= WORKLOADS.keys()}
+    for path, content in compare_docs.generate(ROOT, new).items():
+        path.write_text(content)
+
+
+def measure_missing(results: Results, arguments: argparse.Namespace) -> bool:
+    """Run the cases that have no result, and save the results after each. Return whether all succeeded."""
+    options, programs = prepare(arguments)
+    run, began, outcomes = describe_run(options, programs), time.monotonic(), []
+
+    def record(case: str, samples: Samples) -> None:
+        results[case] = {"run": run, "is_standard": arguments.is_standard, "samples": samples}
+        save(results, arguments.cases, arguments.output)
+        print(f"{time.monotonic() - began:4.0f} s  {case}", file=sys.stderr, flush=True)
+
+    for shared, start in SETUPS:
+        selected = [case for case in shared if case in arguments.cases]
+        if missing := [case for case in selected if case not in results]:
+            # The peak memory is that of one process over all its cases.
+            cases = selected if "memory" in selected else missing
+            outcomes.append(measure(cases, partial(start, options, programs), record))
+    return all(outcomes)
 
 
 def main() -> None:
-    """Run the comparison. Results are saved after each case, so a failure does not lose the earlier ones."""
+    """Run the comparison."""
     arguments = parse_arguments()
     unwind_when_terminated()
-    results: Results = {}
-    if arguments.render:
-        results = json.loads(arguments.render.read_text())
-        save(results, arguments)
-    else:
-        options, programs = prepare(arguments)
-        run, began = describe_run(options, programs), time.monotonic()
-        with contextlib.closing(measure(arguments.cases, options, programs)) as measured:
-            for case, samples in measured:
-                results[case] = {"run": run, "is_standard": arguments.is_standard, "samples": samples}
-                save(results, arguments)
-                print(f"{time.monotonic() - began:4.0f} s  {case}", file=sys.stderr, flush=True)
-    print(f"\n{report(results)}\nThe results are in {arguments.output}.")
+    earlier = arguments.render or (arguments.resume and arguments.output / "results.json")
+    results: Results = json.loads(earlier.read_text()) if earlier else {}
+    has_succeeded = arguments.render or measure_missing(results, arguments)
+    save(results, [] if arguments.render else arguments.cases, arguments.output)
+    print(f"\n{(arguments.output / 'report.md').read_text()}\nThe results are in {arguments.output}.")
+    if not has_succeeded:
+        sys.exit("a case has failed, so the docs are unchanged; add --resume to run only the missing cases")
+    if arguments.update_docs:
+        publish(results)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from compare_node import CHRONIK_SETTINGS, Workload, Writer
-from compare_tools import GB, MB, Options, Sample, Samples, System, add_sample
+from compare_tools import MB, Options, Sample, Samples, System, add_sample, receive_offsets, send_batch, tmpfs
 
 import wire
 from checks import expect
@@ -25,7 +25,6 @@ TOPICS_PER_REQUEST = 250
 IDLE_S = 2.0
 TIMEOUT_S = 180
 DELETE_THREADS = 32
-TMPFS = Path("/dev/shm")
 TOPIC = "many"
 RECORD = wire.batch(bytes(100)).encode()
 
@@ -82,8 +81,7 @@ def idle(options: Options) -> Samples:
     """Measure what idle partitions cost by themselves, and what they add to a record of another topic."""
     samples: Samples = {}
     # This case does not wait for the disk, and deleting its 150,000 replicas from one takes longer than the case.
-    has_tmpfs = TMPFS.is_dir() and shutil.disk_usage(TMPFS).free > 2 * GB
-    with three_nodes(options, TMPFS if has_tmpfs else None) as (cluster, system):
+    with three_nodes(options, tmpfs()) as (cluster, system):
 
         def measure_records(label: str) -> None:
             await_stable(cluster, options)
@@ -121,16 +119,11 @@ def write_everywhere(cluster: Cluster, count: int) -> float:
         with contextlib.ExitStack() as stack:
             waiting = []
             for node in nodes:
-                if data := [wire.i32(it) + wire.i32(len(RECORD)) + RECORD for it in left if known[it] == node.node_id]:
+                if led := [it for it in left if known[it] == node.node_id]:
                     waiting.append(stack.enter_context(node.connect(TIMEOUT_S)))
-                    head = wire.string(None) + wire.i16(-1) + wire.i32(30_000)
-                    waiting[-1].send(wire.PRODUCE, 3, head + wire.array(wire.string(TOPIC) + wire.array(*data)))
+                    send_batch(waiting[-1], TOPIC, led, RECORD)
             for connection in waiting:
-                reader = connection.receive()
-                # The correlation id, the number of topics, and the topic.
-                reader.i32(), reader.i32(), reader.string()
-                outcomes = [(reader.i32(), reader.i16(), reader.take(16)) for _ in range(reader.i32())]
-                left.difference_update(index for index, error, _ in outcomes if error == 0)
+                left.difference_update(receive_offsets(connection))
         return not left
 
     eventually("every partition accepts a record", attempt, TIMEOUT_S)

@@ -19,6 +19,7 @@ SECTIONS: dict[str, dict[str, Callable[[Results], str]]] = {
     "docs/performance.md": {
         "traffic": compare_report.traffic_table,
         "node": partial(compare_report.node_table, has_targets=False),
+        "conditions": partial(compare_report.conditions_table, has_targets=False),
         "level": compare_report.level_or_ahead,
         "cluster": partial(compare_report.cluster_table, has_targets=False),
         "tls": compare_report.tls_table,

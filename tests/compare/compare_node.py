@@ -11,7 +11,18 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from compare_tools import MB, WARM_JIT_CORES, Options, Sample, Samples, System, add_sample, bare_copy, touch_page_cache
+from compare_tools import (
+    MB,
+    WARM_JIT_CORES,
+    Options,
+    Runner,
+    Sample,
+    Samples,
+    System,
+    add_sample,
+    bare_copy,
+    touch_page_cache,
+)
 
 import security
 from daemon import Chronik, Daemon, Kafka
@@ -68,17 +79,22 @@ class ProductionKafka(Kafka):
         return ["java", *options.split(), "-cp", f"{self.libs}/*", "kafka.Kafka", str(self.properties)]
 
 
+def new_node(name: str, program: Path, data_dir: Path, options: Options) -> Daemon:
+    """Configure a broker. `program` is a chronik-server, or the directory of the jars if `name` is `kafka`."""
+    if name == "kafka":
+        kafka = ProductionKafka(program, data_dir)
+        kafka.configs = dict(KAFKA_CONFIGS)
+        return kafka
+    chronik = Chronik(program, data_dir)
+    chronik.settings = CHRONIK_SETTINGS | (options.settings if name == "chronik" else {})
+    return chronik
+
+
 @contextlib.contextmanager
 def running(name: str, program: Path, options: Options) -> Iterator[System]:
-    """Run one broker. `program` is a chronik-server, or the directory of the jars if `name` is `kafka`."""
+    """Run one broker."""
     with tempfile.TemporaryDirectory(prefix="chronik-compare-") as directory:
-        node: Daemon
-        if name == "kafka":
-            node = ProductionKafka(program, Path(directory, "data"))
-            node.configs = dict(KAFKA_CONFIGS)
-        else:
-            node = Chronik(program, Path(directory, "data"))
-            node.settings = CHRONIK_SETTINGS | (options.settings if name == "chronik" else {})
+        node = new_node(name, program, Path(directory, "data"), options)
         try:
             node.start()
             spare_s = SPARE_WARM_UPS * options.warm_up_s * options.scale
@@ -185,3 +201,18 @@ def run_case(case: str, systems: list[System], options: Options) -> Samples:
 def peak_memory(systems: list[System]) -> Samples:
     """Return each broker's peak resident memory since its start."""
     return {system.name: {"peak_mb": [system.nodes[0].memory_bytes() / MB]} for system in systems}
+
+
+@contextlib.contextmanager
+def started(options: Options, programs: dict[str, Path], _: list[str]) -> Iterator[Runner]:
+    """Run one broker of each system."""
+    with contextlib.ExitStack() as stack:
+        systems = [stack.enter_context(running(name, program, options)) for name, program in programs.items()]
+        yield lambda case: peak_memory(systems) if case == "memory" else run_case(case, systems, options)
+
+
+@contextlib.contextmanager
+def started_with_tls(options: Options, programs: dict[str, Path], _: list[str]) -> Iterator[Runner]:
+    """Run Chronik with and without TLS."""
+    with running("chronik", programs["chronik"], options) as plain, running_with_tls(options) as encrypted:
+        yield lambda case: run_case(case, [plain, encrypted], options)

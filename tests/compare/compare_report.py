@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import statistics
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TypedDict
 
@@ -51,6 +52,38 @@ TARGETS = [
     *[(case, "mb_s", 1.0) for case in ("produce-1k", "produce-100", "small", "consume-1", "consume-8")],
     ("fsync", "mb_s", 5.0),
 ]
+# Case, metric, label and Chronik's target, if any.
+CONDITIONS: list[tuple[str, str, str, float | None]] = [
+    ("cold-backlog", "mb_s", "Cold backlog at 10 ms per IO: MB/s", 70),
+    ("cold-backlog", "tail_p99_ms", "Cold backlog at 10 ms per IO: tailing clients' p99, ms", 50),
+    ("cold-backlog-200", "seconds", "Cold backlog of 200 partitions: seconds", 0.6),
+    ("cold-append", "seconds", "One request to 200 cold partitions: seconds", None),
+    ("cold-append", "ping_ms", "One request to 200 cold partitions: longest ping, ms", None),
+    ("cold-append", "tail_p99_ms", "One request to 200 cold partitions: tailing clients' p99, ms", None),
+    ("slow-writes", "ping_ms", "Producers outrun the disk: longest ping, ms", None),
+    ("crash", "read_mb", "Start after a machine's crash: MB read", None),
+    ("crash", "seconds", "Start after a machine's crash: seconds", None),
+    *[
+        (f"stall-{which}", metric, f"{disks}: {unit}", target)
+        for which, disks in (
+            ("follower", "A follower's metadata disk stalls"),
+            ("controller", "The controller's metadata disk stalls"),
+            ("all", "All metadata disks stall"),
+        )
+        for metric, unit, target in (
+            ("write_ms", "longest write, ms", None),
+            ("rejected", "rejected writes", 0),
+            ("leader_changes", "leader changes", 0),
+        )
+    ],
+    ("new-replica", "seconds", "A new replica for 200 partitions at 30 ms: seconds", None),
+    ("acks", "ack_round_trips", "`acks=all`: median in round trips", 1.1),
+    ("acks", "batches_round_trip", "One producer: batches per round trip", 4.5),
+    ("window", "replica_mb", "A follower: MB per round trip", None),
+    ("window", "link_mb", "A link, or a consumer of Kafka: MB per round trip", None),
+]
+THROUGHPUTS = {"mb_s", "batches_round_trip", "replica_mb", "link_mb"}
+COUNTS = {"rejected", "leader_changes"}
 
 
 def values(results: Results, case: str, metric: str, system: str = "chronik") -> list[float]:
@@ -96,21 +129,17 @@ class Row:
 
     case: str
     metric: str
-    target: float
+    label: str
+    target: float | None
     ours: list[float]
     theirs: list[float]
     # Chronik's CPU time as a multiple of the bare copy's. NaN in the rows that have no such target.
     copy_ratio: float
 
     @property
-    def label(self) -> str:
-        """The case and the unit."""
-        return f"{LABELS[self.case]}: {UNITS[self.metric]}"
-
-    @property
     def is_throughput(self) -> bool:
         """Whether higher is better."""
-        return self.metric == "mb_s"
+        return self.metric in THROUGHPUTS
 
     @property
     def ratio(self) -> float:
@@ -119,17 +148,19 @@ class Row:
 
     def is_met(self) -> bool:
         """Whether the unrounded ratio reaches the target."""
+        assert self.target is not None
         if self.is_throughput:
             return self.ratio >= self.target
         return self.ratio <= self.target or self.copy_ratio <= COPY_TARGET
 
     def standing(self) -> str | None:
         """Describe Kafka's standing, unless Chronik is clearly ahead."""
-        lead = self.ratio if self.is_throughput else 1 / self.ratio
-        if lead < 1:
+        ours, theirs = statistics.median(self.ours), statistics.median(self.theirs)
+        larger, smaller = (ours, theirs) if self.is_throughput else (theirs, ours)
+        if larger < smaller:
             return "Kafka is ahead"
-        if lead < LEVEL_MARGIN:
-            return "level"
+        if larger <= smaller * LEVEL_MARGIN:
+            return "They are level"
         if min(self.ours) <= max(self.theirs) and min(self.theirs) <= max(self.ours):
             return "Chronik's median is better, but the ranges overlap"
         return None
@@ -140,15 +171,34 @@ def baseline(results: Results) -> str | None:
     return next((name for it in results.values() for name in it["samples"] if name in ("kafka", "other")), None)
 
 
-def rows(results: Results) -> list[Row]:
-    """Return the measured rows of the single-node table."""
+def rows_of(results: Results, wanted: Iterable[tuple[str, str, str, float | None]]) -> list[Row]:
+    """Return a row for each case, metric, label and target that was measured."""
     found = []
-    for case, metric, target in TARGETS:
+    for case, metric, label, target in wanted:
         if ours := values(results, case, metric):
             copy = median(results, case, metric, "copy") if metric == "cpu_s_gb" else math.nan
             theirs = values(results, case, metric, baseline(results) or "")
-            found.append(Row(case, metric, target, ours, theirs, statistics.median(ours) / copy))
+            found.append(Row(case, metric, label, target, ours, theirs, statistics.median(ours) / copy))
     return found
+
+
+def rows(results: Results) -> list[Row]:
+    """Return the measured rows of the single-node table."""
+    return rows_of(results, ((case, it, f"{LABELS[case]}: {UNITS[it]}", target) for case, it, target in TARGETS))
+
+
+def conditions_table(results: Results, has_targets: bool = True) -> str:
+    """Format the results with cloud disks and distant nodes. Their targets are absolute."""
+    other, lines = baseline(results), []
+    head = ["Case", "Condition", "Chronik", *([other.title()] if other else []), *["Target", "Met"] * has_targets]
+    for row in rows_of(results, CONDITIONS):
+        figures = [f"{max(it):.0f}" if row.metric in COUNTS else spread(it) for it in (row.ours, row.theirs) if it]
+        ours, target = statistics.median(row.ours), ["", ""]
+        if row.target is not None:
+            sign, is_met = ("≥", ours >= row.target) if row.is_throughput else ("≤", ours <= row.target)
+            target = [f"{sign} {row.target:g}", verdict(is_met)]
+        lines.append([f"`{row.case}`", row.label, *figures, *target][: len(head)])
+    return table(head, lines)
 
 
 def node_table(results: Results, has_targets: bool = True) -> str:
@@ -175,10 +225,16 @@ def node_table(results: Results, has_targets: bool = True) -> str:
 
 def level_or_ahead(results: Results) -> str:
     """List the rows in which Chronik is not clearly ahead of Kafka."""
-    if baseline(results) != "kafka" or not rows(results):
+    traffic = rows_of(results, ((case, "cpu_s_gb", f"{it.label}: CPU s/GB", None) for case, it in TRAFFIC.items()))
+    compared = traffic + rows(results) + rows_of(results, CONDITIONS)
+    if baseline(results) != "kafka" or not compared:
         return NOT_MEASURED
-    lines = [f"- {row.label}, ratio {number(row.ratio)}: {row.standing()}." for row in rows(results) if row.standing()]
-    return "\n".join(lines) or "Chronik is clearly ahead in every row of the table."
+    lines = [
+        [row.label, *(number(statistics.median(it)) for it in (row.ours, row.theirs)), standing]
+        for row in compared
+        if any(row.ours + row.theirs) and (standing := row.standing())
+    ]
+    return table(["Case", "Chronik", "Kafka", "Result"], lines) if lines else "Chronik is clearly ahead in every row."
 
 
 def cpu_ratio(results: Results, case: str) -> float:
@@ -219,7 +275,7 @@ def headline(results: Results) -> str:
         "The same with zstd or gzip": "json-zstd json-gzip",
         "The same with lz4 over TLS": "json-tls",
         "The same with lz4 on three nodes, replication factor 3": "json-lz4-3",
-        "Consume a backlog": "json-behind",
+        "Consume a backlog": "json-behind json-behind-50",
         "Compaction: lz4, zstd or gzip": "compact-lz4-go compact-zstd compact-gzip",
     }
     lines = []
@@ -291,5 +347,6 @@ def runs(results: Results) -> str:
 
 def report(results: Results) -> str:
     """Format everything that was measured."""
-    parts = [part(results) for part in (runs, traffic_table, node_table, level_or_ahead, cluster_table, tls_table)]
+    sections = (runs, traffic_table, node_table, conditions_table, level_or_ahead, cluster_table, tls_table)
+    parts = [section(results) for section in sections]
     return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

@@ -5,15 +5,19 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import socket
+import struct
 import subprocess
 import tempfile
+import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import wire
 from checks import expect
 from cluster import eventually
 from daemon import Daemon, process_cpu_s
@@ -31,6 +35,9 @@ WARM_JIT_SHARE = 0.15
 Sample = dict[str, float]
 # All measurements of a case, by system and metric.
 Samples = dict[str, dict[str, list[float]]]
+Turn = Callable[[], Sample]
+# Measures a case on brokers that are running.
+Runner = Callable[[str], Samples]
 
 
 @dataclass
@@ -71,10 +78,17 @@ class System:
     address: str = ""
     # The same nodes, through their TLS listener.
     over_tls: System | None = None
+    # Flags for every load.
+    flags: str = ""
+
+    def command(self, action: str, topic: str, flags: str) -> list[str]:
+        """Return a command line of `go-suite load`."""
+        address = self.address or self.nodes[0].bootstrap
+        return [str(self.go_suite), "load", action, address, topic, *self.flags.split(), *flags.split()]
 
     def load(self, action: str, topic: str, flags: str = "") -> Sample:
         """Run `go-suite load`, which verifies the record counts."""
-        command = [str(self.go_suite), "load", action, self.address or self.nodes[0].bootstrap, topic, *flags.split()]
+        command = self.command(action, topic, flags)
         # Fewer garbage collections in the client leave more CPU to the broker.
         environment = {"GOGC": "400", **self.client_environment}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
@@ -85,10 +99,14 @@ class System:
 
     @contextlib.contextmanager
     def topic(self, flags: str) -> Iterator[str]:
-        """Create a topic. Afterwards delete it and wait until its files are gone, which bounds the disk use."""
+        """Create a topic, and delete it afterwards."""
         name = f"load{time.monotonic_ns()}"
         self.load("create", name, flags)
         yield name
+        self.delete(name)
+
+    def delete(self, name: str) -> None:
+        """Delete a topic and wait until its files are gone, which bounds the disk use."""
         self.load("delete", name)
         eventually(f"{self.name} deletes {name}", lambda: not self.files(name))
 
@@ -143,6 +161,52 @@ def rates(records: float, size: int, seconds: float, cpu_s: float) -> Sample:
         "cpu_s_gb": cpu_s / (records * size / GB),
         "cpu_us_record": cpu_s / records * 1e6,
     }
+
+
+def send_batch(
+    connection: wire.Connection, topic: str, partitions: Iterable[int], batch: bytes, acks: int = -1
+) -> None:
+    """Send a Produce request with the same batch for several partitions."""
+    data = wire.array(*(wire.i32(it) + wire.i32(len(batch)) + batch for it in partitions))
+    head = wire.string(None) + wire.i16(acks) + wire.i32(60_000)
+    connection.send(wire.PRODUCE, 3, head + wire.array(wire.string(topic) + data))
+
+
+def receive_offsets(connection: wire.Connection) -> dict[int, int]:
+    """Receive the response to `send_batch`. Return the base offset in each partition that has accepted the batch."""
+    reader = connection.receive()
+    # The correlation id, the number of topics, and the topic.
+    reader.i32(), reader.i32(), reader.string()
+    outcomes = struct.iter_unpack(">ihq8x", reader.take(22 * reader.i32()))
+    return {index: offset for index, error, offset in outcomes if error == 0}
+
+
+@contextlib.contextmanager
+def repeating(calls: Sequence[Callable[[], object]], pause_s: float) -> Iterator[list[float]]:
+    """Repeat each call on its own thread, at least once. The list receives the seconds of every call."""
+    seconds, is_over = list[float](), threading.Event()
+
+    def repeat(call: Callable[[], object]) -> None:
+        while True:
+            began = time.monotonic()
+            call()
+            seconds.append(time.monotonic() - began)
+            if is_over.wait(pause_s):
+                return
+
+    with ThreadPoolExecutor(len(calls)) as pool:
+        try:
+            outcomes = pool.map(repeat, calls)
+            yield seconds
+        finally:
+            is_over.set()
+        list(outcomes)
+
+
+def tmpfs() -> Path | None:
+    """Return a directory in memory, if it has enough space for a cluster."""
+    path = Path("/dev/shm")
+    return path if path.is_dir() and shutil.disk_usage(path).free > 2 * GB else None
 
 
 def touch_page_cache(byte_count: float) -> None:

@@ -1,6 +1,6 @@
 """The cases with production traffic: keyed JSON on many partitions, compression, TLS, compaction and replication.
 
-They compare only CPU time, so they tolerate a busy machine.
+They compare only CPU time.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from compare_batches import Recording, recorded
-from compare_node import CHRONIK_SETTINGS, KAFKA_CONFIGS, ProductionKafka, alternate
-from compare_tools import GB, WARM_JIT_SHARE, Options, Sample, Samples, System, touch_page_cache
+from compare_node import CHRONIK_SETTINGS, KAFKA_CONFIGS, ProductionKafka, alternate, new_node
+from compare_tools import GB, WARM_JIT_SHARE, Options, Runner, Sample, Samples, System, touch_page_cache
 from ports import free_port
 
 import security
 from checks import expect
 from cluster import LONG_BROKER_SESSION, Cluster, eventually
-from daemon import Chronik, Daemon, settings_of
+from daemon import settings_of
 from kafka_cluster import KafkaCluster, KafkaNode
 
 # A topic is replaced once its replicas are larger, before the kernel begins to write them back.
@@ -65,6 +65,9 @@ TRAFFIC = {
     "json-behind": Traffic(
         "Consume a backlog, 115 KB per partition", PLAIN, "backlog", flags="-readers 2 -fetch-bytes 115000"
     ),
+    "json-behind-50": Traffic(
+        "Consume a backlog, 50 KB per partition", PLAIN, "backlog", flags="-readers 2 -fetch-bytes 50000"
+    ),
     "bulk": BULK,
     "json-tls": Traffic("Produce and consume, Java's lz4 over TLS", LZ4, has_tls=True),
     "compact-lz4-go": compaction("franz-go's lz4", Recording("franz-go", "lz4")),
@@ -84,14 +87,10 @@ class ProductionKafkaNode(KafkaNode, ProductionKafka):
 def one_node(name: str, program: Path, options: Options) -> Iterator[System]:
     """Run a broker that also has a TLS listener, so that one warm-up serves all cases."""
     with security.certificate_authority("server") as directory:
-        node: Daemon
-        if name == "kafka":
-            node = ProductionKafka(program, directory / "data")
-            node.configs, controller = dict(KAFKA_CONFIGS), f",CONTROLLER://127.0.0.1:{node.controller_port}"
+        node, controller = new_node(name, program, directory / "data", options), ""
+        if isinstance(node, ProductionKafka):
+            controller = f",CONTROLLER://127.0.0.1:{node.controller_port}"
             node.configs["listener.security.protocol.map"] = "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"
-        else:
-            node, controller = Chronik(program, directory / "data"), ""
-            node.settings = CHRONIK_SETTINGS | (options.settings if name == "chronik" else {})
         address, store = f"127.0.0.1:{free_port()}", str(directory / "server.store")
         listeners = f"PLAINTEXT://{node.bootstrap},SSL://{address}"
         node.configs |= {
@@ -229,11 +228,10 @@ def run_case(traffic: Traffic, systems: list[System], options: Options) -> Sampl
         return alternate({name: turns.turn for name, turns in everyone.items()}, options.rounds)
 
 
-def measure(cases: list[str], options: Options, programs: dict[str, Path]) -> Iterator[tuple[str, Samples]]:
-    """Run those of the cases that belong to this module."""
-    for nodes, running in ((1, one_node), (3, three_nodes)):
-        if selected := [case for case in cases if case in TRAFFIC and TRAFFIC[case].nodes == nodes]:
-            with contextlib.ExitStack() as stack:
-                systems = [stack.enter_context(running(name, program, options)) for name, program in programs.items()]
-                for case in selected:
-                    yield case, run_case(TRAFFIC[case], systems, options)
+@contextlib.contextmanager
+def started(options: Options, programs: dict[str, Path], cases: list[str]) -> Iterator[Runner]:
+    """Run each system, for cases that have the same number of nodes."""
+    running = one_node if TRAFFIC[cases[0]].nodes == 1 else three_nodes
+    with contextlib.ExitStack() as stack:
+        systems = [stack.enter_context(running(name, program, options)) for name, program in programs.items()]
+        yield lambda case: run_case(TRAFFIC[case], systems, options)

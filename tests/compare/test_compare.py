@@ -2,25 +2,40 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 import os
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
 
+import cloud_disk
 import compare_docs
 import pytest
 from compare_chart import BARS_WIDTH, BARS_X, chart
 from compare_node import alternate, running, warm_up_jvm
-from compare_report import TARGETS, Results, cluster_table, headline, level_or_ahead, node_table, rows, traffic_table
+from compare_report import (
+    CONDITIONS,
+    TARGETS,
+    Results,
+    cluster_table,
+    conditions_table,
+    headline,
+    level_or_ahead,
+    node_table,
+    rows,
+    rows_of,
+    traffic_table,
+)
 from compare_sizing import DESCRIPTIONS, Example, unit_costs
-from compare_tools import Options, Sample, Samples, System, rates
+from compare_tools import Options, Runner, Sample, Samples, System, rates
 from compare_traffic import warm_up
 
-from compare import GROUPS
+from compare import GROUPS, ON_CLOUD_DISKS, measure, parse_arguments
 
 from cluster import CLUSTERS_IN
 from prerequisites import ROOT, go_suite
@@ -134,6 +149,59 @@ def test_rows_without_a_clear_lead_are_listed(metric: str, ours: list[float], wo
     assert words in level_or_ahead(measured("small", metric, chronik=ours, kafka=[10]))
 
 
+def test_traffic_and_conditions_without_a_lead_are_listed_unless_both_count_zero() -> None:
+    counts: Samples = {
+        "chronik": {"rejected": [3], "leader_changes": [0]},
+        "kafka": {"rejected": [0], "leader_changes": [0]},
+    }
+    results = result("stall-all", counts) | measured("window", "link_mb", chronik=[5], kafka=[1])
+    assert level_or_ahead(results | measured("json-behind-50", "cpu_s_gb", chronik=[1], kafka=[1])).splitlines()[
+        2:
+    ] == [
+        "| Consume a backlog, 50 KB per partition: CPU s/GB | 1.00 | 1.00 | They are level |",
+        "| All metadata disks stall: rejected writes | 3.00 | 0 | Kafka is ahead |",
+    ]
+
+
+def test_conditions_have_absolute_targets() -> None:
+    text = conditions_table(
+        measured("cold-backlog", "mb_s", chronik=[71]) | measured("stall-all", "rejected", chronik=[1])
+    )
+    assert "| 71.0 | ≥ 70 | yes |" in text
+    assert "| 1 | ≤ 0 | **no** |" in text
+
+
+def test_cases_after_a_failure_run_on_new_brokers() -> None:
+    starts, recorded = [], dict[str, Samples]()
+
+    @contextlib.contextmanager
+    def start(cases: list[str]) -> Iterator[Runner]:
+        starts.append(list(cases))
+        yield lambda case: {"chronik": {"inverse": [1 / int(case)]}}
+
+    assert not measure(["1", "0", "2"], start, recorded.__setitem__)
+    assert (starts, list(recorded)) == ([["1", "0", "2"], ["2"]], ["1", "2"])
+
+
+def test_a_failed_run_is_incomplete_until_it_is_resumed(binary: Path, tmp_path: Path) -> None:
+    (tmp_path / "results.json").write_text(json.dumps(measured("window", "link_mb", chronik=[1234])))
+    arguments = ["window", "acks", "--resume", "--chronik-only", "--scale=0.002", "--rounds=1", f"--output={tmp_path}"]
+    failed = compare(binary, *arguments, "--set=num.network.threads=many")
+    assert (failed.returncode, "no result for `acks`." in failed.stdout) == (1, True), failed.stderr
+    resumed = compare(binary, *arguments)
+    assert (resumed.returncode, "Incomplete" in resumed.stdout) == (0, False), resumed.stderr
+    assert "| 1,234 |" in resumed.stdout
+
+
+def test_cases_on_cloud_disks_are_skipped_without_root(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    monkeypatch.setattr("sys.argv", ["compare", "crash", "acks"])
+    assert parse_arguments().cases == ["acks"]
+    assert capsys.readouterr().err == "Skipping crash: a cloud disk needs root.\n"
+
+
 def test_idle_partitions_that_double_the_cost_miss_the_target() -> None:
     results = result("idle", {"chronik": {"record_us_none": [100], "record_us_many": [200]}})
     assert "| 2.00 | ≤ 1.5 | **no** |" in cluster_table(results)
@@ -175,16 +243,54 @@ def test_the_documentation_matches_the_published_results() -> None:
 
 
 def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tmp_path: Path) -> None:
-    done = compare(binary, "all", "--beside", binary, "--scale=0.002", "--rounds=1", "--output", tmp_path)
+    cases = set(GROUPS["all"]) - ON_CLOUD_DISKS
+    done = compare(binary, *cases, "--beside", binary, "--scale=0.002", "--rounds=1", "--output", tmp_path)
     assert done.returncode == 0, done.stderr
     results = json.loads((tmp_path / "results.json").read_text())
-    assert set(results) == {*GROUPS["all"], "memory"}
+    assert set(results) == {*cases, "memory"}
     assert [(len(row.ours), len(row.theirs)) for row in rows(results)] == [(1, 1)] * len(TARGETS)
     # Each partition starts with one record.
     assert results["consume-8"]["samples"]["chronik"]["records"] == [8 * (800 + 6)]
     assert not any(map(math.isnan, unit_costs(results).values()))
     refused = compare(binary, "--render", tmp_path / "results.json", "--update-docs", "--output", tmp_path)
     assert (refused.returncode, "non-standard options" in refused.stderr) == (1, True)
+
+
+@pytest.mark.long
+@pytest.mark.root
+@pytest.mark.needs("cloud-disk")
+def test_a_tiny_run_of_the_conditions_fills_every_row(binary: Path, tmp_path: Path) -> None:
+    if reason := cloud_disk.unavailable():
+        pytest.skip(reason)
+    done = compare(binary, "conditions", "--chronik-only", "--scale=0.05", "--rounds=1", "--output", tmp_path)
+    assert done.returncode == 0, done.stderr
+    results = json.loads((tmp_path / "results.json").read_text())
+    assert len(rows_of(results, CONDITIONS)) == len(CONDITIONS)
+    # Most of the 5 MB come from the disk. Pages that a socket still refers to cannot be evicted.
+    assert results["cold-backlog"]["samples"]["chronik"]["read_mb"][0] > 2.5
+
+
+@pytest.mark.long
+@pytest.mark.root
+@pytest.mark.needs("cloud-disk", "xfsprogs")
+@pytest.mark.parametrize("file_system", cloud_disk.FILE_SYSTEMS)
+def test_a_cloud_disk_keeps_data_and_is_removed_after_a_failure_in_a_stall(file_system: str, tmp_path: Path) -> None:
+    if reason := cloud_disk.unavailable():
+        pytest.skip(reason)
+    file, content = tmp_path / "file", os.urandom(1 << 20)
+    with (
+        pytest.raises(ValueError, match="cannot stall"),
+        cloud_disk.CloudDisk(tmp_path, file_system=file_system) as disk,
+    ):
+        file.write_bytes(content)
+        disk.remount()
+        before = disk.counts()
+        disk.stall(0.1)
+        assert file.read_bytes() == content
+        assert disk.counts().read_bytes - before.read_bytes >= len(content)
+        disk.stall(cloud_disk.STALL_MAX_S)
+        disk.stall(math.inf)
+    assert not tmp_path.is_mount()
 
 
 def test_a_load_fails_on_rejected_or_unexpected_records(binary: Path) -> None:

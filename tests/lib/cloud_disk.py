@@ -92,7 +92,8 @@ class CloudDisk:
             raise ValueError(f"cannot create a cloud disk on {self.directory}: it is already a mount point")
         self.directory.mkdir(parents=True, exist_ok=True)
         package, options, _ = FILE_SYSTEMS[self.file_system]
-        with contextlib.ExitStack() as self._cleanup:
+        self._cleanup = contextlib.ExitStack()
+        with self._cleanup:
             self._attach()
             self._tune({"queue/max_sectors_kb": 256, "queue/nr_requests": 64, "queue/read_ahead_kb": 128})
             _run(program(f"mkfs.{self.file_system}", package), "-q", *options, self.device)
@@ -161,11 +162,12 @@ class CloudDisk:
             raise ValueError(f"cannot stall for {seconds} s: the maximum is {STALL_MAX_S} s")
         self._configure(StalledUntil=time.monotonic() + seconds)
 
-    def limit_dirty_bytes(self, byte_count: int) -> None:
-        """Make the kernel pause writers that are this far ahead of the disk. It needs Linux 6.2."""
+    def limit_dirty_bytes(self, byte_count: int | None) -> None:
+        """Make the kernel pause writers that are this far ahead of the disk, or remove the limit. Needs Linux 6.2."""
         # The kernel stores the limit as this ratio, so that is the value to restore.
-        self._tune({"bdi/strict_limit": 1, "bdi/max_ratio": 100})
-        (self._sysfs / "bdi/max_bytes").write_text(str(byte_count))
+        self._tune({"bdi/strict_limit": int(byte_count is not None), "bdi/max_ratio": 100})
+        if byte_count is not None:
+            (self._sysfs / "bdi/max_bytes").write_text(str(byte_count))
 
     def counts(self) -> Counts:
         """Return the IOs so far."""
@@ -188,7 +190,8 @@ class CloudDisk:
 
     def remount(self) -> None:
         """Evict everything, including directories and inodes. No file may be open."""
-        self.write_back()
+        # Unmounting evicts nothing if another mount namespace has a copy of the mount.
+        self.make_cold()
         _run("umount", self.directory)
         _run(program("blockdev", "util-linux"), "--flushbufs", self.device)
         self._mount()

@@ -53,6 +53,8 @@ class Daemon:
         self.port = port or free_port()
         self.log_path = data_dir.parent / f"{data_dir.name}.log"
         self.working_directory: Path | None = None
+        # A command that executes the broker's command, in the same process.
+        self.wrapper: list[str] = []
         self.process: subprocess.Popen[bytes] | None = None
         # Broker configs by their Kafka names, in addition to those that every test uses.
         self.configs: dict[str, str] = {}
@@ -83,7 +85,7 @@ class Daemon:
         self.prepare()
         with self.log_path.open("ab") as log:
             self.process = subprocess.Popen(
-                self.command(),
+                [*self.wrapper, *self.command()],
                 env=self.environment(),
                 cwd=self.working_directory,
                 stdin=subprocess.DEVNULL,

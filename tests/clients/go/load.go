@@ -7,7 +7,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"math/rand"
+	"net"
 	"os"
 	"slices"
 	"sync"
@@ -24,12 +26,12 @@ const loadTimeout = 5 * time.Minute
 
 // load holds the options of one `go-suite load` command.
 type load struct {
-	address, topic                              string
+	address, topic, host                        string
 	partitions, replicas, size, clients, window int
-	rate                                        int
+	rate, batchBytes                            int
 	records                                     int64
 	seconds                                     float64
-	fsync, spread                               bool
+	fsync, spread, untilEOF                     bool
 	value                                       []byte
 	replayOptions
 }
@@ -40,6 +42,7 @@ type loadResult struct {
 	Seconds float64 `json:"seconds"`
 	P50     float64 `json:"p50_ms,omitempty"`
 	P99     float64 `json:"p99_ms,omitempty"`
+	AckP50  float64 `json:"ack_p50_ms,omitempty"`
 }
 
 // runLoad is the load generator of scripts/compare. It keeps franz-go's defaults, including acks=all and idempotence,
@@ -65,6 +68,9 @@ func runLoad(arguments []string) error {
 	flags.IntVar(&l.window, "window", 0, "produce: unacknowledged records per client, without linger (0: defaults)")
 	flags.BoolVar(&l.spread, "spread", false, "produce: send each record to the next partition")
 	flags.IntVar(&l.rate, "rate", 500, "latency: records per second")
+	flags.BoolVar(&l.untilEOF, "until-eof", false, "latency: print an empty line when ready, and stop at the end of standard input")
+	flags.IntVar(&l.batchBytes, "batch-bytes", 0, "produce: maximum size of a batch (0: default)")
+	flags.StringVar(&l.host, "host", "", "connect to this host instead of the advertised ones, without TLS")
 	l.replayOptions.register(flags)
 	if err := flags.Parse(arguments[3:]); err != nil {
 		return err
@@ -92,6 +98,15 @@ func (l *load) connect(options ...kgo.Opt) (*kgo.Client, error) {
 	encryption, err := tlsOfEnvironment()
 	if err != nil {
 		return nil, err
+	}
+	if l.host != "" {
+		options = append(options, kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+			_, port, err := net.SplitHostPort(address)
+			if err != nil {
+				return nil, err
+			}
+			return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(l.host, port))
+		}))
 	}
 	return kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(l.address), kgo.DialTLSConfig(encryption), kgo.DefaultProduceTopic(l.topic),
@@ -171,6 +186,9 @@ func (l *load) produce(ctx context.Context, admin *kadm.Client) (loadResult, err
 	if l.window > 0 {
 		options = append(options, kgo.ProducerLinger(0))
 	}
+	if l.batchBytes > 0 {
+		options = append(options, kgo.ProducerBatchMaxBytes(int32(l.batchBytes)))
+	}
 	if l.spread {
 		options = append(options, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	}
@@ -235,8 +253,8 @@ func (l *load) consume(ctx context.Context, admin *kadm.Client) (loadResult, err
 	})
 }
 
-// latency measures the time from Produce until a consumer has the record. Records are sent on a schedule, without
-// waiting for earlier ones, so a stall counts for every record that it delays.
+// latency measures the time from Produce until the acknowledgement, and until a consumer has the record. Records are
+// sent on a schedule, without waiting for earlier ones, so a stall counts for every record that it delays.
 func (l *load) latency(ctx context.Context, admin *kadm.Client) (loadResult, error) {
 	producer, err := l.connect(kgo.ProducerLinger(0))
 	if err != nil {
@@ -262,32 +280,52 @@ func (l *load) latency(ctx context.Context, admin *kadm.Client) (loadResult, err
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	count, began := max(1, int(l.seconds*float64(l.rate))), time.Now()
+	var count atomic.Int64
+	count.Store(max(1, int64(l.seconds*float64(l.rate))))
+	var isOver atomic.Bool
+	if l.untilEOF {
+		fmt.Println()
+		go func() {
+			_, _ = io.Copy(io.Discard, os.Stdin)
+			isOver.Store(true)
+		}()
+	}
+	milliseconds, acks := make([]float64, 0, count.Load()), make([]float64, count.Load())
+	began := time.Now()
 	go func() {
-		for index := range count {
+		for index := int64(0); index < count.Load(); index++ {
 			time.Sleep(time.Duration(index)*time.Second/time.Duration(l.rate) - time.Since(began))
-			sentAt := binary.BigEndian.AppendUint64(nil, uint64(time.Since(began)))
-			producer.Produce(ctx, &kgo.Record{Key: sentAt, Value: l.value}, func(_ *kgo.Record, err error) {
+			if isOver.Load() {
+				count.Store(index + 1)
+			}
+			sentAt := time.Since(began)
+			key := binary.BigEndian.AppendUint64(nil, uint64(sentAt))
+			producer.Produce(ctx, &kgo.Record{Key: key, Value: l.value}, func(_ *kgo.Record, err error) {
+				acks[index] = (time.Since(began) - sentAt).Seconds() * 1000
 				if err != nil {
 					fail(err)
 				}
 			})
 		}
 	}()
-	milliseconds := make([]float64, 0, count)
-	for len(milliseconds) < count {
+	for len(milliseconds) < int(count.Load()) {
 		fetches := consumer.PollFetches(ctx)
 		now := time.Since(began)
 		if err := fetches.Err(); err != nil {
 			return loadResult{}, errors.Join(err, context.Cause(ctx))
 		}
 		for record := range fetches.RecordsAll() {
-			if len(record.Key) != 8 || len(milliseconds) == count {
+			if len(record.Key) != 8 || len(milliseconds) == int(count.Load()) {
 				return loadResult{}, fmt.Errorf("partition %d: unexpected record at offset %d", record.Partition, record.Offset)
 			}
 			milliseconds = append(milliseconds, (now-time.Duration(binary.BigEndian.Uint64(record.Key))).Seconds()*1000)
 		}
 	}
+	if err := errors.Join(producer.Flush(ctx), context.Cause(ctx)); err != nil {
+		return loadResult{}, err
+	}
+	sent := count.Load()
 	slices.Sort(milliseconds)
-	return loadResult{int64(count), time.Since(began).Seconds(), milliseconds[count/2], milliseconds[count*99/100]}, nil
+	slices.Sort(acks[:sent])
+	return loadResult{sent, time.Since(began).Seconds(), milliseconds[sent/2], milliseconds[sent*99/100], acks[sent/2]}, nil
 }
