@@ -35,6 +35,8 @@ def pinging(site: Site, sample: Sample) -> Iterator[None]:
         ping = partial(connection.request, wire.API_VERSIONS, 0, b"")
         ping()
         with repeating([ping], PING_PAUSE_S) as seconds:
+            # The load begins between two pings.
+            time.sleep(PING_PAUSE_S / 2)
             yield
     sample["ping_ms"] = max(seconds) * 1000
 
@@ -80,15 +82,19 @@ def cold_backlog(partitions: int, batch_kb: int, batches: int, speed: Speed, sit
 def cold_append(site: Site) -> Iterator[Turn]:
     """Write to many partitions in one request. Each append must first read the last page of its log."""
     partitions, quiet_at = site.options.scaled(PARTITIONS), 0.0
-    with site.topic([[1]] * partitions) as topic, site.topic([[1]]) as other:
+    with site.topic([[1]] * partitions) as first, site.topic([[1]] * partitions) as second, site.topic([[1]]) as other:
 
         def turn() -> Sample:
             nonlocal quiet_at
             sample = Sample()
             time.sleep(max(0, quiet_at - time.monotonic()))
-            site.disks[0].make_cold(f"{topic}-*/*")
-            with site.slowed(), tailing(site, other, sample), pinging(site, sample), timed(site, sample):
-                site.write(topic, partitions, 1)
+            for topic in (first, second):
+                site.disks[0].make_cold(f"{topic}-*/*")
+            # Tailing clients keep more threads awake, which could hide a delay from the pings.
+            with site.slowed(), pinging(site, sample), timed(site, sample):
+                site.write(first, partitions, 1)
+            with site.slowed(), tailing(site, other, sample):
+                site.write(second, partitions, 1)
             quiet_at = time.monotonic() + QUIET_S * site.options.scale
             return sample
 

@@ -27,6 +27,7 @@ from daemon import Chronik, Daemon
 from kafka_cluster import quorum_leader
 
 NODE_IDS = [1, 2, 3]
+ONE_LEADER_EACH = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
 # Nodes listen on 127.0.0.1, and advertise the same ports of this address.
 PROXY_HOST = "127.0.0.2"
 # Results in round trips use the long one, so that CPU time hardly counts.
@@ -36,19 +37,22 @@ BACKLOG_BATCH_KB, BACKLOG_BATCHES = 100, 960
 
 
 def acks(site: Site) -> Iterator[Turn]:
-    """Measure one producer beside its leader: first with six records per round trip, and then with full batches."""
+    """Measure one producer without a delay: first with six records per round trip, and then with full batches."""
     seconds = f"-seconds {4 * site.options.scale}"
 
     def turn() -> Sample:
         with site.slowed(UNLIMITED, LONG_ROUND_TRIP_S):
-            paced = site.system.load("latency", topic, f"-size 100 -rate {6 / LONG_ROUND_TRIP_S:.0f} {seconds}")
+            paced = site.system.load(
+                "latency", spread, f"-spread -size 100 -rate {6 / LONG_ROUND_TRIP_S:.0f} {seconds}"
+            )
             full = site.system.load("produce", topic, f"-size 16000 -batch-bytes 16384 -window 10 {seconds}")
         return {
             "ack_round_trips": paced["ack_p50_ms"] / 1000 / LONG_ROUND_TRIP_S,
             "batches_round_trip": full["records"] / full["seconds"] * LONG_ROUND_TRIP_S,
         }
 
-    with site.topic([NODE_IDS]) as topic:
+    # With one leader, the six records would queue behind the client's five requests in flight.
+    with site.topic(ONE_LEADER_EACH) as spread, site.topic([NODE_IDS]) as topic:
         yield turn
 
 
@@ -132,7 +136,7 @@ class PartitionWriter:
 
 def stall(which: str, site: Site) -> Sample:
     """Stall metadata disks and change a topic config, while each node leads a partition that is being written to."""
-    with site.topic([[1, 2, 3], [2, 3, 1], [3, 1, 2]]) as topic, site.slowed():
+    with site.topic(ONE_LEADER_EACH) as topic, site.slowed():
         with site.connect() as connection:
             controller = quorum_leader(connection)
         writers = [PartitionWriter(site, topic, index, leader) for index, leader in enumerate(NODE_IDS)]

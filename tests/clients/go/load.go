@@ -66,7 +66,7 @@ func runLoad(arguments []string) error {
 	flags.Int64Var(&l.records, "records", 100_000, "produce: maximum number of records over all clients")
 	flags.Float64Var(&l.seconds, "seconds", 60, "produce, latency: stop sending after this time")
 	flags.IntVar(&l.window, "window", 0, "produce: unacknowledged records per client, without linger (0: defaults)")
-	flags.BoolVar(&l.spread, "spread", false, "produce: send each record to the next partition")
+	flags.BoolVar(&l.spread, "spread", false, "produce, latency: send each record to the next partition")
 	flags.IntVar(&l.rate, "rate", 500, "latency: records per second")
 	flags.BoolVar(&l.untilEOF, "until-eof", false, "latency: print an empty line when ready, and stop at the end of standard input")
 	flags.IntVar(&l.batchBytes, "batch-bytes", 0, "produce: maximum size of a batch (0: default)")
@@ -98,6 +98,9 @@ func (l *load) connect(options ...kgo.Opt) (*kgo.Client, error) {
 	encryption, err := tlsOfEnvironment()
 	if err != nil {
 		return nil, err
+	}
+	if l.spread {
+		options = append(options, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	}
 	if l.host != "" {
 		options = append(options, kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -188,9 +191,6 @@ func (l *load) produce(ctx context.Context, admin *kadm.Client) (loadResult, err
 	}
 	if l.batchBytes > 0 {
 		options = append(options, kgo.ProducerBatchMaxBytes(int32(l.batchBytes)))
-	}
-	if l.spread {
-		options = append(options, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
 	}
 	var isOver atomic.Bool
 	time.AfterFunc(time.Duration(l.seconds*float64(time.Second)), func() { isOver.Store(true) })
