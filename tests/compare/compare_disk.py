@@ -103,12 +103,13 @@ def cold_append(site: Site) -> Iterator[Turn]:
 
 def slow_writes(site: Site) -> Iterator[Turn]:
     """Produce faster than the disk writes, so that the kernel pauses the appends."""
+    flags = f"-clients 4 -window 1000 -records {site.options.scaled(80_000)}"
 
     def turn() -> Sample:
         sample = Sample()
         site.disks[0].write_back()
         with site.slowed(Speed(mb_s=15)), pinging(site, sample):
-            sample |= site.system.load("produce", topic, f"-clients 4 -records {site.options.scaled(80_000)}")
+            sample |= site.system.load("produce", topic, flags)
         site.disks[0].write_back()
         return sample
 

@@ -146,6 +146,10 @@ class Row:
         """Chronik's median divided by the other system's."""
         return statistics.median(self.ours) / statistics.median(self.theirs)
 
+    def figures(self) -> list[str]:
+        """Format the samples of each system."""
+        return [f"{max(it):.0f}" if self.metric in COUNTS else spread(it) for it in (self.ours, self.theirs) if it]
+
     def is_met(self) -> bool:
         """Whether the unrounded ratio reaches the target."""
         assert self.target is not None
@@ -192,12 +196,11 @@ def conditions_table(results: Results, has_targets: bool = True) -> str:
     other, lines = baseline(results), []
     head = ["Case", "Condition", "Chronik", *([other.title()] if other else []), *["Target", "Met"] * has_targets]
     for row in rows_of(results, CONDITIONS):
-        figures = [f"{max(it):.0f}" if row.metric in COUNTS else spread(it) for it in (row.ours, row.theirs) if it]
         ours, target = statistics.median(row.ours), ["", ""]
         if row.target is not None:
             sign, is_met = ("≥", ours >= row.target) if row.is_throughput else ("≤", ours <= row.target)
             target = [f"{sign} {row.target:g}", verdict(is_met)]
-        lines.append([f"`{row.case}`", row.label, *figures, *target][: len(head)])
+        lines.append([f"`{row.case}`", row.label, *row.figures(), *target][: len(head)])
     return table(head, lines)
 
 
@@ -230,7 +233,7 @@ def level_or_ahead(results: Results) -> str:
     if baseline(results) != "kafka" or not compared:
         return NOT_MEASURED
     lines = [
-        [row.label, *(number(statistics.median(it)) for it in (row.ours, row.theirs)), standing]
+        [row.label, *row.figures(), standing]
         for row in compared
         if any(row.ours + row.theirs) and (standing := row.standing())
     ]

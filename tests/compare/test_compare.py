@@ -159,7 +159,7 @@ def test_traffic_and_conditions_without_a_lead_are_listed_unless_both_count_zero
         2:
     ] == [
         "| Consume a backlog, 50 KB per partition: CPU s/GB | 1.00 | 1.00 | They are level |",
-        "| All metadata disks stall: rejected writes | 3.00 | 0 | Kafka is ahead |",
+        "| All metadata disks stall: rejected writes | 3 | 0 | Kafka is ahead |",
     ]
 
 
