@@ -5,6 +5,8 @@
 //! report. It returns each corrupt batch to its caller, which fetches another replica's copy and calls [`Log::repair`].
 //! The scrubber rechecks the batch until it is valid. It also has each log [check its files](Log::check_files).
 
+mod yielding;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,6 +22,7 @@ use crate::scan::{BatchWalker, ScanError};
 use crate::stats::add;
 use crate::throttle::Throttle;
 use crate::{Log, LogManager};
+use yielding::Yielding;
 
 /// The number of bytes read per step.
 const STEP_BYTES: u64 = 512 * 1024;
@@ -114,6 +117,7 @@ pub struct Scrubber {
     manager: Arc<LogManager>,
     options: ScrubberOptions,
     throttle: Throttle,
+    yielding: Yielding,
     /// The earliest time at which the throttle allows another read, even if the scrubber is woken before.
     throttled_until: MonotonicMs,
     /// The position of the regular pass in its current log.
@@ -171,6 +175,7 @@ impl Scrubber {
             manager,
             options,
             throttle: Throttle::default(),
+            yielding: Yielding::default(),
             throttled_until: MonotonicMs(0),
             pass: None,
             last: None,
@@ -213,7 +218,13 @@ impl Scrubber {
             &counters.damaged_batch_count,
             u64::from(damage.as_ref().is_some_and(|damage| damage.attempt == 0)),
         );
-        self.throttled_until = self.throttle.spend(now, read_bytes, self.options.max_bytes_per_second);
+        let share = if self.was_recheck {
+            1.0
+        } else {
+            self.yielding.share(now, self.manager.stats().read_from_file_count)
+        };
+        self.throttled_until =
+            self.throttle.spend(now, read_bytes, share * self.options.max_bytes_per_second);
         ScrubStep { next: self.throttled_until.max(self.next_due()), corruption: damage }
     }
 
@@ -259,8 +270,11 @@ impl Scrubber {
     /// Continues the regular pass over all logs.
     fn continue_pass(&mut self, time: Now) -> (u64, Option<Corruption>) {
         let now = time.monotonic;
-        if !self.is_pass_in_progress() && now < self.next_pass {
-            return (0, None);
+        if !self.is_pass_in_progress() {
+            if now < self.next_pass {
+                return (0, None);
+            }
+            self.yielding.begin_pass(now, self.options.interval_ms);
         }
         let scan = self.pass.take().or_else(|| {
             let log = self.manager.log_after(self.last.as_ref())?;

@@ -108,3 +108,20 @@ fn reads_for_reports_count_toward_the_rate_limit() {
     let per_second = node.manager.stats().scrubbed_bytes / 10;
     assert!(per_second < 20 << 20, "{} MB/s are read, and 16 are allowed", per_second >> 20);
 }
+
+#[test]
+fn the_pass_yields_after_startup_and_to_fetches_until_it_is_overdue() {
+    let node = corrupt_node();
+    node.disk.revert_corruption();
+    // A step reads six batches.
+    let options = ScrubberOptions { max_bytes_per_second: 600_000.0, interval_ms: 1_000_000 };
+    let mut scrubber = Scrubber::new(node.manager.clone(), options);
+    let steps = [(0, false), (290, false), (300, false), (310, true), (320, false), (1_000, true)];
+    let pauses = steps.map(|(second, has_fetch)| {
+        if has_fetch {
+            read_from(&node.log(), 0, 1);
+        }
+        scrubber.step(now_at(second * 1_000)).next.0 / 1_000 - second
+    });
+    assert_eq!(pauses, [8, 8, 1, 8, 1, 1]);
+}
