@@ -19,7 +19,7 @@ use crate::{Log, LogManager};
 #[repr(u8)]
 pub(crate) enum Visitor {
     Checkpoint = 1,
-    /// Timed flushes, and freeing the memory of idle logs.
+    /// Timed flushes, background syncs, and freeing the memory of idle logs.
     Activity = 2,
     /// Retention and producer expiry.
     Retention = 4,

@@ -142,6 +142,12 @@ pub struct ManagerOptions {
     /// A checkpoint is written early once this many bytes have been appended since the last one. This bounds the data
     /// that a restart must validate.
     pub checkpoint_bytes_max: u64,
+    /// A changed log is synced in the background after this long. This bounds the data that recovery reads after a
+    /// power loss.
+    pub background_sync_interval_ms: u64,
+    /// A background sync also covers the indexes and the producer state once the active segment has grown by more than
+    /// this. Recovery rescans fewer bytes about as fast as it would read those files.
+    pub rescan_bytes_max: u64,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: u64,
     /// `producer.id.expiration.ms`: the state of a producer expires after it has been idle for this long.
@@ -185,6 +191,8 @@ impl Default for ManagerOptions {
             boot_id: String::new(),
             checkpoint_interval_ms: 5_000,
             checkpoint_bytes_max: 64 * 1024 * 1024,
+            background_sync_interval_ms: 60_000,
+            rescan_bytes_max: 256 * 1024,
             retention_check_interval_ms: 5 * 60 * 1000,
             producer_id_expiration_ms: DAY_MS,
             tail_ring_bytes_max: 4 * 1024 * 1024,

@@ -4,11 +4,14 @@
 //! advances the recovery point to the log end offset at the time of the plan. The state after a failed sync is unknown,
 //! so a failure takes the directory offline and is never retried (LOG-3).
 
+mod background;
 mod executor;
 mod queue;
+mod snapshot;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::ops::RangeBounds;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,14 +22,16 @@ use chronik_types::Offset;
 use crate::dir::LogDir;
 use crate::error::is_out_of_files;
 use crate::index::{IndexEntry, encode_all};
-use crate::log::{Log, replace_unsynced};
+use crate::log::{Log, Writer, replace_unsynced};
 use crate::stats::add;
 use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
+pub(crate) use background::BackgroundSyncs;
 pub(crate) use executor::SyncStep;
 pub use executor::{SyncClass, SyncExecutor, SyncJob};
 pub(crate) use queue::Requests;
 pub use queue::{FlushDone, FlushQueue, SyncedBatch, TopicIdSyncDone};
+pub(crate) use snapshot::ResumePoint;
 
 /// The object of one sync.
 pub(crate) enum SyncTarget {
@@ -234,22 +239,27 @@ impl Log {
         write().map_err(|source| self.dir.write_failed("write", &path, source))
     }
 
+    /// The snapshots in a range of offsets that are not at a segment's base offset.
+    fn snapshots_within_segments(&self, writer: &Writer, range: impl RangeBounds<i64>) -> BTreeSet<i64> {
+        let view = self.view.lock();
+        let is_within = |snapshot: &i64| {
+            add(&self.dir.shared.counters.examined_file_count, 1);
+            view.segments.binary_search_by_key(snapshot, |segment| segment.base_offset).is_err()
+        };
+        writer.snapshots.range(range).copied().filter(is_within).collect()
+    }
+
     /// Writes a producer snapshot at `offset`, which must be the log end offset.
-    pub(crate) fn take_snapshot(&self, writer: &mut crate::log::Writer, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn take_snapshot(&self, writer: &mut Writer, offset: i64) -> Result<(), LogError> {
         if !writer.snapshots.contains(&offset) {
             let path = self.file_path(offset, names::SNAPSHOT);
             replace_unsynced(&self.dir, &path, &writer.producers.to_snapshot())?;
             writer.dir_unsynced = true;
-            // As in Kafka, keep the snapshot at each segment's base offset. The new snapshot replaces all others.
-            let unchecked = writer.snapshots.range(writer.last_snapshot.unwrap_or(i64::MIN)..).copied();
-            let replaced = {
-                let view = self.view.lock();
-                let is_replaced = |snapshot: &i64| {
-                    add(&self.dir.shared.counters.examined_file_count, 1);
-                    view.segments.binary_search_by_key(snapshot, |segment| segment.base_offset).is_err()
-                };
-                unchecked.filter(is_replaced).collect()
-            };
+            // As in Kafka, keep the snapshot at each segment's base offset. Recovery also needs the resume point until
+            // the checkpoint shows that its segment is synced. The new snapshot replaces all others.
+            let mut replaced =
+                self.snapshots_within_segments(writer, writer.last_snapshot.unwrap_or(i64::MIN)..);
+            replaced.retain(|&snapshot| writer.resume_point.is_none_or(|point| point.offset != snapshot));
             self.remove_snapshots(writer, &replaced)?;
             writer.snapshots.insert(offset);
             writer.last_snapshot = Some(offset);

@@ -31,7 +31,7 @@ use crate::dir::LogDir;
 use crate::dirs::slot::DirSlot;
 use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
-use crate::flush::{FlushDone, Requests, TopicIdSyncDone};
+use crate::flush::{FlushDone, Requests, ResumePoint, TopicIdSyncDone};
 use crate::io_mutex::IoMutex;
 use crate::journal::JournalEntryKind;
 use crate::open_transactions::{EndedTransaction, UnstableTransactions};
@@ -83,7 +83,7 @@ pub struct Log {
     pub(crate) is_created: IoMutex<bool>,
     pub(crate) flush_requests: Mutex<Requests<FlushDone>>,
     pub(crate) topic_id_requests: Mutex<Requests<TopicIdSyncDone>>,
-    /// Whether the flush queue has synced the log. The first sync covers several files and directories.
+    /// Whether the flush queue or a background sync has synced the log. The first sync covers several files.
     pub(crate) was_flushed: AtomicBool,
     /// Whether the first segment had a future timestamp at the last retention check.
     pub(crate) is_ahead_of_clock: AtomicBool,
@@ -111,8 +111,11 @@ pub(crate) struct Writer {
     pub(crate) producers: ProducerState,
     /// Offsets of the producer snapshots on disk.
     pub(crate) snapshots: BTreeSet<i64>,
-    /// The offset of the last snapshot that this process took. All others are at the base offset of a segment.
+    /// The offset of the last snapshot that a roll of this process took. Earlier ones are at the base offset of a
+    /// segment, or at `resume_point`.
     pub(crate) last_snapshot: Option<i64>,
+    /// The last snapshot that a background sync of this process took. A truncation may have removed it.
+    pub(crate) resume_point: Option<ResumePoint>,
     /// The generation of the last journal in which this log has an entry.
     pub(crate) journal_generation: Option<u64>,
     pub(crate) checkpointed: Checkpointed,

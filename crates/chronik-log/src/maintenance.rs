@@ -1,4 +1,4 @@
-//! Periodic work for the logs (retention, producer expiry, checkpoints, timed flushes and file removal), and the clean
+//! Periodic work for the logs (retention, producer expiry, checkpoints, timed syncs and file removal), and the clean
 //! shutdown. A run visits only the logs that have changed or reached a deadline.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::checkpoint::pacing::CheckpointTimer;
 use crate::checkpoint::{self, CheckpointWriter, SYNCED_INTERVAL_MS};
 use crate::dir::LogDir;
 use crate::dirs::ManagedDir;
-use crate::flush::{SyncClass, sync_together};
+use crate::flush::{BackgroundSyncs, SyncClass, sync_together};
 use crate::log::{Log, View, Writer};
 use crate::manager::LogManager;
 use crate::partition_queue::PartitionQueue;
@@ -52,6 +52,7 @@ pub(crate) struct DirSchedule {
     synced_checkpoint: MonotonicMs,
     /// When `flush.ms` ends.
     flushes: PartitionQueue<MonotonicMs>,
+    background: BackgroundSyncs,
     /// When a log becomes idle.
     releases: PartitionQueue<MonotonicMs>,
     /// When a segment or producer expires, by the wall clock.
@@ -73,10 +74,12 @@ impl DirSchedule {
 
     /// Requests the syncs that are due, and frees the memory of idle logs.
     fn visit_active(&mut self, manager: &LogManager, dir: &Arc<LogDir>, now: Now) {
+        let sync_at = now.monotonic.plus_ms(dir.shared.options.background_sync_interval_ms);
         let due = [self.flushes.pop_up_to(now.monotonic), self.releases.pop_up_to(now.monotonic)].concat();
         for (partition, log) in manager.take_changed(dir, Visitor::Activity, due) {
             let Some(log) = log else {
                 self.flushes.set(&partition, None);
+                self.background.remove(&partition);
                 continue;
             };
             log.check_active_file(now);
@@ -87,7 +90,9 @@ impl DirSchedule {
             let mut flush_at =
                 writer.unsynced_since.zip(flush_ms).map(|(since, flush_ms)| since.plus_ms(flush_ms));
             let has_rolled = writer.unsynced.len() > 1;
+            let demand = log.sync_demand(&writer);
             drop(writer);
+            self.background.update(&partition, demand, sync_at);
             if flush_at.take_if(|at| *at <= now.monotonic).is_some() {
                 manager.flush_queue().request(&log, log.log_end_offset(), None);
             } else if has_rolled {
@@ -97,6 +102,7 @@ impl DirSchedule {
             self.flushes.set(&partition, flush_at);
             self.releases.set(&partition, release_at);
         }
+        self.background.start_round(manager, dir, now.monotonic);
     }
 }
 

@@ -28,6 +28,10 @@ impl<Key: Copy + Ord> PartitionQueue<Key> {
         }
     }
 
+    pub(crate) fn contains(&self, partition: &TopicPartition) -> bool {
+        self.keys.contains_key(partition)
+    }
+
     pub(crate) fn first_key(&self) -> Option<Key> {
         self.order.first().map(|(key, _)| *key)
     }

@@ -41,7 +41,6 @@ impl Log {
             self.check_files(now);
         }
         let _segments_lock = self.segments_lock.lock();
-        let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();
         self.check_usable()?;
         if self.log_end_offset() <= offset {
@@ -56,6 +55,11 @@ impl Log {
             self.remove_holes_from(self.log_end_offset().get())?;
             return Ok(false);
         }
+        // Only a removal of records waits for a sync in flight. Meanwhile the log can only grow.
+        drop(writer);
+        let _sync_lock = self.sync_lock.lock();
+        let mut writer = self.writer.lock();
+        self.check_usable()?;
         let first = self.view.lock().segments.first().map(|segment| segment.base_offset);
         let log_start_offset = self.log_start_offset();
         if offset <= log_start_offset || first.is_none_or(|first| offset.get() <= first) {

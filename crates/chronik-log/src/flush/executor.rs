@@ -14,7 +14,7 @@ pub enum SyncClass {
     Flush,
     /// The creation of a log, its topic id, and its first flush.
     NewLog,
-    /// Rolled segments, which are large and which no caller waits for.
+    /// Rolled segments and periodic syncs, which are large and which no caller waits for.
     Background,
     /// Appends and reads that would hold up the other work of their thread.
     Request {

@@ -14,6 +14,8 @@
 //! | No checkpoint, and Kafka shut down cleanly | a closed segment whose index points at batches that end where the next segment starts |
 //! | Segments were cleaned | the same as for Kafka: data below the journal entry was synced first, except after a later truncation |
 //!
+//! The scan of a partly trusted segment [resumes](resume) near its last producer snapshot.
+//!
 //! A missing or corrupt auxiliary file is rebuilt from the other files, with one warning.
 
 mod epochs;
@@ -22,6 +24,7 @@ mod hole;
 mod indexes;
 mod old_format;
 mod producers;
+mod resume;
 mod segments;
 mod transactions;
 
@@ -102,6 +105,8 @@ struct Recovery<'a> {
     snapshots: BTreeSet<i64>,
     /// The base offsets of segments whose transaction index is incomplete.
     unindexed_aborts: BTreeSet<i64>,
+    /// The offset below which a resumed scan finds only aborts that are in the transaction index.
+    aborts_indexed_below: i64,
     /// The index files that this recovery has written, by base offset and extension.
     written_indexes: BTreeSet<(i64, &'static str)>,
     /// The base offsets of the cleaned segments that this recovery swapped in.
@@ -166,6 +171,7 @@ pub(crate) fn recover(
         producers_invalid_from: None,
         snapshots: BTreeSet::new(),
         unindexed_aborts: BTreeSet::new(),
+        aborts_indexed_below: i64::MIN,
         written_indexes: BTreeSet::new(),
         swapped_in: BTreeSet::new(),
         found_corruption: false,

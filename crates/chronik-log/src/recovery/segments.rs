@@ -47,8 +47,8 @@ impl Recovery<'_> {
             return self.rescan(base_offset, len, next_base, base_offset);
         };
         let truncated = truncation_offset < segment.next_offset;
-        // After a reboot, only synced data is trusted. The last segment's indexes are synced only by a clean shutdown,
-        // so its headers are rescanned otherwise.
+        // After a reboot, only synced data is trusted. The last segment's indexes are complete only after a clean
+        // shutdown.
         let undisturbed = self.prior.clean && self.prior.journal_entries.is_empty();
         let is_closed = next_base.is_some() && !is_last_known;
         // A deletion advances the recovery point without a sync.
@@ -60,6 +60,9 @@ impl Recovery<'_> {
         let check_from =
             if self.prior.has_failed_sync { base_offset } else { recovery_point.min(truncation_offset) };
         if truncated || ((self.prior.rebooted || self.prior.has_failed_sync) && !synced) {
+            if !is_deleted && let Some(resumed) = self.resume(&segment, len, next_base, check_from)? {
+                return Ok(resumed);
+            }
             return self.rescan_known(&segment, len, next_base, check_from);
         }
         let checked_bytes = segment.size_bytes;
@@ -329,7 +332,9 @@ impl Recovery<'_> {
                 segment.txn_index.push(aborted);
             }
             self.producers_end = Some(last_offset.saturating_add(1));
-        } else if marker.is_some_and(|marker| marker.control_type == ControlType::Abort) {
+        } else if self.aborts_indexed_below <= base_offset
+            && marker.is_some_and(|marker| marker.control_type == ControlType::Abort)
+        {
             // The transaction's first offset is not known yet.
             self.unindexed_aborts.insert(segment.base_offset);
         }

@@ -39,12 +39,13 @@ fn idle_producers_cost_nothing_when_idle_and_under_five_percent_under_load() {
         (observer.take_extra_bytes(), node.manager.stats().appended_bytes - before)
     };
     assert!(run(&[], 0, 0, 5).0 > 15_000_000);
+    assert!(run(&[], 0, 0, 90).0 < 300 * 200, "each log's background sync is checkpointed once");
     assert_eq!(run(&[], 0, 0, 600), (0, 0));
     for (logs, producer, value_bytes, seconds) in
         [(&other, 900, 4_000, 30), (&logs, 901, 3_000, 30), (&logs, 902, 200, 120)]
     {
         let (extra_bytes, appended_bytes) = run(logs, producer, value_bytes, seconds);
-        let extra_bytes = extra_bytes + run(&[], 0, 0, 5).0;
+        let extra_bytes = extra_bytes + run(&[], 0, 0, 90).0;
         assert!(extra_bytes * 20 < appended_bytes, "{extra_bytes} for {appended_bytes}");
         assert_eq!(run(&[], 0, 0, 100), (0, 0));
     }

@@ -244,3 +244,46 @@ fn a_shutdown_does_not_sync_the_indexes_of_flushed_logs_one_by_one() {
     let count = node.disk.sync_count() - before;
     assert!(count < 30, "{count}");
 }
+
+/// A node whose background sync is held at the first path that contains `pattern`.
+fn with_held_background_sync(pattern: &'static str) -> (Node, Arc<Observer>, std::thread::JoinHandle<usize>) {
+    let ((node, observer), jobs) = (observed(LogConfig::default()), Arc::<Manual>::default());
+    for sequence in 0..3 {
+        append(&node.log(), idempotent(1, 0, sequence, &[&vec![7; 100_000]])).unwrap();
+    }
+    node.manager.set_sync_executor(Arc::clone(&jobs) as Arc<dyn SyncExecutor>);
+    jobs.run(SyncClass::Background);
+    for minute in 0..5 {
+        append(&node.log(), batch(BASE_MS, &[b"a"])).unwrap();
+        node.manager.maintain(now_at(minute * 60_000));
+    }
+    assert_eq!(jobs.0.lock().len(), 1, "one round is in flight at a time");
+    observer.hold(pattern);
+    let syncing = std::thread::spawn(move || jobs.run(SyncClass::Background));
+    observer.await_held(1);
+    (node, observer, syncing)
+}
+
+#[test]
+fn appends_checkpoints_and_a_new_follower_do_not_wait_for_a_background_sync() {
+    for pattern in [".log", ".index", ".snapshot"] {
+        let (node, observer, syncing) = with_held_background_sync(pattern);
+        append(&node.log(), batch(BASE_MS, &[b"a"])).unwrap();
+        assert!(!node.log().truncate_to(now_at(0), Offset(9)).unwrap());
+        node.manager.maintain(now_at(300_000));
+        observer.release();
+        syncing.join().unwrap();
+        assert!(node.disk.exists(&segment(8, "snapshot")).unwrap(), "{pattern}");
+    }
+}
+
+#[test]
+fn a_truncation_during_a_background_sync_discards_its_snapshot() {
+    for pattern in [".index", ".snapshot"] {
+        let (node, observer, syncing) = with_held_background_sync(pattern);
+        node.log().truncate_to(now_at(0), Offset(2)).unwrap();
+        observer.release();
+        syncing.join().unwrap();
+        assert!(!node.disk.exists(&segment(8, "snapshot")).unwrap(), "{pattern}");
+    }
+}

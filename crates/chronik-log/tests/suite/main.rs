@@ -2,6 +2,7 @@
 //! running them.
 #![expect(clippy::unwrap_used, reason = "test setup may panic")]
 
+mod background_syncs;
 mod checkpoint_deltas;
 mod common;
 mod compaction;

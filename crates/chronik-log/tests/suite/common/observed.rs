@@ -1,4 +1,4 @@
-//! A disk that counts written bytes and can hold syncs.
+//! A disk that counts read and written bytes and can hold syncs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Default)]
 pub(crate) struct Observer {
     extra_bytes: AtomicU64,
+    read_bytes: AtomicU64,
     gate: Mutex<Gate>,
     arrived: Condvar,
     released: Condvar,
@@ -32,6 +33,10 @@ impl Observer {
     /// The bytes written since the last call, other than by appends.
     pub(crate) fn take_extra_bytes(&self) -> u64 {
         self.extra_bytes.swap(0, Ordering::Relaxed)
+    }
+
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.read_bytes.load(Ordering::Relaxed)
     }
 
     /// Holds the syncs of paths that contain `pattern`.
@@ -85,6 +90,11 @@ impl FileLayer for ObservedFile {
         &*self.0
     }
 
+    fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
+        self.1.read_bytes.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+        self.0.read_at(buffer, offset_bytes)
+    }
+
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
         self.1.extra_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.0.write_all_at(bytes, offset_bytes)
@@ -97,8 +107,12 @@ impl FileLayer for ObservedFile {
 }
 
 pub(crate) fn observed(config: LogConfig) -> (Node, Arc<Observer>) {
-    let (disk, observer, config) = (SimDisk::new(), Arc::<Observer>::default(), Arc::new(config));
+    observed_on(SimDisk::new(), config, "boot-1")
+}
+
+pub(crate) fn observed_on(disk: SimDisk, config: LogConfig, boot_id: &str) -> (Node, Arc<Observer>) {
+    let (observer, config) = (Arc::<Observer>::default(), Arc::new(config));
     let layer: Arc<dyn Disk> = Arc::new(ObservedDisk(disk.clone(), Arc::clone(&observer)));
-    let manager = open_manager(&layer, &dir(), options("boot-1"), &config, now_at(0)).unwrap();
+    let manager = open_manager(&layer, &dir(), options(boot_id), &config, now_at(0)).unwrap();
     (Node { disk, manager, config }, observer)
 }
