@@ -52,7 +52,9 @@ OTHER_VALUE = {
     "broker.session.timeout.ms",
     "controller.quorum.election.timeout.ms",
     # These follow the machine.
+    "log.cleaner.threads",
     "num.network.threads",
+    "num.recovery.threads.per.data.dir",
     "num.replica.fetchers",
     "queued.max.request.bytes",
     "socket.listen.backlog.size",

@@ -667,7 +667,7 @@ fn recover(recovery: &Recovery, thread_count: usize, clock: Clock, health: &Heal
         }
     };
     std::thread::scope(|scope| {
-        for _ in 1..thread_count {
+        for _ in 1..thread_count.min(recovery.partition_count()) {
             scope.spawn(recover);
         }
         recover();

@@ -168,6 +168,9 @@ impl Config {
                 *setting = value;
             }
         }
+        let mut dedupe_bytes = self.log_cleaner_dedupe_buffer_size;
+        take(values, "log.cleaner.dedupe.buffer.size", &mut dedupe_bytes);
+        self.fit_cleaners_to(dedupe_bytes);
         take(values, "log.cleaner.threads", &mut self.log_cleaner_threads);
         take(values, "num.recovery.threads.per.data.dir", &mut self.num_recovery_threads_per_data_dir);
         take(values, "producer.id.expiration.ms", &mut self.producer_id_expiration_ms);

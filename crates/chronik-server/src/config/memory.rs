@@ -18,6 +18,13 @@ const DEFAULT_FETCHERS_MAX: usize = 4;
 /// A cleaner thread needs more than 1 MiB, as in Kafka.
 const DEDUPE_BYTES_PER_THREAD_MIN: u64 = 2 * MIB;
 
+/// By default, the cleaner gets another thread only if each key map keeps this size, which holds 2.5 million keys.
+const DEFAULT_KEY_MAP_BYTES_MIN: u64 = 64 * MIB;
+
+/// Recovery mostly waits for the disk, so it has more threads than cores.
+const RECOVERY_THREADS_PER_CORE: usize = 4;
+const DEFAULT_RECOVERY_THREADS_MAX: usize = 32;
+
 /// A group takes up to 2 KiB without its members and offsets, so groups get up to 1/16 of the memory.
 const MEMORY_PER_GROUP: u64 = 32 << 10;
 /// A transactional id takes about 512 bytes: 1/32 of the memory.
@@ -111,7 +118,36 @@ impl Config {
             &mut self.replica_fetch_response_max_bytes,
             replica_fetch.max(MIB),
         );
+        self.choose_log_threads(core_count());
     }
+
+    /// Chooses the numbers of cleaner and recovery threads, unless the operator has set them.
+    fn choose_log_threads(&mut self, core_count: usize) {
+        let cleaners = (core_count / 2).clamp(1, default_cleaners_max(self.log_cleaner_dedupe_buffer_size));
+        let affordable = pool_threads_max(self.memory().total) / self.log_dirs().len().max(1);
+        let recoverers =
+            (RECOVERY_THREADS_PER_CORE * core_count).min(affordable).clamp(2, DEFAULT_RECOVERY_THREADS_MAX);
+        for (name, setting, count) in [
+            ("log.cleaner.threads", &mut self.log_cleaner_threads, cleaners),
+            ("num.recovery.threads.per.data.dir", &mut self.num_recovery_threads_per_data_dir, recoverers),
+        ] {
+            if !self.values.is_set(name) {
+                *setting = count;
+                self.values.choose(name, count.to_string());
+            }
+        }
+    }
+
+    /// Lowers the default number of cleaner threads for a dedupe buffer that a dynamic config has set.
+    pub(super) fn fit_cleaners_to(&mut self, dedupe_bytes: u64) {
+        if self.values.written("log.cleaner.threads").origin == Origin::Default {
+            self.log_cleaner_threads = self.log_cleaner_threads.min(default_cleaners_max(dedupe_bytes));
+        }
+    }
+}
+
+fn default_cleaners_max(dedupe_bytes: u64) -> usize {
+    usize::try_from(dedupe_bytes / DEFAULT_KEY_MAP_BYTES_MIN).unwrap_or(usize::MAX).max(1)
 }
 
 /// Lowers a setting to `bytes` unless the operator has set it.
@@ -137,13 +173,16 @@ mod tests {
     use super::*;
     use crate::config::{Command, load};
 
-    fn fitted(flags: &[&str], available_bytes: u64) -> Config {
+    fn loaded(flags: &[&str]) -> Config {
         let arguments = ["chronik-server"].iter().chain(flags).map(OsString::from);
-        let Ok(Command::Run(mut config)) = load(arguments, [], |_| Ok(Vec::new())) else {
-            panic!("{flags:?}")
-        };
-        config.fit_to_memory(available_bytes);
+        let Ok(Command::Run(config)) = load(arguments, [], |_| Ok(Vec::new())) else { panic!("{flags:?}") };
         *config
+    }
+
+    fn fitted(flags: &[&str], available_bytes: u64) -> Config {
+        let mut config = loaded(flags);
+        config.fit_to_memory(available_bytes);
+        config
     }
 
     /// Requests, the largest request, the dedupe buffer, a replica fetch and the tail rings, in MiB.
@@ -187,6 +226,22 @@ mod tests {
         let growth = limited
             .map(|config| (config.replica_fetch_max_bytes_grows, config.replica_fetch_growth_bytes_max));
         assert_eq!(growth, [(false, Some(16 * MIB)), (true, None)]);
+    }
+
+    #[test]
+    fn cleaner_and_recovery_threads_follow_the_cores_unless_they_are_set() {
+        let threads = |flags: &[&str], core_count, dynamic_dedupe_bytes| {
+            let mut config = loaded(flags);
+            config.choose_log_threads(core_count);
+            config.fit_cleaners_to(dynamic_dedupe_bytes);
+            (config.log_cleaner_threads, config.num_recovery_threads_per_data_dir)
+        };
+        assert_eq!([1, 4, 64].map(|cores| threads(&[], cores, u64::MAX)), [(1, 4), (2, 16), (2, 32)]);
+        assert_eq!(threads(&["--log-cleaner-dedupe-buffer-size=536870912"], 64, u64::MAX), (8, 32));
+        assert_eq!(threads(&[], 64, 8 * MIB), (1, 32));
+        let explicit = ["--log-cleaner-threads=3", "--num-recovery-threads-per-data-dir=1"];
+        assert_eq!(threads(&explicit, 64, 8 * MIB), (3, 1));
+        assert!(2 < fitted(&[], 4_096 * MIB).num_recovery_threads_per_data_dir);
     }
 
     #[test]

@@ -606,7 +606,8 @@ with_group_options! {
         "log.flush.interval.ms" log_flush_interval_ms: Option<i64> = "" in 0..=LONG, shown "never";
         /// Whether the log cleaner runs. Compaction requires it.
         "log.cleaner.enable" log_cleaner_enable: bool = "true";
-        /// The number of log cleaner threads.
+        /// The number of log cleaner threads. The default is raised to half of the cores, as long as each thread keeps
+        /// 64 MiB of `log.cleaner.dedupe.buffer.size`.
         "log.cleaner.threads" log_cleaner_threads: usize = "1" in 1..=1024 => AfterRestart;
         /// How long the cleaner sleeps when there is nothing to compact, in milliseconds.
         "log.cleaner.backoff.ms" log_cleaner_backoff_ms: u64 = "15000" in 0..=LONG => Dynamic;
@@ -630,9 +631,11 @@ with_group_options! {
         /// How often all stored data is verified against its checksums, in milliseconds; the first scrub begins at
         /// startup. Corrupt data is repaired from another replica.
         "log.scrub.interval.ms" log_scrub_interval_ms: u64 = "86400000" in 1..=LONG;
-        /// The maximum read rate of the scrub, in bytes per second.
+        /// The maximum read rate of the scrub, in bytes per second. The scrub uses an eighth of it for five minutes after
+        /// startup, and while fetches read segment files.
         "log.scrub.max.bytes.per.second" log_scrub_max_bytes_per_second: f64 = "16777216" in 1..=LONG;
-        /// The number of threads that recover partitions at startup.
+        /// The number of threads that recover partitions at startup. The default is raised to four per core, up to 32,
+        /// as far as `memory.bytes` allows.
         "num.recovery.threads.per.data.dir" num_recovery_threads_per_data_dir: usize = "2" in 1..=1024 => AfterRestart;
     }
     "Remote storage" {
