@@ -2,7 +2,7 @@
 //! [`RaftHandle`].
 //!
 //! The server's Raft thread runs `loop { handle.wait(…); driver.poll(now) }`; a simulation calls only
-//! [`RaftDriver::poll`]. All events that arrive between two polls share one write and one sync.
+//! [`RaftDriver::poll`]. All events that arrive between two polls, or during one write, share one write and one sync.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -24,6 +24,7 @@ use crate::metrics::RaftMetrics;
 use crate::node::{Observer, RaftConfig, RaftError, RaftNode, StepError};
 use crate::timeouts::RaftTimeouts;
 use crate::transport::Transport;
+use crate::writer::RaftWriter;
 
 /// The length of a tick. By default, an election starts after ten ticks without a leader.
 pub const TICK_MS: u64 = 50;
@@ -190,6 +191,15 @@ impl RaftDriver {
     /// A handle for other threads.
     pub fn handle(&self) -> RaftHandle {
         RaftHandle { shared: Arc::clone(&self.shared) }
+    }
+
+    /// Moves appends and compaction out of [`RaftDriver::poll`], so that a slow disk delays neither heartbeats nor
+    /// leases and barriers. `wake` is called when [`RaftWriter::run`] has work. Later calls return the same writer.
+    ///
+    /// A node that cannot hold a lease anyway still writes in `poll`: before it knows its cluster id, while it rejoins
+    /// or recovers the quorum, to install a snapshot, and while its disk is full.
+    pub fn write_in_background(&mut self, wake: Box<dyn Fn() + Send + Sync>) -> RaftWriter {
+        self.node.write_in_background(wake)
     }
 
     /// Processes all pending work. Returns when to poll again if no event arrives earlier, or `None` to wait for an

@@ -14,6 +14,7 @@ mod store;
 mod timeouts;
 mod transport;
 mod wire;
+mod writer;
 
 /// The metadata state machine: the image, and the basic commands. `chronik-metadata` has all of them.
 pub mod metadata {
@@ -43,3 +44,4 @@ pub use store::{StoreError, is_store_file};
 pub use timeouts::{RaftTimeouts, TimeoutError, TimeoutSettings};
 pub use transport::{Dropped, NoPeers, PeerMessage, PeerQueue, Transport};
 pub use wire::{MESSAGE_BYTES_MAX, WireError};
+pub use writer::RaftWriter;

@@ -1,7 +1,12 @@
 //! Log compaction: takes a snapshot when the log is long enough, or when a joining node needs one.
 
-use chronik_types::MonotonicMs;
+use std::sync::Arc;
 
+use chronik_metadata::MetadataImage;
+use chronik_types::MonotonicMs;
+use raft::eraftpb::ConfState;
+
+use super::persistence::Purpose;
 use super::{RaftError, RaftNode};
 use crate::store::StoreError;
 
@@ -20,16 +25,28 @@ pub(super) struct Compaction {
     failed_since: Option<MonotonicMs>,
 }
 
+/// The result of the log up to one entry.
+pub(super) struct AppliedState {
+    image: Arc<MetadataImage>,
+    conf_state: ConfState,
+    is_pair_confirmed: bool,
+}
+
 impl RaftNode {
-    /// Replaces the log with a snapshot if one is due.
-    pub(super) fn compact(&mut self) -> Result<(), RaftError> {
-        if !self.is_pair_confirmed {
+    pub(super) fn applied_state(&self) -> AppliedState {
+        let (image, conf_state) = (Arc::clone(&self.image), self.conf_state.clone());
+        AppliedState { image, conf_state, is_pair_confirmed: self.is_pair_confirmed }
+    }
+
+    /// Starts to replace the log with a snapshot of `state` if one is due. No write may be in flight.
+    pub(super) fn compact(&mut self, state: &AppliedState) -> Result<(), RaftError> {
+        if !state.is_pair_confirmed {
             // A node that starts from a snapshot assumes that a two-voter quorum is confirmed. That takes one more
             // entry.
             return Ok(());
         }
         let store = self.raw.store();
-        let applied_index = self.image.applied_index().get();
+        let applied_index = state.image.applied_index().get();
         let entry_count = applied_index.saturating_sub(store.snapshot_index());
         let log_bytes_max = self.config.snapshot_log_bytes_max.max(store.snapshot_bytes().saturating_mul(4));
         let is_long = self.config.snapshot_entries_max <= entry_count || log_bytes_max <= store.wal_bytes();
@@ -42,9 +59,22 @@ impl RaftNode {
         if entry_count == 0 || !(is_awaited || is_due && is_worth_it) {
             return Ok(());
         }
-        let data = self.image.encode_snapshot().into();
-        let (conf_state, retained_max) = (self.conf_state.clone(), self.config.retained_entries_max);
-        let compacted = self.raw.mut_store().compact(applied_index, &conf_state, &data, retained_max);
+        let (data, durable_term) = (state.image.encode_snapshot().into(), store.current_term());
+        let (conf_state, retained_max) = (state.conf_state.clone(), self.config.retained_entries_max);
+        match self.raw.mut_store().begin_compaction(applied_index, conf_state, data, retained_max) {
+            Some(write) => {
+                self.start_write(write, Purpose::Compaction { index: applied_index }, durable_term)
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Records the result of a snapshot attempt.
+    pub(super) fn on_compacted(
+        &mut self,
+        applied_index: u64,
+        compacted: Result<(), StoreError>,
+    ) -> Result<(), RaftError> {
         self.compaction.tried_at = (applied_index, self.raw.store().wal_bytes());
         match compacted {
             Ok(()) => {

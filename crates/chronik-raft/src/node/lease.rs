@@ -11,9 +11,13 @@
 //! | a follower | the leader, which received its heartbeat at most [`HEARTBEAT_MS`](super::HEARTBEAT_MS) earlier | the remainder of [`SESSION_TIMEOUT_MS`](super::SESSION_TIMEOUT_MS) |
 //! | the leader | the next leader, elected after a majority received nothing for an election timeout | the election timeout plus [`FORMER_LEADER_MS`](super::FORMER_LEADER_MS) |
 
-use chronik_types::MonotonicMs;
+use std::collections::BTreeMap;
+
+use chronik_metadata::{CommandBatch, CommandKind};
+use chronik_types::{MonotonicMs, NodeId};
 
 use super::RaftNode;
+use crate::store::raft_id;
 
 /// The default length of the quorum lease (`quorum.lease.ms`). It expires before the node can be fenced, so a
 /// partition's old leader stops before the new one starts.
@@ -33,6 +37,29 @@ pub(super) struct Lease {
     confirmed_at: Option<MonotonicMs>,
     /// When the pending renewal was requested.
     pending_since: Option<MonotonicMs>,
+}
+
+/// The term and index of the last entry with which this node, as the leader, has proposed to fence each node.
+///
+/// A majority with slow disks confirms barriers long before it commits such an entry. A node that returns in between
+/// must not get a lease that outlasts its fencing.
+#[derive(Default)]
+pub(super) struct Fencings(BTreeMap<u64, (u64, u64)>);
+
+impl Fencings {
+    /// Records the fencings in a new entry.
+    pub(super) fn record(&mut self, batch: &CommandBatch, term: u64, index: u64) {
+        for command in &batch.commands {
+            if let Some(CommandKind::FenceBroker(fence)) = &command.kind {
+                self.0.insert(raft_id(NodeId(fence.broker_id)), (term, index));
+            }
+        }
+    }
+
+    /// The index that a node must apply before it renews its lease. A read index covers the entries of earlier terms.
+    pub(super) fn index_of(&self, node: u64, term: u64) -> u64 {
+        self.0.get(&node).filter(|(proposed_in, _)| *proposed_in == term).map_or(0, |(_, index)| *index)
+    }
 }
 
 impl RaftNode {

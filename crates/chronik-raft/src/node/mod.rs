@@ -1,13 +1,13 @@
 //! One node of the metadata quorum: the `raft` crate, its store and the state machine, as one synchronous value.
 //!
 //! The inputs are ticks and encoded messages. Messages leave through a [`Transport`], and image changes through an
-//! [`Observer`]. Safety depends on the order of the steps in [`RaftNode::advance`] (RAFT-4): a leader may send before
-//! its own write, but the messages of other nodes are promises, and must wait for the sync.
+//! [`Observer`]. Safety depends on which messages wait for a sync (RAFT-4); `persistence.rs` decides that.
 
 mod compaction;
 mod formats;
 mod lease;
 mod liveness;
+mod persistence;
 mod progress;
 mod proposals;
 mod quorum;
@@ -27,7 +27,7 @@ use chronik_metadata::{
 };
 use chronik_types::{DiskId, LogIndex, MonotonicMs, NodeId, Term};
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType};
-use raft::{GetEntriesContext, RawNode, Ready, SnapshotStatus, StateRole};
+use raft::{GetEntriesContext, RawNode, SnapshotStatus, StateRole};
 use thiserror::Error;
 
 use crate::driver::TICK_MS;
@@ -39,14 +39,16 @@ use crate::store::{LogStore, StoreError, node_id, raft_id};
 use crate::timeouts::RaftTimeouts;
 use crate::transport::{PeerMessage, Transport};
 use crate::wire::{self, WireError};
+use crate::writer::RaftWriter;
 use compaction::Compaction;
 use formats::Formats;
-use lease::Lease;
 pub use lease::{CONTACT_INTERVAL_MS, CONTACT_TIMEOUT_MS};
+use lease::{Fencings, Lease};
 use liveness::Liveness;
 pub use liveness::{
     FENCED_HEARTBEAT_MS, FORMER_LEADER_MS, HEARTBEAT_MS, LIVENESS_CHECK_MS, SESSION_TIMEOUT_MS,
 };
+use persistence::{InFlight, Retry};
 use progress::Progress;
 use proposals::Proposals;
 use reads::{ReadPurpose, Reads};
@@ -256,14 +258,18 @@ pub struct RaftNode {
     proposals: Proposals,
     reads: Reads,
     lease: Lease,
+    fencings: Fencings,
     liveness: Liveness,
     formats: Formats,
     progress: Progress,
     metrics: RaftMetrics,
     transport: Box<dyn Transport>,
     observer: Box<dyn Observer>,
-    /// A `Ready` that could not be written because the disk is full, and will be retried.
-    stalled: Option<Ready>,
+    /// Runs the writes on another thread. Without it, they run in [`RaftNode::advance`].
+    writer: Option<RaftWriter>,
+    in_flight: Option<InFlight>,
+    /// Set while the disk is full. Raft is not called until the retry succeeds.
+    stalled: Option<Retry>,
     /// Whether the full disk has been logged. The write is retried on every tick.
     is_full_logged: bool,
     compaction: Compaction,
@@ -326,12 +332,15 @@ impl RaftNode {
             proposals,
             reads: Reads::default(),
             lease: Lease::default(),
+            fencings: Fencings::default(),
             liveness: Liveness::default(),
             formats: Formats::default(),
             progress: Progress::default(),
             metrics: RaftMetrics::default(),
             transport,
             observer,
+            writer: None,
+            in_flight: None,
             stalled: None,
             is_full_logged: false,
             compaction: Compaction::default(),
@@ -412,9 +421,15 @@ impl RaftNode {
     /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
         // A follower needs ticks only for elections.
-        if self.stalled.is_none() && !self.is_rejoining() {
+        if self.stalled.is_some() || self.is_rejoining() {
+            return;
+        }
+        if self.in_flight.is_none() || self.is_leader() {
             self.stagger_election();
             self.raw.tick();
+        } else if self.leader().is_some() {
+            // An election needs the disk, so none starts or times out during a write. The leader's silence still counts.
+            self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.saturating_add(1);
         }
     }
 
@@ -444,7 +459,7 @@ impl RaftNode {
             return;
         }
         let rank = others().filter(|voter| **voter < own).count();
-        if rank == 0 {
+        if rank == 0 && !self.would_lead_too_early() {
             if let Err(error) = self.raw.campaign() {
                 tracing::debug!(%error, "no election was started");
             }
@@ -514,7 +529,7 @@ impl RaftNode {
                 self.on_heartbeat(frame.from, (broker_epoch, incarnation, applied_index));
             }
             Body::Rejoin { incarnation, last_index } if self.is_one_of_two() => {
-                self.accept_rejoin(frame.from, incarnation, last_index, self.raw.raft.raft_log.committed);
+                self.accept_rejoin(frame.from, incarnation, last_index);
             }
             Body::Rejoin { incarnation, last_index } => {
                 self.request_read_index(frame.from, incarnation, ReadPurpose::Rejoin { last_index });
@@ -528,7 +543,7 @@ impl RaftNode {
     }
 
     fn step_raft(&mut self, mut message: Message) -> Result<(), StepError> {
-        if self.stalled.is_some() {
+        if self.stalled.is_some() || self.in_flight.is_some() && !self.admit_during_write(&mut message) {
             // Drop the message, as if the network had lost it.
             return Ok(());
         }
@@ -615,9 +630,8 @@ impl RaftNode {
 
     /// Persists, sends and applies everything that raft has ready.
     fn write_and_apply(&mut self) -> Result<(), RaftError> {
-        if let Some(ready) = self.stalled.take()
-            && !self.persist(ready)?
-        {
+        self.resume_write()?;
+        if self.stalled.is_some() {
             return Ok(());
         }
         for (peer, arrived) in std::mem::take(&mut self.deferred_snapshot_reports) {
@@ -625,98 +639,40 @@ impl RaftNode {
                 self.snapshot_finished(peer, arrived);
             }
         }
-        while self.raw.has_ready() {
+        while self.in_flight.is_none() && self.raw.has_ready() {
             let mut ready = self.raw.ready();
             self.log_role_change();
             self.on_read_states(ready.take_read_states());
             // A leader's messages promise nothing about its own disk, so its followers can write in parallel with it.
             self.send(ready.take_messages());
             self.apply(ready.take_committed_entries())?;
-            if !self.persist(ready)? {
+            self.persist(ready)?;
+            if self.stalled.is_some() {
                 return Ok(());
             }
         }
         self.log_role_change();
+        self.advance_during_write()?;
         self.leave_joint();
         self.confirm_pair();
         self.transfer_if_demoted();
         self.end_rejoining()?;
         self.remember_cluster()?;
         self.advance_recovery()?;
-        self.compact()
+        if self.in_flight.is_some() { Ok(()) } else { self.compact(&self.applied_state()) }
     }
 
     /// Leaves a joint configuration that raft would stay in. Raft leaves it automatically only on the leader that
     /// applies the entry which entered it, and never on a later leader.
     fn leave_joint(&mut self) {
         let joint = !self.conf_state.voters_outgoing.is_empty() && self.conf_state.auto_leave;
-        let change_pending = self.image.applied_index().get() < self.raw.raft.pending_conf_index;
         if joint
             && self.is_leader()
-            && !change_pending
+            && !self.raw.raft.has_pending_conf()
             && let Err(error) = self.raw.propose_conf_change(Vec::new(), ConfChangeV2::default())
         {
             tracing::debug!(%error, "cannot leave the joint configuration yet; will retry");
         }
-    }
-
-    /// Persists a `Ready`, then sends and applies whatever depended on that. Returns `false` if the disk is full; the
-    /// `Ready` is then kept for a retry.
-    fn persist(&mut self, mut ready: Ready) -> Result<bool, RaftError> {
-        let written = if ready.snapshot().is_empty() {
-            if ready.must_sync() {
-                let hard_state = ready.hs().cloned();
-                self.raw.mut_store().append(hard_state.as_ref(), ready.entries())
-            } else {
-                Ok(())
-            }
-        } else {
-            // Decode before writing: the node must not replace its state with a snapshot that it cannot use.
-            let image = MetadataImage::decode_snapshot(&ready.snapshot().data)?;
-            self.check_cluster(&image)?;
-            let (snapshot, hard_state) = (ready.snapshot().clone(), ready.hs().cloned());
-            let installed = self.raw.mut_store().install(&snapshot, hard_state.as_ref(), ready.entries());
-            if installed.is_ok() {
-                self.apply_conf_state(snapshot.get_metadata().get_conf_state().clone());
-                // No node takes a snapshot before the two-voter quorum is confirmed.
-                self.is_pair_confirmed = true;
-                tracing::info!(index = %image.applied_index(), "metadata snapshot installed");
-                self.metrics.snapshots_installed_count =
-                    self.metrics.snapshots_installed_count.saturating_add(1);
-                self.publish(image, None);
-                self.complete_from_image();
-            }
-            installed
-        };
-        match written {
-            Ok(()) if self.is_full_logged => {
-                tracing::info!("the metadata log has disk space again");
-                self.is_full_logged = false;
-            }
-            Ok(()) => {}
-            Err(StoreError::NoSpace { path, source }) => {
-                if !self.is_full_logged {
-                    tracing::error!(path = %path.display(), error = %source, "the metadata log is waiting for disk space");
-                    self.is_full_logged = true;
-                }
-                self.stalled = Some(ready);
-                return Ok(false);
-            }
-            Err(error) => return Err(error.into()),
-        }
-        if let Some(hard_state) = ready.hs() {
-            let commit = hard_state.commit;
-            self.raw.mut_store().set_commit(commit);
-        }
-        self.send(ready.take_persisted_messages());
-        let mut light = self.raw.advance(ready);
-        if let Some(commit) = light.commit_index() {
-            self.raw.mut_store().set_commit(commit);
-        }
-        self.send(light.take_messages());
-        self.apply(light.take_committed_entries())?;
-        self.raw.advance_apply();
-        Ok(true)
     }
 
     fn send(&mut self, messages: Vec<Message>) {
@@ -761,6 +717,10 @@ impl RaftNode {
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), RaftError> {
         for entry in entries {
             let (index, term) = (LogIndex(entry.index), Term(entry.term));
+            if index <= self.image.applied_index() {
+                // It was applied during its write.
+                continue;
+            }
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => {
                     // A new leader's first entry.

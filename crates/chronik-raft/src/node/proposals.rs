@@ -160,6 +160,14 @@ impl RaftNode {
                 Ok(()) => {
                     proposal.sent_count = proposal.sent_count.saturating_add(1);
                     proposal.stage = Stage::Accepted { by: leadership };
+                    // Nodes that write inline confirm no barrier while they wait for the disk.
+                    if self.writer.is_some() {
+                        self.fencings.record(
+                            &proposal.batch,
+                            leadership.term,
+                            self.raw.raft.raft_log.last_index(),
+                        );
+                    }
                 }
                 // Too many entries are uncommitted, or a leadership transfer is in progress.
                 Err(raft::Error::ProposalDropped) if proposal.only_term.is_none() => {

@@ -160,11 +160,12 @@ impl RaftNode {
             // The confirmation also renews this node's lease, regardless of which node requested it.
             self.renew_lease(MonotonicMs(requested_at));
             if is_barrier == 0 {
-                self.accept_rejoin(requester, incarnation, number, state.index);
+                self.accept_rejoin(requester, incarnation, number);
             } else if requester == raft_id(self.config.node_id) {
                 self.on_barrier_reply(incarnation, number, state.index);
             } else {
-                let reply = Body::BarrierReply { incarnation, round: number, index: state.index };
+                let index = state.index.max(self.fencings.index_of(requester, self.raw.raft.term));
+                let reply = Body::BarrierReply { incarnation, round: number, index };
                 self.send_frame(requester, reply);
             }
         }

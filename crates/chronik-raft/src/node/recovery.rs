@@ -208,7 +208,8 @@ impl RaftNode {
     pub(super) fn has_same_recovery(&mut self, message: &mut Message) -> Result<bool, StepError> {
         let number = message.priority.cast_unsigned() >> NUMBER_SHIFT;
         message.priority &= !(NUMBER_MAX.cast_signed() << NUMBER_SHIFT);
-        if self.recovery() < number {
+        // During a write, the recovery file waits for a later message.
+        if self.recovery() < number && self.in_flight.is_none() {
             self.mark_superseded(number).map_err(StepError::Fatal)?;
         }
         Ok(self.recovery() == number)

@@ -74,6 +74,10 @@ impl RaftNode {
         let is_leader_heartbeat = kind == MessageType::MsgHeartbeat && self.raw.raft.term <= message.term;
         let lacks_some = is_leader_heartbeat && last_index < message.commit;
         if (is_new || lacks_some) && !self.is_rejoining() {
+            if self.in_flight.is_some() {
+                // The rejoin file must wait for the write. The leader repeats its message.
+                return Ok(true);
+            }
             if lacks_some {
                 tracing::warn!(
                     "this node has lost acknowledged metadata: its log ends at entry {last_index}, but the \
@@ -128,7 +132,7 @@ impl RaftNode {
 
     /// Accepts a rejoin request: resets the follower's progress and sends it the index that it must reach. A majority
     /// has confirmed this node's leadership since the request arrived.
-    pub(super) fn accept_rejoin(&mut self, from: u64, incarnation: u64, last_index: u64, committed: u64) {
+    pub(super) fn accept_rejoin(&mut self, from: u64, incarnation: u64, last_index: u64) {
         if self.stalled.is_some() || !self.is_leader() {
             return;
         }
@@ -139,6 +143,8 @@ impl RaftNode {
             // The logs match at or before the end of the follower's log.
             progress.next_idx = last_index.saturating_add(1);
         }
+        // Not the read index: a write that has completed since may have committed an entry with the lost copy's help.
+        let committed = self.raw.raft.raft_log.committed;
         self.send_frame(from, Body::RejoinReply { incarnation, committed });
     }
 

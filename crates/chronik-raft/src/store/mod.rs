@@ -1,13 +1,14 @@
 //! Raft's durable state: one directory with a snapshot and the write-ahead log that follows it.
 //!
-//! The entries since the snapshot are also kept in memory, with a few earlier ones for slow followers, so the log file
-//! is read only at startup. Data is durable when [`LogStore::append`] or [`LogStore::install`] returns.
+//! The snapshot and the entries since it are also kept in memory, with a few earlier ones for slow followers, so the
+//! files are read only at startup. Entries are staged in memory first, and are durable once their [`Write`] has run.
 
 mod error;
 mod recovery;
 mod snapshot_file;
 mod state_files;
 mod wal;
+mod write;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -27,6 +28,8 @@ use snapshot_file::SnapshotFile;
 pub(crate) use state_files::REJOIN_INDEX_UNKNOWN;
 use state_files::REJOINING;
 use wal::Wal;
+use write::{Change, NewLog, Replacement};
+pub(crate) use write::{Write, Written};
 
 /// The maximum size of the entries kept before a snapshot. Sending more would cost more than a typical cluster's
 /// snapshot.
@@ -61,8 +64,9 @@ pub(crate) struct LogStore {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     raft_id: u64,
-    /// `None` until a new node's first write.
+    /// `None` until a new node's first write, and while a [`Write`] has it.
     wal: Option<Wal>,
+    wal_bytes: u64,
     next_sequence: u64,
     /// The entry before the first one that is kept.
     base: LogPosition,
@@ -71,7 +75,7 @@ pub(crate) struct LogStore {
     snapshot: LogPosition,
     /// Whether the snapshot has a file. The bootstrap snapshot has none.
     snapshot_in_file: bool,
-    snapshot_bytes: u64,
+    snapshot_data: Bytes,
     snapshot_conf_state: ConfState,
     hard_state: HardState,
     /// The voters that this node was first started with; `None` if an older build created the directory.
@@ -111,9 +115,6 @@ fn sorted_ids(nodes: &[NodeId]) -> Vec<u64> {
 pub(crate) fn node_id(raft_id: u64) -> Option<NodeId> {
     i32::try_from(raft_id.checked_sub(1)?).ok().map(NodeId)
 }
-
-/// The disk space that a snapshot and its log need beyond their contents: headers and partial blocks.
-const SNAPSHOT_OVERHEAD_BYTES: u64 = 16 << 10;
 
 impl LogStore {
     /// Opens a node's directory and returns the image in its snapshot. A directory without a log belongs to a new node,
@@ -174,12 +175,14 @@ impl LogStore {
             );
             return Err(StoreError::Damaged { path: wal.path().to_owned(), position_bytes: 0, reason });
         }
+        store.wal_bytes = wal.len_bytes();
         store.wal = Some(wal);
         let image = store.load_snapshot()?;
         // Entries are never durable before the snapshot that they follow. But the commit index is written lazily, and a
         // snapshot holds only committed entries.
         store.hard_state.commit = store.hard_state.commit.max(store.snapshot.index);
-        store.remove_leftovers(&names);
+        let snapshot_name = snapshot_file::name(store.snapshot.index, store.snapshot_sequence());
+        write::remove_leftovers(disk.as_ref(), dir, &names, sequence, &snapshot_name);
         store.end_recovery()?;
         Ok((store, image))
     }
@@ -194,12 +197,13 @@ impl LogStore {
             dir: dir.to_owned(),
             raft_id: raft_id(node),
             wal: None,
+            wal_bytes: 0,
             next_sequence: 1,
             base: start,
             entries: VecDeque::new(),
             snapshot: start,
             snapshot_in_file: false,
-            snapshot_bytes: 0,
+            snapshot_data: Bytes::new(),
             snapshot_conf_state: conf_state,
             hard_state,
             first_voters: Some(voters),
@@ -251,7 +255,8 @@ impl LogStore {
     pub(crate) fn set_cluster_id(&mut self, cluster_id: &Arc<str>) -> Result<(), StoreError> {
         self.cluster_id = Some(Arc::clone(cluster_id));
         self.cluster_id_unwritten = true;
-        match self.append(None, &[]) {
+        let written = self.begin_append(&[]).run();
+        match self.finish(written, 0) {
             Err(StoreError::NoSpace { .. }) => Ok(()),
             written => written,
         }
@@ -277,11 +282,15 @@ impl LogStore {
     }
 
     pub(crate) fn snapshot_bytes(&self) -> u64 {
-        self.snapshot_bytes
+        self.snapshot_data.len() as u64
     }
 
     pub(crate) fn wal_bytes(&self) -> u64 {
-        self.wal.as_ref().map_or(0, Wal::len_bytes)
+        self.wal_bytes
+    }
+
+    pub(crate) fn current_term(&self) -> u64 {
+        self.hard_state.term
     }
 
     /// Whether the disk is full and the log has used half of its reserved space.
@@ -289,38 +298,25 @@ impl LogStore {
         self.wal.as_ref().is_some_and(Wal::is_reservation_low)
     }
 
-    /// Persists entries and the hard state with one write and one sync, replacing conflicting entries. After
-    /// [`StoreError::NoSpace`] nothing has changed, and the call can be retried. After any other error the store must
-    /// not be used.
-    pub(crate) fn append(
-        &mut self,
-        hard_state: Option<&HardState>,
-        entries: &[Entry],
-    ) -> Result<(), StoreError> {
-        let hard_state = hard_state.unwrap_or(&self.hard_state).clone();
-        if let Some(wal) = &mut self.wal {
-            let cluster_id = self.cluster_id.as_ref().filter(|_| self.cluster_id_unwritten);
-            wal.append(&frame_of(None, cluster_id, &hard_state, entries))?;
-        } else {
-            let base = self.base_record();
-            let first_frame = frame_of(Some(base), self.cluster_id.as_ref(), &hard_state, entries);
-            let (sequence, disk) = (self.next_sequence, Arc::clone(&self.disk));
-            self.wal = Some(Wal::create(disk.as_ref(), &self.dir, sequence, &first_frame)?);
-            self.next_sequence = sequence.saturating_add(1);
-        }
-        self.hard_state = hard_state;
-        self.cluster_id_unwritten = false;
-        self.put(entries);
-        Ok(())
-    }
-
-    /// Updates the commit index, which is persisted together with the next entries and no later.
+    /// Updates the hard state and the entries in memory, replacing conflicting entries. The commit index is persisted
+    /// together with the next entries and no later.
     ///
     /// A node that acknowledges the entry after a configuration change must still know after a restart that the change
     /// is committed. Otherwise, after adding 4 and then 5 to voters 1, 2 and 3, nodes 2 and 3 could elect one leader
     /// while 1, 4 and 5 elect another in the same term.
-    pub(crate) fn set_commit(&mut self, commit: u64) {
-        self.hard_state.commit = self.hard_state.commit.max(commit);
+    pub(crate) fn stage(&mut self, hard_state: Option<&HardState>, entries: &[Entry]) {
+        if let Some(hard_state) = hard_state {
+            self.hard_state.clone_from(hard_state);
+        }
+        self.put(entries);
+    }
+
+    /// Prepares to persist staged entries and the hard state with one write and one sync.
+    pub(crate) fn begin_append(&mut self, entries: &[Entry]) -> Write {
+        let base = self.wal.is_none().then(|| self.base_record());
+        let cluster_id = self.cluster_id.as_ref().filter(|_| self.cluster_id_unwritten || base.is_some());
+        let frame = frame_of(base, cluster_id, &self.hard_state, entries);
+        self.begin(Change::Append(frame))
     }
 
     /// Durably replaces the log with a snapshot from the leader.
@@ -336,7 +332,6 @@ impl LogStore {
         hard_state.commit = hard_state.commit.max(position.index);
         self.replace_files(
             position,
-            position,
             metadata.get_conf_state().clone(),
             &snapshot.data,
             hard_state,
@@ -344,18 +339,16 @@ impl LogStore {
         )
     }
 
-    /// Durably replaces the log up to `index`, which must be applied, with a snapshot. At most `retained_max` entries
+    /// Prepares to replace the log up to `index`, which must be applied, with a snapshot. At most `retained_max` entries
     /// up to that index are kept.
-    pub(crate) fn compact(
+    pub(crate) fn begin_compaction(
         &mut self,
         index: u64,
-        conf_state: &ConfState,
-        data: &Bytes,
+        conf_state: ConfState,
+        data: Bytes,
         retained_max: usize,
-    ) -> Result<(), StoreError> {
-        let Some(term) = self.term_of(index).filter(|_| self.snapshot.index < index) else {
-            return Ok(());
-        };
+    ) -> Option<Write> {
+        let term = self.term_of(index).filter(|_| self.snapshot.index < index)?;
         let before_snapshot = self.entries.iter().rev().skip_while(|entry| index < entry.index);
         let (mut retained_bytes, mut base) = (0_usize, LogPosition { index, term });
         for entry in before_snapshot.take(retained_max) {
@@ -368,104 +361,55 @@ impl LogStore {
             base = LogPosition { index: before, term: term_before };
         }
         let snapshot = LogPosition { index, term };
-        let mut move_from = |base: LogPosition| {
-            let kept = self.entries.iter().filter(|entry| base.index < entry.index).cloned().collect();
-            self.replace_files(snapshot, base, conf_state.clone(), data, self.hard_state.clone(), kept)
+        let log_from = |base: LogPosition| {
+            let kept: Vec<_> =
+                self.entries.iter().filter(|entry| base.index < entry.index).cloned().collect();
+            self.new_log(snapshot, base, &conf_state, &self.hard_state, &kept)
         };
-        match move_from(base) {
-            // The retained entries may be most of the size, and followers can use the snapshot instead.
-            Err(StoreError::NoSpace { .. }) if base.index < index => move_from(snapshot),
-            moved => moved,
-        }
+        // The retained entries may be most of the size, and followers can use the snapshot instead.
+        let (log, shorter_log) = (log_from(base), (base.index < index).then(|| log_from(snapshot)));
+        let snapshot = SnapshotFile { index, term, data };
+        Some(self.begin(Change::Replace(Box::new(Replacement { snapshot, conf_state, log, shorter_log }))))
     }
 
-    /// Writes the snapshot, then a new log that follows it, then removes the old files.
+    /// Durably replaces the whole log with a snapshot at `base` and the entries that follow it.
     fn replace_files(
         &mut self,
-        snapshot: LogPosition,
         base: LogPosition,
         conf_state: ConfState,
         data: &Bytes,
         hard_state: HardState,
         entries: Vec<Entry>,
     ) -> Result<(), StoreError> {
-        let sequence = self.next_sequence;
-        let file = SnapshotFile { index: snapshot.index, term: snapshot.term, data: data.clone() };
+        let log = self.new_log(base, base, &conf_state, &hard_state, &entries);
+        let snapshot = SnapshotFile { index: base.index, term: base.term, data: data.clone() };
+        let replacement = Replacement { snapshot, conf_state, log, shorter_log: None };
+        let written = self.begin(Change::Replace(Box::new(replacement))).run();
+        self.finish(written, 0)?;
+        self.base = base;
+        self.hard_state = hard_state;
+        self.entries = entries.into();
+        Ok(())
+    }
+
+    fn new_log(
+        &self,
+        snapshot: LogPosition,
+        base: LogPosition,
+        conf_state: &ConfState,
+        hard_state: &HardState,
+        entries: &[Entry],
+    ) -> NewLog {
         let record = BaseRecord {
             raft_id: self.raft_id,
             base,
             snapshot,
-            snapshot_sequence: sequence,
+            snapshot_sequence: self.next_sequence,
             conf_state: conf_state.clone(),
             first_voters: self.first_voters.clone(),
         };
-        let first_frame = frame_of(Some(record), self.cluster_id.as_ref(), &hard_state, &entries);
-        let mut created = self.write_base(&file, sequence, &first_frame);
-        let wanted_bytes = data.len().saturating_add(first_frame.len()) as u64;
-        let wanted_bytes = wanted_bytes.saturating_add(SNAPSHOT_OVERHEAD_BYTES);
-        if let (Err(StoreError::NoSpace { .. }), Some(wal)) = (&created, &mut self.wal)
-            && wanted_bytes <= wal.reserved_bytes()
-        {
-            // Use the space reserved for entries, since the snapshot replaces them.
-            wal.release_space(wanted_bytes)?;
-            created = self.write_base(&file, sequence, &first_frame);
-            if let (Err(_), Some(wal)) = (&created, &mut self.wal) {
-                wal.reserve_space(0);
-            }
-        }
-        self.wal = Some(created?);
-        self.next_sequence = sequence.saturating_add(1);
-        self.base = base;
-        self.snapshot = snapshot;
-        self.snapshot_in_file = true;
-        self.snapshot_bytes = data.len() as u64;
-        self.snapshot_conf_state = conf_state;
-        self.hard_state = hard_state;
-        self.cluster_id_unwritten = false;
-        self.entries = entries.into();
-        match self.disk.read_dir(&self.dir) {
-            Ok(listed) => self.remove_leftovers(&listed.into_iter().map(|entry| entry.name).collect()),
-            Err(error) => {
-                tracing::warn!(dir = %self.dir.display(), %error, "cannot list the metadata directory to remove obsolete files");
-            }
-        }
-        // Reserve the space that the old log has freed.
-        if let Some(wal) = &mut self.wal {
-            wal.reserve_space(0);
-        }
-        Ok(())
-    }
-
-    /// Writes a snapshot, then a new log that follows it.
-    fn write_base(&self, file: &SnapshotFile, sequence: u64, first_frame: &[u8]) -> Result<Wal, StoreError> {
-        let path = snapshot_file::path(&self.dir, file.index, sequence);
-        file.write(self.disk.as_ref(), &path)?;
-        let created = Wal::create(self.disk.as_ref(), &self.dir, sequence, first_frame);
-        if let Err(StoreError::NoSpace { .. }) = created {
-            // No log refers to the snapshot, and it takes up space.
-            self.remove(&path);
-        }
-        created
-    }
-
-    /// Removes obsolete files. A file that cannot be removed is harmless, and is retried later.
-    fn remove_leftovers(&self, names: &BTreeSet<String>) {
-        let current_sequence = self.next_sequence.saturating_sub(1);
-        let snapshot_name = snapshot_file::name(self.snapshot.index, self.snapshot_sequence());
-        for name in names {
-            let old_log = wal::sequence_of(name).is_some_and(|sequence| sequence < current_sequence);
-            let old_snapshot = snapshot_file::is_name(name) && *name != snapshot_name;
-            let unfinished = Path::new(name).extension().is_some_and(|extension| extension == "tmp");
-            if old_log || old_snapshot || unfinished {
-                self.remove(&self.dir.join(name));
-            }
-        }
-    }
-
-    fn remove(&self, path: &Path) {
-        if let Err(error) = self.disk.remove_file(path) {
-            tracing::warn!(path = %path.display(), %error, "cannot remove an obsolete metadata log file");
-        }
+        let first_frame = frame_of(Some(record), self.cluster_id.as_ref(), hard_state, entries);
+        NewLog { base_index: base.index, first_frame }
     }
 
     /// A log and its snapshot share one sequence number.
@@ -553,7 +497,7 @@ impl LogStore {
                 ),
             });
         }
-        self.snapshot_bytes = file.data.len() as u64;
+        self.snapshot_data = file.data.clone();
         let image = MetadataImage::decode_snapshot(&file.data)
             .map_err(|source| StoreError::SnapshotUnusable { path: path.clone(), source })?;
         if image.applied_index() != LogIndex(self.snapshot.index) {
@@ -635,15 +579,7 @@ impl Storage for LogStore {
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         let data = if self.snapshot_in_file {
-            let path = snapshot_file::path(&self.dir, self.snapshot.index, self.snapshot_sequence());
-            match SnapshotFile::read(self.disk.as_ref(), &path) {
-                Ok(file) => file.data,
-                Err(error) => {
-                    let to = node_id(to).unwrap_or_default();
-                    tracing::error!(%error, %to, "cannot read the metadata snapshot to send it");
-                    return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
-                }
-            }
+            self.snapshot_data.clone()
         } else {
             Self::first_image().encode_snapshot().into()
         };

@@ -116,7 +116,7 @@ impl LogStore {
         let data: Bytes = image.encode_snapshot().into();
         let mut hard_state = self.hard_state.clone();
         hard_state.commit = last.index;
-        self.replace_files(last, last, self.only_voter(), &data, hard_state, Vec::new())?;
+        self.replace_files(last, self.only_voter(), &data, hard_state, Vec::new())?;
         self.end_recovery()
     }
 

@@ -142,7 +142,12 @@ impl Checkers {
             return;
         }
         let last_index = node.last_index().get();
-        self.logs(id, node, (quorum.commit_index, quorum.term), last_index);
+        // A sole voter leads before its first write. If it crashes then, it leads the same term again with other entries.
+        // The first ones must not reach another node, whose log is checked.
+        let has_written = node.log_entry(quorum.commit_index).is_some_and(|(term, _)| term == quorum.term);
+        if has_written || quorum.voters != [id] {
+            self.logs(id, node, (quorum.commit_index, quorum.term), last_index);
+        }
         if quorum.is_leader {
             let known = *self.leaders.entry(quorum.term).or_insert(id);
             if known != id {

@@ -1,5 +1,5 @@
 //! Deterministic simulation of Raft clusters on one thread. It uses virtual time, a network that loses, delays,
-//! duplicates and reorders messages, crashing nodes, and disks that fill up or lose unsynced data. Each seed determines
+//! duplicates and reorders messages, crashing nodes, and disks that stall, fill up or lose unsynced data. Each seed determines
 //! one run, and checkers verify every step.
 //!
 //! `CHRONIK_SIMULATION_SEEDS=10000` sets the number of runs, and `CHRONIK_SIMULATION_SEED=77` runs a single seed.
@@ -50,7 +50,7 @@ fn every_rule_holds_from(first: u64) {
     let (mut applied_count, mut refused_count, mut barrier_count) = (0, 0, 0);
     let (mut crash_count, mut snapshot_count, mut full_disk_count, mut fence_count) = (0, 0, 0, 0);
     let mut term_max = 0;
-    let (mut replaced_count, mut change_count) = (0, 0);
+    let (mut replaced_count, mut change_count, mut write_count) = (0, 0, 0);
     for seed in &seeds {
         let world = run(*seed);
         let violations = world.violations();
@@ -62,6 +62,7 @@ fn every_rule_holds_from(first: u64) {
         applied_count += client.applied_count();
         refused_count += client.refused_count();
         barrier_count += client.barrier_count;
+        write_count += world.background_write_count;
         crash_count += world.crash_count;
         replaced_count += world.replaced_count;
         change_count += world.change_count;
@@ -77,12 +78,13 @@ fn every_rule_holds_from(first: u64) {
     }
     let report = format!(
         "{seed_count} histories: {applied_count} applied, {refused_count} refused, {barrier_count} barriers, \
-         {crash_count} crashes, {snapshot_count} snapshots sent, {full_disk_count} full disks, \
+         {crash_count} crashes, {snapshot_count} snapshots sent, {full_disk_count} full disks, {write_count} background writes, \
          {fence_count} fencings, {term_max} terms, {replaced_count} disks replaced, {change_count} changes of quorums"
     );
     assert!(4 * seed_count < applied_count && seed_count / 2 < refused_count, "{report}");
     assert!(15 * seed_count < barrier_count, "{report}");
     let seed_count = seed_count as u64;
+    assert!(20 * seed_count <= write_count, "{report}");
     assert!(2 * seed_count <= crash_count && seed_count / 5 <= snapshot_count, "{report}");
     assert!(seed_count / 20 <= replaced_count && 3 * seed_count <= change_count, "{report}");
     assert!(seed_count / 2 <= full_disk_count && 3 * seed_count < fence_count && 3 < term_max, "{report}");

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use chronik_disk::{Crash, Disk, SimDisk};
 use chronik_metadata::{
     Command, CommandBatch, Endpoint, FenceBroker, LivenessChange, MetadataImage, MetadataLog, RegisterBroker,
-    UnfenceBroker,
+    SetClusterId, UnfenceBroker,
 };
 use chronik_raft::inspect::summarize_message;
-use chronik_raft::{Dropped, PeerMessage, RaftConfig, RaftDriver, RaftHandle, Transport};
+use chronik_raft::{Dropped, PeerMessage, RaftConfig, RaftDriver, RaftHandle, RaftWriter, Transport};
 use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
@@ -30,6 +30,10 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     disk: SimDisk,
     pub(crate) driver: Option<RaftDriver>,
+    /// Runs the process's writes, unless it writes inline.
+    writer: Option<RaftWriter>,
+    /// The pending write completes no earlier than this.
+    writes_at: u64,
     /// Incremented at every start.
     incarnation: u64,
     pub(crate) wake_at: u64,
@@ -69,6 +73,7 @@ pub(crate) struct World {
     client: SharedClient,
     trace: u32,
     pub(crate) crash_count: u64,
+    pub(crate) background_write_count: u64,
     pub(crate) snapshot_count: u64,
     pub(crate) full_disk_count: u64,
     /// The number of proposed quorum changes.
@@ -98,6 +103,7 @@ impl World {
             client: Arc::new(Mutex::new(Client::default())),
             trace: 0,
             crash_count: 0,
+            background_write_count: 0,
             snapshot_count: 0,
             full_disk_count: 0,
             change_count: 0,
@@ -123,6 +129,8 @@ impl World {
                 id: NodeId(number),
                 disk,
                 driver: None,
+                writer: None,
+                writes_at: 0,
                 incarnation: 0,
                 wake_at: 0,
                 restart_at: world.random.below(300),
@@ -170,6 +178,7 @@ impl World {
         for node in &mut self.nodes {
             node.restart_at = node.restart_at.min(self.now_ms);
             node.paused_until = 0;
+            node.writes_at = 0;
             node.disk.set_capacity_bytes(None);
         }
         self.full.clear();
@@ -268,6 +277,7 @@ impl World {
                 self.nodes[node].paused_until =
                     self.now_ms + 20 + self.random.below(if long { 3_000 } else { 700 });
             }
+            84..89 => self.nodes[node].writes_at = self.now_ms + self.random.below(1_000),
             19..20 => {
                 let free = self.random.below(400);
                 let until_ms = self.now_ms + 50 + self.random.below(1_000);
@@ -317,6 +327,7 @@ impl World {
         let node = &mut self.nodes[number];
         let id = node.id;
         node.driver = None;
+        node.writer = None;
         node.paused_until = 0;
         node.outbox.lock().clear();
         node.disk.crash(crash);
@@ -360,7 +371,10 @@ impl World {
             Arc::new(node.disk.clone())
         };
         match RaftDriver::open(config, disk, Path::new(DIR), transport) {
-            Ok(driver) => {
+            Ok(mut driver) => {
+                // Some processes write inline, as those of earlier releases do.
+                node.writer =
+                    (self.random.below(5) != 0).then(|| driver.write_in_background(Box::new(|| {})));
                 let handle = driver.handle();
                 let (id, checkers, bug) = (node.id, Arc::clone(&self.checkers), self.bug);
                 handle.subscribe(Box::new(move |image, delta| {
@@ -436,10 +450,23 @@ impl World {
                 self.start(number);
             }
             self.register(number);
+            self.write(number);
             if self.nodes[number].driver.is_some()
                 && self.nodes[number].wake_at.max(self.nodes[number].paused_until) <= self.now_ms
             {
                 self.poll(number);
+            }
+        }
+    }
+
+    /// Completes a node's pending write after a random delay, unless its disk has stalled.
+    fn write(&mut self, number: usize) {
+        let node = &mut self.nodes[number];
+        if node.writes_at <= self.now_ms {
+            node.writes_at = self.now_ms + self.random.below(2 + self.seed % 7 * 4);
+            if node.writer.as_ref().is_some_and(RaftWriter::run) {
+                node.wake_at = self.now_ms;
+                self.background_write_count += 1;
             }
         }
     }
@@ -461,7 +488,10 @@ impl World {
         let endpoint =
             Endpoint { listener: "PLAINTEXT".into(), host: "h".into(), port: 1, security_protocol: 0 };
         let command = RegisterBroker::new(node.id, incarnation, vec![endpoint]);
-        handle.propose(CommandBatch::new(vec![command.into()]), Box::new(drop));
+        handle.propose(
+            CommandBatch::new(vec![SetClusterId::new("one").into(), command.into()]),
+            Box::new(drop),
+        );
         node.register_at = self.now_ms + 700;
         node.wake_at = self.now_ms;
     }

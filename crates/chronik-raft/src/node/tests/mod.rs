@@ -10,6 +10,7 @@ mod raft_pitfalls;
 mod recovery;
 mod rejoin;
 mod replaced_disks;
+mod slow_disks;
 
 use std::collections::BTreeSet;
 use std::path::Path;
