@@ -1,7 +1,7 @@
 // Preloaded into a node: makes its writes and syncs hang, fail or slow down, while the file system shows free space.
 //
-// The file named by DISK_FAULT_FILE holds "hang", "quota" or "slow", a space, and a substring. While that file exists,
-// the fault applies to every file below DISK_FAULT_DIR whose path contains the substring.
+// The file named by DISK_FAULT_FILE holds "hang", "fsync-hang", "quota" or "slow", a space, and a substring. While that
+// file exists, the fault applies to every file below DISK_FAULT_DIR whose path contains the substring.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -29,15 +29,15 @@ static char fault_of(int descriptor) {
 }
 
 // Waits as the fault requires; returns whether the quota is exceeded.
-static int apply_fault(int descriptor) {
+static int apply_fault(int descriptor, int is_sync) {
     char fault;
-    while ((fault = fault_of(descriptor)) == 'h') usleep(POLL_US);
+    while ((fault = fault_of(descriptor)) == 'h' || (fault == 'f' && is_sync)) usleep(POLL_US);
     if (fault == 's') usleep(SLOW_US);
     return fault == 'q';
 }
 
 ssize_t pwrite64(int descriptor, const void *bytes, size_t length, off64_t offset) {
-    if (apply_fault(descriptor)) {
+    if (apply_fault(descriptor, 0)) {
         errno = EDQUOT;
         return -1;
     }
@@ -45,11 +45,11 @@ ssize_t pwrite64(int descriptor, const void *bytes, size_t length, off64_t offse
 }
 
 int fsync(int descriptor) {
-    apply_fault(descriptor);
+    apply_fault(descriptor, 1);
     return ((typeof(&fsync))dlsym(RTLD_NEXT, "fsync"))(descriptor);
 }
 
 int fdatasync(int descriptor) {
-    apply_fault(descriptor);
+    apply_fault(descriptor, 1);
     return ((typeof(&fdatasync))dlsym(RTLD_NEXT, "fdatasync"))(descriptor);
 }

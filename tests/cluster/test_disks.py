@@ -50,6 +50,8 @@ TOPIC, TRANSACTIONS_TOPIC = "orders", "payments"
 TAKE_OVER_S = 25
 # Longer than the interval of preferred leader elections, and longer than a node needs to recover.
 STABLE_S = 6
+# Longer than a broker's session, and shorter than the default stall timeout.
+METADATA_STALL_S = 4
 DELETE_RECORDS = 21
 
 Fault = Callable[[Node], contextlib.AbstractContextManager[None]]
@@ -267,8 +269,10 @@ def injected(cluster: Cluster, fault: str, path_contains: str) -> Fault:
     def turned_on(node: Node) -> Iterator[None]:
         control = Path(node.settings["DISK_FAULT_FILE"])
         control.write_text(f"{fault} {path_contains}")
-        yield
-        control.unlink()
+        try:
+            yield
+        finally:
+            control.unlink()
 
     return turned_on
 
@@ -362,6 +366,55 @@ def test_node_with_a_slow_disk_keeps_its_partitions(binary: Path, is_long: bool)
             for _ in range(100 if is_long else 30):
                 expect("produce", wire.produce(connection, TOPIC, wire.batch(b"value").encode())[0], 0)
         expect("stalls", node.log().count(log_messages.DISK_STALLED), 0)
+
+
+def on_metadata_volumes(cluster: Cluster, fault: str) -> Fault:
+    """Give each node a `metadata.log.dir`, and return a fault that applies only there."""
+    turned_on = injected(cluster, fault, "")
+    for node in cluster.nodes:
+        volume = str(cluster.directory.resolve() / f"metadata-{node.node_id}")
+        node.settings |= {"CHRONIK_METADATA_LOG_DIR": volume, "DISK_FAULT_DIR": volume}
+    return turned_on
+
+
+def test_short_stall_of_metadata_disks_costs_no_write_and_no_leadership(binary: Path) -> None:
+    def change_metadata(topic: str) -> None:
+        with controller.connect() as connection:
+            create_topics(connection, {topic: (1, 3)})
+
+    with unstarted_cluster(binary, is_long=True) as cluster:
+        hung = on_metadata_volumes(cluster, "hang")
+        start(cluster, {TOPIC: (3, 3)})
+        controller, before = cluster.leader(), cluster.nodes[0].describe(TOPIC)
+        for name, nodes in {"follower": cluster.followers()[:1], "leader": [controller], "all": cluster.nodes}.items():
+            change = threading.Thread(target=change_metadata, args=(name,))
+            with contextlib.ExitStack() as stalls:
+                for node in nodes:
+                    stalls.enter_context(hung(node))
+                change.start()
+                until = time.monotonic() + METADATA_STALL_S
+                while time.monotonic() < until:
+                    for index in range(3):
+                        write(cluster, TOPIC, index, wire.batch(b"value").encode())
+                    # This needs a barrier on each node.
+                    cluster.catch_up()
+                    time.sleep(0.1)
+                expect(f"{name}: committed during the stall", name in nodes[0].metadata().topics, len(nodes) == 1)
+            change.join()
+        eventually("the last change is committed", lambda: "all" in controller.metadata().topics)
+        expect("leaders", (cluster.leader(), cluster.nodes[0].describe(TOPIC)), (controller, before))
+        expect("fenced nodes", [node.node_id for node in cluster.nodes if was_fenced(cluster, node)], [])
+
+
+def test_node_withdraws_if_only_the_syncs_of_its_metadata_volume_hang(binary: Path, is_long: bool) -> None:
+    with unstarted_cluster(binary, is_long) as cluster:
+        hung = on_metadata_volumes(cluster, "fsync-hang")
+        start(cluster, {TOPIC: (3, 3)})
+        node = cluster.leader()
+        with hung(node), cluster.followers()[0].connect() as connection:
+            expect("a new topic", create_topics(connection, {"later": (1, 3)})["later"][0], 0)
+            await_withdrawal(cluster, node, "disk_stalled")
+        await_return(cluster, node)
 
 
 def leader_of(cluster: Cluster, topic: str, index: int) -> Node:

@@ -6,8 +6,6 @@
 //! | one of several is full | reports its replicas, which may then join no ISR, and withdraws from them | reporting again |
 //! | has lost records of a log | withdraws from that partition (ADR 75) | fetching them again |
 //! | stalled | stops its heartbeats and fences itself | resuming heartbeats |
-//!
-//! If a stalled disk also blocks the metadata thread, heartbeats stop and the controller fences the broker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

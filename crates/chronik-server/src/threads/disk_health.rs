@@ -4,9 +4,12 @@
 mod disconnect;
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use chronik_broker::Broker;
+use chronik_broker::node::METADATA_DIR;
 use chronik_disk::{DISK_CHECK_MS, Disk, DiskHealth, DiskHealthOptions, DiskState, RealDisk, RoutedDisk};
 use chronik_log::LogManager;
 use chronik_net::Clock;
@@ -50,13 +53,19 @@ struct Watchdog {
     next_transfer_at: MonotonicMs,
 }
 
-/// The monitored disks: that of the data directory, and then those of the other log directories.
-pub(crate) struct Disks(Vec<Arc<DiskHealth>>);
+/// The monitored disks.
+pub(crate) struct Disks {
+    /// That of the data directory, those of the other log directories, and then the metadata volume.
+    all: Vec<Arc<DiskHealth>>,
+    /// The position of the metadata volume, if the metadata log is not on the data directory's. Its monitor reports only
+    /// stalls, which syncs on the data directory's disk would hide. That disk's monitor also sees its operations.
+    metadata_volume: Option<usize>,
+}
 
 impl Disks {
     /// The disk through which all I/O must go.
     pub(crate) fn disk(&self) -> Arc<dyn Disk> {
-        let mounts: Vec<_> = self.0.iter().map(|it| (it.options().dir.clone(), it.disk())).collect();
+        let mounts: Vec<_> = self.all.iter().map(|it| (it.options().dir.clone(), it.disk())).collect();
         match mounts.as_slice() {
             [(_, only)] => Arc::clone(only),
             _ => Arc::new(RoutedDisk::new(Arc::new(RuntimeDisk(RealDisk)), mounts)),
@@ -75,7 +84,16 @@ pub(crate) fn monitor_disk(config: &Config) -> Disks {
             DiskHealthOptions { dir, stall_timeout_ms: config.disk_stall_timeout_ms, probes_when_healthy };
         Arc::new(DiskHealth::new(Arc::new(RuntimeDisk(RealDisk)), options))
     };
-    Disks(dirs.into_iter().map(monitor).collect())
+    let mut all: Vec<_> = dirs.into_iter().map(monitor).collect();
+    let dir = config.data_dir.join(METADATA_DIR);
+    let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+    let is_separate = dir.is_symlink() || device(&dir).is_some_and(|it| Some(it) != device(&config.data_dir));
+    let metadata_volume = is_separate.then_some(all.len());
+    if is_separate {
+        let options = DiskHealthOptions { dir, probes_when_healthy: false, ..*all[0].options() };
+        all.push(Arc::new(DiskHealth::new(all[0].disk(), options)));
+    }
+    Disks { all, metadata_volume }
 }
 
 /// Starts the threads.
@@ -85,7 +103,7 @@ pub(crate) fn start_disk_watch(
     on_panic: &OnPanic,
 ) -> io::Result<Vec<Worker>> {
     let (watchdog, mut probers, mut workers) = (Waker::new(), Vec::new(), Vec::new());
-    for disk in watch.disks.0.iter().map(Arc::clone) {
+    for disk in watch.disks.all.iter().map(Arc::clone) {
         let (prober, checker, logs) = (Waker::new(), watchdog.clone(), Arc::clone(&watch.logs));
         let run_probe = move |now: Now| {
             let (dir, is_due) = (&disk.options().dir, disk.is_probe_due());
@@ -108,12 +126,15 @@ impl Watchdog {
     /// Checks each disk. Returns the state of the node, that of its metadata log's disk, and whether any has changed.
     fn check_disks(&mut self, now: MonotonicMs) -> (DiskState, DiskState, bool) {
         let (logs, mut has_changed, mut is_stalled) = (&self.watch.logs, false, false);
-        for (at, (disk, (prober, last))) in self.watch.disks.0.iter().zip(&mut self.probers).enumerate() {
+        for (at, (disk, (prober, last))) in self.watch.disks.all.iter().zip(&mut self.probers).enumerate() {
             let dir = &disk.options().dir;
-            if 0 < at && !logs.dirs().is_online(dir) {
+            let is_metadata_volume = self.watch.disks.metadata_volume == Some(at);
+            if 0 < at && !is_metadata_volume && !logs.dirs().is_online(dir) {
                 continue;
             }
-            let state = disk.check(now.0);
+            let state = Some(disk.check(now.0))
+                .filter(|it| !is_metadata_volume || *it == DiskState::Stalled)
+                .unwrap_or_default();
             if std::mem::replace(last, state) != state {
                 log_change(state, disk.options());
                 logs.dirs().set_full(dir, state == DiskState::Full);

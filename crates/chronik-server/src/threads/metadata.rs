@@ -1,4 +1,4 @@
-//! The metadata thread: drives the Raft node on proposals, messages and timers.
+//! The metadata thread: drives the Raft node on proposals, messages and timers. A second thread runs its disk writes.
 
 use std::io;
 use std::sync::Arc;
@@ -8,9 +8,10 @@ use std::time::Duration;
 use chronik_disk::DiskLock;
 use chronik_net::Clock;
 use chronik_raft::{RaftDriver, RaftError, RaftHandle};
+use chronik_types::Now;
 
 use super::OnFailure;
-use super::worker::{OnPanic, Worker};
+use super::worker::{OnPanic, Waker, Worker};
 use crate::health::Health;
 
 /// The state that the metadata thread owns.
@@ -31,7 +32,8 @@ pub struct MetadataThread {
 
 /// Starts the metadata thread. A failure of the metadata log is unrecoverable: it is reported like a panic, and the
 /// process shuts down.
-pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<Worker> {
+pub fn start_metadata(mut thread: MetadataThread, on_panic: OnPanic) -> io::Result<Worker> {
+    let writer = start_writer(&mut thread, Arc::clone(&on_panic))?;
     let stop = Arc::new(AtomicBool::new(false));
     let stopping = Arc::clone(&stop);
     let liveness = thread.handle.clone();
@@ -42,6 +44,8 @@ pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<W
         "metadata",
         move || {
             let MetadataThread { mut driver, handle, clock, health, lock, on_superseded } = thread;
+            // Declared after the lock, so that the last write ends before the lock is released, also after an error.
+            let writer_thread = writer;
             while !stopping.load(Ordering::Acquire) {
                 let now = clock.monotonic();
                 let next = match driver.poll(now) {
@@ -59,6 +63,7 @@ pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<W
                 handle.wait(at_most);
             }
             drop(driver);
+            drop(writer_thread);
             drop(lock);
             Ok(())
         },
@@ -68,4 +73,17 @@ pub fn start_metadata(thread: MetadataThread, on_panic: OnPanic) -> io::Result<W
         },
         on_panic,
     )
+}
+
+fn start_writer(thread: &mut MetadataThread, on_panic: OnPanic) -> io::Result<Worker> {
+    let waker = Waker::new();
+    let (queued, handle) = (waker.clone(), thread.handle.clone());
+    let writer = thread.driver.write_in_background(Box::new(move || queued.wake()));
+    let write = move |_: Now| {
+        if writer.run() {
+            handle.wake();
+        }
+        None
+    };
+    Worker::start("metadata-write", thread.clock, waker, write, on_panic)
 }
