@@ -111,6 +111,9 @@ struct Arguments {
     /// Delete segments, other files and directories of logs, on stopped and running nodes.
     #[arg(long, conflicts_with = "truncation")]
     missing_files: bool,
+    /// Delay metadata writes and log syncs, and stall them for up to four seconds.
+    #[arg(long)]
+    slow_disks: bool,
     /// Continue after a violation, and print each failing seed.
     #[arg(long)]
     keep_going: bool,
@@ -206,6 +209,7 @@ impl Arguments {
                     disks: self.disks,
                     old: self.old,
                     missing_files: self.missing_files,
+                    slow_disks: self.slow_disks,
                     is_traced,
                     ..Default::default()
                 };

@@ -40,6 +40,20 @@ pub(super) fn read<R: Message>(slot: &Slot, version: i16) -> Option<R> {
     Some(decode_response(&slot.lock().as_ref()?.slice(LENGTH_BYTES..), version).ok()?.1)
 }
 
+/// The request that sets a config of a topic, or with `None` of all brokers.
+pub(super) fn config_change(
+    topic: Option<&str>,
+    name: &str,
+    value: String,
+) -> IncrementalAlterConfigsRequest {
+    let resource = AlterConfigsResource {
+        resource_type: topic.map_or(BROKER_RESOURCE, |_| TOPIC_RESOURCE),
+        resource_name: topic.unwrap_or_default().to_owned(),
+        configs: vec![AlterableConfig { name: name.to_owned(), value: Some(value), ..Default::default() }],
+    };
+    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
+}
+
 pub(super) fn commit(group: &str, offsets: &Offsets) -> OffsetCommitRequest {
     let topic = |((name, partition_index), offset): (&(String, i32), &i64)| OffsetCommitRequestTopic {
         name: name.clone(),
@@ -129,16 +143,7 @@ impl World {
     /// Sets a config of a topic, or with `None` of all brokers. Returns whether that is confirmed.
     pub(super) fn set_dynamic_config(&mut self, topic: Option<&str>, name: &str, value: String) -> bool {
         self.trace.record(format_args!("{} OPERATOR sets {name}={value} on {topic:?}", self.now_ms));
-        let resource = AlterConfigsResource {
-            resource_type: topic.map_or(BROKER_RESOURCE, |_| TOPIC_RESOURCE),
-            resource_name: topic.unwrap_or_default().to_owned(),
-            configs: vec![AlterableConfig {
-                name: name.to_owned(),
-                value: Some(value),
-                ..Default::default()
-            }],
-        };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let request = config_change(topic, name, value);
         let response = self.call_any::<_, IncrementalAlterConfigsResponse>(1, &request);
         response.is_some_and(|it| it.responses.iter().all(|it| it.error_code == 0))
     }

@@ -26,6 +26,8 @@ use super::remote::Call;
 pub(super) enum Task {
     /// The metadata log.
     Raft,
+    /// The metadata log's writes, if the disks are slow.
+    RaftWrite,
     /// One of the tasks that `chronik_broker::node` defines.
     Node(NodeTask),
     /// Log compaction.
@@ -37,7 +39,7 @@ pub(super) enum Task {
 }
 
 impl Task {
-    pub(super) const COUNT: usize = 12;
+    pub(super) const COUNT: usize = 13;
 
     /// The task's index, below [`Self::COUNT`].
     pub(super) const fn number(self) -> usize {
@@ -54,6 +56,7 @@ impl Task {
             Self::Node(NodeTask::Apply) => 9,
             Self::Node(NodeTask::Remote) => 10,
             Self::Node(NodeTask::Link) => 11,
+            Self::RaftWrite => 12,
         }
     }
 }

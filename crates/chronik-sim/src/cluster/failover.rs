@@ -27,7 +27,7 @@ use super::world::World;
 use crate::rng::Rng;
 
 /// A topic that no simulated client writes to.
-const TOPIC: &str = "kept";
+pub(super) const TOPIC: &str = "kept";
 const PRODUCE_VERSION: i16 = 13;
 /// By this time, all nodes have been up for more than 10 s, so the controller no longer avoids any of them as a leader.
 const SETTLED_MS: u64 = 12_000;
@@ -49,12 +49,13 @@ enum Loss {
 }
 
 /// Three nodes on a network without delay or loss.
-fn quiet() -> Plan {
+pub(super) fn quiet() -> Plan {
     Plan {
         disk_count: 1,
         age_ms: 0,
         is_old: false,
         deletes_files: false,
+        has_slow_disks: false,
         node_count: 3,
         bootstrap_count: 3,
         removal: None,
@@ -108,15 +109,15 @@ fn quiet() -> Plan {
 }
 
 /// Writes to one partition, and records the send time of each acknowledged record.
-struct Probe {
+pub(super) struct Probe {
     topic_id: TopicId,
     index: PartitionIndex,
     connection: Arc<Connection>,
-    acknowledged_ms: Arc<Mutex<Vec<u64>>>,
+    pub(super) acknowledged_ms: Arc<Mutex<Vec<u64>>>,
 }
 
 impl Probe {
-    fn new(topic_id: TopicId, index: PartitionIndex) -> Self {
+    pub(super) fn new(topic_id: TopicId, index: PartitionIndex) -> Self {
         let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9_092);
         Self {
             topic_id,
@@ -149,7 +150,7 @@ impl Probe {
     }
 
     /// Sends a record to each node that considers itself the leader.
-    fn send(&self, world: &mut World) {
+    pub(super) fn send(&self, world: &mut World) {
         for node in &world.nodes {
             let Some(process) = node.serving() else { continue };
             let image = process.handle.image();

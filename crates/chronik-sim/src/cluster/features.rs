@@ -47,6 +47,7 @@ impl Options {
         for (is_on, percent) in [(&mut self.disks, 20), (&mut self.old, 20), (&mut self.missing_files, 25)] {
             *is_on |= rng.chance(if is_dense { 60 } else { percent }) && self.mixed;
         }
+        self.slow_disks |= rng.chance(if is_dense { 60 } else { 20 }) && self.mixed;
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
         self.remote |= self.restore || self.mistakes || self.undelete || self.schemas;
@@ -56,7 +57,7 @@ impl Options {
 /// A feature's name, and whether a plan has it.
 type Feature = (&'static str, fn(&Plan) -> bool);
 
-const FEATURES: [Feature; 20] = [
+const FEATURES: [Feature; 21] = [
     ("transactions", |plan| 0 < plan.transactor_count),
     ("compaction", |plan| plan.is_compacted),
     ("classic group", |plan| 0 < plan.member_count),
@@ -77,6 +78,7 @@ const FEATURES: [Feature; 20] = [
     ("several disks", |plan| 1 < plan.disk_count),
     ("old", |plan| plan.is_old),
     ("missing files", |plan| plan.deletes_files),
+    ("slow disks", |plan| plan.has_slow_disks),
 ];
 
 /// The number of histories with each feature.

@@ -49,6 +49,7 @@ mod registry;
 mod remote;
 mod removal;
 mod shares;
+mod slow_disks;
 mod watched_disk;
 mod world;
 
@@ -116,6 +117,8 @@ pub struct Options {
     pub old: bool,
     /// Whether to delete files and directories of logs.
     pub missing_files: bool,
+    /// Whether disks are slow, and sometimes stall.
+    pub slow_disks: bool,
     /// The bug to plant.
     pub bug: Option<PlantedBug>,
     /// If set, only violations of this rule are reported, and the history continues after any others.

@@ -11,7 +11,7 @@ use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
 use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions, ScrubberOptions};
 use chronik_metadata::MetadataLog as _;
-use chronik_raft::{RaftConfig, RaftDriver, RaftHandle};
+use chronik_raft::{RaftConfig, RaftDriver, RaftHandle, RaftWriter};
 use chronik_remote::Store;
 use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
 
@@ -62,6 +62,8 @@ const SETTLING_MS: u64 = 300;
 pub(super) struct Process {
     pub(super) incarnation: Incarnation,
     pub(super) driver: RaftDriver,
+    /// `None` unless the disks are slow: a write without a delay is part of the driver's poll.
+    pub(super) writer: Option<RaftWriter>,
     pub(super) handle: RaftHandle,
     pub(super) node: Arc<chronik_broker::node::Node>,
     pub(super) logs: Arc<LogManager>,
@@ -286,7 +288,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let raft = RaftConfig::new(node.id, voters, process_seed);
     let outbox = Outbox { incarnation, up: start.up.clone(), effects: effects.clone() };
     let opened = open_metadata(&disk, Path::new(DATA_DIR), raft, Box::new(outbox), now.monotonic);
-    let OpenMetadata { driver, handle, replayed_to, lock } = opened.map_err(|error| describe(&error))?;
+    let OpenMetadata { mut driver, handle, replayed_to, lock } = opened.map_err(|error| describe(&error))?;
 
     let mut options = ManagerOptions {
         boot_id: format!("boot-{}", node.boot),
@@ -354,6 +356,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     }
     Ok(Process {
         incarnation,
+        writer: plan.has_slow_disks.then(|| start_writer(&mut driver, incarnation, effects.clone())),
         driver,
         handle,
         logs: Arc::clone(&running.logs),
@@ -365,6 +368,10 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         _lock: lock,
         due_ms: [u64::MAX; Task::COUNT],
     })
+}
+
+fn start_writer(driver: &mut RaftDriver, incarnation: Incarnation, effects: Effects) -> RaftWriter {
+    driver.write_in_background(Box::new(move || effects.due(incarnation, Task::RaftWrite, 0)))
 }
 
 /// The number of voters that a controller aims for. Nodes disagree, so that a change of controller also changes the

@@ -136,6 +136,8 @@ pub(super) struct Plan {
     pub(super) is_old: bool,
     /// Whether files and directories of logs are deleted.
     pub(super) deletes_files: bool,
+    /// Whether metadata writes and log syncs are slow, and sometimes stall.
+    pub(super) has_slow_disks: bool,
     /// The number of nodes that bootstrap the cluster. The others join once the faults start.
     pub(super) bootstrap_count: usize,
     /// The node to decommission once the faults start.
@@ -240,6 +242,7 @@ impl Plan {
         (plan.is_old, plan.age_ms) = (options.old, if options.old { draw_age_ms(seed) } else { 0 });
         // An automatic unclean election accepts the loss of records.
         plan.deletes_files = options.missing_files && !plan.is_lossy();
+        plan.has_slow_disks = options.slow_disks;
         (plan, rng)
     }
 
@@ -336,6 +339,7 @@ impl Plan {
             age_ms: 0,
             is_old: false,
             deletes_files: false,
+            has_slow_disks: false,
             bootstrap_count: node_count,
             removal,
             changes_addresses: aside.chance(NEW_ADDRESSES_PERCENT),

@@ -10,6 +10,7 @@ use chronik_broker::node::Task as NodeTask;
 use chronik_broker::{Cluster, PeerChannel};
 use chronik_disk::Crash;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
+use chronik_raft::RaftWriter;
 use chronik_types::{MonotonicMs, Now, TimestampMs, TopicPartition};
 
 use super::checkers::{Checkers, Rule, has_compacted_schemas};
@@ -29,6 +30,7 @@ use super::plan::{Fault, Plan};
 use super::planted_bugs::{PlantedBug, strip_marker_numbers};
 use super::remote::{Operator, SharedBucket};
 use super::shares::ObservedRequest;
+use super::slow_disks::SlowDisks;
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
 use crate::trace::Trace;
@@ -73,6 +75,7 @@ pub(super) struct World {
     pub(super) bucket: SharedBucket,
     pub(super) operator: Operator,
     pub(super) missing: MissingFiles,
+    pub(super) slow_disks: SlowDisks,
     pub(super) departures: Departures,
     /// The link from this cluster, if the history has one.
     pub(super) link: Option<Box<Link>>,
@@ -124,6 +127,7 @@ impl World {
             ended: Vec::new(),
             deferred: (0..plan.node_count).map(|_| Vec::new()).collect(),
             up: PeersUp::new(plan.node_count),
+            slow_disks: SlowDisks::new(seed, plan.node_count),
             network,
             plan,
             rng,
@@ -295,6 +299,7 @@ impl World {
                 self.admit_joiners();
                 self.advance_removal();
                 self.advance_disks();
+                self.draw_disk_stall();
                 self.advance_missing_files();
                 self.checkers.check_nodes(&self.nodes);
                 self.check_remote();
@@ -442,7 +447,7 @@ impl World {
     }
 
     pub(super) fn schedule_task(&mut self, incarnation: Incarnation, task: Task, at_ms: u64) {
-        let mut at_ms = at_ms.max(self.now_ms);
+        let mut at_ms = at_ms.max(self.now_ms) + self.disk_latency_ms(task);
         // Both tasks wait for the disk, so the partitions lag behind the metadata image.
         if matches!(task, Task::Node(NodeTask::Sync | NodeTask::Apply)) {
             at_ms += self.rng.below(self.plan.sync_ms_max + 1);
@@ -462,7 +467,7 @@ impl World {
     }
 
     fn run_task(&mut self, incarnation: Incarnation, task: Task) {
-        let now_ms = self.now_ms;
+        let (now_ms, retry_ms) = (self.now_ms, self.stall_retry_ms(incarnation.node, task));
         let node = &mut self.nodes[incarnation.node];
         let now = chronik_broker::Clock::now(&node.clock);
         let Some(process) = node.process.as_mut().filter(|process| process.incarnation == incarnation) else {
@@ -473,6 +478,10 @@ impl World {
             return;
         }
         *due_ms = u64::MAX;
+        if let Some(retry_ms) = retry_ms {
+            self.effects.due(incarnation, task, retry_ms);
+            return;
+        }
         let stopped = match self.bug {
             Some(PlantedBug::StopControllers) => Some(Task::Node(NodeTask::Controller)),
             Some(PlantedBug::StopMaintenance) => Some(Task::Node(NodeTask::Maintenance)),
@@ -495,6 +504,12 @@ impl World {
                     return;
                 }
             },
+            Task::RaftWrite => {
+                if process.writer.as_ref().is_some_and(RaftWriter::run) {
+                    self.effects.due(incarnation, Task::Raft, 0);
+                }
+                None
+            }
             Task::Node(task) => process.node.run(task, now),
             Task::Clean => {
                 let was_busy = process.cleaner.is_busy();

@@ -74,6 +74,7 @@ fn destination_plan(source: &Plan, link: LinkPlan, rng: &mut Rng) -> Plan {
     plan.is_link_destination = true;
     (plan.disk_count, plan.age_ms, plan.deletes_files) =
         (source.disk_count, source.age_ms, source.deletes_files);
+    plan.has_slow_disks = source.has_slow_disks;
     if link.has_bucket {
         let mut remote = RemotePlan::draw(rng.next_u64(), &mut plan, false);
         (remote.retention_ms, remote.retention_bytes, remote.disaster) = (None, None, None);
