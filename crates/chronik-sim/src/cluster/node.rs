@@ -300,6 +300,10 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     if let Some(remote) = &plan.remote {
         options.retention_check_interval_ms = remote.retention_check_ms;
     }
+    if plan.has_slow_disks {
+        // Histories are too short, and their segments too small, to reach the defaults.
+        (options.background_sync_interval_ms, options.rescan_bytes_max) = (700, 256);
+    }
     options.dirs.seed = u128::from(process_seed) << 8;
     let recovery =
         Recovery::begin(disk, (Path::new(DATA_DIR), plan.log_dirs()), options, &config, handle.image(), now);
@@ -413,6 +417,10 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     let mut give = |name: &str, value: String| topic_values.insert(name.to_owned(), value);
     give("min.insync.replicas", plan.min_insync.to_string());
     give("log.segment.bytes", plan.segment_bytes.to_string());
+    if plan.has_slow_disks {
+        // Recovery resumes only at an index entry.
+        give("log.index.interval.bytes", 256.to_string());
+    }
     if plan.is_compacted {
         // `DeleteRecords` requires the `delete` policy.
         let policy = if plan.admin.deletes_records { "compact,delete" } else { "compact" };
