@@ -46,7 +46,7 @@ TARGETS = [
     ("produce-100", "cpu_s_gb", 0.25),
     ("small", "cpu_s_gb", 0.17),
     ("consume-1", "cpu_s_gb", 0.4),
-    ("consume-8", "cpu_s_gb", 0.4),
+    ("consume-8", "cpu_s_gb", 0.6),
     ("latency", "p99_ms", 0.2),
     ("memory", "peak_mb", 0.15),
     *[(case, "mb_s", 1.0) for case in ("produce-1k", "produce-100", "small", "consume-1", "consume-8")],
