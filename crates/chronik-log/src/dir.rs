@@ -682,8 +682,13 @@ impl LogDir {
 
     /// Makes the next checkpoint a synced one, because it replaces journal entries that must survive a power loss.
     pub(crate) fn require_synced_checkpoint(&self) {
-        self.has_durable_entries.store(true, Ordering::Release);
         self.pacing.mark_urgent();
+        self.sync_next_checkpoint();
+    }
+
+    /// Makes the next checkpoint a synced one, which may still be postponed.
+    pub(crate) fn sync_next_checkpoint(&self) {
+        self.has_durable_entries.store(true, Ordering::Release);
         self.mark_changed();
     }
 

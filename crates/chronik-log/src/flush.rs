@@ -23,6 +23,7 @@ use crate::dir::LogDir;
 use crate::error::is_out_of_files;
 use crate::index::{IndexEntry, encode_all};
 use crate::log::{Log, Writer, replace_unsynced};
+use crate::producer_state::ProducerState;
 use crate::stats::add;
 use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
@@ -251,8 +252,11 @@ impl Log {
 
     /// Writes a producer snapshot at `offset`, which must be the log end offset.
     pub(crate) fn take_snapshot(&self, writer: &mut Writer, offset: i64) -> Result<(), LogError> {
-        if !writer.snapshots.contains(&offset) {
-            let path = self.file_path(offset, names::SNAPSHOT);
+        let path = self.file_path(offset, names::SNAPSHOT);
+        // A crash may have interrupted a background sync's snapshot.
+        let is_intact =
+            || self.dir.disk.read_file(&path).is_ok_and(|it| ProducerState::from_snapshot(&it).is_some());
+        if !writer.snapshots.contains(&offset) || !is_intact() {
             replace_unsynced(&self.dir, &path, &writer.producers.to_snapshot())?;
             writer.dir_unsynced = true;
             // As in Kafka, keep the snapshot at each segment's base offset. Recovery also needs the resume point until
@@ -260,6 +264,7 @@ impl Log {
             let mut replaced =
                 self.snapshots_within_segments(writer, writer.last_snapshot.unwrap_or(i64::MIN)..);
             replaced.retain(|&snapshot| writer.resume_point.is_none_or(|point| point.offset != snapshot));
+            replaced.remove(&offset);
             self.remove_snapshots(writer, &replaced)?;
             writer.snapshots.insert(offset);
             writer.last_snapshot = Some(offset);

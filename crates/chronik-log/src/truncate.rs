@@ -10,7 +10,7 @@ use chronik_protocol::records::BatchError;
 use chronik_types::{Now, Offset};
 
 use crate::changes::Visitor;
-use crate::index::{OffsetEntry, TimeEntry};
+use crate::index::{Index, IndexEntry, OffsetEntry, TimeEntry};
 use crate::journal::JournalEntryKind;
 use crate::log::{Log, Writer};
 use crate::producer_state::ProducerState;
@@ -336,25 +336,31 @@ impl Log {
     }
 
     fn truncate_indexes(&self, segment: &mut Segment, relative_end: u32) -> Result<(), LogError> {
-        let path = self.file_path(segment.base_offset, names::INDEX);
-        let index = self.open_index(&path, segment.offset_index.on_disk_count())?;
-        segment
-            .offset_index
-            .truncate(index.as_deref(), |entry: &OffsetEntry| entry.relative_offset < relative_end)
-            .map_err(|source| self.dir.change_failed("truncate", &path, source))?;
-        let path = self.file_path(segment.base_offset, names::TIME_INDEX);
-        let index = self.open_index(&path, segment.time_index.on_disk_count())?;
-        segment
-            .time_index
-            .truncate(index.as_deref(), |entry: &TimeEntry| entry.relative_offset < relative_end)
-            .map_err(|source| self.dir.change_failed("truncate", &path, source))?;
-        let path = self.file_path(segment.base_offset, names::TXN_INDEX);
-        let index = self.open_index(&path, segment.txn_index.on_disk_count())?;
-        let end_offset = segment.base_offset.saturating_add(i64::from(relative_end));
-        segment
-            .txn_index
-            .truncate(index.as_deref(), |entry: &AbortedTransaction| entry.marker_offset.get() < end_offset)
-            .map_err(|source| self.dir.change_failed("truncate", &path, source))
+        let base_offset = segment.base_offset;
+        let end_offset = base_offset.saturating_add(i64::from(relative_end));
+        let is_kept = |entry: &OffsetEntry| entry.relative_offset < relative_end;
+        self.truncate_index(base_offset, names::INDEX, &mut segment.offset_index, is_kept)?;
+        let is_kept = |entry: &TimeEntry| entry.relative_offset < relative_end;
+        self.truncate_index(base_offset, names::TIME_INDEX, &mut segment.time_index, is_kept)?;
+        let is_kept = |entry: &AbortedTransaction| entry.marker_offset.get() < end_offset;
+        self.truncate_index(base_offset, names::TXN_INDEX, &mut segment.txn_index, is_kept)
+    }
+
+    fn truncate_index<E: IndexEntry>(
+        &self,
+        base_offset: i64,
+        extension: &str,
+        index: &mut Index<E>,
+        is_kept: impl Fn(&E) -> bool,
+    ) -> Result<(), LogError> {
+        let (path, count) = (self.file_path(base_offset, extension), index.on_disk_count());
+        let file = self.open_index(&path, count)?;
+        let truncated = index.truncate(file.as_deref(), is_kept);
+        truncated.map_err(|source| self.dir.change_failed("truncate", &path, source))?;
+        // A recovery that resumes within the segment would trust entries that a power loss has brought back.
+        let shortened = file.filter(|_| index.on_disk_count() < count);
+        shortened
+            .map_or(Ok(()), |file| file.sync_data().map_err(|source| self.dir.sync_failed(&path, source)))
     }
 
     fn open_index(

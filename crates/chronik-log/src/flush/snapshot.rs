@@ -87,7 +87,7 @@ impl Log {
             self.move_resume_point(&pending)?;
         }
         // The recovery point counts only once a checkpoint has made it durable.
-        self.dir.require_synced_checkpoint();
+        self.dir.sync_next_checkpoint();
         Ok(())
     }
 
