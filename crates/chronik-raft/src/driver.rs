@@ -274,7 +274,10 @@ impl RaftDriver {
 
     /// Whether no other node can have acknowledged a proposal that this node has not applied.
     fn is_alone(&self) -> bool {
-        self.node.is_only_voter() && self.node.is_leader() && !self.node.is_stalled()
+        self.node.is_only_voter()
+            && self.node.is_leader()
+            && !self.node.is_stalled()
+            && self.node.image().applied_term() == self.node.term()
     }
 
     fn report_liveness(&mut self, now: MonotonicMs) {

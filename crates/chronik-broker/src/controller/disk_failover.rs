@@ -103,9 +103,8 @@ impl Controller {
             return;
         }
         let is_first = !failover.is_silenced.swap(true, Ordering::AcqRel);
-        // Without a lease, the metadata thread is blocked or partitioned, and the controller fences this broker.
+        // The controller would not fence it, because its requests for a lease count as heartbeats.
         let must_fence = cluster.registration(&image) == Some(false)
-            && cluster.has_quorum_lease(now)
             && is_due(&failover.next_fencing_at, now, FENCING_RETRY_MS);
         if is_first || must_fence {
             // Only the registered incarnation sends heartbeats.
@@ -116,7 +115,8 @@ impl Controller {
         }
         let mut commands = vec![FenceBroker::new(node, cluster.epoch_in(&image)).into()];
         // A concurrent partition change rejects the whole batch, so retries leave the elections to the controller.
-        if is_first {
+        // So does a broker whose image may be stale.
+        if is_first && cluster.has_quorum_lease(now) {
             let changes = BrokerChanges { fenced: BTreeSet::from([node]), ..BrokerChanges::default() };
             commands.extend(elections(&image, &changes, &|topic| cluster.topic_rules(&image, topic)));
         }

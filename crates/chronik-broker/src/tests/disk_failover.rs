@@ -78,6 +78,15 @@ fn a_stalled_broker_fences_itself_again_if_its_proposal_never_completes() {
 }
 
 #[test]
+fn a_stalled_broker_fences_itself_without_a_lease() {
+    let fixture = three_brokers();
+    *fixture.metadata.lease_until.lock() = fixture.broker.cluster.clock.now().monotonic;
+    fixture.advance(1_000);
+    fixture.broker.controller.follow_disk(DiskState::Stalled);
+    assert!(!fixture.broker.cluster.is_unfenced());
+}
+
+#[test]
 fn a_single_node_stays_unfenced_with_a_full_or_stalled_disk() {
     let fixture = Fixture::new();
     fixture.create_topic("shared", 1, &[]);

@@ -551,6 +551,7 @@ impl RaftNode {
             return Ok(());
         }
         self.track_leader_applied(&message);
+        self.probe_after_committed(&message);
         self.compare_candidate_log(&message);
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.is_log_empty() {
             // Do not confirm a `ReadIndex` request: the lost log may have come from a newer leader.

@@ -13,7 +13,7 @@
 
 use chronik_metadata::MetadataImage;
 use raft::eraftpb::{Entry, Message, MessageType};
-use raft::{GetEntriesContext, Ready};
+use raft::{GetEntriesContext, ProgressState, Ready};
 
 use super::compaction::AppliedState;
 use super::{RaftError, RaftNode};
@@ -218,6 +218,19 @@ impl RaftNode {
             let (first, end) = (applied_index.saturating_add(1), log.committed.saturating_add(1));
             let entries = log.slice(first, end, None, GetEntriesContext::empty(false))?;
             self.apply(entries)?;
+        }
+    }
+
+    /// Lets the leader continue after the entries that a follower reports as committed. A follower with a stalled disk
+    /// acknowledges no probe, so it would get the same entries again and again.
+    pub(super) fn probe_after_committed(&mut self, message: &Message) {
+        let next_index = message.commit.min(self.raw.raft.raft_log.committed).saturating_add(1);
+        if message.get_msg_type() == MessageType::MsgHeartbeatResponse
+            && message.term == self.raw.raft.term
+            && let Some(progress) = self.raw.raft.mut_prs().get_mut(message.from)
+            && progress.state == ProgressState::Probe
+        {
+            progress.next_idx = progress.next_idx.max(next_index);
         }
     }
 

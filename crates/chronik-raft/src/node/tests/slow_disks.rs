@@ -74,6 +74,23 @@ fn stalled_follower_keeps_its_lease_after_a_lost_append_and_under_a_new_leader()
 }
 
 #[test]
+fn stalled_follower_receives_more_than_one_append_holds_after_a_lost_one() {
+    let mut cluster = cluster_with_stalled(&[2]);
+    cluster.create(0, 1);
+    cluster.isolate(2);
+    cluster.create(0, 2);
+    cluster.heal();
+    for number in 3..6 {
+        cluster.pass_ms(500);
+        let mut large = CreateTopic::new(format!("large-{number}"), TopicId(100 + number), 1, 1);
+        large.configs.extend([("name".to_owned(), "x".repeat(600 << 10))]);
+        cluster.submit(0, CommandBatch::new(vec![large.into()]));
+    }
+    cluster.pass_ms(2_000);
+    assert!(cluster.node(2).image().topic("large-5").is_some() && has_lease(&cluster, 2));
+}
+
+#[test]
 fn node_gets_no_lease_while_its_fencing_waits_for_the_disks() {
     let mut cluster = cluster_with_stalled(&[0, 1, 2]);
     cluster.isolate(2);
