@@ -22,8 +22,9 @@ use crate::transactions::VerificationRequest;
 /// `add.partitions.to.txn.retry.backoff.ms`: the retry delay while the coordinator is still completing the producer's
 /// previous transaction.
 const RETRY_MS: u64 = 20;
-/// `add.partitions.to.txn.retry.backoff.max.ms`: how long such retries continue.
-const RETRIES_MS_MAX: u64 = 100;
+/// How long such retries continue: for a completion between distant nodes. Kafka's
+/// `add.partitions.to.txn.retry.backoff.max.ms` is 100.
+const RETRIES_MS_MAX: u64 = 750;
 
 /// The API and version that carried a batch. They determine whether partitions are added, and which errors the client
 /// understands.

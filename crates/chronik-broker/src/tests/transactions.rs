@@ -197,7 +197,7 @@ fn verification_is_retried_on_concurrent_transactions() {
     let waiting = produce(&fixture, 12, &[(1, batch(7, 1, 0))]);
     for _ in 0..6 {
         coordinators.respond(&fixture, ErrorCode::ConcurrentTransactions);
-        fixture.advance(20);
+        fixture.advance(150);
     }
     assert_eq!(outcomes(&waiting, 12), [(ErrorCode::ConcurrentTransactions, -1)]);
 }

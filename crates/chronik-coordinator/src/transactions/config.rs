@@ -33,6 +33,9 @@ impl Default for TransactionConfig {
 /// six round trips, which this covers for nodes that are 100 ms apart.
 pub(crate) const PARK_MS: u64 = 750;
 
+/// The same for a partition leader, whose request also carries those of other producers. The leader repeats it.
+pub(crate) const LEADER_PARK_MS: u64 = 100;
+
 /// The maximum number of requests parked for one id. A client has one in flight; the others are abandoned retries, or
 /// come from other producers with the same id.
 pub(crate) const PARKED_MAX: usize = 16;

@@ -11,7 +11,9 @@ use crate::runtime::{
     self, Coordinator, Phase, Producer, Record, RequestContext, Timers, Waiter, WriteId, Writes, append_error,
 };
 
-use super::config::{PARK_MS, PARKED_MAX, PENDING_WRITES_MAX, RETRY_MS, TransactionConfig, WRITE_TIMEOUT_MS};
+use super::config::{
+    LEADER_PARK_MS, PARK_MS, PARKED_MAX, PENDING_WRITES_MAX, RETRY_MS, TransactionConfig, WRITE_TIMEOUT_MS,
+};
 use super::records::{TransactionReplayError, read_record, record};
 use super::response::{ResponseKind, TransactionResponse};
 use super::transaction::{Partitions, Status, Transaction};
@@ -399,7 +401,11 @@ impl TransactionCoordinator {
         event: Event,
     ) -> Effects {
         let mut fx = Effects::default();
-        let deadline = now.monotonic.plus_ms(PARK_MS);
+        let is_from_leader = matches!(
+            (&kind, &event),
+            (ResponseKind::AddPartitionsToTxn(_), Event::Add { client_version: 1.., .. })
+        );
+        let deadline = now.monotonic.plus_ms(if is_from_leader { LEADER_PARK_MS } else { PARK_MS });
         let request =
             Request { waiter: context.waiter(), kind, event, connection: context.connection, deadline };
         let is_full = self.writes.pending.len() >= PENDING_WRITES_MAX;
