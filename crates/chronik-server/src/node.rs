@@ -60,6 +60,10 @@ const BOOTSTRAP_MS_MAX: u64 = 1_000;
 /// regardless of the fetch size.
 const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
 
+/// The memory that justifies one more thread for links and for remote storage. One conversion of old messages can take
+/// an eighth of it.
+const BYTES_PER_JOB_THREAD: u64 = 256 << 20;
+
 /// Why a node that starts on a full disk waits.
 const NEEDS_DISK_SPACE: &str =
     "This node cannot join its cluster until it has disk space to recover its logs: free or add disk space";
@@ -183,7 +187,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     }));
     let broker = Arc::clone(&node.broker);
     broker.links.set_connector(Arc::new(LinkConnector::new(config.link_oauthbearer_allowed_urls.clone())));
-    let job_pools = set_job_pools(&broker);
+    let job_pools = set_job_pools(&broker, config.memory().total);
     broker.set_tls_reload(listeners.reload_tls());
     if let Some(loggers) = loggers {
         broker.set_loggers(Box::new(loggers));
@@ -251,10 +255,11 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
 }
 
 /// Gives the broker its pools, whose threads start on first use.
-fn set_job_pools(broker: &Broker) -> [Arc<JobPool>; 4] {
+fn set_job_pools(broker: &Broker, memory_bytes: u64) -> [Arc<JobPool>; 4] {
     let core_count = system::core_count();
     // Even on one core, a job that waits for the disk must not stop all others.
-    let disk_threads = core_count.max(2);
+    let disk_threads =
+        core_count.min(usize::try_from(memory_bytes / BYTES_PER_JOB_THREAD).unwrap_or(usize::MAX)).max(2);
     let pools = [
         ("schemas", 1),
         ("payloads", core_count),
