@@ -389,7 +389,7 @@ impl RaftNode {
         }
     }
 
-    fn term(&self) -> Term {
+    pub(crate) fn term(&self) -> Term {
         Term(self.raw.raft.term)
     }
 
