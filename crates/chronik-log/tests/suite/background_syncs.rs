@@ -113,6 +113,19 @@ fn a_segment_that_rolled_after_the_checkpoint_is_not_read_again() {
 }
 
 #[test]
+fn a_roll_replaces_a_snapshot_that_a_kill_has_left_empty() {
+    let node = Node::new(LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() });
+    write(&node.log(), 0, 100, 8_000).unwrap();
+    run(&node.manager, 0..70);
+    let snapshot = segment(100, "snapshot");
+    node.disk.open(&snapshot, OpenMode::ReadWrite).unwrap().truncate(0).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    write(&node.log(), 0, 1, 900_000).unwrap();
+    assert_eq!(node.log().segment_count(), 2);
+    assert!(!node.disk.read_file(&snapshot).unwrap().is_empty());
+}
+
+#[test]
 fn syncs_of_many_logs_are_paced_and_the_largest_goes_first() {
     let node = Node::new(LogConfig::default());
     let logs = node.logs("wide", 200);
