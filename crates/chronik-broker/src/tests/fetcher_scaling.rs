@@ -381,6 +381,24 @@ fn topic_id_syncs_of_new_partitions_do_not_delay_another_topic() {
 }
 
 #[test]
+fn new_logs_restart_at_the_leaders_log_start_on_the_sync_threads() {
+    let (fixture, leader) = follower(BrokerConfig::default());
+    create(&fixture, BUSY, 20, &[]);
+    leader.settle();
+    fixture.hold_syncs();
+    let error_code = ErrorCode::OffsetOutOfRange.code();
+    leader.respond(
+        MAIN,
+        BUSY,
+        0..20,
+        &PartitionData { error_code, log_start_offset: 7, ..Default::default() },
+    );
+    fixture.run(Task::Sync);
+    leader.settle();
+    assert_eq!(leader.offsets(BUSY), [7; 20]);
+}
+
+#[test]
 fn cold_logs_are_read_on_disk_threads_while_another_topic_is_fetched() {
     let (fixture, leader) = follower(BrokerConfig::default());
     create(&fixture, BUSY, 20, &[]);

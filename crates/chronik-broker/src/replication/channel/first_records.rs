@@ -1,4 +1,5 @@
-//! Keeps the first records of a log in memory while its topic id is synced, so that the leader sends them only once.
+//! Keeps fetched records in memory while their log's topic id is synced or its last page is read, so that the leader
+//! sends them only once. The leader's later log start is kept too, so that new logs sync their restarts concurrently.
 //!
 //! They are applied like a response that arrives late. Dropping them is always safe, because the fetch position has not
 //! moved.
@@ -8,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use chronik_replication::FetchPosition;
+use chronik_types::ErrorCode;
 
 use crate::partition::{Applied, LeaderResponse, Partition};
 use crate::replication::{Channel, Key, ReplicaFetchers};
@@ -32,7 +34,7 @@ impl Drop for FirstRecords {
 }
 
 impl ReplicaFetchers {
-    /// Copies the records out of the receive buffer. Returns `None` if there are none, or too many are kept already.
+    /// Copies the records out of the receive buffer. Returns `None` if there is nothing to keep, or no memory.
     pub(super) fn keep_first_records(
         &self,
         partition: &Arc<Partition>,
@@ -40,7 +42,9 @@ impl ReplicaFetchers {
         is_added: bool,
         mut response: LeaderResponse,
     ) -> Option<FirstRecords> {
-        if !response.is_served() || response.records.is_empty() {
+        let starts_later = response.error == ErrorCode::OffsetOutOfRange
+            && requested.fetch_offset < response.log_start_offset;
+        if !starts_later && (!response.is_served() || response.records.is_empty()) {
             return None;
         }
         let bytes_max =
@@ -71,7 +75,7 @@ impl ReplicaFetchers {
         if delay_ms > 0 {
             state.fetcher.delay(&key, now.monotonic.plus_ms(delay_ms));
         }
-        if first.response.high_watermark <= position.fetch_offset {
+        if first.response.is_served() && first.response.high_watermark <= position.fetch_offset {
             state.behind.remove(&key);
             // The next fetch may admit this replica to the ISR, where producers wait for it.
             if state.throttled.remove(&key).is_some() {
