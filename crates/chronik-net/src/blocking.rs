@@ -66,6 +66,7 @@ impl Shared {
         &self.shards[thread_shard()]
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the watchdog cannot depend on the timers of its runtime")]
     fn watch(&self, runtime: &Handle) {
         loop {
             self.was_polled.store(false, Ordering::SeqCst);
