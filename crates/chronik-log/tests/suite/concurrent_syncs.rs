@@ -281,6 +281,8 @@ fn appends_checkpoints_and_a_new_follower_do_not_wait_for_a_background_sync() {
 fn a_truncation_during_a_background_sync_discards_its_snapshot() {
     for pattern in [".index", ".snapshot"] {
         let (node, observer, syncing) = with_held_background_sync(pattern);
+        // The truncation syncs the index too.
+        observer.hold("no other file");
         node.log().truncate_to(now_at(0), Offset(2)).unwrap();
         observer.release();
         syncing.join().unwrap();
