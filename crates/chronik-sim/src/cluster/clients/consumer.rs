@@ -326,7 +326,8 @@ impl Consumer {
         read: &Read,
         high_watermark: i64,
     ) {
-        let mut expected = position;
+        // An old partition has no records before its first offset, which an early checkpoint does not know yet.
+        let mut expected = position.max(context.checkers.first_offset(key));
         for (offset, value) in &read.values {
             if self.is_compacted && expected < *offset {
                 context.checkers.skips(key, expected, *offset);
