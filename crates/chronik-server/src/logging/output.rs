@@ -14,6 +14,8 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
+use crate::os::system::small_thread;
+
 /// The capacity of the queue: about 40,000 lines, or several minutes of a busy node. An empty queue accepts a line of
 /// any length.
 pub(crate) const QUEUED_BYTES_MAX: usize = 4 << 20;
@@ -60,7 +62,7 @@ impl LogOutput {
         let shared = Arc::new(Shared::default());
         let of_thread = Arc::clone(&shared);
         let write = move || write_all_lines(&of_thread, sink, &notice);
-        std::thread::Builder::new().name("log-output".to_owned()).spawn(write)?;
+        small_thread().name("log-output".to_owned()).spawn(write)?;
         Ok(Self(shared))
     }
 

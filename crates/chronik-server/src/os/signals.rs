@@ -8,6 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::terminal::Terminal;
+use crate::os::system::small_thread;
 
 /// The reason for a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +61,7 @@ pub(crate) fn start(stops: UnboundedSender<Stop>) -> io::Result<()> {
         terminal.closed().await;
         request_stop(&terminal_stops, "SIGHUP from the closed terminal");
     });
-    std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+    small_thread().name("signals".to_owned()).spawn(move || {
         runtime.block_on(async {
             loop {
                 let (name, kind) = tokio::select! {

@@ -272,6 +272,11 @@ fn parse_stat(stat: &str, page_bytes: u64) -> Usage {
     }
 }
 
+/// A thread that runs no deep code. `ulimit -v` and `-d` count a whole stack, used or not.
+pub(crate) fn small_thread() -> std::thread::Builder {
+    std::thread::Builder::new().stack_size(512 << 10)
+}
+
 /// The number of cores that this process may use.
 pub(crate) fn core_count() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)

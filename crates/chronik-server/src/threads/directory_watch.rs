@@ -14,6 +14,7 @@ use chronik_types::{MonotonicMs, Now};
 use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
 use crate::logging;
 use crate::os::metadata_dir::newest_log_file;
+use crate::os::system::small_thread;
 
 /// The interval between two checks, in milliseconds.
 const CHECK_MS: u64 = 250;
@@ -23,7 +24,14 @@ type FileId = (u64, u64);
 
 /// Starts the thread. Stop it before the logs are closed: it then checks once more.
 pub(crate) fn start_directory_watch(data_dir: &Path, clock: Clock, on_panic: OnPanic) -> io::Result<Worker> {
-    Worker::start("directory-watch", clock, Waker::new(), DirectoryWatch::new(data_dir)?, on_panic)
+    Worker::start_on(
+        small_thread(),
+        "directory-watch",
+        clock,
+        Waker::new(),
+        DirectoryWatch::new(data_dir)?,
+        on_panic,
+    )
 }
 
 struct DirectoryWatch {

@@ -19,6 +19,7 @@ use chronik_types::{MonotonicMs, Now};
 use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
 use crate::config::Config;
 use crate::os::runtime_disk::RuntimeDisk;
+use crate::os::system::small_thread;
 use disconnect::disconnect_clients;
 
 /// The pause between two rounds of disconnecting clients from a node whose disk has stalled, in milliseconds.
@@ -113,12 +114,22 @@ pub(crate) fn start_disk_watch(
             }
             needs_checks.then(|| now.monotonic.plus_ms(IDENTITY_CHECK_MS))
         };
-        workers.push(Worker::start("disk-probe", clock, prober.clone(), run_probe, Arc::clone(on_panic))?);
+        workers.push(Worker::start_on(
+            small_thread(),
+            "disk-probe",
+            clock,
+            prober.clone(),
+            run_probe,
+            Arc::clone(on_panic),
+        )?);
         probers.push((prober, DiskState::Healthy));
     }
     let task =
         Watchdog { watch, probers, next_disconnect_at: MonotonicMs(0), next_transfer_at: MonotonicMs(0) };
-    workers.insert(0, Worker::start("disk-watchdog", clock, watchdog, task, Arc::clone(on_panic))?);
+    workers.insert(
+        0,
+        Worker::start_on(small_thread(), "disk-watchdog", clock, watchdog, task, Arc::clone(on_panic))?,
+    );
     Ok(workers)
 }
 

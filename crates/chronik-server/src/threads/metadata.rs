@@ -13,6 +13,7 @@ use chronik_types::Now;
 use super::OnFailure;
 use super::worker::{OnPanic, Waker, Worker};
 use crate::health::Health;
+use crate::os::system::small_thread;
 
 /// The state that the metadata thread owns.
 pub struct MetadataThread {
@@ -85,5 +86,5 @@ fn start_writer(thread: &mut MetadataThread, on_panic: OnPanic) -> io::Result<Wo
         }
         None
     };
-    Worker::start("metadata-write", thread.clock, waker, write, on_panic)
+    Worker::start_on(small_thread(), "metadata-write", thread.clock, waker, write, on_panic)
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::thread::{Builder, JoinHandle};
 
 use chronik_net::{Clock, panic_text};
 use chronik_types::{MonotonicMs, Now};
@@ -127,6 +127,18 @@ impl Worker {
         name: &'static str,
         clock: Clock,
         waker: Waker,
+        task: impl BackgroundTask,
+        on_panic: OnPanic,
+    ) -> io::Result<Self> {
+        Self::start_on(Builder::new(), name, clock, waker, task, on_panic)
+    }
+
+    /// Like [`Self::start`], with the options of `thread`.
+    pub(super) fn start_on(
+        thread: Builder,
+        name: &'static str,
+        clock: Clock,
+        waker: Waker,
         mut task: impl BackgroundTask,
         on_panic: OnPanic,
     ) -> io::Result<Self> {
@@ -142,7 +154,7 @@ impl Worker {
             task.finish(clock.now());
             Ok(())
         };
-        let mut worker = Self::run(name, body, move || stopping.stop(), on_panic)?;
+        let mut worker = Self::run_on(thread, name, body, move || stopping.stop(), on_panic)?;
         worker.waker = waker;
         Ok(worker)
     }
@@ -155,13 +167,22 @@ impl Worker {
         stop: impl Fn() + Send + 'static,
         on_panic: OnPanic,
     ) -> io::Result<Self> {
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            match catch_unwind(AssertUnwindSafe(body)) {
+        Self::run_on(Builder::new(), name, body, stop, on_panic)
+    }
+
+    fn run_on(
+        thread: Builder,
+        name: &'static str,
+        body: impl FnOnce() -> Result<(), String> + Send + 'static,
+        stop: impl Fn() + Send + 'static,
+        on_panic: OnPanic,
+    ) -> io::Result<Self> {
+        let thread =
+            thread.name(name.to_owned()).spawn(move || match catch_unwind(AssertUnwindSafe(body)) {
                 Ok(Ok(())) => {}
                 Ok(Err(text)) => on_panic(name, &text),
                 Err(panic) => on_panic(name, &panic_text(panic.as_ref())),
-            }
-        })?;
+            })?;
         Ok(Self { waker: Waker::new(), stop: Box::new(stop), thread: Some(thread) })
     }
 
