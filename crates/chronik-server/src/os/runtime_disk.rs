@@ -140,22 +140,25 @@ mod tests {
         }
     }
 
+    /// Works and then yields, as a connection does. That returns the task to a worker.
+    async fn turn<T>(work: impl FnOnce() -> T) -> T {
+        let outcome = watched(async { work() }).await;
+        yield_now().await;
+        outcome
+    }
+
     #[test]
     fn fifty_tasks_of_one_worker_wait_for_each_operation_at_once() {
         let runtime = start_runtime("test", 1, 128).unwrap();
         let (dir, (gate, reports)) = (tempfile::tempdir().unwrap(), mpsc::channel());
         let tasks = [(); 50].map(|()| {
             let (disk, path) = (RuntimeDisk(Gated(RealDisk, gate.clone())), dir.path().join("file"));
-            runtime.spawn(watched(async move {
-                let file = disk.open(&path, OpenMode::Create).unwrap();
-                // Each yield returns the task to a worker.
-                yield_now().await;
-                file.write_all_at(b"header", 0).unwrap();
-                yield_now().await;
-                file.sync_data().unwrap();
-                yield_now().await;
-                read(&*file, 6, 0)
-            }))
+            runtime.spawn(async move {
+                let file = turn(|| disk.open(&path, OpenMode::Create)).await.unwrap();
+                turn(|| file.write_all_at(b"header", 0)).await.unwrap();
+                turn(|| file.sync_data()).await.unwrap();
+                turn(|| read(&*file, 6, 0)).await
+            })
         });
         for operation in ["open", "write", "sync", "read"] {
             let _blocked = [(); 50].map(|()| reports.recv_timeout(Duration::from_secs(20)).expect(operation));
