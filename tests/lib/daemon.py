@@ -118,6 +118,17 @@ class Daemon:
             raise AssertionError("the broker was not started")
         return process_cpu_s(self.process.pid)
 
+    def thread_names(self) -> list[str]:
+        """The name of each thread of the current process."""
+        if self.process is None:
+            raise AssertionError("the broker was not started")
+        names = []
+        for task in Path(f"/proc/{self.process.pid}/task").iterdir():
+            # An idle thread may end meanwhile.
+            with contextlib.suppress(OSError):
+                names.append((task / "comm").read_text().strip())
+        return names
+
     def memory_bytes(self, field: str = "VmHWM") -> int:
         """The peak resident memory of the current process, or another field of its status, such as `VmRSS`."""
         if self.process is None:

@@ -8,9 +8,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from itertools import count, islice
-from pathlib import Path
 
 import pytest
 from link_site import Site
@@ -78,12 +76,7 @@ def test_partitions_are_appended_on_several_threads_that_start_with_the_link(
     link: Link, source: Source, destination: Site
 ) -> None:
     def thread_count() -> int:
-        names = []
-        for path in Path(f"/proc/{destination.nodes[0].pid()}/task").glob("*/comm"):
-            # Other threads may end meanwhile.
-            with suppress(OSError):
-                names.append(path.read_text())
-        return names.count("link-jobs\n")
+        return destination.nodes[0].thread_names().count("link-jobs")
 
     source.create_topic("wide", 60)
     write_all_partitions(source, "wide", wire.batch(bytes(100_000)).encode())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import resource
 import socket
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -22,17 +22,6 @@ CONNECTIONS_MAX = 1_024
 THREADS = {"registry-http", "schemas", "payloads"}
 LOOPBACK = {"CHRONIK_BIND": "127.0.0.1"}
 CLUSTERED = {"CHRONIK_CLUSTER_ENABLED": "true", "CHRONIK_NODE_ID": "1"}
-
-
-def thread_names(node: Chronik) -> set[str]:
-    """Return the names of a node's threads."""
-    assert node.process
-    names = set()
-    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
-        # An idle thread may end meanwhile.
-        with suppress(OSError):
-            names.add((task / "comm").read_text().strip())
-    return names
 
 
 def announces_registry(port: int) -> bool:
@@ -73,7 +62,7 @@ def test_port_serves_many_requests_on_one_connection_and_has_metrics(binary: Pat
         for name in ("connections", "subjects", "schemas", "current", 'topic_owner{owner="managed"}'):
             assert metric(node, f"chronik_schema_registry_{name}") == 1, name
         assert metric(node, 'chronik_schema_registry_requests_total{route="register",status="200"}') == 1
-        assert thread_names(node) >= THREADS
+        assert THREADS.issubset(node.thread_names())
 
 
 def test_variables_of_other_registries_enable_nothing(binary: Path, tmp_path: Path) -> None:
@@ -90,7 +79,7 @@ def test_variables_of_other_registries_enable_nothing(binary: Path, tmp_path: Pa
     with broker(binary, tmp_path, LOOPBACK | variables) as node:
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(("127.0.0.1", port))
-        assert not thread_names(node) & THREADS
+        assert THREADS.isdisjoint(node.thread_names())
         assert not announces_registry(node.port)
         assert "chronik_schema_registry" not in page(node, "/metrics")
         assert "Schemas " not in node.log_path.read_text()
@@ -154,7 +143,7 @@ def test_controller_only_node_shares_the_setting_but_offers_no_registry(binary: 
         with broker(binary, tmp_path, shared | own, kafka) as node, RegistryPort(node) as registry:
             assert registry.register("orders-value").code == 200
             assert (announces_registry(kafka), announces_registry(quorum)) == (True, False)
-            assert not thread_names(controller) & THREADS
+            assert THREADS.isdisjoint(controller.thread_names())
             assert "chronik_schema_registry" not in page(controller, "/metrics")
     finally:
         controller.kill()
