@@ -61,7 +61,9 @@ impl World {
             return;
         }
         let until_ms = self.now_ms + rng.below(STALL_MS_MAX);
-        let other_task = rng.chance(50).then_some(Task::Node(NodeTask::Sync));
+        // If only the bucket fails, every write must be acknowledged in time, also with `flush.messages`.
+        let is_quiet = self.plan.remote.as_ref().is_some_and(|remote| remote.is_quiet);
+        let other_task = (rng.chance(50) && !is_quiet).then_some(Task::Node(NodeTask::Sync));
         let (first, count) = (rng.index(stalls.len()), [1, 1, 2, stalls.len()][rng.index(4)]);
         for node in (0..stalls.len()).cycle().skip(first).take(count) {
             stalls[node] = Stall { until_ms, other_task };
