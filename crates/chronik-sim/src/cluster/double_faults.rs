@@ -25,20 +25,40 @@ use super::world::World;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DoubleFault {
     /// A member has left while its coordinator could not write, and the next coordinator waits for its session.
+    ///
+    /// If a later coordinator still has that member, C11 waits for the session to expire.
     UnwrittenDeparture,
     /// A compacted topic is deleted before its lost manifest is repaired, and its objects do not show that they are complete.
+    ///
+    /// If the undeleted partition has a lost manifest or page, no log, and gaps between its objects, its leader may
+    /// report a loss. The operator then puts the object back.
     UnrepairedManifest,
     /// A leader repairs objects in an older copy of the bucket, and the right one returns during an eviction.
+    ///
+    /// TIER-5 allows the eviction if an object that is only in the copy replaces one that a node has seen in the right
+    /// bucket.
     RepairInOlderCopy,
     /// An upload ends within a transaction, and an unclean election chooses a replica that has lost its marker.
+    ///
+    /// If the leader's log starts after that transaction, it may stay open on a follower, or have another outcome
+    /// there.
     LostMarker,
     /// A link copies a compacted partition again, and a follower that still has the earlier copy is elected.
+    ///
+    /// REPL-2 allows an in-sync replica that was truncated to lag.
     EarlierCopyLeads,
     /// A node is killed, and loses a log's newest segment before a checkpoint has listed it.
+    ///
+    /// If recovery finds no trace of the segment, or the node knows only its checkpointed part and leads, the history
+    /// ends, because committed records may be lost.
     ShortenedAfterKill,
     /// Committed records may be lost, and a partition ends up starting after segments that a power loss has destroyed.
+    ///
+    /// A replica's recovery must have reported them as lost.
     LostFirstSegments,
     /// The registry has skipped ids, and a restored or promoted cluster lacks even the record of that skip.
+    ///
+    /// An id that the earlier cluster assigned after the skip may name another schema.
     SameSkippedIds,
 }
 

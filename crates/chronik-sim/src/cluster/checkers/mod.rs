@@ -33,20 +33,29 @@ pub(super) use remote::is_checkpoint;
 pub(super) use replicas::stored;
 pub(super) use shares::{Acknowledgement, Holder, ShareLeader};
 
-/// An invariant. The ids are those in `docs/contributing/simulation.md`.
+/// An invariant. C1 to C12 are defined here, and the other ids in `docs/ARCHITECTURE.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// C1, REPL-5: acknowledged records are present at the end.
+    ///
+    /// With `acks=all`, each is at its offset on the replicas, and a consumer receives it once. A topic disappears only
+    /// if its deletion was requested.
     Acknowledged,
     /// C2: an offset always holds the same record.
     OneValue,
     /// C3: a producer's records appear once and in order.
+    ///
+    /// This applies to idempotent producers, whose next batch the broker must never reject.
     Order,
     /// C6: a consumer skips no record, and no record disappears after it was read.
+    ///
+    /// Its next offset is never out of range.
     Skips,
     /// C7, REPL-1: within a leader epoch, the high watermark and the log start offset never decrease.
     Watermarks,
     /// REPL-2: the high watermark never exceeds the log end offset of an in-sync replica.
+    ///
+    /// A replica may lack uploaded records, and a mirror without committed records is exempt (ADR 61).
     InSync,
     /// C8, REPL-4: a leader epoch has one leader.
     OneLeader,
@@ -63,16 +72,26 @@ pub enum Rule {
     /// LOG-4: a log that has lost files never replaces the records of the other replicas.
     MissingFiles,
     /// C4, C5: `read_committed` consumers see all of a transaction or none of it.
+    ///
+    /// They read nothing of an aborted or open one (C4). They read each record of a committed one once, and its offset
+    /// is committed (C5). A fenced producer commits nothing more, the last stable offset never decreases within a
+    /// leader epoch, every transaction completes, and each replica's `.txnindex` has exactly the aborted ones in its
+    /// log.
     Transactions,
     /// C10, GROUP-1, GROUP-2: a group's committed offsets are not lost.
     Commits,
     /// C10, GROUP-1, GROUP-2: a partition has one owner per generation, which resumes from the previous owner's offset.
+    ///
+    /// In consumer-protocol and streams groups, it has one owner per epoch and at any time.
     Groups,
     /// SHARE-1: within a leader epoch, a record has at most one live lock.
     ShareLocks,
     /// SHARE-2: a record is not delivered again after a confirmed accept or reject.
     ShareRedelivery,
     /// SHARE-3: a share group finishes every record, within the delivery limit.
+    ///
+    /// The lag reaches 0, and within a leader epoch each delivery raises the count. Records that are deleted or
+    /// compacted away need not be delivered.
     ShareProgress,
     /// SHARE-4: a confirmed reject reaches the dead-letter queue.
     DeadLetters,
@@ -89,12 +108,18 @@ pub enum Rule {
     /// TIER-4: after the faults, uploads catch up, replicas evict, and garbage disappears.
     RemoteProgress,
     /// TIER-5: nothing is evicted or deleted without proof of the bucket, and only a mistake withholds that proof.
+    ///
+    /// Followers may drop the records that a new leader has lost and skipped after power losses beyond the durability
+    /// guarantee, even if the bucket has lost them too. An outdated clone deletes nothing, nor does a cluster in which
+    /// a node is known to lack the bucket.
     Proof,
     /// TIER-6: a record is uploaded only after the schemas that preceded it.
     Schemas,
     /// After a mistake, lost objects are repaired or reported, and the documented remedy succeeds.
     Remedies,
     /// An undeleted topic has the records and the offsets of the deleted one.
+    ///
+    /// It may lack what its summary reports as missing.
     Undeletes,
     /// A consumer can read every retained offset, in either tier, and skips no record.
     RemoteReads,
@@ -105,16 +130,29 @@ pub enum Rule {
     /// A restored group continues at an offset that it has committed, within the restored log.
     RestoredOffsets,
     /// LINK-1: a mirror has the source's batches at the same offsets, and accepts no others.
+    ///
+    /// Their leader epochs may differ, but not the aborted transactions. A compacted mirror needs only the latest
+    /// record of each key. `_schemas` is not compared.
     Mirrors,
     /// LINK-2: a promotion succeeds for all its topics at once, with all records and group offsets.
+    ///
+    /// A mirror stops only if its source topic was deleted or truncated.
     Promotions,
     /// REG-1: an id never names two schemas.
     SchemaIds,
     /// REG-2: every node returns the text of an acknowledged schema that is not deleted.
+    ///
+    /// A soft-deleted schema is still found by its id and GUID, and all nodes end with the same versions. A subject in
+    /// which clients delete permanently is checked only for REG-1, because a delayed deletion can take effect at any
+    /// time.
     SchemaReads,
     /// Equal schemas have one id, a retry adds no version, and the versions of a subject are compatible.
     SchemaVersions,
     /// C11: the cluster recovers soon after the faults end.
+    ///
+    /// All nodes are active, ISRs are full, preferred leaders lead, producers are acknowledged, consumers have caught
+    /// up, and each context of the registry accepts a schema. Only replicas have a log, unless a power loss has left a
+    /// deleted topic's log without its topic id. `convergence.rs` has the time limits.
     Convergence,
     /// C12: nothing panics, and no process exits unless a fault has hit it.
     Panic,

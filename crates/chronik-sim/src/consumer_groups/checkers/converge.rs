@@ -1,4 +1,6 @@
 //! CONVERGE: after the faults end, the group is `Stable`, and each client consumes exactly its target.
+//!
+//! A group with only classic members is downgraded if the policy allows it.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,9 @@
 //!
 //! The checker uses only what the clients know. A client stops counting when its session or rebalance timeout may have
 //! expired, so a coordinator that removes a member too early also violates the invariant.
+//!
+//! The coordinator cannot recognize an outdated join, leave or list of owned partitions. After one arrives, its sender
+//! does not count until it joins without partitions.
 
 use crate::consumer_groups::topics::Partition;
 use crate::consumer_groups::world::World;
