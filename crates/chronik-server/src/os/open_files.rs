@@ -4,7 +4,7 @@
 //! metrics. Clients and logs share the rest, each with its own limit, so that neither can starve the other or use the
 //! reserve.
 //!
-//! Example: with a limit of 1,024, a node of a three-node cluster reserves 360. Of the other 664, clients may use 498,
+//! Example: with a limit of 1,024, a node of a three-node cluster reserves 368. Of the other 656, clients may use 492,
 //! and logs keep 41 files open for appending and 82 for reading. Unsent responses may hold another 41 deleted segments.
 
 use chronik_broker::PeerChannel;
