@@ -117,7 +117,7 @@ def librdkafka_settings(bootstrap: str, name: str) -> dict[str, Any]:
         "client.id": name,
         "topic.metadata.refresh.interval.ms": 5_000,
         "reconnect.backoff.max.ms": 1_000,
-        # This avoids one cause of the deadlock in docs/known-limits.md.
+        # This avoids one cause of the deadlock in docs/troubleshooting.md.
         "metadata.recovery.strategy": "none",
     }
 
@@ -170,7 +170,7 @@ def read_with_librdkafka(protocol: str, bootstrap: str, name: str) -> Iterator[l
             messages = consumer.consume(100, 0.5)
             yield [(it.partition(), it.offset(), it.value()) for it in messages if it.error() is None]
             for error in (it.error() for it in messages if it.error() is not None):
-                # A new consumer also recovers from a failed offset fetch; see docs/known-limits.md.
+                # A new consumer also recovers from a failed offset fetch; see docs/troubleshooting.md.
                 raise confluent_kafka.KafkaException(error) if error.fatal() else Unavailable(error)
 
 
