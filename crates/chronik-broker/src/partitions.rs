@@ -320,6 +320,15 @@ impl Partitions {
     }
 }
 
+/// The topic to which a log belongs. A log whose topic id was lost belongs to the current topic of its name.
+pub(crate) fn topic_of_log<'a>(
+    image: &'a MetadataImage,
+    name: &TopicPartition,
+    topic_id: TopicId,
+) -> Option<&'a Arc<TopicImage>> {
+    image.topic(&name.topic).filter(|topic| [topic.id, TopicId::ZERO].contains(&topic_id))
+}
+
 impl Partitions {
     /// Handles the logs that the image does not assign to this broker. Called once at startup, before the first
     /// request.
@@ -339,7 +348,7 @@ impl Partitions {
         };
         let now = self.cluster.clock.now();
         // These come first, so that a log whose recovery ends meanwhile is in at least one of the lists.
-        self.clean_up_unrecovered_logs(now, |key| reassigned.contains(key));
+        self.clean_up_unrecovered_logs(now, &reassigned);
         for log in self.logs.logs() {
             let name = log.topic_partition();
             // Another thread may have set this log aside to open a new topic's partition with the same name.
@@ -351,10 +360,7 @@ impl Partitions {
             if self.awaits_deletion(log.topic_id()) {
                 continue;
             }
-            // A directory whose topic id was lost belongs to the current topic of its name.
-            let is_same = |id: TopicId| log.topic_id() == id || log.topic_id() == TopicId::ZERO;
-            let named = image.topic(&name.topic);
-            let owner = named.filter(|topic| is_same(topic.id));
+            let owner = topic_of_log(&image, name, log.topic_id());
             let state = owner.and_then(|topic| topic.partition(name.partition));
             if state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id())) {
                 continue;
@@ -363,7 +369,7 @@ impl Partitions {
                 self.delete_log(now, topic.id, name);
                 continue;
             }
-            if named.is_none() && !deleted.contains(&log.topic_id()) {
+            if image.topic(&name.topic).is_none() && !deleted.contains(&log.topic_id()) {
                 if log.mark_unclaimed() {
                     tracing::warn!(
                         path = %log.path().display(),
@@ -372,29 +378,28 @@ impl Partitions {
                 }
                 continue;
             }
-            match self.logs.retire_stray(now, name) {
-                Ok(_) => tracing::warn!(
+            if self.set_aside(now, name) {
+                tracing::warn!(
                     topic = &*name.topic,
                     partition = name.partition.get(),
                     "set aside the log of a partition that {}",
                     if state.is_some() { "was reassigned to other nodes" } else { "no longer exists" }
-                ),
-                Err(error) => tracing::error!(
-                    topic = &*name.topic,
-                    partition = name.partition.get(),
-                    "cannot set aside a log: {error}"
-                ),
+                );
             }
         }
     }
 
+    /// Sets a log aside, and returns whether that succeeded.
+    fn set_aside(&self, now: Now, name: &TopicPartition) -> bool {
+        let Err(error) = self.logs.retire_stray(now, name) else { return true };
+        let (topic, partition) = (&*name.topic, name.partition.get());
+        tracing::error!(topic, partition, "cannot set aside a log: {error}");
+        false
+    }
+
     /// Deletes or sets aside the unrecovered logs of other nodes' partitions. Only a broker with several directories
     /// knows their topic ids.
-    fn clean_up_unrecovered_logs(
-        &self,
-        now: Now,
-        was_reassigned: impl Fn(&(TopicId, PartitionIndex)) -> bool,
-    ) {
+    fn clean_up_unrecovered_logs(&self, now: Now, reassigned: &BTreeSet<(TopicId, PartitionIndex)>) {
         let failed: BTreeSet<TopicPartition> = self.logs.failed().into_iter().map(|(name, _)| name).collect();
         for (name, topic_id, _) in
             self.logs.impaired().into_iter().filter(|(name, _, _)| failed.contains(name))
@@ -402,17 +407,14 @@ impl Partitions {
             let _changing = self.lock_changing();
             let image = self.cluster.metadata.image();
             // A log whose topic id is unknown is at most set aside.
-            let topic =
-                image.topic(&name.topic).filter(|topic| [topic.id, TopicId::ZERO].contains(&topic_id));
-            let state = topic.and_then(|topic| topic.partition(name.partition));
+            let state = topic_of_log(&image, &name, topic_id).and_then(|it| it.partition(name.partition));
             if state.is_none_or(|state| state.replicas.contains(&self.cluster.node_id())) {
                 continue;
             }
-            if was_reassigned(&(topic_id, name.partition)) {
+            if reassigned.contains(&(topic_id, name.partition)) {
                 self.delete_log(now, topic_id, &name);
-            } else if let Err(error) = self.logs.retire_stray(now, &name) {
-                let (topic, partition) = (&*name.topic, name.partition.get());
-                tracing::error!(topic, partition, "cannot set aside a log: {error}");
+            } else {
+                self.set_aside(now, &name);
             }
         }
     }

@@ -14,6 +14,7 @@ use chronik_types::{MonotonicMs, Now, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::Controller;
+use crate::partitions::topic_of_log;
 
 /// The pause after a report, in milliseconds. It also joins the replacements of lost replicas into few reports.
 const RETRY_MS: u64 = 100;
@@ -104,9 +105,7 @@ impl Controller {
         let (image, mut wait_reason) = (self.cluster.metadata.image(), None);
         let can_report = PARITY_FORMAT <= image.format_version();
         for (name, topic_id) in missing {
-            let topic =
-                image.topic(&name.topic).filter(|topic| [topic.id, TopicId::ZERO].contains(&topic_id));
-            match topic.and_then(|topic| topic.partition(name.partition)) {
+            match topic_of_log(&image, &name, topic_id).and_then(|topic| topic.partition(name.partition)) {
                 Some(state) if *state.replicas == [node] && !(can_report && logs.dirs().are_several()) => {
                     tracing::error!(
                         "The log of {name} is missing, and has no other replica. It starts empty; its records are lost \
@@ -222,8 +221,8 @@ impl Controller {
     fn release_replicas(&self, image: &MetadataImage, impaired: &[Impaired]) -> bool {
         let (node, mut has_released) = (self.cluster.node_id(), false);
         for (name, topic_id, impairment) in impaired.iter().filter(|(_, _, it)| *it != Impairment::Full) {
-            let topic = image.topic(&name.topic).filter(|topic| [topic.id, TopicId::ZERO].contains(topic_id));
-            let state = topic.and_then(|topic| topic.partition(name.partition));
+            let state =
+                topic_of_log(image, name, *topic_id).and_then(|topic| topic.partition(name.partition));
             let is_released = match state.filter(|state| state.replicas.contains(&node)) {
                 // An open log is deleted as the metadata changes, and may be newer than this image.
                 None => self.partitions.logs.get(name).is_none() && !self.cluster.config.recovers_quorum,

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use super::bounds::{VERSION, encode};
 use super::{ANY_REPLICA_READER, ReplicaFetchers};
+use crate::partitions::topic_of_log;
 use crate::peer::{PeerChannel, PeerError, endpoint_of};
 
 /// The `ListOffsets` timestamp that requests [`Log::compacted_offset`]. It is far from those that Kafka assigns, from
@@ -72,9 +73,7 @@ impl OtherReplicas for ReplicaFetchers {
     fn query_compacted_offset(self: Arc<Self>, log: &Log, done: CompactedOffsetDone) {
         let image = self.cluster.metadata.image();
         let name = log.topic_partition();
-        // A log whose topic id was lost belongs to the topic of its name.
-        let topic =
-            image.topic(&name.topic).filter(|topic| [topic.id, TopicId::ZERO].contains(&log.topic_id()));
+        let topic = topic_of_log(&image, name, log.topic_id());
         let Some((topic, state)) = topic.and_then(|topic| Some((topic, topic.partition(name.partition)?)))
         else {
             return done(Offset::ZERO);
