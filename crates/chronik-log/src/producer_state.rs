@@ -1,287 +1,27 @@
-//! The state of a log's idempotent and transactional producers (KIP-98), and Kafka's `.snapshot` files.
-//!
-//! Producers give their records sequence numbers, and the log remembers the last five batches of each producer. A batch
-//! that matches one of them is a retry and gets the original's result. Any other batch must follow the last one. The
-//! rules are those of Kafka 4.3.1, except for the third, where Kafka returns an out-of-order error (ADR 12):
-//!
-//! | Batch | Producer state | Outcome |
-//! |---|---|---|
-//! | older epoch | any | `INVALID_PRODUCER_EPOCH` |
-//! | same epoch and sequence range as one of the last five | any | duplicate, unless it belongs to the next transaction (ADR 12) |
-//! | same epoch, older than those five, and known to be in the log | any | duplicate without an offset, unless its transaction has ended |
-//! | newer epoch | any | sequence must be 0 |
-//! | any | none | any sequence is accepted |
-//! | same epoch | last sequence `s` | sequence must be `s + 1`, or 0 after 2147483647 |
+//! The state of a log's idempotent and transactional producers (KIP-98).
 
 mod delta;
+mod entry;
 mod foreign;
 mod idle;
 pub(crate) mod limits;
+mod snapshot;
+mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, TimestampType};
+use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker};
 use chronik_types::{LeaderEpoch, Limit, Offset, ProducerEpoch, ProducerId, TimestampMs, Usage};
 
-use crate::AppendError;
-use crate::append::{AppendOrigin, TransactionNumber, VerificationGuard};
-use crate::bytes_io::{ByteReader, put_i16, put_i32, put_i64, put_u32};
+use crate::append::VerificationGuard;
 use crate::open_transactions::{EndedTransaction, EndedTransactions, OpenTransactions};
 use crate::txn_index::AbortedTransaction;
 
-/// The number of batches remembered per producer, which is the maximum that a client may have in flight.
-pub(crate) const BATCHES_MAX: usize = 5;
-
-/// One producer as `DescribeProducers` shows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerSummary {
-    /// The producer.
-    pub producer_id: ProducerId,
-    /// Its epoch.
-    pub producer_epoch: ProducerEpoch,
-    /// The last appended sequence number, or −1 if there is none.
-    pub last_sequence: i32,
-    /// The timestamp of its last batch.
-    pub last_timestamp: TimestampMs,
-    /// The epoch of the coordinator that wrote the last marker, or −1 if there is none.
-    pub coordinator_epoch: i32,
-    /// Where its open transaction starts, if it has one.
-    pub current_txn_start_offset: Option<Offset>,
-}
-
-/// A batch that a producer appended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BatchMetadata {
-    pub(crate) last_sequence: i32,
-    pub(crate) last_offset: i64,
-    /// The last offset minus the first offset, which equals the last sequence minus the first sequence.
-    pub(crate) offset_delta: i32,
-    pub(crate) timestamp: i64,
-}
-
-impl BatchMetadata {
-    pub(crate) fn first_offset(&self) -> i64 {
-        self.last_offset.saturating_sub(i64::from(self.offset_delta))
-    }
-
-    /// Sequence numbers wrap from 2147483647 to 0.
-    fn first_sequence(&self) -> i32 {
-        if self.last_sequence < 0 {
-            return self.last_sequence;
-        }
-        let difference = i64::from(self.last_sequence) - i64::from(self.offset_delta);
-        i32::try_from(difference & 0x7fff_ffff).unwrap_or(-1)
-    }
-}
-
-/// The state of one producer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ProducerEntry {
-    pub(crate) producer_epoch: i16,
-    pub(crate) coordinator_epoch: i32,
-    pub(crate) last_timestamp: i64,
-    pub(crate) current_txn_first_offset: Option<i64>,
-    batches: [BatchMetadata; BATCHES_MAX],
-    batch_count: u8,
-    /// All sequence numbers of this epoch from this one to the last are known to be in the log.
-    known_from: i32,
-    /// The number of markers seen since this process opened the log; see [`crate::VerificationGuard`].
-    marker_count: u32,
-    /// The offset of the last marker, or an upper bound for it. `None` if this process has not seen a marker yet.
-    marker_offset: Option<i64>,
-    /// Whether the open transaction may be unknown to all coordinators; see [`crate::Log::mark_possibly_hanging`].
-    is_possibly_hanging: bool,
-    /// The [number](TransactionNumber::number) of the last transaction that this process has seen ended in the current
-    /// coordinator epoch.
-    ended_number: u64,
-}
-
-impl ProducerEntry {
-    /// The state of an unknown producer.
-    const UNKNOWN: Self = Self {
-        producer_epoch: -1,
-        coordinator_epoch: -1,
-        last_timestamp: -1,
-        current_txn_first_offset: None,
-        batches: [BatchMetadata { last_sequence: 0, last_offset: 0, offset_delta: 0, timestamp: 0 }; 5],
-        batch_count: 0,
-        known_from: -1,
-        marker_count: 0,
-        marker_offset: None,
-        is_possibly_hanging: false,
-        ended_number: 0,
-    };
-
-    fn summary(&self, producer_id: i64) -> ProducerSummary {
-        ProducerSummary {
-            producer_id: ProducerId(producer_id),
-            producer_epoch: ProducerEpoch(self.producer_epoch),
-            last_sequence: self.last_sequence(),
-            last_timestamp: TimestampMs(self.last_timestamp),
-            coordinator_epoch: self.coordinator_epoch,
-            current_txn_start_offset: self.current_txn_first_offset.map(Offset),
-        }
-    }
-
-    /// Oldest first.
-    pub(crate) fn batches(&self) -> &[BatchMetadata] {
-        self.batches.get(..usize::from(self.batch_count)).unwrap_or_default()
-    }
-
-    fn last_sequence(&self) -> i32 {
-        self.batches().last().map_or(-1, |batch| batch.last_sequence)
-    }
-
-    fn set_epoch(&mut self, producer_epoch: i16) {
-        if self.producer_epoch != producer_epoch {
-            self.producer_epoch = producer_epoch;
-            self.batch_count = 0;
-        }
-    }
-
-    /// Whether a batch with the same sequence numbers as `known` is not a retry, but belongs to the next transaction.
-    ///
-    /// For example, a leader stores sequences 100 to 109 and crashes before it responds, and the application aborts.
-    /// librdkafka considers these numbers unused and reuses them in the next transaction. A real retry can be
-    /// recognized because it has the original timestamps.
-    fn is_of_ended_transaction(&self, known: &BatchMetadata, header: &BatchHeader) -> bool {
-        let is_stamped = header.attributes.timestamp_type() == TimestampType::LogAppendTime;
-        header.attributes.is_transactional()
-            && !is_stamped
-            && self.marker_offset.is_some_and(|marker| known.last_offset < marker)
-            && self.current_txn_first_offset.is_none_or(|first| known.last_offset < first)
-            && known.timestamp != header.max_timestamp.get()
-    }
-
-    /// Whether the open transaction has batches before `batch`. Producers do not retry batches of an ended transaction,
-    /// and a producer that reuses their sequence numbers must not get a success response.
-    fn has_open_transaction_before(&self, batch: &BatchMetadata) -> bool {
-        self.current_txn_first_offset.is_some_and(|first| first < batch.first_offset())
-    }
-
-    /// Whether these sequence numbers are in the log, in batches older than the remembered ones.
-    fn holds_older(&self, first_sequence: i32, last_sequence: i32) -> bool {
-        let oldest = self.batches().first().map_or(-1, BatchMetadata::first_sequence);
-        0 <= self.known_from
-            && self.known_from <= first_sequence
-            && first_sequence <= last_sequence
-            && last_sequence < oldest
-            // If the numbers wrap within the remembered batches, or are about to, a lower number is not necessarily
-            // older.
-            && oldest <= self.last_sequence()
-            && !is_ahead(first_sequence, oldest)
-    }
-
-    fn push(&mut self, batch: BatchMetadata) {
-        let (first_sequence, last_sequence) = (batch.first_sequence(), batch.last_sequence);
-        if last_sequence < first_sequence {
-            // The numbers wrapped to 0, so the earlier range no longer applies.
-            self.known_from = 0;
-        } else if self.batch_count == 0
-            || i64::from(first_sequence) != i64::from(self.last_sequence()).saturating_add(1)
-        {
-            self.known_from = first_sequence;
-        }
-        if usize::from(self.batch_count) == BATCHES_MAX {
-            self.batches.rotate_left(1);
-            self.batch_count -= 1;
-        }
-        if let Some(slot) = self.batches.get_mut(usize::from(self.batch_count)) {
-            *slot = batch;
-            self.batch_count += 1;
-        }
-    }
-
-    /// Prepends batches from `older`, an earlier state of this producer. Takes only those below `end_offset` and before
-    /// the first known batch, and only if they leave no sequence gap.
-    fn remember(&mut self, older: &Self, end_offset: i64) {
-        let Some(first) = self.batches().first().copied() else { return };
-        let below = first.first_offset().min(end_offset);
-        let count = older.batches().partition_point(|batch| batch.last_offset < below);
-        let before = older.batches().get(..count).unwrap_or_default();
-        let follows = before
-            .last()
-            .is_some_and(|last| i64::from(last.last_sequence) + 1 == i64::from(first.first_sequence()));
-        if older.producer_epoch != self.producer_epoch || !follows {
-            return;
-        }
-        let mut merged = Self { batch_count: 0, ..*self };
-        for batch in before.iter().chain(self.batches()) {
-            merged.push(*batch);
-        }
-        // If the batches known here have a sequence gap, `known_from` stays after it. If the numbers have wrapped
-        // since, the `known_from` of `older` says nothing about the numbers before the wrap.
-        let has_wrapped = before.last().is_some_and(|last| older.last_sequence() < last.last_sequence);
-        if self.known_from != first.first_sequence() {
-            merged.known_from = self.known_from;
-        } else if !has_wrapped {
-            merged.known_from = older.known_from;
-        }
-        *self = merged;
-    }
-
-    /// Applies a data batch without validating it.
-    fn add_batch(&mut self, header: &BatchHeader, base_offset: i64) {
-        self.set_epoch(header.producer_epoch.get());
-        self.push(BatchMetadata {
-            last_sequence: header.last_sequence(),
-            last_offset: base_offset.saturating_add(i64::from(header.last_offset_delta)),
-            offset_delta: header.last_offset_delta,
-            timestamp: header.max_timestamp.get(),
-        });
-        self.last_timestamp = header.max_timestamp.get();
-        self.is_possibly_hanging = false;
-        if header.attributes.is_transactional() && self.current_txn_first_offset.is_none() {
-            self.current_txn_first_offset = Some(base_offset);
-        }
-    }
-
-    /// Applies the marker that ends a transaction.
-    fn end_transaction(
-        &mut self,
-        header: &BatchHeader,
-        base_offset: i64,
-        coordinator_epoch: i32,
-        number: u64,
-    ) {
-        self.set_epoch(header.producer_epoch.get());
-        self.marker_count = self.marker_count.wrapping_add(1);
-        self.marker_offset = Some(base_offset);
-        self.ended_number =
-            if coordinator_epoch == self.coordinator_epoch { self.ended_number.max(number) } else { number };
-        self.coordinator_epoch = coordinator_epoch;
-        self.last_timestamp = header.max_timestamp.get();
-        self.is_possibly_hanging = false;
-        self.current_txn_first_offset = None;
-    }
-
-    fn is_expired(&self, now: TimestampMs, expiration_ms: u64) -> bool {
-        self.current_txn_first_offset.is_none()
-            && i128::from(now.get()) - i128::from(self.last_timestamp) >= i128::from(expiration_ms)
-    }
-}
-
-/// The effect that appending a batch would have on the producer state.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Prepared {
-    /// The batch has no producer.
-    Stateless,
-    /// The batch is a retry of a remembered batch.
-    Duplicate(BatchMetadata),
-    /// The batch is a retry of a batch that is older than the remembered ones.
-    OldDuplicate {
-        /// The first offset of the oldest remembered batch.
-        before: i64,
-    },
-    /// The producer's state once the batch is appended.
-    Update(Box<ProducerEntry>),
-    /// A marker for a transaction that has already ended, or that has no records in this log.
-    Ended {
-        /// Whether the marker is a duplicate, which may belong to an earlier transaction than the last.
-        is_repeated: bool,
-    },
-}
+pub use entry::ProducerSummary;
+pub(crate) use entry::{BatchMetadata, ProducerEntry};
+pub(crate) use snapshot::Encoding;
+pub(crate) use validation::{Gap, Prepared};
 
 /// The state to restore if a write fails.
 #[derive(Clone, Copy, Debug)]
@@ -304,15 +44,6 @@ pub(crate) struct LastBatches {
     /// The last offset of the oldest remembered data batch, or `None` if the producer has only a marker.
     pub(crate) first_data_offset: Option<i64>,
     pub(crate) producer_epoch: i16,
-}
-
-/// The producer state before a batch that leaves a sequence gap.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gap {
-    /// The producer's last sequence number.
-    After(i32),
-    /// The producer is unknown: its batches were deleted or have not arrived yet.
-    Unknown,
 }
 
 /// The producers of one log.
@@ -403,103 +134,6 @@ impl ProducerState {
         self.ended.release(high_watermark);
     }
 
-    /// Validates a batch that the leader of `leader_epoch` is about to append at `base_offset`. `marker` is set for a
-    /// control batch.
-    pub(crate) fn prepare(
-        &self,
-        header: &BatchHeader,
-        base_offset: i64,
-        marker: Option<EndTxnMarker>,
-        origin: AppendOrigin,
-        leader_epoch: LeaderEpoch,
-    ) -> Result<Prepared, AppendError> {
-        let check_sequence = origin.is_client();
-        let producer_id = header.producer_id.get();
-        if producer_id < 0 {
-            return Ok(Prepared::Stateless);
-        }
-        let current = self.entries.get(&producer_id).unwrap_or(&ProducerEntry::UNKNOWN);
-        let epoch = header.producer_epoch.get();
-        let mut has_used_numbers = false;
-        if check_sequence && epoch == current.producer_epoch {
-            let range = (header.base_sequence, header.last_sequence());
-            let is_same = |batch: &&BatchMetadata| (batch.first_sequence(), batch.last_sequence) == range;
-            let known = current.batches().iter().rfind(is_same);
-            has_used_numbers = known.is_some_and(|known| current.is_of_ended_transaction(known, header));
-            if let Some(batch) = known.filter(|_| !has_used_numbers) {
-                return Ok(Prepared::Duplicate(*batch));
-            }
-            if !has_used_numbers
-                && let Some(oldest) = current.batches().first()
-                && current.holds_older(range.0, range.1)
-                && (!header.attributes.is_transactional() || current.has_open_transaction_before(oldest))
-            {
-                return Ok(Prepared::OldDuplicate { before: oldest.first_offset() });
-            }
-        }
-        if epoch < current.producer_epoch {
-            return Err(AppendError::InvalidProducerEpoch {
-                producer_id: header.producer_id,
-                epoch: header.producer_epoch,
-                current_epoch: ProducerEpoch(current.producer_epoch),
-            });
-        }
-        let mut updated = *current;
-        if let Some(EndTxnMarker { coordinator_epoch, .. }) = marker {
-            let ended = origin.ends();
-            let is_open = current.current_txn_first_offset.is_some();
-            // The maximum epoch cannot be bumped.
-            if ended.is_some_and(|ended| ended.raises_epoch)
-                && epoch == current.producer_epoch
-                && is_open
-                && epoch < i16::MAX
-            {
-                return Err(AppendError::InvalidProducerEpoch {
-                    producer_id: header.producer_id,
-                    epoch: header.producer_epoch,
-                    current_epoch: ProducerEpoch(current.producer_epoch),
-                });
-            }
-            if current.coordinator_epoch > coordinator_epoch {
-                return Err(AppendError::TransactionCoordinatorFenced {
-                    producer_id: header.producer_id,
-                    epoch: coordinator_epoch,
-                    current_epoch: current.coordinator_epoch,
-                });
-            }
-            if origin == AppendOrigin::HangingTransactionAbort && !current.is_possibly_hanging {
-                return Ok(Prepared::Ended { is_repeated: true });
-            }
-            if let Some(TransactionNumber { number, .. }) = ended {
-                let is_known = coordinator_epoch == current.coordinator_epoch;
-                let is_repeated = is_known && 0 < number && number <= current.ended_number;
-                if is_repeated || (is_known && !is_open) {
-                    return Ok(Prepared::Ended { is_repeated });
-                }
-            }
-            let number = ended.map_or(0, |ended| ended.number);
-            updated.end_transaction(header, base_offset, coordinator_epoch, number);
-        } else {
-            if check_sequence && !has_used_numbers {
-                check_follows(current, header, origin)?;
-            }
-            let is_open = current.current_txn_first_offset.is_some()
-                && !current.is_possibly_hanging
-                && epoch == current.producer_epoch;
-            if header.attributes.is_transactional()
-                && !is_open
-                && !origin.may_open_transaction(leader_epoch, current.marker_count)
-            {
-                return Err(AppendError::NotVerified { producer_id: header.producer_id });
-            }
-            if current.current_txn_first_offset.is_some() && !header.attributes.is_transactional() {
-                return Err(AppendError::InvalidTxnState { producer_id: header.producer_id });
-            }
-            updated.add_batch(header, base_offset);
-        }
-        Ok(Prepared::Update(Box::new(updated)))
-    }
-
     /// Creates the guard that a batch needs to open a transaction. The producer's next marker invalidates it.
     pub(crate) fn admission(&self, producer_id: ProducerId, leader_epoch: LeaderEpoch) -> VerificationGuard {
         let marker_count = self.entries.get(&producer_id.get()).map_or(0, |entry| entry.marker_count);
@@ -536,24 +170,6 @@ impl ProducerState {
             entry.is_possibly_hanging = true;
             true
         })
-    }
-
-    /// Returns the gap if earlier batches of the producer are missing before this one.
-    pub(crate) fn gap_before(&self, header: &BatchHeader) -> Option<Gap> {
-        let sequence = header.base_sequence;
-        if header.producer_id.get() < 0 || sequence < 0 {
-            return None;
-        }
-        let Some(current) = self.entries.get(&header.producer_id.get()) else {
-            return (sequence != 0).then_some(Gap::Unknown);
-        };
-        let last_sequence = current.last_sequence();
-        let has_gap = if header.producer_epoch.get() == current.producer_epoch {
-            is_ahead(sequence, last_sequence.wrapping_add(1) & i32::MAX)
-        } else {
-            current.producer_epoch < header.producer_epoch.get() && sequence != 0
-        };
-        has_gap.then_some(Gap::After(last_sequence))
     }
 
     /// Stores the producer state that results from a batch at `base_offset`.
@@ -653,175 +269,6 @@ impl ProducerState {
         let entries = self.open.producers().filter_map(|id| Some((id, self.entries.get(&id)?)));
         entries.map(|(producer_id, entry)| entry.summary(producer_id)).collect()
     }
-
-    /// Encodes Kafka's snapshot file, version 1: the version, a CRC-32C of the rest, and each producer with its last
-    /// batch.
-    ///
-    /// The [full state](Self::encode) follows as an extension, because a producer may also retry earlier batches. Kafka
-    /// includes the extension in the checksum and otherwise ignores it.
-    pub(crate) fn to_snapshot(&self) -> Vec<u8> {
-        let mut body = Vec::with_capacity(4 + self.entries.len() * SNAPSHOT_ENTRY_BYTES);
-        put_u32(&mut body, u32::try_from(self.entries.len()).unwrap_or(u32::MAX));
-        for (&producer_id, entry) in &self.entries {
-            let last = entry.batches().last();
-            put_i64(&mut body, producer_id);
-            put_i16(&mut body, entry.producer_epoch);
-            put_i32(&mut body, entry.last_sequence());
-            put_i64(&mut body, last.map_or(-1, |batch| batch.last_offset));
-            put_i32(&mut body, last.map_or(0, |batch| batch.offset_delta));
-            put_i64(&mut body, entry.last_timestamp);
-            put_i32(&mut body, entry.coordinator_epoch);
-            put_i64(&mut body, entry.current_txn_first_offset.unwrap_or(-1));
-        }
-        body.extend_from_slice(SNAPSHOT_EXTENSION_MAGIC);
-        self.encode(&mut body);
-        self.ended.encode(&mut body);
-        let mut file = Vec::with_capacity(6 + body.len());
-        put_i16(&mut file, SNAPSHOT_VERSION);
-        put_u32(&mut file, crc32c::crc32c(&body));
-        file.extend_from_slice(&body);
-        file
-    }
-
-    /// Decodes a snapshot file. Returns `None` if it is incomplete or corrupt.
-    pub(crate) fn from_snapshot(file: &[u8]) -> Option<Self> {
-        let mut reader = ByteReader::new(file);
-        if reader.read_i16()? != SNAPSHOT_VERSION {
-            return None;
-        }
-        let crc = reader.read_u32()?;
-        if crc != crc32c::crc32c(reader.rest()) {
-            return None;
-        }
-        let count = reader.read_u32()?;
-        let mut entries = BTreeMap::new();
-        for _ in 0..count {
-            let producer_id = reader.read_i64()?;
-            let mut entry = ProducerEntry { producer_epoch: reader.read_i16()?, ..ProducerEntry::UNKNOWN };
-            let last_sequence = reader.read_i32()?;
-            let last_offset = reader.read_i64()?;
-            let offset_delta = reader.read_i32()?;
-            entry.last_timestamp = reader.read_i64()?;
-            entry.coordinator_epoch = reader.read_i32()?;
-            entry.current_txn_first_offset = Some(reader.read_i64()?).filter(|&offset| offset >= 0);
-            if last_offset >= 0 {
-                let timestamp = entry.last_timestamp;
-                entry.push(BatchMetadata { last_sequence, last_offset, offset_delta, timestamp });
-            }
-            entries.insert(producer_id, entry);
-        }
-        match reader.rest().strip_prefix(SNAPSHOT_EXTENSION_MAGIC) {
-            Some(rest) => {
-                let mut reader = ByteReader::new(rest);
-                let mut state = Self::decode(&mut reader, Encoding::Full)?;
-                // Earlier versions did not write ended transactions.
-                state.ended = EndedTransactions::decode(&mut reader).unwrap_or_default();
-                Some(state)
-            }
-            None => Some(Self::from_entries(entries)),
-        }
-    }
-
-    /// Encodes the full state. Unlike Kafka's part of a snapshot, it includes all five batches and the range of older
-    /// sequence numbers.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        put_u32(out, u32::try_from(self.entries.len()).unwrap_or(u32::MAX));
-        for (&producer_id, entry) in &self.entries {
-            put_i64(out, producer_id);
-            put_i16(out, entry.producer_epoch);
-            put_i32(out, entry.coordinator_epoch);
-            put_i64(out, entry.last_timestamp);
-            put_i64(out, entry.current_txn_first_offset.unwrap_or(-1));
-            put_i32(out, entry.known_from);
-            out.push(entry.batch_count);
-            for batch in entry.batches() {
-                put_i32(out, batch.last_sequence);
-                put_i64(out, batch.last_offset);
-                put_i32(out, batch.offset_delta);
-                put_i64(out, batch.timestamp);
-            }
-        }
-    }
-
-    /// Decodes the output of [`encode`](Self::encode).
-    pub(crate) fn decode(reader: &mut ByteReader<'_>, encoding: Encoding) -> Option<Self> {
-        let count = reader.read_u32()?;
-        let mut entries = BTreeMap::new();
-        for _ in 0..count {
-            let producer_id = reader.read_i64()?;
-            let mut entry = ProducerEntry {
-                producer_epoch: reader.read_i16()?,
-                coordinator_epoch: reader.read_i32()?,
-                last_timestamp: reader.read_i64()?,
-                current_txn_first_offset: Some(reader.read_i64()?).filter(|&offset| offset >= 0),
-                ..ProducerEntry::UNKNOWN
-            };
-            let known_from = match encoding {
-                Encoding::Full => Some(reader.read_i32()?),
-                Encoding::BatchesOnly => None,
-            };
-            let batch_count = reader.read_bytes(1)?.first().copied()?;
-            for _ in 0..batch_count {
-                entry.push(BatchMetadata {
-                    last_sequence: reader.read_i32()?,
-                    last_offset: reader.read_i64()?,
-                    offset_delta: reader.read_i32()?,
-                    timestamp: reader.read_i64()?,
-                });
-            }
-            entry.known_from = known_from.unwrap_or(entry.known_from);
-            entries.insert(producer_id, entry);
-        }
-        Some(Self::from_entries(entries))
-    }
-}
-
-const SNAPSHOT_VERSION: i16 = 1;
-const SNAPSHOT_ENTRY_BYTES: usize = 46;
-/// The magic that starts Chronik's extension of a snapshot.
-const SNAPSHOT_EXTENSION_MAGIC: &[u8] = b"CHRNKPS1";
-
-/// The format versions of [`ProducerState::encode`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
-    /// The earlier format: only the last five batches of each producer.
-    BatchesOnly,
-    /// The current format, which adds the range of older sequence numbers.
-    Full,
-}
-
-/// Whether `sequence` comes after `of`. Sequence numbers wrap, so the shorter distance decides.
-fn is_ahead(sequence: i32, of: i32) -> bool {
-    let distance = (i64::from(sequence) - i64::from(of)) & i64::from(i32::MAX);
-    (1..SEQUENCES_AHEAD_MAX).contains(&distance)
-}
-
-/// Half of all sequence numbers.
-const SEQUENCES_AHEAD_MAX: i64 = 1 << 30;
-
-/// Checks that a client's data batch has the producer's next sequence number.
-fn check_follows(
-    current: &ProducerEntry,
-    header: &BatchHeader,
-    origin: AppendOrigin,
-) -> Result<(), AppendError> {
-    let sequence = header.base_sequence;
-    let last_sequence = current.last_sequence();
-    let follows = if current.producer_epoch == -1 {
-        // The producer is unknown, possibly because its records were deleted. Accept any sequence, unless the producer
-        // restarts at 0 with each transaction.
-        sequence == 0
-            || !matches!(origin, AppendOrigin::Verified(VerificationGuard { begins_at_zero: true, .. }))
-    } else if header.producer_epoch.get() != current.producer_epoch {
-        sequence == 0
-    } else {
-        i64::from(sequence) == i64::from(last_sequence) + 1 || (sequence == 0 && last_sequence == i32::MAX)
-    };
-    if follows {
-        Ok(())
-    } else {
-        Err(AppendError::OutOfOrderSequence { producer_id: header.producer_id, sequence, last_sequence })
-    }
 }
 
 #[cfg(test)]
@@ -829,6 +276,9 @@ mod tests {
     use chronik_protocol::records::{BatchAttributes, BatchBuilder, BatchOptions};
 
     use super::*;
+    use crate::AppendError;
+    use crate::append::AppendOrigin;
+    use crate::bytes_io::ByteReader;
 
     /// The header of a batch with these sequence numbers.
     fn numbers(first: i32, last: i32) -> BatchHeader {
