@@ -4,9 +4,13 @@
 //! [`Observer`]. Safety depends on which messages wait for a sync (RAFT-4); `persistence.rs` decides that.
 
 mod compaction;
+mod config;
+mod elections;
+mod error;
 mod formats;
 mod lease;
 mod liveness;
+mod messages;
 mod persistence;
 mod progress;
 mod proposals;
@@ -21,26 +25,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::Disk;
-use chronik_metadata::{
-    ApplyError, ApplyResult, CommandBatch, Delta, FORMAT_VERSION_MAX, MetadataImage, QuorumState,
-    SnapshotError,
-};
+use chronik_metadata::{ApplyResult, CommandBatch, Delta, MetadataImage, QuorumState};
 use chronik_types::{DiskId, LogIndex, MonotonicMs, NodeId, Term};
-use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType};
-use raft::{GetEntriesContext, RawNode, SnapshotStatus, StateRole};
-use thiserror::Error;
+use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType};
+use raft::{GetEntriesContext, RawNode, StateRole};
 
-use crate::driver::TICK_MS;
-use crate::frame::{Body, Frame};
-use crate::membership::{self, MembershipError};
+use crate::membership;
 use crate::metrics::RaftMetrics;
-use crate::slog_bridge;
-use crate::store::{LogStore, StoreError, node_id, raft_id};
+use crate::store::{LogStore, node_id, raft_id};
 use crate::timeouts::RaftTimeouts;
-use crate::transport::{PeerMessage, Transport};
-use crate::wire::{self, WireError};
+use crate::transport::Transport;
 use crate::writer::RaftWriter;
 use compaction::Compaction;
+pub use config::RaftConfig;
+use config::raw_node;
+pub use error::{RaftError, StepError};
 use formats::Formats;
 pub use lease::{CONTACT_INTERVAL_MS, CONTACT_TIMEOUT_MS};
 use lease::{Fencings, Lease};
@@ -51,81 +50,13 @@ pub use liveness::{
 use persistence::{InFlight, Retry};
 use progress::Progress;
 use proposals::Proposals;
-use reads::{ReadPurpose, Reads};
+use reads::Reads;
 pub use recovery::QuorumRecovery;
 use recovery::Recovery;
-use rejoin::{PRIORITY_OF_ONE_OF_TWO, apply_vote_after_loss};
+use rejoin::apply_vote_after_loss;
 
 /// The maximum encoded size of a batch. A topic with 100,000 partitions fits.
 pub const PROPOSAL_BYTES_MAX: usize = 32 << 20;
-
-/// The maximum size of the uncommitted entries. Further proposals fail with
-/// [`chronik_metadata::ProposeError::Busy`].
-const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
-
-/// The maximum size of the entries in one message to a follower.
-const APPEND_BYTES_MAX: u64 = 1 << 20;
-
-/// The maximum number of in-flight appends per follower.
-const APPENDS_IN_FLIGHT_MAX: usize = 64;
-
-/// Ticks between the leader's heartbeats.
-const HEARTBEAT_TICKS: usize = 2;
-
-/// The additional election timeout for each voter rank. Distinct timeouts make elections deterministic and split votes
-/// rare; a vote takes less than two ticks.
-const ELECTION_STAGGER_TICKS: usize = 2;
-
-/// The highest rank that raft's timeout range covers. Voters beyond it share one timeout.
-const ELECTION_RANK_MAX: usize = 1_000;
-
-/// A node's startup configuration.
-#[derive(Clone, Debug)]
-pub struct RaftConfig {
-    /// This node.
-    pub node_id: NodeId,
-    /// The voters that bootstrap the cluster. After that, the log defines the voters.
-    pub voters: Vec<NodeId>,
-    /// A random number that is unique to this process. It distinguishes this process's requests from those of earlier
-    /// ones.
-    pub incarnation: u64,
-    /// A random id for this node's directory, used if it has none yet and the node is not standalone.
-    pub new_disk_id: DiskId,
-    /// Lets this node vote although it has lost acknowledged entries (`vote.after.loss`). The operator asserts that the
-    /// missing entries cannot be recovered.
-    pub votes_after_loss: bool,
-    /// Makes this node the sole voter (`quorum.recover`). The operator asserts that a majority is permanently lost.
-    pub recovery: Option<QuorumRecovery>,
-    /// The timeout for proposals and barriers.
-    pub proposal_timeout_ms: u64,
-    /// A snapshot is taken when the log reaches this many entries.
-    pub snapshot_entries_max: u64,
-    /// A snapshot is also taken when the log reaches both this size and four times the last snapshot's size.
-    pub snapshot_log_bytes_max: u64,
-    /// How many entries are kept before a snapshot, so that a slightly lagging follower does not need the whole image.
-    pub retained_entries_max: usize,
-    /// The metadata format of a single node's new log. Tests may override the build's value.
-    pub format_version_max: u32,
-}
-
-impl RaftConfig {
-    /// Creates a configuration with the default limits. `incarnation` must be unique among this node's processes.
-    pub fn new(node_id: NodeId, voters: Vec<NodeId>, incarnation: u64) -> Self {
-        Self {
-            node_id,
-            voters,
-            incarnation,
-            new_disk_id: DiskId(u128::from(raft_id(node_id)) << 64 | u128::from(incarnation)),
-            votes_after_loss: false,
-            recovery: None,
-            proposal_timeout_ms: 5_000,
-            snapshot_entries_max: 10_000,
-            snapshot_log_bytes_max: 4 << 20,
-            retained_entries_max: 1024,
-            format_version_max: FORMAT_VERSION_MAX,
-        }
-    }
-}
 
 /// Receives each new image before any proposal in it completes.
 pub trait Observer: Send {
@@ -133,114 +64,11 @@ pub trait Observer: Send {
     fn image_changed(&mut self, image: &Arc<MetadataImage>, delta: &Delta);
 }
 
-/// Why a node has stopped participating. All of these errors are fatal.
-#[derive(Debug, Error)]
-pub enum RaftError {
-    /// The directory cannot be used, or a write to it failed.
-    #[error("the metadata log failed")]
-    Store(#[from] StoreError),
-    /// An entry cannot be applied.
-    #[error("the metadata log cannot be applied")]
-    Apply(#[from] ApplyError),
-    /// A snapshot from the leader cannot be used.
-    #[error("the leader's metadata snapshot cannot be used")]
-    Snapshot(#[from] SnapshotError),
-    /// A configuration change cannot be applied.
-    #[error("a change of the metadata quorum cannot be applied")]
-    Membership(#[from] MembershipError),
-    /// The leader's metadata belongs to a different cluster.
-    #[error(
-        "the data directory of node {node} belongs to cluster '{own}', but the leader is in cluster \
-         '{found}'; check the peer list, or use a different data directory"
-    )]
-    OtherCluster {
-        /// This node.
-        node: NodeId,
-        /// The cluster id in its directory.
-        own: String,
-        /// The cluster id in the leader's metadata.
-        found: String,
-    },
-    /// The requested quorum recovery is not possible.
-    #[error("cannot apply quorum.recover: {reason}; correct or remove the setting")]
-    NotRecovered {
-        /// The cause.
-        reason: String,
-    },
-    /// Another node has performed a quorum recovery, so this node's metadata is obsolete.
-    #[error(
-        "another node recovered the quorum after a majority was lost, so this node's metadata is obsolete; \
-         start this node again to receive the cluster's metadata"
-    )]
-    Superseded,
-    /// The `raft` crate returned an error.
-    #[error("raft failed")]
-    Raft(#[from] raft::Error),
-}
-
-/// Why a peer's message was not processed. Only [`StepError::Fatal`] stops the node.
-#[derive(Debug, Error)]
-pub enum StepError {
-    /// It cannot be decoded.
-    #[error("cannot decode a message from node {from}")]
-    Wire {
-        /// The peer.
-        from: NodeId,
-        /// The cause.
-        #[source]
-        source: WireError,
-    },
-    /// It names the wrong sender or receiver.
-    #[error("node {from} sent a message from raft id {claimed_from} to raft id {claimed_to}")]
-    Misdirected {
-        /// The peer.
-        from: NodeId,
-        /// The sender that the message names.
-        claimed_from: u64,
-        /// The receiver that the message names.
-        claimed_to: u64,
-    },
-    /// The node must stop.
-    #[error(transparent)]
-    Fatal(#[from] RaftError),
-}
-
 /// The current leader and term. A leader of 0 means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Leadership {
     leader: u64,
     term: u64,
-}
-
-/// Ticks without a leader until the first voter starts an election.
-fn election_ticks(timeouts: &RaftTimeouts) -> usize {
-    usize::try_from(timeouts.election_ms().div_ceil(TICK_MS)).unwrap_or(usize::MAX)
-}
-
-/// Creates the `raft` crate's node on top of a store.
-fn raw_node(
-    config: &RaftConfig,
-    timeouts: &RaftTimeouts,
-    store: LogStore,
-    image: &MetadataImage,
-) -> raft::Result<RawNode<LogStore>> {
-    let rank_ticks_max = ELECTION_RANK_MAX.saturating_mul(ELECTION_STAGGER_TICKS);
-    let election_tick = election_ticks(timeouts);
-    let raft_config = raft::Config {
-        id: raft_id(config.node_id),
-        applied: image.applied_index().get(),
-        heartbeat_tick: HEARTBEAT_TICKS,
-        election_tick,
-        min_election_tick: election_tick,
-        max_election_tick: election_tick.saturating_add(rank_ticks_max).saturating_add(1),
-        max_size_per_msg: APPEND_BYTES_MAX,
-        max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
-        max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
-        check_quorum: true,
-        pre_vote: true,
-        ..raft::Config::default()
-    };
-    RawNode::new(&raft_config, store, &slog_bridge::logger())
 }
 
 /// One node of the metadata quorum.
@@ -418,171 +246,6 @@ impl RaftNode {
         }
     }
 
-    /// Advances the logical clock by one tick.
-    pub fn tick(&mut self) {
-        // A follower needs ticks only for elections.
-        if self.stalled.is_some() || self.is_rejoining() {
-            return;
-        }
-        if self.in_flight.is_none() || self.is_leader() {
-            self.stagger_election();
-            self.raw.tick();
-        } else if self.leader().is_some() {
-            // An election needs the disk, so none starts or times out during a write. The leader's silence still counts.
-            self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.saturating_add(1);
-        }
-    }
-
-    /// Sets the election timeout from this node's rank among the current voters. It must be set repeatedly, because
-    /// raft picks a random timeout whenever it resets its timer.
-    fn stagger_election(&mut self) {
-        let own = raft_id(self.config.node_id);
-        let rank = self.conf_state.voters.iter().filter(|voter| **voter < own).count();
-        let delay_ticks = rank.min(ELECTION_RANK_MAX).saturating_mul(ELECTION_STAGGER_TICKS);
-        self.raw
-            .raft
-            .set_randomized_election_timeout(election_ticks(&self.timeouts).saturating_add(delay_ticks));
-    }
-
-    /// Starts an early election because the leader's connection closed and a reconnect was refused.
-    ///
-    /// The first remaining voter campaigns immediately and each further one slightly later, to avoid a split vote. A
-    /// waiting voter forgets the leader, so that it no longer rejects vote requests on its behalf. Pre-vote makes a
-    /// false alarm harmless: the other nodes still follow the leader, and this node soon receives its next message.
-    pub fn campaign(&mut self) {
-        let (own, leader) = (raft_id(self.config.node_id), self.raw.raft.leader_id);
-        if self.stalled.is_some() || self.is_rejoining() || leader == own || leader == 0 {
-            return;
-        }
-        let others = || self.conf_state.voters.iter().filter(|voter| **voter != leader);
-        if !others().any(|voter| *voter == own) {
-            return;
-        }
-        let rank = others().filter(|voter| **voter < own).count();
-        if rank == 0 && !self.would_lead_too_early() {
-            if let Err(error) = self.raw.campaign() {
-                tracing::debug!(%error, "no election was started");
-            }
-            return;
-        }
-        self.stagger_election();
-        let raft = &mut self.raw.raft;
-        raft.leader_id = 0;
-        raft.election_elapsed = raft
-            .randomized_election_timeout()
-            .saturating_sub(rank.saturating_mul(ELECTION_STAGGER_TICKS))
-            .max(raft.election_elapsed);
-    }
-
-    /// Transfers leadership, for example before a graceful shutdown.
-    pub fn transfer_leadership(&mut self, to: NodeId) {
-        if self.stalled.is_none() && self.is_leader() {
-            self.raw.transfer_leader(raft_id(to));
-        }
-    }
-
-    /// Reports that a peer is unreachable, so the last messages to it are lost.
-    pub fn peer_unreachable(&mut self, peer: NodeId) {
-        if self.stalled.is_none() {
-            self.raw.report_unreachable(raft_id(peer));
-        }
-        // An in-flight snapshot is lost too. Without this report, raft would send nothing more to that follower.
-        self.snapshot_finished(peer, false);
-    }
-
-    /// Reports that a snapshot transfer to a peer has completed or failed.
-    pub fn snapshot_finished(&mut self, peer: NodeId, arrived: bool) {
-        if self.stalled.is_some() {
-            // Raft must not be called during a `Ready`, but would wait forever without the report, so defer it.
-            self.deferred_snapshot_reports.insert(raft_id(peer), arrived);
-            return;
-        }
-        let status = if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-        self.raw.report_snapshot(raft_id(peer), status);
-    }
-
-    /// Handles a message from a peer.
-    pub fn step(&mut self, now: MonotonicMs, from: NodeId, bytes: Bytes) -> Result<(), StepError> {
-        self.now = now;
-        let frame = Frame::decode(bytes).map_err(|source| StepError::Wire { from, source })?;
-        let own_id = raft_id(self.config.node_id);
-        if frame.from != raft_id(from) || frame.to != own_id {
-            let (claimed_from, claimed_to) = (frame.from, frame.to);
-            return Err(StepError::Misdirected { from, claimed_from, claimed_to });
-        }
-        self.record_replica_message(from);
-        self.record_leader_message(from);
-        match frame.body {
-            Body::Raft(message) => return self.step_raft(*message),
-            Body::Forward { batch } => self.on_forwarded(frame.from, &batch),
-            Body::ForwardReply { incarnation, sequence, status } => {
-                self.on_forward_reply(now, frame.from, (incarnation, sequence), status);
-            }
-            Body::Barrier { incarnation, round } => {
-                self.on_lease_request(from);
-                self.request_read_index(frame.from, incarnation, ReadPurpose::Barrier { round });
-            }
-            Body::BarrierReply { incarnation, round, index } => {
-                self.on_barrier_reply(incarnation, round, index);
-            }
-            Body::Heartbeat { broker_epoch, incarnation, applied_index } => {
-                self.on_heartbeat(frame.from, (broker_epoch, incarnation, applied_index));
-            }
-            Body::Rejoin { incarnation, last_index } if self.is_one_of_two() => {
-                self.accept_rejoin(frame.from, incarnation, last_index);
-            }
-            Body::Rejoin { incarnation, last_index } => {
-                self.request_read_index(frame.from, incarnation, ReadPurpose::Rejoin { last_index });
-            }
-            Body::RejoinReply { incarnation, committed } => {
-                return self.on_rejoin_accepted(incarnation, committed);
-            }
-            Body::KnownFormat { .. } => {}
-        }
-        Ok(())
-    }
-
-    fn step_raft(&mut self, mut message: Message) -> Result<(), StepError> {
-        if self.stalled.is_some() || self.in_flight.is_some() && !self.admit_during_write(&mut message) {
-            // Drop the message, as if the network had lost it.
-            return Ok(());
-        }
-        if !self.has_same_recovery(&mut message)? || self.must_ignore(&message)? {
-            return Ok(());
-        }
-        self.track_leader_applied(&message);
-        self.probe_after_committed(&message);
-        self.compare_candidate_log(&message);
-        if message.get_msg_type() == MessageType::MsgHeartbeat && self.is_log_empty() {
-            // Do not confirm a `ReadIndex` request: the lost log may have come from a newer leader.
-            message.context = Bytes::new();
-        }
-        match self.raw.step(message) {
-            Ok(()) => Ok(()),
-            // The message is stale, or from a removed node.
-            Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped | raft::Error::StepLocalMsg) => {
-                Ok(())
-            }
-            Err(error) => Err(StepError::Fatal(error.into())),
-        }
-    }
-
-    /// Derives a lower bound on the leader's applied index in its term from one of its messages.
-    ///
-    /// A periodic heartbeat is created at the start of a step, so its commit index was applied in an earlier step. A
-    /// leader that transfers leadership keeps running until it has applied its commit index. Other messages prove
-    /// nothing: a `ReadIndex` heartbeat (one with a context) is created mid-step, and appends are sent before applying.
-    fn track_leader_applied(&mut self, message: &Message) {
-        if message.term < self.raw.raft.term || self.image.applied_term().get() != message.term {
-            return;
-        }
-        let kind = message.get_msg_type();
-        let is_periodic = kind == MessageType::MsgHeartbeat && message.context.is_empty();
-        if is_periodic || kind == MessageType::MsgTimeoutNow {
-            self.leader_applied_index = self.leader_applied_index.max(message.commit);
-        }
-    }
-
     /// Fails the proposals and barriers that have timed out.
     pub fn expire(&mut self, now: MonotonicMs) {
         self.expire_proposals(now);
@@ -674,45 +337,6 @@ impl RaftNode {
         {
             tracing::debug!(%error, "cannot leave the joint configuration yet; will retry");
         }
-    }
-
-    fn send(&mut self, messages: Vec<Message>) {
-        // A candidate sends all its pre-vote requests at once.
-        if messages.iter().any(|message| message.get_msg_type() == MessageType::MsgRequestPreVote) {
-            self.metrics.elections_started_count = self.metrics.elections_started_count.saturating_add(1);
-        }
-        for mut message in messages {
-            let Some(to) = node_id(message.to).filter(|_| wire::is_sendable(&message)) else { continue };
-            let is_vote_request = matches!(
-                message.get_msg_type(),
-                MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
-            );
-            if is_vote_request && self.is_one_of_two() {
-                message.priority = PRIORITY_OF_ONE_OF_TWO;
-            }
-            if message.get_msg_type() == MessageType::MsgTimeoutNow {
-                // Raft ignores this field here. Everything up to this index is applied in the current step.
-                message.commit = self.raw.raft.raft_log.committed;
-            }
-            self.add_recovery_number(&mut message);
-            let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-            let message = PeerMessage { bytes: wire::encode_message(&message), is_snapshot };
-            if self.transport.send(to, message).is_err() {
-                let id = raft_id(to);
-                self.raw.report_unreachable(id);
-                if is_snapshot {
-                    self.raw.report_snapshot(id, SnapshotStatus::Failure);
-                }
-            }
-        }
-    }
-
-    /// Sends a non-Raft frame. Returns `false` if it was dropped.
-    fn send_frame(&mut self, to: u64, body: Body) -> bool {
-        let from = raft_id(self.config.node_id);
-        let Some(node) = node_id(to) else { return false };
-        let message = PeerMessage { bytes: Frame { to, from, body }.encode(), is_snapshot: false };
-        self.transport.send(node, message).is_ok()
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), RaftError> {

@@ -1,8 +1,9 @@
 //! Tests for full disks, foreign data directories and newer nodes.
 
 use super::*;
-use chronik_metadata::SetClusterId;
+use chronik_metadata::{FORMAT_VERSION_MAX, SetClusterId};
 use prost::Message as _;
+use raft::eraftpb::{Message, MessageType};
 
 #[test]
 fn a_leader_with_a_full_disk_rejects_proposals_and_is_replaced() {

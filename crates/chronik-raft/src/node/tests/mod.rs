@@ -25,8 +25,11 @@ use chronik_types::{LogIndex, MonotonicMs, NodeId, TopicId};
 use parking_lot::Mutex;
 
 use super::*;
+use crate::driver::TICK_MS;
+use crate::frame::Frame;
 use crate::inspect::{MessageKind, summarize_message};
-use crate::transport::Dropped;
+use crate::store::StoreError;
+use crate::transport::{Dropped, PeerMessage};
 
 const DIR: &str = "/data/raft";
 

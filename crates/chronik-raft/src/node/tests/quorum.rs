@@ -3,6 +3,7 @@
 use chronik_metadata::QuorumChange::{self, AddLearner, AddVoter, RemoveLearner, TransferLeadership};
 
 use super::*;
+use crate::node::elections::ELECTION_STAGGER_TICKS;
 
 /// Proposes a change at a node without running any step.
 fn propose(cluster: &mut Cluster, at: usize, change: QuorumChange) -> Result<(), ProposeError> {

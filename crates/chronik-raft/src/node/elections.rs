@@ -1,0 +1,85 @@
+//! Decides when this node starts an election.
+
+use chronik_types::NodeId;
+
+use super::RaftNode;
+use crate::driver::TICK_MS;
+use crate::store::raft_id;
+use crate::timeouts::RaftTimeouts;
+
+/// The additional election timeout for each voter rank. Distinct timeouts make elections deterministic and split votes
+/// rare; a vote takes less than two ticks.
+pub(super) const ELECTION_STAGGER_TICKS: usize = 2;
+
+/// The highest rank that raft's timeout range covers. Voters beyond it share one timeout.
+pub(super) const ELECTION_RANK_MAX: usize = 1_000;
+
+/// Ticks without a leader until the first voter starts an election.
+pub(super) fn election_ticks(timeouts: &RaftTimeouts) -> usize {
+    usize::try_from(timeouts.election_ms().div_ceil(TICK_MS)).unwrap_or(usize::MAX)
+}
+
+impl RaftNode {
+    /// Advances the logical clock by one tick.
+    pub fn tick(&mut self) {
+        // A follower needs ticks only for elections.
+        if self.stalled.is_some() || self.is_rejoining() {
+            return;
+        }
+        if self.in_flight.is_none() || self.is_leader() {
+            self.stagger_election();
+            self.raw.tick();
+        } else if self.leader().is_some() {
+            // An election needs the disk, so none starts or times out during a write. The leader's silence still counts.
+            self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.saturating_add(1);
+        }
+    }
+
+    /// Sets the election timeout from this node's rank among the current voters. It must be set repeatedly, because
+    /// raft picks a random timeout whenever it resets its timer.
+    fn stagger_election(&mut self) {
+        let own = raft_id(self.config.node_id);
+        let rank = self.conf_state.voters.iter().filter(|voter| **voter < own).count();
+        let delay_ticks = rank.min(ELECTION_RANK_MAX).saturating_mul(ELECTION_STAGGER_TICKS);
+        self.raw
+            .raft
+            .set_randomized_election_timeout(election_ticks(&self.timeouts).saturating_add(delay_ticks));
+    }
+
+    /// Starts an early election because the leader's connection closed and a reconnect was refused.
+    ///
+    /// The first remaining voter campaigns immediately and each further one slightly later, to avoid a split vote. A
+    /// waiting voter forgets the leader, so that it no longer rejects vote requests on its behalf. Pre-vote makes a
+    /// false alarm harmless: the other nodes still follow the leader, and this node soon receives its next message.
+    pub fn campaign(&mut self) {
+        let (own, leader) = (raft_id(self.config.node_id), self.raw.raft.leader_id);
+        if self.stalled.is_some() || self.is_rejoining() || leader == own || leader == 0 {
+            return;
+        }
+        let others = || self.conf_state.voters.iter().filter(|voter| **voter != leader);
+        if !others().any(|voter| *voter == own) {
+            return;
+        }
+        let rank = others().filter(|voter| **voter < own).count();
+        if rank == 0 && !self.would_lead_too_early() {
+            if let Err(error) = self.raw.campaign() {
+                tracing::debug!(target: "chronik_raft::node", %error, "no election was started");
+            }
+            return;
+        }
+        self.stagger_election();
+        let raft = &mut self.raw.raft;
+        raft.leader_id = 0;
+        raft.election_elapsed = raft
+            .randomized_election_timeout()
+            .saturating_sub(rank.saturating_mul(ELECTION_STAGGER_TICKS))
+            .max(raft.election_elapsed);
+    }
+
+    /// Transfers leadership, for example before a graceful shutdown.
+    pub fn transfer_leadership(&mut self, to: NodeId) {
+        if self.stalled.is_none() && self.is_leader() {
+            self.raw.transfer_leader(raft_id(to));
+        }
+    }
+}
