@@ -20,9 +20,11 @@ const EXHAUSTED: i64 = i32::MAX as i64 + 1;
 /// The value of the NOOP record.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct CountersValue {
-    next_ids: BTreeMap<String, i64>,
-    first_id: i64,
+pub struct CountersValue {
+    /// The next id of each context.
+    pub next_ids: BTreeMap<String, i64>,
+    /// No context assigns a lower id.
+    pub first_id: i64,
     /// The log's id, followed by `@` and the copy position unless that is 0.
     log_id: String,
     losses: u64,

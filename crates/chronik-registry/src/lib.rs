@@ -24,6 +24,7 @@ mod tests;
 use bytes::Bytes;
 
 pub use cache::SchemaCache;
+pub use counters::CountersValue;
 pub use route::Operation;
 pub use state::State;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{Client, Deadline};
+use chronik_registry::CountersValue;
 use serde::Deserialize;
 
 use super::export::Export;
@@ -35,15 +36,6 @@ pub(super) struct Stored {
 struct Key {
     keytype: String,
     subject: Option<String>,
-}
-
-/// The value of Chronik's NOOP record, which a permanent deletion writes.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Counters {
-    next_ids: BTreeMap<String, i64>,
-    /// No context assigns a lower id.
-    first_id: i64,
 }
 
 impl StoredSettings {
@@ -79,7 +71,9 @@ impl StoredSettings {
                 self.deleted_ids.insert(key_bytes.to_vec(), value.to_vec());
             }
             ("NOOP", _) => {
-                let Ok(Counters { next_ids, first_id }) = serde_json::from_slice(value) else { return };
+                let Ok(CountersValue { next_ids, first_id, .. }) = serde_json::from_slice(value) else {
+                    return;
+                };
                 for (context, next_id) in next_ids.into_iter().chain([(".".to_owned(), first_id)]) {
                     let max_id = self.max_ids.entry(context).or_default();
                     *max_id = i32::try_from(next_id.saturating_sub(1)).unwrap_or(i32::MAX).max(*max_id);
