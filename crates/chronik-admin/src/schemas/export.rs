@@ -32,6 +32,14 @@ pub struct Export {
 }
 
 impl Export {
+    /// Adds the highest id of each context that has assigned ids, but has no version left.
+    pub(super) fn with_emptied_contexts(mut self, stored: Option<&StoredSettings>) -> Self {
+        let (used, all) = (self.highest_versions(), stored.into_iter().flat_map(|it| it.max_ids.clone()));
+        let emptied: Vec<_> = all.filter(|(name, id)| 0 < *id && !used.contains_key(&**name)).collect();
+        self.max_ids.extend(emptied);
+        self
+    }
+
     /// The number of subjects that have a version that is not deleted, and the number of schemas.
     pub fn counts(&self) -> (usize, usize) {
         let subjects: BTreeSet<_> =
@@ -111,8 +119,7 @@ impl Registry {
             let max_id = self.max_id(version, deadline())?.filter(|max_id| *max_id > version.id);
             max_ids.extend(max_id.map(|max_id| (context.to_owned(), max_id)));
         }
-        max_ids.extend(stored.into_iter().flat_map(|stored| stored.emptied_contexts(&export)));
-        Ok(Export { max_ids, ..export })
+        Ok(Export { max_ids, ..export }.with_emptied_contexts(stored))
     }
 
     /// The settings of the registry, and those that the names have themselves.

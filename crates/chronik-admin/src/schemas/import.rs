@@ -63,9 +63,8 @@ impl ImportPlan {
         timeout: Duration,
     ) -> Result<Self, AdminError> {
         let names = export.settings.iter().filter_map(|settings| settings.subject.clone()).collect();
-        let mut current = registry.export(&names, None, timeout).map_err(|error| error.during(OPERATION))?;
-        let emptied = stored.map(|stored| stored.emptied_contexts(&current));
-        current.max_ids.extend(emptied.into_iter().flatten());
+        let current = registry.export(&names, None, timeout).map_err(|error| error.during(OPERATION))?;
+        let current = current.with_emptied_contexts(stored);
         let versions: BTreeMap<_, _> =
             current.versions.iter().map(|it| ((&*it.subject, it.version), it)).collect();
         let ids: BTreeMap<_, _> =

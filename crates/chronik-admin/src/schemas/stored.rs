@@ -7,7 +7,6 @@ use chronik_client::{Client, Deadline};
 use chronik_registry::CountersValue;
 use serde::Deserialize;
 
-use super::export::Export;
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, missing_offset_error, offsets_at};
@@ -81,13 +80,5 @@ impl StoredSettings {
             }
             _ => {}
         }
-    }
-
-    /// The highest id of each context that has assigned ids, but has no version in the export.
-    pub(super) fn emptied_contexts(&self, export: &Export) -> Vec<(String, i32)> {
-        let used = export.highest_versions();
-        let emptied =
-            self.max_ids.iter().filter(|(context, id)| 0 < **id && !used.contains_key(context.as_str()));
-        emptied.map(|(context, id)| (context.clone(), *id)).collect()
     }
 }
