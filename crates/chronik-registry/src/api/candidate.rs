@@ -328,6 +328,11 @@ impl<'a> Candidate<'a> {
         found.or_else(|| self.find_resolved(&compared, annotations))
     }
 
+    /// The version that the request asks for.
+    pub(super) fn requested_number(&self) -> Option<i32> {
+        self.body.version.filter(|number| 0 < *number)
+    }
+
     /// The id that the request asks for.
     pub(super) fn requested_id(&self) -> Option<i32> {
         self.body.id.filter(|id| 0 <= *id)

@@ -26,11 +26,6 @@ struct NewVersion {
     warnings: Vec<String>,
 }
 
-/// The version that a request asks for.
-fn requested_number(candidate: &Candidate<'_>) -> Option<i32> {
-    candidate.body.version.filter(|number| 0 < *number)
-}
-
 impl<'a> Call<'a> {
     pub(super) fn register(&'a self, name: &Name) -> Result<Outcome, Error> {
         let candidate = Candidate::new(self, self.enter(Action::Register, name)?)?;
@@ -76,7 +71,7 @@ impl<'a> Call<'a> {
     /// The live version that already is what the request asks for.
     pub(super) fn registered(&self, candidate: &Candidate<'a>) -> Option<&'a Arc<Version>> {
         let latest = self.state.version(&candidate.subject, -1, Filter::Live).map(|found| found.number);
-        let number = if candidate.body.version == Some(-1) { latest } else { requested_number(candidate) };
+        let number = if candidate.body.version == Some(-1) { latest } else { candidate.requested_number() };
         let id = candidate.requested_id();
         let find = |annotations: &Annotations| {
             candidate.find_in_subject(Filter::Live, annotations, candidate.is_serialized(), |version| {
@@ -108,7 +103,7 @@ impl<'a> Call<'a> {
     fn evolve(&self, candidate: &Candidate<'a>, batch: &Batch<'_>) -> Result<NewVersion, Error> {
         let subject = &candidate.subject;
         let number = self.next_number(subject)?;
-        if requested_number(candidate).is_some_and(|requested| requested != number) {
+        if candidate.requested_number().is_some_and(|requested| requested != number) {
             let message =
                 format!("Version is not one more than previous version. Leave it out, or use {number}.");
             return Err(Error::new(Error::INVALID_SCHEMA, message));
@@ -185,7 +180,7 @@ impl<'a> Call<'a> {
     fn import(&self, candidate: &Candidate<'a>, id: i32) -> Result<NewVersion, Error> {
         let (subject, annotations) = (&candidate.subject, candidate.own_annotations());
         let (content, presence) = self.imported_content(candidate, &annotations, id)?;
-        let requested = requested_number(candidate);
+        let requested = candidate.requested_number();
         let is_rival = |found: &Version| requested.is_none_or(|number| number == found.number);
         if let Some(rival) = candidate.find_in_subject(Filter::Live, &annotations, false, is_rival) {
             let remedy = "Import it as another version, or delete that version first.";
