@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use chronik_executor::Pool;
 use chronik_log::LogManager;
 use chronik_metadata::{Delta, MetadataImage};
 use chronik_security::Mechanism;
 use chronik_types::{LogIndex, MonotonicMs, Now, PartitionIndex, Term, TopicId};
 
 use crate::admission::Admissions;
-use crate::authentication::{Authenticator, KerberosAcceptor, TokenCheck, Worker};
+use crate::authentication::{Authenticator, KerberosAcceptor, TokenCheck};
 use crate::authorization::{AccessControl, DenialCounts};
 use crate::clock::SharedClock;
 use crate::cluster::Cluster;
@@ -221,7 +222,7 @@ impl Broker {
     }
 
     /// Sets the worker that hashes passwords off the network threads. Call it once.
-    pub fn set_password_worker(&self, worker: Worker) {
+    pub fn set_password_worker(&self, worker: Pool) {
         let is_first = self.authenticator.set_worker(worker);
         debug_assert!(is_first, "the password worker is set once");
     }

@@ -12,6 +12,7 @@ mod passwords;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_executor::Pool;
 use chronik_security::{
     AuthenticationFailure, ClientFirst, Mechanism, PlainLogin, Principal, ScramMechanism, ScramServer,
     base36_string,
@@ -32,9 +33,6 @@ pub(crate) use passwords::Passwords;
 const LOGGED_CHARS_MAX: usize = 64;
 /// The challenge for a rejected token. The client replies with one byte, and then gets the failure.
 const TOKEN_REJECTED: &[u8] = br#"{"status":"invalid_token"}"#;
-
-/// Runs a CPU-intensive job off the network threads. Returns `false` if the worker has stopped.
-pub type Worker = Box<dyn Fn(Box<dyn FnOnce() + Send>) -> bool + Send + Sync>;
 
 /// Receives a token's principal and expiry time, or the reason to reject it.
 pub type TokenChecked = Box<dyn FnOnce(Result<(Principal, TimestampMs), AuthenticationFailure>) + Send>;
@@ -111,7 +109,7 @@ impl Authenticator {
     }
 
     /// Sets the worker that hashes passwords. Returns false if one is already set.
-    pub(crate) fn set_worker(&self, worker: Worker) -> bool {
+    pub(crate) fn set_worker(&self, worker: Pool) -> bool {
         self.passwords.set_worker(worker)
     }
 

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use chronik_executor::Pool;
 use chronik_metadata::MetadataImage;
 use chronik_security::{
     AuthenticationFailure, ITERATIONS_MIN, Mechanism, PlainLogin, Principal, ScramCredential, ScramMechanism,
@@ -15,7 +16,6 @@ use chronik_security::{
 };
 use parking_lot::Mutex;
 
-use super::Worker;
 use super::hash_queue::{Added, CheckId, Checked, HashQueue, WAITER_BYTES, Waiter};
 use crate::config::{ListenerAuthentication, SecurityConfig};
 use crate::connection::Connection;
@@ -35,7 +35,7 @@ pub(crate) struct Passwords {
     cache_key: [u8; 32],
     verified: Mutex<BTreeMap<String, [u8; 32]>>,
     queue: Mutex<HashQueue>,
-    worker: OnceLock<Worker>,
+    worker: OnceLock<Pool>,
 }
 
 /// The configured users of one listener.
@@ -101,7 +101,7 @@ impl Passwords {
         }
     }
 
-    pub(super) fn set_worker(&self, worker: Worker) -> bool {
+    pub(super) fn set_worker(&self, worker: Pool) -> bool {
         self.worker.set(worker).is_ok()
     }
 

@@ -22,14 +22,13 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use chronik_executor::Executor;
+use chronik_executor::{Executor, Pool};
 use chronik_registry::{Counts, SchemaCache};
 use chronik_security::Principal;
 use chronik_types::{Limit, LimitKind, MonotonicMs};
 use futures_util::future::{Either, select};
 use parking_lot::Mutex;
 
-use crate::authentication::Worker;
 use crate::authorization::AccessControl;
 use crate::budget::Budget;
 use crate::cluster::{Cluster, callback};
@@ -71,8 +70,8 @@ pub struct RegistryStats {
 
 /// The threads for work that may take long.
 struct Workers {
-    requests: Worker,
-    payloads: Worker,
+    requests: Pool,
+    payloads: Pool,
 }
 
 /// The schema registry of one node.
@@ -131,7 +130,7 @@ impl Registry {
     /// Sets the workers. `requests` parses and compares schemas. `payloads` validates payloads and serves GET requests,
     /// which therefore never wait for a comparison. Without workers, the calling thread does all that. Every node needs
     /// them, because it may lead the topic. Call it once.
-    pub fn set_workers(&self, requests: Worker, payloads: Worker) {
+    pub fn set_workers(&self, requests: Pool, payloads: Pool) {
         self.workers.get_or_init(|| Workers { requests, payloads });
     }
 

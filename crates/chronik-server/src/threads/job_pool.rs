@@ -40,7 +40,7 @@ impl JobPool {
     }
 
     /// The function that submits a job.
-    pub(crate) fn submitter(self: &Arc<Self>) -> chronik_broker::Worker {
+    pub(crate) fn submitter(self: &Arc<Self>) -> chronik_broker::Pool {
         let pool = Arc::clone(self);
         Box::new(move |job| pool.submit(job))
     }

@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 use super::{OnPanic, Worker};
 
 /// Starts the thread. Returns the function that submits work to it, and its handle. The broker bounds the queued work.
-pub(crate) fn start_passwords(on_panic: OnPanic) -> io::Result<(chronik_broker::Worker, Worker)> {
+pub(crate) fn start_passwords(on_panic: OnPanic) -> io::Result<(chronik_broker::Pool, Worker)> {
     let (sender, waiting) = channel::<Option<Box<dyn FnOnce() + Send>>>();
     let ending = sender.clone();
     let body = move || {
