@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::{BrokerChanges, OFFSETS_TOPIC, elections, preferred_elections};
-use chronik_metadata::{BrokerDirectories, Command, CommandBatch, MetadataImage};
+use chronik_metadata::{Command, CommandBatch, MetadataImage, PartitionKey, ReplicaFault};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
+use rpds::RedBlackTreeMapSync;
 
 use super::Controller;
 
@@ -123,7 +124,7 @@ struct ElectionInputs {
     /// Each broker's id, epoch, and whether it is fenced or in controlled shutdown.
     brokers: Vec<(NodeId, BrokerEpoch, bool, bool)>,
     /// Each broker's offline replicas. One that was recovered late may lead again without a new registration.
-    directories: Vec<Arc<BrokerDirectories>>,
+    faults: Vec<RedBlackTreeMapSync<PartitionKey, ReplicaFault>>,
 }
 
 impl ElectionInputs {
@@ -132,8 +133,8 @@ impl ElectionInputs {
             .brokers()
             .map(|broker| (broker.id, broker.epoch, broker.fenced, broker.in_controlled_shutdown))
             .collect();
-        let directories = image.brokers().map(|broker| Arc::clone(&broker.directories)).collect();
-        Self { term, brokers, directories }
+        let faults = image.brokers().map(|broker| broker.directories.faults.clone()).collect();
+        Self { term, brokers, faults }
     }
 }
 
