@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chronik_metadata::{Command, CommandBatch, MetadataImage, ProposeError};
+use chronik_types::Term;
 use futures_channel::oneshot;
 
 use super::Cluster;
@@ -19,6 +20,13 @@ impl Cluster {
         let (done, applied) = callback();
         self.metadata.propose(CommandBatch::new(commands), done);
         applied.await.unwrap_or(Err(ProposeError::NotLeader { leader: None })).map(drop)
+    }
+
+    /// Like [`propose`](Self::propose), but succeeds only if this node is the controller of `term`.
+    pub(crate) async fn propose_in(&self, term: Term, commands: Vec<Command>) -> Result<(), ProposeError> {
+        let (done, applied) = callback();
+        self.metadata.propose_as_leader(term, CommandBatch::new(commands), done);
+        applied.await.unwrap_or(Err(ProposeError::LeadershipLost)).map(drop)
     }
 
     /// Returns an image that includes every change that any node has acknowledged.

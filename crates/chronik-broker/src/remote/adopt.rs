@@ -52,7 +52,7 @@ impl Remote {
                 partition.index,
                 head.end_offset(),
             );
-            self.propose(vec![abandon(&image, &partition, epoch, &head)]).await?;
+            self.cluster.propose(vec![abandon(&image, &partition, epoch, &head)]).await?;
             let is_abandoned = self.head(partition.key()).contents.is_none();
             return is_abandoned.then_some(()).ok_or(AdoptionError::Deposed.into());
         }
@@ -157,7 +157,7 @@ impl Remote {
                 }
                 Err(_) => {
                     failure_count += 1;
-                    self.sleep_ms(READ_RETRY_MS).await;
+                    self.cluster.sleep_ms(READ_RETRY_MS).await;
                 }
             }
         }

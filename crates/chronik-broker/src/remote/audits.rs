@@ -189,13 +189,13 @@ impl Remote {
         let interval_ms = self.cluster.config.remote.task_interval_ms;
         let first = u64::from(self.cluster.random.next_u32());
         loop {
-            self.sleep_ms(interval_ms).await;
+            self.cluster.sleep_ms(interval_ms).await;
             let mut round = self.uploaded_partitions();
             let count = round.len().max(1);
             round.rotate_left(usize::try_from((first * count as u64) >> 32).unwrap_or(0));
             for (key, head) in round {
                 let pause_ms = interval_ms.saturating_mul(head.version.saturating_add(PAUSE_INTERVALS_MIN));
-                self.sleep_ms(pause_ms.min(ROUND_MS_MAX / count as u64)).await;
+                self.cluster.sleep_ms(pause_ms.min(ROUND_MS_MAX / count as u64)).await;
                 // A flush does not wait for this check.
                 self.audits.lock().entries.entry(key).or_default();
                 self.schedule.lock().visit(key);

@@ -40,7 +40,7 @@ impl Remote {
             if !may_finish || deadline <= self.now().monotonic {
                 return causes;
             }
-            self.sleep_ms(self.tick_ms()).await;
+            self.cluster.sleep_ms(self.tick_ms()).await;
         }
     }
 

@@ -105,7 +105,10 @@ impl Remote {
         self.executor.spawn(async move {
             let interruption = async {
                 while remote.now().monotonic < deadline {
-                    remote.sleep_ms(LEADER_CHECK_MS.min(deadline.since_ms(remote.now().monotonic))).await;
+                    remote
+                        .cluster
+                        .sleep_ms(LEADER_CHECK_MS.min(deadline.since_ms(remote.now().monotonic)))
+                        .await;
                     partition.check_role()?;
                     partition.check_leader_epoch(epoch.get()).map_err(|_| ErrorCode::NotLeaderOrFollower)?;
                 }

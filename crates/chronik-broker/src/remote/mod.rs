@@ -31,7 +31,7 @@ use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{TopicOperation, allows};
 use chronik_executor::{Executor, Pool};
-use chronik_metadata::{Command, ConfigResource, MetadataImage, PartitionKey, ProposeError, RemoteHead};
+use chronik_metadata::{ConfigResource, MetadataImage, PartitionKey, RemoteHead};
 use chronik_remote::{Reader, Store};
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
@@ -202,16 +202,6 @@ impl Remote {
     /// A partition's current head, which is empty if it has none.
     fn head(&self, key: PartitionKey) -> Arc<RemoteHead> {
         self.cluster.metadata.image().remote_head(key).cloned().unwrap_or_default()
-    }
-
-    /// Proposes commands, and completes once this node has applied them.
-    pub(crate) async fn propose(&self, commands: Vec<Command>) -> Result<(), ProposeError> {
-        self.cluster.propose(commands).await
-    }
-
-    /// Completes after a delay. It never completes once the broker is stopping.
-    pub(crate) async fn sleep_ms(&self, delay_ms: u64) {
-        self.cluster.sleep_ms(delay_ms).await;
     }
 
     pub(crate) fn now(&self) -> Now {

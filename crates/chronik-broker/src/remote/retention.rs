@@ -169,7 +169,9 @@ impl Remote {
             });
         if size != Some(contents.size) && is_tiered == self.head(key).is_tiered {
             let command = set_start(&partition, epoch, start_offset, is_tiered);
-            self.propose(vec![SetLogStart { size, size_version: head.version, ..command }.into()]).await?;
+            self.cluster
+                .propose(vec![SetLogStart { size, size_version: head.version, ..command }.into()])
+                .await?;
         }
         Ok(())
     }

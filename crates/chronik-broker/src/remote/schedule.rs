@@ -198,7 +198,7 @@ impl Remote {
             let (keys, batch): (Vec<_>, _) = commands.drain(..COMMANDS_MAX.min(commands.len())).unzip();
             let remote = Arc::clone(self);
             self.executor.spawn(async move {
-                let result = remote.propose(batch).await;
+                let result = remote.cluster.propose(batch).await;
                 for key in keys {
                     remote.end_work(key, Work::Start, result.is_ok());
                 }

@@ -143,7 +143,7 @@ impl Remote {
                 self.report_failure(format_args!("upload {}-{}", partition.topic, partition.index), cause);
             }
             known = ends.ok();
-            self.sleep_ms(self.tick_ms()).await;
+            self.cluster.sleep_ms(self.tick_ms()).await;
         }
         Ok(())
     }
@@ -195,7 +195,9 @@ impl Remote {
         let (sender, response) = oneshot::channel::<Option<ListOffsetsResponse>>();
         self.end_offset_channel
             .send_twice(leader, request, LIST_OFFSETS_VERSION, |_, it| drop(sender.send(it)));
-        let Either::Left((response, _)) = select(response, pin!(self.sleep_ms(RESPONSE_MS_MAX))).await else {
+        let Either::Left((response, _)) =
+            select(response, pin!(self.cluster.sleep_ms(RESPONSE_MS_MAX))).await
+        else {
             return None;
         };
         let found = response.ok()??.topics.pop()?.partitions.pop()?;

@@ -220,7 +220,7 @@ impl<'a> Upload<'a> {
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
         let (remote, key) = (self.remote, object_key(self.storage_key, name));
         while let delay_ms @ 1.. = remote.upload_pace.delay_ms(&remote.cluster, remote.now().monotonic) {
-            remote.sleep_ms(delay_ms.min(remote.tick_ms())).await;
+            remote.cluster.sleep_ms(delay_ms.min(remote.tick_ms())).await;
         }
         remote.upload_pace.spend(&remote.cluster, remote.now().monotonic, bytes.len() as u64);
         let mut attempt = 1;
@@ -228,7 +228,7 @@ impl<'a> Upload<'a> {
             self.check_leader()?;
             let put = remote.access()?.store.put(&key, bytes.clone(), PutMode::Overwrite);
             match put.await {
-                Err(_) if attempt < PUT_ATTEMPTS_MAX => remote.sleep_ms(attempt * PUT_RETRY_MS).await,
+                Err(_) if attempt < PUT_ATTEMPTS_MAX => remote.cluster.sleep_ms(attempt * PUT_RETRY_MS).await,
                 result => return Ok(result?),
             }
             attempt += 1;
@@ -341,7 +341,7 @@ impl<'a> Upload<'a> {
             &name,
             Arc::new(self.manifest.clone()),
         );
-        remote.propose(vec![commit.into()]).await?;
+        remote.cluster.propose(vec![commit.into()]).await?;
         remote.access()?.reader.replace_manifest(self.storage_key, replaced, &name, Arc::new(self.manifest));
         // If retention has changed the head first, the next attempt starts from the new one.
         let has_advanced = self.version <= remote.head(key).version;

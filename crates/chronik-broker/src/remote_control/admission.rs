@@ -77,7 +77,7 @@ impl RemoteControl {
                     self.check_owner(store).await
                 };
                 if matches!(outcome, Admission::Refused(_)) && self.cluster.is_in_cluster() {
-                    self.remote.sleep_ms(REFUSAL_DELAY_MS).await;
+                    self.cluster.sleep_ms(REFUSAL_DELAY_MS).await;
                 }
                 admission = outcome;
             };
@@ -104,7 +104,7 @@ impl RemoteControl {
             Ok(None) => Admission::Admitted,
             Ok(Some(owner)) => {
                 // The owner may be this cluster, whose identity was committed a moment ago.
-                let image = self.barrier().await.unwrap_or_else(|| self.image());
+                let image = self.cluster.current_image().await.unwrap_or_else(|_| self.image());
                 if owner.identity == Owner::of(&image).identity {
                     Admission::Admitted
                 } else {

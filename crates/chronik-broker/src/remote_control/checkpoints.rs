@@ -52,7 +52,7 @@ impl RemoteControl {
         let id @ CheckpointId { generation, index } = checkpoint.id();
         if !self.put_checkpoint(store, &checkpoint).await? {
             // A command without an effect gives the next attempt another key.
-            self.propose_in(term, vec![NoteCheckpoint::default().into()]).await?;
+            self.cluster.propose_in(term, vec![NoteCheckpoint::default().into()]).await?;
             return Err(format!("{id} exists, and is not from this cluster").into());
         }
         self.remote.confirm_bucket().await?;
@@ -65,7 +65,7 @@ impl RemoteControl {
         let note = NoteCheckpoint { generation, index, taken_at_ms: info.taken_at_ms };
         let commands: Vec<Command> = advanced.chain([note.into()]).collect();
         for batch in commands.chunks(COMMANDS_MAX) {
-            self.propose_in(term, batch.to_vec()).await?;
+            self.cluster.propose_in(term, batch.to_vec()).await?;
         }
         Ok((id, info))
     }
@@ -74,7 +74,7 @@ impl RemoteControl {
     async fn add_writer(&self, term: Term) -> Result<(), Failure> {
         if REMOTE_TRUST_FORMAT <= self.image().format_version() && *self.writer_term.lock() != Some(term) {
             let token = self.cluster.random.next_u64();
-            self.propose_in(term, vec![AddCheckpointWriter { token }.into()]).await?;
+            self.cluster.propose_in(term, vec![AddCheckpointWriter { token }.into()]).await?;
             *self.writer_term.lock() = Some(term);
         }
         Ok(())

@@ -134,7 +134,7 @@ impl RemoteControl {
         }
         let (location, generation) = (store.location(), owner.generation);
         let state = self.new_claim(store, generation).await?;
-        self.propose_in(term, replace_claim(&self.image(), state)).await?;
+        self.cluster.propose_in(term, replace_claim(&self.image(), state)).await?;
         tracing::info!("This cluster owns {location} in generation {generation}");
         self.log_kept_topics(None);
         Ok(())
@@ -151,7 +151,7 @@ impl RemoteControl {
             .into());
         }
         let end = SetRemoteState { expected_generation: image.remote_generation(), state: None };
-        self.propose_in(term, vec![end.into()]).await?;
+        self.cluster.propose_in(term, vec![end.into()]).await?;
         tracing::info!("This cluster no longer uses remote storage. The bucket keeps its objects");
         Ok(())
     }

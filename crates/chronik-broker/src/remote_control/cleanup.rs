@@ -28,7 +28,8 @@ impl RemoteControl {
         if self.remote.proof.hold().is_some() {
             return Ok(());
         }
-        let report = cleanup.pass(self.remote.now().monotonic, &self.image(), self.barrier()).await?;
+        let barrier = async { self.cluster.current_image().await.ok() };
+        let report = cleanup.pass(self.remote.now().monotonic, &self.image(), barrier).await?;
         if 0 < report.deleted_count {
             tracing::debug!("Deleted {} unused objects from {}", report.deleted_count, store.location());
         }

@@ -49,11 +49,11 @@ impl RemoteControl {
     async fn watch_for_new_records(&self) {
         loop {
             self.wait_until(is_flushed).await;
-            self.remote.sleep_ms(self.interval_ms().div_ceil(2)).await;
+            self.cluster.sleep_ms(self.interval_ms().div_ceil(2)).await;
             let has_backlog = self.remote.stats().is_some_and(|stats| 0 < stats.upload_lag_bytes);
             if has_backlog
                 && !self.remote.upload_all(self.remote.now().monotonic).await.is_empty()
-                && let Err(error) = self.remote.propose(vec![NoteFlush { digest: None }.into()]).await
+                && let Err(error) = self.cluster.propose(vec![NoteFlush { digest: None }.into()]).await
             {
                 tracing::debug!(
                     "Cannot record that records have arrived since the flush; will retry: {error}"
@@ -67,7 +67,7 @@ impl RemoteControl {
         let mut report = ReportFlush { node_id, flush_id: request.id, ..ReportFlush::default() };
         self.remote.request_all_audits();
         self.remote.upload_all(self.remote.now().monotonic.plus_ms(request.wait_ms)).await;
-        self.remote.propose(vec![report.clone().into()]).await?;
+        self.cluster.propose(vec![report.clone().into()]).await?;
         self.wait_until(|image| {
             image.live_brokers().all(|it| image.flush_report(it.id, request.id).is_some())
         })
@@ -76,7 +76,7 @@ impl RemoteControl {
         report.missing = self.remote.upload_all(self.remote.now().monotonic).await;
         report.missing_count = report.missing.len() as u64;
         report.missing.truncate(CAUSES_MAX);
-        Ok(self.remote.propose(vec![report.into()]).await?)
+        Ok(self.cluster.propose(vec![report.into()]).await?)
     }
 
     /// Does the controller's part in every flush.
@@ -104,11 +104,12 @@ impl RemoteControl {
             return Ok(());
         }
         let mut causes = self.why_incomplete(&image, request.id);
-        self.propose_in(
-            term,
-            vec![NoteFlush { digest: causes.is_empty().then(|| heads_digest(&image)) }.into()],
-        )
-        .await?;
+        self.cluster
+            .propose_in(
+                term,
+                vec![NoteFlush { digest: causes.is_empty().then(|| heads_digest(&image)) }.into()],
+            )
+            .await?;
         let written = self.write_checkpoint(term, store).await;
         match &written {
             Ok((_, info)) if causes.is_empty() && !info.is_complete => {
@@ -123,7 +124,7 @@ impl RemoteControl {
             SetConfig::new(&all, REQUEST_CONFIG, None).expecting(requested.as_ref()).into(),
             SetConfig::new(&all, RESULT_CONFIG, Some(result.to_string())).into(),
         ];
-        Ok(self.propose_in(term, commands).await?)
+        Ok(self.cluster.propose_in(term, commands).await?)
     }
 
     /// What the bucket lacks, according to the brokers' reports.

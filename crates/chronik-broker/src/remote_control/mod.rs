@@ -20,9 +20,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_metadata::{
-    Command, CommandBatch, MetadataImage, ProposeError, REMOTE_FORMAT, RemoteState, SetRemoteState,
-};
+use chronik_metadata::{Command, MetadataImage, REMOTE_FORMAT, RemoteState, SetRemoteState};
 use chronik_remote::Store;
 use chronik_remote::evidence::Examiner;
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
@@ -137,13 +135,6 @@ impl RemoteControl {
         self.cluster.metadata.image()
     }
 
-    /// An image with everything that was committed before this is first polled, unless there is no majority.
-    async fn barrier(&self) -> Option<Arc<MetadataImage>> {
-        let (sender, receiver) = oneshot::channel();
-        self.cluster.with_fresh_image(move |image| drop(sender.send(image.ok())));
-        receiver.await.ok()?
-    }
-
     /// The term in which this node is the controller, once it has applied all entries of earlier terms.
     fn controller_term(&self) -> Option<Term> {
         let quorum = self.cluster.metadata.quorum();
@@ -194,7 +185,7 @@ impl RemoteControl {
     }
 
     async fn pause(&self) {
-        self.remote.sleep_ms(self.retry_ms()).await;
+        self.cluster.sleep_ms(self.retry_ms()).await;
     }
 
     /// A store that reports each failed read of `work`, and repeats only that read.
@@ -203,16 +194,8 @@ impl RemoteControl {
         store.retrying(move |error| {
             let remote = Arc::clone(&remote);
             remote.report_failure(work, error);
-            Box::pin(async move { remote.sleep_ms(delay_ms).await })
+            Box::pin(async move { remote.cluster.sleep_ms(delay_ms).await })
         })
-    }
-
-    /// Proposes commands as the controller of `term`, and completes once this node has applied them.
-    async fn propose_in(&self, term: Term, commands: Vec<Command>) -> Result<(), ProposeError> {
-        let (sender, receiver) = oneshot::channel();
-        let done = Box::new(move |applied: Result<_, _>| drop(sender.send(applied.map(drop))));
-        self.cluster.metadata.propose_as_leader(term, CommandBatch::new(commands), done);
-        receiver.await.unwrap_or(Err(ProposeError::LeadershipLost))
     }
 }
 

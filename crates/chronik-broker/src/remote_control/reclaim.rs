@@ -33,7 +33,7 @@ impl RemoteControl {
         let result = FlushResult { id: request.parse().unwrap_or(0), checkpoint: None, causes };
         commands.push(SetConfig::new(&all, RECLAIM_CONFIG, None).expecting(Some(&request)).into());
         commands.push(SetConfig::new(&all, RESULT_CONFIG, Some(result.to_string())).into());
-        self.propose_in(term, commands).await?;
+        self.cluster.propose_in(term, commands).await?;
         if is_reclaimed {
             tracing::info!(
                 "This cluster has reclaimed its bucket in generation {}",
@@ -99,7 +99,8 @@ impl RemoteControl {
 
     /// Moves the claim to the location that all nodes report, unless that may lack evicted records.
     pub(super) async fn move_claim(&self, term: Term, store: &Store) -> Result<(), Failure> {
-        let doubt = Examiner::default().examine(store, &self.image(), true, self.barrier()).await?;
+        let barrier = async { self.cluster.current_image().await.ok() };
+        let doubt = Examiner::default().examine(store, &self.image(), true, barrier).await?;
         let image = self.image();
         let Some(state) = image.remote_state() else { return Ok(()) };
         let (old, new) = (&state.location, store.location());
@@ -121,7 +122,7 @@ impl RemoteControl {
             // The other cluster's objects were copied too, but it does not write here.
             _ => self.plan_reclaim(None).await?,
         };
-        self.propose_in(term, vec![command]).await?;
+        self.cluster.propose_in(term, vec![command]).await?;
         tracing::info!("This cluster now uses {new}, which is a copy of {old}");
         Ok(())
     }

@@ -185,7 +185,7 @@ impl RemoteControl {
         let mut commands: Vec<Command> = internal.map(|topic| DeleteTopic::new(topic.id).into()).collect();
         commands.extend(Request::remove_all(&image));
         commands.extend(replace_claim(&image, state));
-        Ok(self.propose_in(term, commands).await?)
+        Ok(self.cluster.propose_in(term, commands).await?)
     }
 
     async fn wait_for_broker(&self, store: &Store) {
@@ -231,7 +231,7 @@ impl RemoteControl {
         self.wait_for_broker(store).await;
         let image = self.image();
         if image.brokers().count() < image.registrations().count() {
-            self.remote.sleep_ms(BROKERS_AWAITED_MS).await;
+            self.cluster.sleep_ms(BROKERS_AWAITED_MS).await;
         }
         if !self.wait_until_or(after(NODES_AWAITED_MS), |image| missing(image).is_empty()).await {
             tracing::warn!(
@@ -259,7 +259,7 @@ impl RemoteControl {
             }
         );
         for batch in settings_batches(&source, &self.image()) {
-            self.propose_in(term, batch).await?;
+            self.cluster.propose_in(term, batch).await?;
         }
         self.carry_over_retention(term, old).await?;
         loop {
@@ -269,7 +269,7 @@ impl RemoteControl {
             let batch = next_batch(&source, &image, &mut Placement(placer));
             match batch.ok_or("no broker can hold the partitions")? {
                 batch if batch.is_empty() => break,
-                batch => self.propose_in(term, batch).await?,
+                batch => self.cluster.propose_in(term, batch).await?,
             }
         }
         self.log_warnings(store, &source);
@@ -282,7 +282,7 @@ impl RemoteControl {
         if old.is_secured() && self.cluster.config.security.secured_flag != Some(false) {
             commands.push(SetSecured::new(true).into());
         }
-        self.propose_in(term, commands).await?;
+        self.cluster.propose_in(term, commands).await?;
         tracing::info!(
             "Restored cluster {old_id}. Each partition is available once its leader has its records"
         );

@@ -38,7 +38,7 @@ impl RemoteControl {
             })
             .await;
             let report = ReportRetentionSettings { node_id: node.get(), values: values.clone() };
-            if let Err(error) = self.remote.propose(vec![report.into()]).await {
+            if let Err(error) = self.cluster.propose(vec![report.into()]).await {
                 tracing::debug!("Cannot report this node's retention settings; will retry: {error}");
                 self.pause().await;
             }
@@ -67,7 +67,7 @@ impl RemoteControl {
         let set = |(name, value): (String, _)| {
             SetConfig::new(&ConfigResource::BrokerDefault, name, Some(value)).into()
         };
-        self.propose_in(term, carried.into_iter().map(set).collect()).await?;
+        self.cluster.propose_in(term, carried.into_iter().map(set).collect()).await?;
         tracing::warn!(
             "The nodes' settings could delete data that the old cluster kept, so these cluster-wide configs override \
              them: {}. 'chronik config get' shows them, and 'chronik config unset' removes them",

@@ -56,7 +56,7 @@ impl RemoteControl {
             return;
         }
         while let Some(command) = mark(&self.image())
-            && self.remote.propose(vec![command]).await.is_err()
+            && self.cluster.propose(vec![command]).await.is_err()
         {
             self.pause().await;
         }
@@ -79,7 +79,7 @@ impl RemoteControl {
 
     /// Sets the flag.
     pub(super) async fn suspend(&self, term: Term) -> Result<(), Failure> {
-        self.propose_in(term, mark(&self.image()).into_iter().collect()).await?;
+        self.cluster.propose_in(term, mark(&self.image()).into_iter().collect()).await?;
         tracing::warn!(
             "The bucket has changes that this cluster's metadata lacks. Uploads are suspended until the cluster has \
              adopted them"
@@ -111,7 +111,7 @@ impl RemoteControl {
             .ok_or("the claim has ended")?;
         change(&mut state);
         let command = SetRemoteState { expected_generation: state.generation, state: Some(state) };
-        Ok(self.propose_in(term, vec![command.into()]).await?)
+        Ok(self.cluster.propose_in(term, vec![command.into()]).await?)
     }
 
     /// Adopts the newer heads once their writer has stopped, unless that is a copy of this cluster, or keeps running.
@@ -132,7 +132,7 @@ impl RemoteControl {
             let commands = pause_leaders(&latest.image, &image);
             for batch in commands.chunks(COMMANDS_MAX) {
                 self.change_state(term, |state| state.is_undecided = true).await?;
-                self.propose_in(term, batch.to_vec()).await?;
+                self.cluster.propose_in(term, batch.to_vec()).await?;
             }
         }
         let activity = match self.wait_for_silence(store, None).await {
@@ -163,7 +163,8 @@ impl RemoteControl {
         let generation = activity.take_over(store, &own.identity, own.generation).await?;
         let latest = self.adopt_newer_heads(term, store).await?;
         let state = Some(self.new_claim(store, generation).await?);
-        self.propose_in(term, vec![SetRemoteState { expected_generation: own.generation, state }.into()])
+        self.cluster
+            .propose_in(term, vec![SetRemoteState { expected_generation: own.generation, state }.into()])
             .await?;
         tracing::info!(
             "The metadata agrees with the bucket again, and uploads resume in generation {generation}"
@@ -196,7 +197,7 @@ impl RemoteControl {
         };
         let partitions = adopt_heads(&latest.image, &self.image());
         for batch in partitions.chunks(COMMANDS_MAX) {
-            self.propose_in(term, batch.concat()).await?;
+            self.cluster.propose_in(term, batch.concat()).await?;
         }
         if !partitions.is_empty() {
             tracing::info!(

@@ -50,7 +50,7 @@ impl RemoteControl {
                 }
                 *deadline.insert(self.remote.now().monotonic.plus_ms(wait_ms))
             };
-            self.remote.sleep_ms(until.since_ms(self.remote.now().monotonic).min(CHECK_MS)).await;
+            self.cluster.sleep_ms(until.since_ms(self.remote.now().monotonic).min(CHECK_MS)).await;
             has_lasted = until <= self.remote.now().monotonic;
             current = Activity::read(store).await?;
         }

@@ -19,7 +19,7 @@ impl RemoteControl {
             self.wait_until(|image| self.next_report(image).is_some()).await;
             let Some(command) = self.next_report(&self.image()) else { continue };
             self.has_new_directory.fetch_or(!self.has_same_directory(), Ordering::AcqRel);
-            if let Err(error) = self.remote.propose(vec![command]).await {
+            if let Err(error) = self.cluster.propose(vec![command]).await {
                 tracing::debug!("Cannot report this node's bucket; will retry: {error}");
                 self.pause().await;
             }
@@ -132,7 +132,8 @@ impl RemoteControl {
     pub(super) async fn examine(&self, store: &Store) -> Result<Option<Doubt>, ExamineError> {
         let mut examiner = self.examiner.lock().await;
         let (image, at) = (self.image(), self.remote.now().monotonic);
-        let doubt = examiner.examine(store, &image, self.controller_term().is_some(), self.barrier()).await?;
+        let barrier = async { self.cluster.current_image().await.ok() };
+        let doubt = examiner.examine(store, &image, self.controller_term().is_some(), barrier).await?;
         let generation = image.remote_generation();
         let former = self.remote.proof.replace(Evidence { generation, at, doubt: doubt.clone() });
         if (former.generation, &former.doubt) == (generation, &doubt) {
