@@ -208,12 +208,6 @@ impl Broker {
         self.cluster.stop_waiting(now);
     }
 
-    /// Sets the callback that any thread calls after arming a new earliest deadline. Call it once.
-    pub fn set_timer_waker(&self, waker: Box<dyn Fn(MonotonicMs) + Send + Sync>) {
-        let is_first = self.cluster.timers.set_waker(waker);
-        debug_assert!(is_first, "the timer waker is set once");
-    }
-
     /// Sets the listener for changes of the effective broker configs, and calls it with the current values. Call it
     /// once.
     pub fn set_values_listener(&self, listener: ValuesListener) {

@@ -59,10 +59,9 @@ struct Armed {
 }
 
 impl Timers {
-    /// Sets the callback that any thread calls after arming a new earliest deadline. Returns false if one is already
-    /// set.
-    pub(crate) fn set_waker(&self, waker: Waker) -> bool {
-        self.waker.set(waker).is_ok()
+    /// Sets the callback that any thread calls after arming a new earliest deadline. Later calls are ignored.
+    pub(crate) fn set_waker(&self, waker: Waker) {
+        self.waker.get_or_init(|| waker);
     }
 
     /// Calls `job` once `deadline` has passed.
@@ -234,7 +233,7 @@ mod tests {
         let timers = Timers::default();
         let woken = Arc::new(AtomicU64::new(0));
         let seen = Arc::clone(&woken);
-        assert!(timers.set_waker(Box::new(move |deadline| seen.store(deadline.0, Ordering::Relaxed))));
+        timers.set_waker(Box::new(move |deadline| seen.store(deadline.0, Ordering::Relaxed)));
         let counter = Arc::new(Counter::default());
         timers.arm(MonotonicMs(20), counter.clone());
         assert_eq!(woken.load(Ordering::Relaxed), 20);

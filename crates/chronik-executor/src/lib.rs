@@ -27,6 +27,13 @@ impl Executor {
         self.waker.get_or_init(|| waker);
     }
 
+    /// Calls the waker, if one is set.
+    pub fn wake(&self) {
+        if let Some(waker) = self.waker.get() {
+            waker();
+        }
+    }
+
     /// Sets the pool for [`offload`](Self::offload). Only the first call has an effect. Stop it after the last run.
     pub fn set_pool(&self, pool: Pool) {
         self.pool.get_or_init(|| pool);
@@ -83,9 +90,7 @@ impl Executor {
 fn schedule(executor: &Weak<Executor>, runnable: Runnable) {
     if let Some(executor) = executor.upgrade() {
         executor.woken.lock().push_back(runnable);
-        if let Some(waker) = executor.waker.get() {
-            waker();
-        }
+        executor.wake();
     }
 }
 

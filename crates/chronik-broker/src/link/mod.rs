@@ -102,7 +102,6 @@ pub struct Links {
     reports: Arc<SerialChannel>,
     refreshes: Arc<SerialChannel>,
     connector: OnceLock<Arc<dyn SourceConnector>>,
-    wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
     /// One for each link in the image.
     sessions: Mutex<BTreeMap<String, Arc<Session>>>,
     /// The number of metadata changes that have concerned mirrors' partitions.
@@ -179,7 +178,6 @@ impl Links {
             reports: SerialChannel::new(peers, PeerChannel::LinkReports),
             refreshes: SerialChannel::new(peers, PeerChannel::LinkRefresh),
             connector: OnceLock::new(),
-            wake: OnceLock::new(),
             sessions: Mutex::default(),
             partition_change_count: AtomicU64::new(0),
         })
@@ -196,18 +194,11 @@ impl Links {
         self.executor.set_pool(pool);
     }
 
-    /// Sets the callback that schedules [`run`](Self::run). Call it once.
-    pub(crate) fn set_waker(&self, wake: Arc<dyn Fn() + Send + Sync>) {
-        let for_tasks = Arc::clone(self.wake.get_or_init(|| wake));
-        self.executor.set_waker(Box::new(move || for_tasks()));
-        self.wake_if_in_use(&self.image());
-    }
-
     /// Schedules [`run`](Self::run) if an entry has changed a link or a mirror, or if one exists at startup.
     pub(crate) fn wake_if_in_use(&self, image: &MetadataImage) {
         let is_in_use = image.links().next().is_some() || image.links_changed_at() == image.applied_index();
-        if let Some(wake) = self.wake.get().filter(|_| is_in_use && 0 < image.links_changed_at().get()) {
-            wake();
+        if is_in_use && 0 < image.links_changed_at().get() {
+            self.executor.wake();
         }
     }
 

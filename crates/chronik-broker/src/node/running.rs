@@ -108,14 +108,16 @@ impl Node {
                 broker.controller.liveness_changed(term, changes);
             }
         }));
-        broker.links.set_waker(Arc::new(waker(Task::Link)));
+        broker.links.executor.set_waker(Box::new(waker(Task::Link)));
+        broker.links.wake_if_in_use(&metadata.image());
         let timers = Arc::clone(&wake);
-        broker.set_timer_waker(Box::new(move |deadline| timers(Task::Timers, deadline)));
+        broker.cluster.timers.set_waker(Box::new(move |deadline| timers(Task::Timers, deadline)));
         broker.start_replica_checks(clock.now());
         logs.set_maintenance_waker(Box::new(waker(Task::Maintenance)));
         logs.set_scrub_waker(Box::new(waker(Task::Scrub)));
         logs.dirs().set_waker(Box::new(waker(Task::Controller)));
-        broker.remote.set_waker(Arc::new(waker(Task::Remote)));
+        broker.remote.executor.set_waker(Box::new(waker(Task::Remote)));
+        broker.remote.wake_if_in_use(&metadata.image());
         Self { broker, logs, raft, metadata, clock, registration_file }
     }
 

@@ -26,8 +26,8 @@ mod stats;
 mod upload;
 
 use std::error::Error;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, OnceLock};
 
 use chronik_controller::{TopicOperation, allows};
 use chronik_executor::{Executor, Pool};
@@ -86,7 +86,6 @@ pub struct Remote {
     schedule: Mutex<Schedule>,
     /// Whether partitions are to be visited before the next tick.
     has_news: AtomicBool,
-    wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
     upload_memory: Arc<Budget>,
     spare_buffer: spare_buffer::SpareBuffer,
     schemas: schemas::SchemaQueries,
@@ -124,7 +123,6 @@ impl Remote {
             eviction_checks: Budget::new(CHECKS_MAX),
             schedule: Mutex::default(),
             has_news: AtomicBool::new(false),
-            wake: OnceLock::new(),
             spare_buffer: spare_buffer::SpareBuffer::default(),
             upload_memory: Budget::new(UPLOAD_OBJECTS_MAX * config.object_bytes),
             schemas: schemas::SchemaQueries::new(config.object_bytes),
@@ -164,17 +162,10 @@ impl Remote {
         self.executor.set_pool(pool);
     }
 
-    /// Sets the callback that schedules [`run`](Self::run). Call it once.
-    pub(crate) fn set_waker(&self, wake: Arc<dyn Fn() + Send + Sync>) {
-        let for_tasks = Arc::clone(self.wake.get_or_init(|| wake));
-        self.executor.set_waker(Box::new(move || for_tasks()));
-        self.wake_if_in_use(&self.cluster.metadata.image());
-    }
-
     /// Schedules [`run`](Self::run) after a change of the metadata.
     pub(crate) fn wake_if_in_use(&self, image: &MetadataImage) {
-        if let Some(wake) = self.wake.get().filter(|_| self.is_in_use(image)) {
-            wake();
+        if self.is_in_use(image) {
+            self.executor.wake();
         }
     }
 
