@@ -9,15 +9,12 @@ use std::sync::Arc;
 
 use chronik_disk::Disk;
 use chronik_log::{LogError, LogManager, ManagerOptions, StartingLogManager};
-use chronik_metadata::{MetadataImage, MetadataLog as _};
+use chronik_metadata::MetadataImage;
 use chronik_types::{BrokerEpoch, LogIndex, Now, Term};
 
 use crate::broker::{Broker, BrokerParts};
-use crate::clock::SharedClock;
 use crate::config::{BrokerConfig, topic_log_config};
 use crate::controller::RestartState;
-use crate::partitions::MetadataQueue;
-use crate::peer::PeerClient;
 use crate::registration_file::{self, PreviousRegistration, RegistrationFile};
 
 /// The metadata log's directory in the data directory. It cannot collide with a partition directory, whose name ends in
@@ -44,22 +41,6 @@ pub struct Recovered {
     /// The last broker epoch recorded on this disk, even if records were lost since.
     pub disk_epoch: Option<BrokerEpoch>,
     on_failure: Arc<dyn Fn() + Send + Sync>,
-}
-
-/// The external dependencies of a broker.
-pub struct BrokerDeps {
-    /// The metadata log. Its image reflects the entries on this node's disk.
-    pub metadata: Arc<MetadataQueue>,
-    /// The index and term of the metadata log's last entry at startup. Later entries are new, not replayed.
-    pub replayed_to: (LogIndex, Term),
-    /// Called after every metadata change, to wake the controller task.
-    pub image_changed: Box<dyn Fn() + Send + Sync>,
-    /// Sends requests to other brokers.
-    pub peers: Arc<dyn PeerClient>,
-    /// The clock.
-    pub clock: SharedClock,
-    /// Seeds every random choice.
-    pub seed: [u8; 32],
 }
 
 impl Recovery {
@@ -138,24 +119,21 @@ impl Recovery {
 }
 
 impl Recovered {
-    /// Creates the broker and subscribes it to the metadata log.
-    pub fn into_broker(self, config: BrokerConfig, deps: BrokerDeps) -> Arc<Broker> {
+    /// Creates the broker and subscribes it to the metadata log. `image_changed` is called after every change.
+    pub(crate) fn into_broker(
+        self,
+        parts: BrokerParts,
+        replayed_to: (LogIndex, Term),
+        image_changed: impl Fn() + Send + Sync + 'static,
+    ) -> Arc<Broker> {
         let Self { logs, registration_file, previous_registration, disk_epoch, on_failure } = self;
-        let BrokerDeps { metadata, replayed_to, image_changed, peers, clock, seed } = deps;
-        let broker = Broker::new(BrokerParts {
-            config,
-            metadata: Arc::clone(&metadata),
-            logs,
-            peers,
-            clock,
-            restart_state: RestartState {
-                previous_registration: previous_registration.clone(),
-                is_first_incarnation: registration_file.is_first(),
-                disk_epoch,
-                on_failure,
-            },
-            seed,
-        });
+        let restart_state = RestartState {
+            previous_registration: previous_registration.clone(),
+            is_first_incarnation: registration_file.is_first(),
+            disk_epoch,
+            on_failure,
+        };
+        let broker = Broker::new(parts, logs, restart_state);
         if let Err(error) =
             registration_file.begin(previous_registration.as_ref(), broker.cluster.incarnation)
         {
@@ -164,10 +142,10 @@ impl Recovered {
                  completes, it will have to catch up as if it had lost records: {error}"
             );
         }
-        broker.set_replayed_to(replayed_to.0, replayed_to.1);
+        broker.controller.set_replayed_to(replayed_to.0, replayed_to.1);
         let follower = Arc::downgrade(&broker);
         let tracker = registration_file.tracker();
-        metadata.subscribe(Box::new(move |image, delta| {
+        broker.cluster.metadata.subscribe(Box::new(move |image, delta| {
             if let Some(broker) = follower.upgrade() {
                 tracker.observe(broker.cluster.epoch_in(image));
                 broker.metadata_changed(image, delta);

@@ -8,7 +8,7 @@ use chronik_executor::Pool;
 use chronik_log::LogManager;
 use chronik_metadata::{Delta, MetadataImage};
 use chronik_security::Mechanism;
-use chronik_types::{LogIndex, MonotonicMs, Now, PartitionIndex, Term, TopicId};
+use chronik_types::{MonotonicMs, Now, PartitionIndex, TopicId};
 
 use crate::admission::Admissions;
 use crate::authentication::{Authenticator, KerberosAcceptor, TokenCheck};
@@ -45,20 +45,16 @@ use crate::transactions::{Coordinators, Transactions};
 /// The delay before the apply thread retries a postponed role change, in milliseconds.
 const ROLE_CHANGE_RETRY_MS: u64 = 20;
 
-/// The inputs of [`Broker::new`], including all access to IO and time.
+/// The inputs of [`Broker::new`] other than the recovered state.
 pub(crate) struct BrokerParts {
     /// The broker's settings.
     pub(crate) config: BrokerConfig,
     /// The metadata log. Its image reflects the entries on this node's disk.
     pub(crate) metadata: Arc<MetadataQueue>,
-    /// The recovered logs.
-    pub(crate) logs: Arc<LogManager>,
     /// Sends requests to other brokers.
     pub(crate) peers: Arc<dyn PeerClient>,
     /// The clock.
     pub(crate) clock: SharedClock,
-    /// The state left by this node's earlier incarnations.
-    pub(crate) restart_state: RestartState,
     /// Seeds every random choice: topic ids, fetch session ids and the incarnation id.
     pub(crate) seed: [u8; 32],
 }
@@ -117,8 +113,8 @@ pub struct Broker {
 
 impl Broker {
     /// Creates a broker, which serves the current metadata image from its first request.
-    pub(crate) fn new(parts: BrokerParts) -> Arc<Self> {
-        let BrokerParts { config, metadata, logs, peers, clock, restart_state, seed } = parts;
+    pub(crate) fn new(parts: BrokerParts, logs: Arc<LogManager>, restart_state: RestartState) -> Arc<Self> {
+        let BrokerParts { config, metadata, peers, clock, seed } = parts;
         let random = Random::new(seed);
         let session_seed = random.next_u32();
         let metadata_queue = Arc::clone(&metadata);
@@ -267,11 +263,6 @@ impl Broker {
     pub fn set_loggers(&self, loggers: Box<dyn Loggers>) {
         let is_first = self.cluster.configs.set_loggers(loggers);
         debug_assert!(is_first, "the loggers are set once");
-    }
-
-    /// Sets the index and term of the metadata log's last entry at startup. Later entries are new, not replayed.
-    pub(crate) fn set_replayed_to(&self, index: LogIndex, term: Term) {
-        self.controller.set_replayed_to(index, term);
     }
 
     /// Handles a metadata change. The metadata log calls this in log order, before it completes the change's proposals.

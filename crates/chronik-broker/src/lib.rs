@@ -56,7 +56,7 @@ mod transactions;
 mod waiting;
 
 pub use api::{API_SPECS, ApiSpec, Operation, Quota, RequiredAcl, Resource, waits_for_earlier};
-pub use assembly::{BrokerDeps, Recovered, Recovery};
+pub use assembly::{Recovered, Recovery};
 pub use audit::{DETAIL_EVENT, RecentLines};
 pub use authentication::{KerberosAcceptor, TokenCheck, TokenChecked};
 pub use authorization::DenialCounts;

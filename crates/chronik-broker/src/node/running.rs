@@ -7,8 +7,8 @@ use chronik_metadata::{MetadataImage, MetadataLog};
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use thiserror::Error;
 
-use crate::assembly::{BrokerDeps, Recovered};
-use crate::broker::Broker;
+use crate::assembly::Recovered;
+use crate::broker::{Broker, BrokerParts};
 use crate::clock::SharedClock;
 use crate::config::BrokerConfig;
 use crate::partitions::MetadataQueue;
@@ -90,17 +90,9 @@ impl Node {
         logs.flush_queue().set_waker(Box::new(waker(Task::Sync)));
         // A topic's retention may have been raised while this node was offline.
         logs.pause_deletions();
-        let broker = recovered.into_broker(
-            config,
-            BrokerDeps {
-                metadata: Arc::clone(&metadata),
-                replayed_to,
-                image_changed: Box::new(waker(Task::Controller)),
-                peers,
-                clock: Arc::clone(&clock),
-                seed,
-            },
-        );
+        let parts =
+            BrokerParts { config, metadata: Arc::clone(&metadata), peers, clock: Arc::clone(&clock), seed };
+        let broker = recovered.into_broker(parts, replayed_to, waker(Task::Controller));
         broker.partitions.record_missed_deletions(raft.take_missed_deletions());
         let fencing = Arc::downgrade(&broker);
         raft.set_liveness_listener(Box::new(move |term, changes| {
