@@ -439,7 +439,7 @@ public class GoldenMessages {
                 for (String line : Files.readAllLines(file)) {
                     Struct struct = Struct.parse(line);
                     // Kafka does not have Chronik's own APIs.
-                    if (struct != null && !struct.name().matches("(AlterLink|DescribeLinks|SchemaRegistry).*")) structs.add(struct);
+                    if (struct != null && !line.matches("(request|response) 32[0-9]{3} .*")) structs.add(struct);
                 }
             }
         }

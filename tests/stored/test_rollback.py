@@ -206,3 +206,37 @@ def test_unfinalized_cluster_cleans_its_bucket(release_3_binary: Path, binary: P
         objects = list(tmp_path.rglob("*.data"))
         tool.text("topic", "delete", "gone", "--yes")
         eventually("the objects are deleted", lambda: objects and not any(path.exists() for path in objects))
+
+
+@pytest.mark.needs("old-binary")
+@pytest.mark.parametrize("older", ["server", "tool"])
+def test_own_operations_work_across_releases(old_binary: Path, binary: Path, tmp_path: Path, older: str) -> None:
+    server, client = (old_binary, binary) if older == "server" else (binary, old_binary)
+    (tmp_path / "bucket").mkdir()
+    remote = settings_of(with_bucket(server, tmp_path).configs)
+    with new_cluster(server, 1, remote) as cluster, new_cluster(binary, 1, {}) as origin:
+        cluster.start()
+        origin.start()
+        tool, native = Tool(client, cluster.bootstrap), Tool(server, cluster.bootstrap)
+        build = native.json("version")["version"].removesuffix(" (unknown commit)")
+        assert f"version {build} on node" in tool.text("status", "--wait", "1m")
+
+        tool.text("topic", "create", "gone", "-p", "1")
+        tool.text("produce", "gone", "record")
+        eventually("a flush is complete", lambda: tool.json("remote", "flush", *LONG_TIMEOUTS)["checkpoint"])
+        tool.text("topic", "delete", "gone", "--yes", *LONG_TIMEOUTS)
+        listed = tool.json("topic", "undelete", "--list")["topics"]
+        expect("the deleted topics", [(it["topic"], it["record_count"]) for it in listed], [("gone", 1)])
+        tool.text("topic", "undelete", "gone", "--as", "back", *LONG_TIMEOUTS)
+        expect("the records", tool.text("consume", "back", "--from", "start", *LONG_TIMEOUTS), "record\n")
+
+        generation = tool.json("remote", "flush", *LONG_TIMEOUTS)["generation"]
+        tool.text("remote", "reclaim", "--yes", *LONG_TIMEOUTS)
+        eventually("the generation rises", lambda: tool.json("remote", "flush")["generation"] > generation)
+
+        Tool(binary, origin.bootstrap).text("topic", "create", "copied", "-p", "1")
+        tool.text("link", "create", "move", "--source", origin.bootstrap, "--yes", *LONG_TIMEOUTS)
+        eventually(
+            "the mirror is listed",
+            lambda: "move" in [it.get("mirror_of_link") for it in tool.json("topic", "list")["topics"]],
+        )

@@ -47,7 +47,7 @@ impl Resource {
     }
 
     /// Returns the resource type and name used in Kafka requests.
-    fn to_wire(&self) -> (i8, String) {
+    pub(crate) fn to_wire(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (2, name.clone()),
             Self::Node(id) => (4, id.to_string()),
@@ -139,39 +139,6 @@ pub fn describe_configs(
         Some(_) => Err(reason(result.error_code, result.error_message.as_deref())),
     });
     Ok(described.collect())
-}
-
-/// Describes the resources of one of Chronik's own types that match a name. `None` if the broker lacks the type.
-/// Without a node, any broker responds.
-pub fn describe_own_resources(
-    client: &Client,
-    node: Option<i32>,
-    (resource_type, name): (i8, &str),
-    operation: &str,
-    deadline: Deadline,
-) -> Result<Option<Vec<Vec<Config>>>, AdminError> {
-    let resource =
-        DescribeConfigsResource { resource_type, resource_name: name.to_owned(), configuration_keys: None };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let mut resources = Vec::new();
-    let response = match node {
-        Some(id) => client.node(id, &request, deadline)?,
-        None => client.any(&request, deadline)?,
-    };
-    for result in response.results {
-        match to_error(result.error_code) {
-            None => resources.push(result.configs.into_iter().map(Config::read).collect()),
-            Some(chronik_types::ErrorCode::InvalidRequest) => return Ok(None),
-            Some(_) => {
-                return Err(AdminError::rejected(
-                    operation,
-                    result.error_code,
-                    result.error_message.as_deref(),
-                ));
-            }
-        }
-    }
-    Ok(Some(resources))
 }
 
 impl Config {

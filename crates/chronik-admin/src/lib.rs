@@ -28,6 +28,8 @@ mod position;
 mod probe;
 mod reassignments;
 mod records;
+mod released;
+mod remote_operation;
 mod remote_status;
 pub mod schemas;
 mod share_member;
@@ -36,6 +38,7 @@ mod text;
 mod time;
 mod topics;
 mod transactions;
+mod undelete;
 mod update;
 mod upgrade;
 
@@ -63,8 +66,7 @@ pub use changes::{
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
 pub use configs::{
-    Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs,
-    describe_own_resources, review_configs,
+    Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs, review_configs,
 };
 pub use consumer::{GroupMember, Heartbeat};
 pub use counts::{Boundaries, Count, RecordCounts};
@@ -97,6 +99,7 @@ pub use records::{
     Producer, Range, Reader, Record, RecordHeader, RecordMetadata, Replay, ReplayOptions, ReplayPlan,
     ReplayProgress, TimestampCheck, dead_letter_origin, hex, is_binary, last_records, schema_id,
 };
+pub use remote_operation::RemoteOperation;
 pub use remote_status::{
     BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteHold, RemoteReport,
     RemoteStatus, RemoteSummary,
@@ -111,6 +114,7 @@ pub use transactions::{
     describe_transaction, find_hanging, list_transactions, owning_transaction, terminate_transaction,
     validate_abort, validate_termination,
 };
+pub use undelete::{DeletedTopicSummary, deleted_topics, undelete_topic};
 pub use update::{SnapshotUpdate, UpdateScope};
 pub use upgrade::{NodeBuild, Versions, finalize_upgrade};
 

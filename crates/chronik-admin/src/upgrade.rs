@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use chronik_client::{Client, Deadline};
+use chronik_protocol::messages::describe_builds_response::DescribedBuild;
 use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
-use chronik_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
+use chronik_protocol::messages::{ApiVersionsRequest, DescribeBuildsRequest, UpdateFeaturesRequest};
 use chronik_types::ErrorCode;
 use serde::Serialize;
 
-use crate::configs::{Config, describe_own_resources};
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
+use crate::released::{Route, Target};
 
 const FORMAT_FEATURE: &str = "chronik.format.version";
-const BUILDS_RESOURCE_TYPE: i8 = 110;
 /// The version of releases 1 to 3, which register no build.
 const EARLY_VERSION: &str = "0.1.0";
 /// The feature by which release 3 is recognized, and its data format.
@@ -34,17 +34,13 @@ pub struct NodeBuild {
     pub auto_finalizes: bool,
 }
 
-fn value<'a>(entries: &'a [Config], name: &str) -> Option<&'a str> {
-    entries.iter().find(|entry| entry.name == name)?.value.as_deref()
-}
-
 impl NodeBuild {
-    fn read(entries: &[Config]) -> Self {
+    fn read(build: DescribedBuild) -> Self {
         Self {
-            version: value(entries, "version").unwrap_or(EARLY_VERSION).to_owned(),
-            commit: value(entries, "commit").map(str::to_owned),
-            data_format_max: value(entries, "format.max").and_then(|it| it.parse().ok()),
-            auto_finalizes: value(entries, "upgrade.auto.finalize") == Some("true"),
+            version: build.version.unwrap_or_else(|| EARLY_VERSION.to_owned()),
+            commit: build.commit,
+            data_format_max: Some(build.format_max).filter(|format| 0 < *format),
+            auto_finalizes: build.auto_finalizes,
         }
     }
 }
@@ -94,8 +90,10 @@ impl Versions {
         // Some nodes may not have applied a finalization yet.
         let Some((data_format, node)) = levels(FORMAT_FEATURE).into_iter().max() else {
             let (feature, data_format) = RELEASE_3;
-            let builds: BTreeMap<_, _> =
-                levels(feature).into_iter().map(|(_, node)| (node, NodeBuild::read(&[]))).collect();
+            let builds: BTreeMap<_, _> = levels(feature)
+                .into_iter()
+                .map(|(_, node)| (node, NodeBuild::read(DescribedBuild::default())))
+                .collect();
             if builds.is_empty() {
                 return responses
                     .into_values()
@@ -104,14 +102,14 @@ impl Versions {
             }
             return Ok(Some(Self { data_format, data_format_max: data_format, builds, reporter: None }));
         };
-        let operation = "cannot list the versions of the nodes";
-        let described =
-            describe_own_resources(client, Some(node), (BUILDS_RESOURCE_TYPE, ""), operation, deadline)?;
-        let builds: BTreeMap<i32, NodeBuild> = described
-            .iter()
-            .flatten()
-            .filter_map(|entries| Some((value(entries, "node")?.parse().ok()?, NodeBuild::read(entries))))
-            .collect();
+        let listed =
+            Route { client, target: Target::Node(node), deadline }.send(&DescribeBuildsRequest {})?;
+        if listed.error_code != 0 {
+            let operation = "cannot list the versions of the nodes";
+            return Err(AdminError::rejected(operation, listed.error_code, listed.error_message.as_deref()));
+        }
+        let builds: BTreeMap<_, _> =
+            listed.nodes.into_iter().map(|it| (it.node_id, NodeBuild::read(it))).collect();
         let data_format_max = builds.values().filter_map(|it| it.data_format_max).fold(data_format, i16::max);
         Ok(Some(Self { data_format, data_format_max, builds, reporter: Some(node) }))
     }

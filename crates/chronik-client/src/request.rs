@@ -48,12 +48,13 @@ pub trait Ask: Message {
 }
 
 macro_rules! requests {
-    ($($request:ident => $response:ident $(, at most $max:literal)? $(, change = $change:literal)? $(, long = $long:literal)?;)*) => {
+    ($($request:ident => $response:ident $(, at most $max:literal)? $(, change = $change:literal)? $(, long = $long:literal)? $(, feature = $feature:ident)?;)*) => {
         $(impl Ask for $request {
             type Answer = $response;
             const VERSION_MAX: i16 = requests!(@max $request $($max)?);
             $(const IS_CHANGE: bool = $change;)?
             $(const IS_LONG: bool = $long;)?
+            $(const FEATURE: Option<&'static str> = Some($feature);)?
         })*
     };
     (@max $request:ident) => { $request::LATEST_STABLE_VERSION };
@@ -171,38 +172,32 @@ mod scripts {
     }
 }
 
-/// The requests that manage links.
-mod links {
+/// Chronik's own requests.
+mod own {
     use chronik_protocol::messages::{
-        AlterLinkRequest, AlterLinkRequestV1, AlterLinkResponse, AlterLinkResponseV1, DescribeLinksRequest,
-        DescribeLinksResponse,
+        AlterLinkRequest, AlterLinkRequestV1, AlterLinkResponse, AlterLinkResponseV1,
+        AlterRemoteOperationRequest, AlterRemoteOperationResponse, DescribeBuildsRequest,
+        DescribeBuildsResponse, DescribeDeletedTopicsRequest, DescribeDeletedTopicsResponse,
+        DescribeLinksRequest, DescribeLinksResponse, DescribeRemoteOperationRequest,
+        DescribeRemoteOperationResponse, ListMirrorsRequest, ListMirrorsResponse, Message,
+        UndeleteTopicRequest, UndeleteTopicResponse,
     };
 
     use super::Ask;
 
-    const LINK_FEATURE: &str = "chronik.link.version";
+    const ADMIN: &str = "chronik.admin.version";
+    const LINK: &str = "chronik.link.version";
 
-    impl Ask for AlterLinkRequest {
-        type Answer = AlterLinkResponse;
-        const VERSION_MAX: i16 = 0;
-        const IS_CHANGE: bool = true;
-        const IS_LONG: bool = true;
-        const FEATURE: Option<&'static str> = Some(LINK_FEATURE);
-    }
-
-    impl Ask for AlterLinkRequestV1 {
-        type Answer = AlterLinkResponseV1;
-        const VERSION_MAX: i16 = 1;
-        const IS_CHANGE: bool = true;
-        const IS_LONG: bool = true;
-        const FEATURE: Option<&'static str> = Some(LINK_FEATURE);
-    }
-
-    impl Ask for DescribeLinksRequest {
-        type Answer = DescribeLinksResponse;
-        const VERSION_MAX: i16 = 0;
-        const IS_LONG: bool = true;
-        const FEATURE: Option<&'static str> = Some(LINK_FEATURE);
+    requests! {
+        AlterLinkRequest => AlterLinkResponse, change = true, long = true, feature = LINK;
+        AlterLinkRequestV1 => AlterLinkResponseV1, change = true, long = true, feature = LINK;
+        DescribeLinksRequest => DescribeLinksResponse, long = true, feature = LINK;
+        AlterRemoteOperationRequest => AlterRemoteOperationResponse, change = true, feature = ADMIN;
+        DescribeBuildsRequest => DescribeBuildsResponse, feature = ADMIN;
+        DescribeDeletedTopicsRequest => DescribeDeletedTopicsResponse, feature = ADMIN;
+        DescribeRemoteOperationRequest => DescribeRemoteOperationResponse, feature = ADMIN;
+        ListMirrorsRequest => ListMirrorsResponse, feature = ADMIN;
+        UndeleteTopicRequest => UndeleteTopicResponse, change = true, feature = ADMIN;
     }
 }
 

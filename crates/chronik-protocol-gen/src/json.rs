@@ -47,7 +47,7 @@ fn structure(out: &mut String, message: &Message, owner: &Struct) {
     line(out, 1, "}");
     line(out, 1, INLINE);
     line(out, 1, &format!("fn from_json(node: &Value, {}: i16) -> Result<Self, JsonError> {{", used(&from)));
-    line(out, 2, "let node = object(node)?;");
+    line(out, 2, if from.is_empty() { "object(node)?;" } else { "let node = object(node)?;" });
     line(out, 2, if from.is_empty() { "let m = Self::default();" } else { "let mut m = Self::default();" });
     out.push_str(&from);
     line(out, 2, "Ok(m)");

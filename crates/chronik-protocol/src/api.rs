@@ -140,6 +140,12 @@ api_keys! {
         DescribeLinks = 32001;
         SchemaRegistry = 32002;
         SchemaRegistryFetch = 32003;
+        DescribeDeletedTopics = 32004;
+        UndeleteTopic = 32005;
+        DescribeBuilds = 32006;
+        ListMirrors = 32007;
+        AlterRemoteOperation = 32008;
+        DescribeRemoteOperation = 32009;
     }
 }
 

@@ -77,8 +77,8 @@ fn every_message_matches_kafka() {
 #[test]
 fn every_message_and_version_is_in_the_golden_file() {
     // Kafka does not have Chronik's own APIs.
-    let is_own =
-        |name: &str| ["AlterLink", "DescribeLinks", "SchemaRegistry"].iter().any(|own| name.starts_with(own));
+    let own_apis = (32_000..i16::MAX).map_while(chronik_protocol::api::ApiKey::from_key);
+    let is_own = |name: &str| own_apis.clone().any(|own| name.starts_with(own.name()));
     let generated: BTreeSet<_> = message_types()
         .iter()
         .filter(|message_type| !is_own(message_type.name))

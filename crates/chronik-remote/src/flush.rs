@@ -1,9 +1,10 @@
-//! The messages between `chronik remote flush` and the cluster, which are values of cluster-wide dynamic configs, and the
+//! The requests and results of flushes and reclaims, which the metadata stores as cluster-wide dynamic configs, and the
 //! digests that show whether a flush is complete.
 
 use std::fmt;
 
 use chronik_metadata::MetadataImage;
+use chronik_protocol::messages::{AlterRemoteOperationRequest, DescribeRemoteOperationResponse};
 
 use crate::checkpoint::CheckpointId;
 
@@ -17,6 +18,48 @@ pub const RESULT_CONFIG: &str = "remote.flush.result";
 pub const CAUSES_MAX: usize = 20;
 /// How long the controller waits for the brokers' reports after their uploads have timed out.
 pub const REPORT_WAIT_MS: u64 = 10_000;
+
+/// The action of `AlterRemoteOperation` that starts an operation.
+pub const START: i8 = 0;
+/// The action that removes an operation without a result.
+pub const WITHDRAW: i8 = 1;
+/// The action that removes the latest result.
+pub const REMOVE_RESULT: i8 = 2;
+
+/// The config with the operation in progress.
+pub const fn pending_config(is_reclaim: bool) -> &'static str {
+    if is_reclaim { RECLAIM_CONFIG } else { REQUEST_CONFIG }
+}
+
+/// The config that a request changes, and its new value.
+pub fn config_change(
+    request: &AlterRemoteOperationRequest,
+) -> Result<(String, Option<String>), &'static str> {
+    let (pending, id) = (pending_config(request.is_reclaim).to_owned(), request.id.cast_unsigned());
+    match (request.action, id, u64::try_from(request.wait_ms)) {
+        (START, 1.., _) if request.is_reclaim => Ok((pending, Some(id.to_string()))),
+        (START, 1.., Ok(wait_ms)) => Ok((pending, Some(FlushRequest { id, wait_ms }.to_string()))),
+        (START, ..) => Err("To start an operation, send an id other than 0 and a wait that is not negative."),
+        (WITHDRAW, ..) => Ok((pending, None)),
+        (REMOVE_RESULT, ..) => Ok((RESULT_CONFIG.to_owned(), None)),
+        _ => Err("The action must be 0 (start), 1 (withdraw) or 2 (remove the result)."),
+    }
+}
+
+/// Describes an operation from the values of its [`pending_config`] and of [`RESULT_CONFIG`].
+pub fn describe(has_bucket: bool, [pending, result]: [Option<&str>; 2]) -> DescribeRemoteOperationResponse {
+    let pending_id =
+        pending.and_then(|text| FlushRequest::parse(text).map_or(text.parse().ok(), |it| Some(it.id)));
+    let result = result.and_then(FlushResult::parse).unwrap_or_default();
+    DescribeRemoteOperationResponse {
+        has_bucket,
+        pending_id: pending_id.unwrap_or(0).cast_signed(),
+        finished_id: result.id.cast_signed(),
+        checkpoint: result.checkpoint.map(CheckpointId::key),
+        causes: result.causes,
+        ..Default::default()
+    }
+}
 
 /// Asks all brokers to upload their records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +85,7 @@ impl fmt::Display for FlushRequest {
 }
 
 /// The outcome of a flush.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FlushResult {
     /// The request's id.
     pub id: u64,

@@ -3,12 +3,9 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
-use chronik_protocol::messages::DescribeLinksRequest;
+use chronik_protocol::messages::{DescribeLinksRequest, ListMirrorsRequest};
 
-use crate::configs::describe_own_resources;
-
-/// The config resource that maps each mirror to its link.
-const RESOURCE: (i8, &str) = (120, "");
+use crate::released::{Route, Target};
 
 /// Returns the link of each read-only mirror, by topic, from the first of `nodes` that can list them.
 pub(crate) fn mirror_links(
@@ -18,11 +15,12 @@ pub(crate) fn mirror_links(
 ) -> BTreeMap<String, String> {
     let listed = nodes.into_iter().find_map(|node| {
         let deadline = deadline.at_most(deadline.straggler_max());
-        // Kafka would log an error for the unknown resource type.
+        // Kafka would log an error for the released form.
         if client.version_at::<DescribeLinksRequest>(node, deadline).ok()?.is_none() {
             return Some(Vec::new());
         }
-        describe_own_resources(client, Some(node), RESOURCE, "cannot list the mirrors", deadline).ok()?
+        let route = Route { client, target: Target::Node(node), deadline };
+        route.send(&ListMirrorsRequest {}).ok().filter(|it| it.error_code == 0).map(|it| it.mirrors)
     });
-    listed.into_iter().flatten().flatten().filter_map(|config| Some((config.name, config.value?))).collect()
+    listed.into_iter().flatten().map(|mirror| (mirror.topic, mirror.link)).collect()
 }

@@ -11,7 +11,7 @@ use crate::broker::Broker;
 use crate::config::ConfigRequest;
 use crate::context::RequestContext;
 
-use super::config_changes::{self, ResourceChange};
+use super::config_changes::{self, ALTER_CONFIGS, ResourceChange};
 
 /// The handler of this API.
 pub(super) struct AlterConfigs;
@@ -36,17 +36,24 @@ impl Api for AlterConfigs {
                 ),
             })
             .collect();
-        config_changes::run(broker, context, request.validate_only, resources, |context, results| {
-            let responses = results
-                .into_iter()
-                .map(|result| AlterConfigsResourceResponse {
-                    error_code: result.code.code(),
-                    error_message: result.message,
-                    resource_type: result.kind,
-                    resource_name: result.name,
-                })
-                .collect();
-            context.reply(&AlterConfigsResponse { responses, ..Default::default() });
-        });
+        config_changes::run(
+            broker,
+            context,
+            request.validate_only,
+            resources,
+            ALTER_CONFIGS,
+            |context, results| {
+                let responses = results
+                    .into_iter()
+                    .map(|result| AlterConfigsResourceResponse {
+                        error_code: result.code.code(),
+                        error_message: result.message,
+                        resource_type: result.kind,
+                        resource_name: result.name,
+                    })
+                    .collect();
+                context.reply(&AlterConfigsResponse { responses, ..Default::default() });
+            },
+        );
     }
 }

@@ -68,7 +68,7 @@ impl Api for ApiVersions {
         let image = broker.cluster.metadata.image();
         let has_registry =
             is_served(&context.connection, ApiKey::SchemaRegistry) && broker.registry.is_enabled(&image);
-        add_features(&image, has_registry, context.version(), &mut response);
+        add_features(&image, has_registry, &context, &mut response);
         context.reply(&response);
     }
 }
@@ -96,7 +96,7 @@ fn check(broker: &Broker, version: i16, request: &ApiVersionsRequestV5) -> Resul
 fn add_features(
     image: &MetadataImage,
     has_registry: bool,
-    version: i16,
+    context: &RequestContext,
     response: &mut ApiVersionsResponseV5,
 ) {
     response.finalized_features_epoch = i64::try_from(image.features_changed_at().get()).unwrap_or(i64::MAX);
@@ -109,10 +109,13 @@ fn add_features(
     let link_level = 1 + i16::from(LINK_OPTIONS_FORMAT <= image.format_version());
     let links = (LINK_FORMAT <= image.format_version()).then_some(("chronik.link.version", 1, 2, link_level));
     let registry = has_registry.then_some(("chronik.schema.version", 1, 1, 1));
+    // Keys 32004 to 32009. They store nothing new, so each node announces them in any format.
+    let admin =
+        is_served(&context.connection, ApiKey::DescribeBuilds).then_some(("chronik.admin.version", 1, 1, 1));
     for (name, min_version, max_version, level) in
-        adjustable.chain(fixed).chain(links).chain(registry).chain([format_feature(image)])
+        adjustable.chain(fixed).chain(links).chain(registry).chain(admin).chain([format_feature(image)])
     {
-        if 0 < min_version || LEVEL_ZERO_FROM <= version {
+        if 0 < min_version || LEVEL_ZERO_FROM <= context.version() {
             let name = name.to_owned();
             response.supported_features.push(SupportedFeatureKey { name, min_version, max_version });
         }

@@ -9,7 +9,7 @@ use chronik_metadata::MetadataImage;
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
-use crate::config::{ConfigRequest, GroupCapacity, PlannedConfigs, are_flush_configs, resource_type};
+use crate::config::{ConfigRequest, GroupCapacity, PlannedConfigs, resource_type};
 use crate::context::RequestContext;
 
 use super::config_audit::ConfigAudit;
@@ -25,6 +25,11 @@ const RESOURCES_PER_REQUEST_MAX: usize = 200_000;
 const WAIT_MS_MAX: i32 = 30_000;
 /// Error messages are truncated to this many characters.
 const MESSAGE_CHARS_MAX: usize = 1_000;
+
+/// Returns the operation that a change requires on a resource of a type, or `None` if it is authorized already.
+pub(super) type RequiredOperation = fn(i8, &ConfigRequest) -> Option<Operation>;
+/// Kafka's rule.
+pub(super) const ALTER_CONFIGS: RequiredOperation = |_, _| Some(Operation::AlterConfigs);
 
 /// The result for one resource.
 pub(super) struct ResourceResult {
@@ -48,13 +53,14 @@ pub(super) fn run(
     context: RequestContext,
     validate_only: bool,
     resources: Vec<ResourceChange>,
+    required: RequiredOperation,
     finish: impl FnOnce(RequestContext, Vec<ResourceResult>) + Send + 'static,
 ) {
     let again = Arc::clone(broker);
     broker.cluster.with_fresh_image(move |image| {
         // The barrier fails without a quorum. The proposals then fail too, and report the error.
         let image = image.unwrap_or_else(|_| again.cluster.metadata.image());
-        run_on(&again, &image, context, validate_only, resources, finish);
+        run_on(&again, &image, context, validate_only, resources, required, finish);
     });
 }
 
@@ -64,6 +70,7 @@ fn run_on(
     context: RequestContext,
     validate_only: bool,
     resources: Vec<ResourceChange>,
+    required: RequiredOperation,
     finish: impl FnOnce(RequestContext, Vec<ResourceResult>) + Send + 'static,
 ) {
     let mut by_resource: BTreeMap<(i8, String), Option<ConfigRequest>> = BTreeMap::new();
@@ -99,7 +106,8 @@ fn run_on(
                     format!("A request may alter at most {RESOURCES_PER_REQUEST_MAX} resources."),
                 )),
                 Some(wanted) => {
-                    authorize_resource(&permissions, required_operation(kind, &wanted), kind, &name)
+                    required(kind, &wanted)
+                        .map_or(Ok(()), |it| authorize_resource(&permissions, it, kind, &name))
                         .and_then(|()| {
                             let is_for_one = kind == resource_type::BROKER && !name.is_empty();
                             // Clients of the controller listener send the changes for all brokers to the controller.
@@ -150,13 +158,6 @@ fn check_registry_for(broker: &Broker, image: &MetadataImage, plan: &PlannedConf
     let PlannedConfigs::Changes(changes) = plan else { return Ok(()) };
     let set = changes.iter().filter_map(|change| Some((&change.key, change.value.as_ref()?)));
     broker.controller.check_registry(image, set)
-}
-
-/// A flush of remote storage is an operation on the cluster, although it is requested through a config.
-fn required_operation(kind: i8, wanted: &ConfigRequest) -> Operation {
-    let is_flush = kind == resource_type::BROKER
-        && matches!(wanted, ConfigRequest::Change(changes) if are_flush_configs(changes.iter().map(|it| &it.name)));
-    if is_flush { Operation::Alter } else { Operation::AlterConfigs }
 }
 
 fn to_result(planned: Planned, outcomes: &mut [Option<Result<(), ApiError>>]) -> ResourceResult {

@@ -19,13 +19,13 @@ use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
+use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::config::{TOPIC_CONFIGS, TopicOverrides};
 use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
 use super::requester::Requester;
-use super::undelete;
 
 /// The first version that returns the partition count, replication factor and configs.
 const DETAILS_FROM: i16 = 5;
@@ -35,6 +35,21 @@ struct PendingResult {
     result: CreatableTopicResult,
     /// The position of the topic's proposal.
     proposal: Option<usize>,
+}
+
+/// A planned topic, and the words about its origin in the audit log.
+pub(super) type Plan = Result<(PlannedTopic, String), ApiError>;
+/// Validates and places a topic that the client may create.
+type Planner = Box<dyn Fn(Planning<'_>, &CreatableTopic) -> Plan + Send>;
+/// Sends the response.
+type Reply = fn(RequestContext, Vec<CreatableTopicResult>);
+
+/// The state against which the topics of a request are planned.
+pub(super) struct Planning<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) permissions: &'a Permissions<'a>,
+    pub(super) image: &'a MetadataImage,
+    pub(super) placer: &'a mut Placer,
 }
 
 /// The handler of this API.
@@ -50,24 +65,46 @@ impl Api for CreateTopics {
     const QUOTA: Quota = Quota::Mutation { rejects_from: 6 };
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: CreateTopicsRequest) {
-        let deadline = Deadline::of(&context, request.timeout_ms);
-        if deadline.is_over(broker) {
-            time_out(context, &request);
-            return;
-        }
-        if requested_partition_count(broker, &request.topics) > i64::from(PARTITIONS_PER_REQUEST_MAX) {
-            let error = ApiError::new(
-                ErrorCode::PolicyViolation,
-                format!(
-                    "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are possible."
-                ),
-            );
-            let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
-            context.reply(&CreateTopicsResponse { topics, ..Default::default() });
-            return;
-        }
-        create_after_deletions(broker, context, request, deadline);
+        run(broker, context, request, Box::new(plan_empty), reply);
     }
+}
+
+pub(super) fn plan_empty(
+    Planning { broker, image, placer, .. }: Planning<'_>,
+    topic: &CreatableTopic,
+) -> Plan {
+    Ok((broker.controller.plan_topic(image, placer, &to_new_topic(topic))?, String::new()))
+}
+
+pub(super) fn reply(context: RequestContext, topics: Vec<CreatableTopicResult>) {
+    context.reply(&CreateTopicsResponse { topics, ..Default::default() });
+}
+
+/// Authorizes, plans and creates topics within the request's timeout and the client's quota.
+pub(super) fn run(
+    broker: &Arc<Broker>,
+    context: RequestContext,
+    request: CreateTopicsRequest,
+    plan: Planner,
+    reply: Reply,
+) {
+    let deadline = Deadline::of(&context, request.timeout_ms);
+    if deadline.is_over(broker) {
+        time_out(context, &request, reply);
+        return;
+    }
+    if requested_partition_count(broker, &request.topics) > i64::from(PARTITIONS_PER_REQUEST_MAX) {
+        let error = ApiError::new(
+            ErrorCode::PolicyViolation,
+            format!(
+                "Excessively large number of partitions per request: at most {PARTITIONS_PER_REQUEST_MAX} are possible."
+            ),
+        );
+        let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
+        reply(context, topics);
+        return;
+    }
+    create_after_deletions(broker, context, request, deadline, plan, reply);
 }
 
 /// Waits while a name belongs to a topic whose deletion has succeeded, but still uploads records.
@@ -76,6 +113,8 @@ fn create_after_deletions(
     context: RequestContext,
     request: CreateTopicsRequest,
     deadline: Deadline,
+    plan: Planner,
+    reply: Reply,
 ) {
     const POLL_MS: u64 = 100;
     let is_deleting = |image: &MetadataImage, name: &str| {
@@ -83,20 +122,20 @@ fn create_after_deletions(
     };
     let broker_then = Arc::clone(broker);
     broker.cluster.with_fresh_image(move |image| match image {
-        Ok(_) if deadline.is_over(&broker_then) => time_out(context, &request),
+        Ok(_) if deadline.is_over(&broker_then) => time_out(context, &request, reply),
         Ok(image) if request.topics.iter().any(|topic| is_deleting(&image, &topic.name)) => {
             let (cluster, weak) = (&broker_then.cluster, Arc::downgrade(&broker_then));
             cluster.timers.run_at(cluster.clock.now().monotonic.plus_ms(POLL_MS), move |_| {
                 if let Some(broker) = weak.upgrade() {
-                    create_after_deletions(&broker, context, request, deadline);
+                    create_after_deletions(&broker, context, request, deadline, plan, reply);
                 }
             });
         }
-        Ok(image) => create(&broker_then, context, &request, &image),
+        Ok(image) => create(&broker_then, context, &request, &image, &plan, reply),
         Err(error) => {
             let error = ApiError::from(&error);
             let topics = request.topics.iter().map(|topic| failed(&topic.name, error.clone())).collect();
-            context.reply(&CreateTopicsResponse { topics, ..Default::default() });
+            reply(context, topics);
         }
     });
 }
@@ -107,6 +146,8 @@ fn create(
     context: RequestContext,
     request: &CreateTopicsRequest,
     image: &MetadataImage,
+    plan: &Planner,
+    reply: Reply,
 ) {
     let has_details = DETAILS_FROM <= context.version();
     let (mut names, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
@@ -127,19 +168,17 @@ fn create(
             Err(error)
         } else if !may_create_all && !permissions.authorize(Operation::Create, resource) {
             Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, "Authorization failed."))
-        } else if let Some(deleted_id) = undelete::requested_id(topic) {
-            undelete::plan(broker, &permissions, (image, &mut placer), request, deleted_id)
         } else {
-            broker.controller.plan_topic(image, &mut placer, &to_new_topic(topic))
+            plan(Planning { broker, permissions: &permissions, image, placer: &mut placer }, topic)
         };
-        let planned = planned.and_then(|planned| {
+        let planned = planned.and_then(|(planned, origin)| {
             let is_affordable =
                 if request.validate_only { Ok(()) } else { mutations.take(planned.replicas.len()) };
-            is_affordable.map(|()| planned)
+            is_affordable.map(|()| (planned, origin))
         });
         pending.push(match planned {
             Err(error) => PendingResult { result: failed(&topic.name, error), proposal: None },
-            Ok(planned) => {
+            Ok((planned, origin)) => {
                 let result = if !has_details || permissions.is_visible(Operation::DescribeConfigs, resource) {
                     created(broker, &topic.name, &planned, has_details)
                 } else {
@@ -151,14 +190,11 @@ fn create(
                     }
                 };
                 let proposal = (!request.validate_only).then(|| {
-                    let origin =
-                        undelete::requested_id(topic).map(|id| format!(" from the deleted topic {id}"));
                     let created = format!(
-                        "Created topic '{}' with {} partitions and replication factor {}{}",
+                        "Created topic '{}' with {} partitions and replication factor {}{origin}",
                         topic.name,
                         planned.replicas.len(),
                         planned.replication_factor(),
-                        origin.unwrap_or_default(),
                     );
                     batches.push((planned.commands, created));
                     batches.len() - 1
@@ -178,7 +214,7 @@ fn create(
         context,
         batches.len(),
         Box::new(move |context, outcomes: Vec<Option<Result<(), ApiError>>>| {
-            respond(context, pending, outcomes);
+            respond(context, pending, outcomes, reply);
         }),
     );
     for (position, (batch, created)) in batches.into_iter().enumerate() {
@@ -201,6 +237,7 @@ fn respond(
     context: RequestContext,
     pending: Vec<PendingResult>,
     mut outcomes: Vec<Option<Result<(), ApiError>>>,
+    reply: Reply,
 ) {
     let topics = pending
         .into_iter()
@@ -213,7 +250,7 @@ fn respond(
             }
         })
         .collect();
-    context.reply(&CreateTopicsResponse { topics, ..Default::default() });
+    reply(context, topics);
 }
 
 /// Counts the requested partitions, including those of duplicate and invalid topics.
@@ -244,9 +281,9 @@ fn to_new_topic(topic: &CreatableTopic) -> NewTopic {
 }
 
 /// Responds to a request that timed out before any proposal started.
-fn time_out(context: RequestContext, request: &CreateTopicsRequest) {
+fn time_out(context: RequestContext, request: &CreateTopicsRequest, reply: Reply) {
     let topics = request.topics.iter().map(|topic| timed_out(&topic.name)).collect();
-    context.reply(&CreateTopicsResponse { topics, ..Default::default() });
+    reply(context, topics);
 }
 
 fn timed_out(name: &str) -> CreatableTopicResult {

@@ -22,8 +22,8 @@ use crate::authorization::{Permissions, rejection};
 use crate::broker::Broker;
 use crate::config::{
     BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, DescribedConfig, GROUP_CONFIGS, Loggers,
-    SUBSCRIPTION_CONFIGS, Synonym, TOPIC_CONFIGS, TopicConfigDef, TopicOverrides, are_flush_configs,
-    listener_entry, resource_type,
+    SUBSCRIPTION_CONFIGS, Synonym, TOPIC_CONFIGS, TopicConfigDef, TopicOverrides, listener_entry,
+    resource_type,
 };
 use crate::context::RequestContext;
 
@@ -60,81 +60,74 @@ impl Api for DescribeConfigs {
         Some(RequiredAcl { operation: Operation::DescribeConfigs, resource: Resource::Resource });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: DescribeConfigsRequest) {
-        if let [resource] = &request.resources[..]
-            && resource.resource_type == chronik_remote::undelete::RESOURCE_TYPE
-        {
-            return super::undelete::list(broker, context, resource.resource_name.clone());
-        }
-        if let [resource] = &request.resources[..]
-            && resource.resource_type == super::upgrade::BUILDS_RESOURCE_TYPE
-        {
-            return super::upgrade::describe_builds(broker, context);
-        }
-        if let [resource] = &request.resources[..]
-            && resource.resource_type == super::mirror_list::RESOURCE_TYPE
-        {
-            return super::mirror_list::list(broker, context);
-        }
-        let detail =
-            Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
-        let config_cost = 1 + usize::from(detail.synonyms) + usize::from(detail.documentation);
-        // An unknown resource type fails every resource of the request.
-        let unknown =
-            request.resources.iter().find(|resource| !is_known(resource.resource_type)).map(|resource| {
-                let kind = resource.resource_type;
-                let name: String = resource.resource_name.chars().take(NAME_SHOWN_CHARS_MAX).collect();
-                ApiError::new(
-                    ErrorCode::InvalidRequest,
-                    format!("Unexpected resource type {kind} for resource {name}"),
-                )
-            });
-        // Skip duplicate resources, so that repetition cannot inflate the response.
-        let mut seen = BTreeSet::new();
-        let mut described_cost = 0_usize;
-        let cost_max = context.memory_bytes_max() / CONFIG_COST_BYTES;
-        let mut limit_reached = None;
-        let permissions = broker.access_control.permissions(&context);
-        let results = request
-            .resources
-            .into_iter()
-            .filter(|resource| seen.insert((resource.resource_type, resource.resource_name.clone())))
-            .map(|resource| {
-                let described = match &unknown {
-                    Some(rejection) => Err(rejection.clone()),
-                    None if cost_max <= described_cost => {
-                        let reached = *limit_reached.get_or_insert_with(|| context.count_too_large());
-                        Err(ApiError::new(
-                            reached.error_code(),
-                            format!("The request asks for too many configs: {reached}."),
-                        ))
-                    }
-                    None => authorize_resource(
-                        &permissions,
-                        required_operation(&resource),
-                        resource.resource_type,
-                        &resource.resource_name,
-                    )
-                    .and_then(|()| describe(broker, &resource, detail)),
-                };
-                let (code, error_message, configs) = match described {
-                    Ok(configs) => {
-                        described_cost =
-                            described_cost.saturating_add(configs.len().saturating_mul(config_cost));
-                        (ErrorCode::None, String::new(), configs)
-                    }
-                    Err(ApiError { code, message }) => (code, message, Vec::new()),
-                };
-                DescribeConfigsResult {
-                    error_code: code.code(),
-                    error_message: Some(error_message),
-                    resource_type: resource.resource_type,
-                    resource_name: resource.resource_name,
-                    configs,
-                }
-            })
-            .collect();
-        context.reply(&DescribeConfigsResponse { results, ..Default::default() });
+        respond(broker, context, request, |_| Operation::DescribeConfigs);
     }
+}
+
+/// Describes the resources on which the client has the required operation.
+pub(super) fn respond(
+    broker: &Broker,
+    context: RequestContext,
+    request: DescribeConfigsRequest,
+    required_operation: fn(&DescribeConfigsResource) -> Operation,
+) {
+    let detail = Detail { synonyms: request.include_synonyms, documentation: request.include_documentation };
+    let config_cost = 1 + usize::from(detail.synonyms) + usize::from(detail.documentation);
+    // An unknown resource type fails every resource of the request.
+    let unknown =
+        request.resources.iter().find(|resource| !is_known(resource.resource_type)).map(|resource| {
+            let kind = resource.resource_type;
+            let name: String = resource.resource_name.chars().take(NAME_SHOWN_CHARS_MAX).collect();
+            ApiError::new(
+                ErrorCode::InvalidRequest,
+                format!("Unexpected resource type {kind} for resource {name}"),
+            )
+        });
+    // Skip duplicate resources, so that repetition cannot inflate the response.
+    let mut seen = BTreeSet::new();
+    let mut described_cost = 0_usize;
+    let cost_max = context.memory_bytes_max() / CONFIG_COST_BYTES;
+    let mut limit_reached = None;
+    let permissions = broker.access_control.permissions(&context);
+    let results = request
+        .resources
+        .into_iter()
+        .filter(|resource| seen.insert((resource.resource_type, resource.resource_name.clone())))
+        .map(|resource| {
+            let described = match &unknown {
+                Some(rejection) => Err(rejection.clone()),
+                None if cost_max <= described_cost => {
+                    let reached = *limit_reached.get_or_insert_with(|| context.count_too_large());
+                    Err(ApiError::new(
+                        reached.error_code(),
+                        format!("The request asks for too many configs: {reached}."),
+                    ))
+                }
+                None => authorize_resource(
+                    &permissions,
+                    required_operation(&resource),
+                    resource.resource_type,
+                    &resource.resource_name,
+                )
+                .and_then(|()| describe(broker, &resource, detail)),
+            };
+            let (code, error_message, configs) = match described {
+                Ok(configs) => {
+                    described_cost = described_cost.saturating_add(configs.len().saturating_mul(config_cost));
+                    (ErrorCode::None, String::new(), configs)
+                }
+                Err(ApiError { code, message }) => (code, message, Vec::new()),
+            };
+            DescribeConfigsResult {
+                error_code: code.code(),
+                error_message: Some(error_message),
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name,
+                configs,
+            }
+        })
+        .collect();
+    context.reply(&DescribeConfigsResponse { results, ..Default::default() });
 }
 
 /// Authorizes an operation on a config resource. Topics and groups have their own ACLs; brokers, loggers and all other
@@ -155,13 +148,6 @@ pub(super) fn authorize_resource(
     }
     let (error, text) = rejection(resource.resource_type);
     Err(ApiError::new(error, text.to_owned()))
-}
-
-/// The ACL that allows a flush of remote storage also allows reading its result.
-fn required_operation(resource: &DescribeConfigsResource) -> Operation {
-    let is_flush = resource.resource_type == resource_type::BROKER
-        && are_flush_configs(resource.configuration_keys.iter().flatten());
-    if is_flush { Operation::Describe } else { Operation::DescribeConfigs }
 }
 
 fn is_known(kind: i8) -> bool {

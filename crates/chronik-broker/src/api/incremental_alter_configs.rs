@@ -11,7 +11,7 @@ use crate::broker::Broker;
 use crate::config::{ConfigChange, ConfigRequest};
 use crate::context::RequestContext;
 
-use super::config_changes::{self, ResourceChange};
+use super::config_changes::{self, ALTER_CONFIGS, RequiredOperation, ResourceChange};
 
 /// The handler of this API.
 pub(super) struct IncrementalAlterConfigs;
@@ -25,33 +25,43 @@ impl Api for IncrementalAlterConfigs {
         Some(RequiredAcl { operation: Operation::AlterConfigs, resource: Resource::Resource });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: IncrementalAlterConfigsRequest) {
-        let resources = request
-            .resources
+        alter(broker, context, request, ALTER_CONFIGS);
+    }
+}
+
+/// Changes the resources on which the client has the required operation.
+pub(super) fn alter(
+    broker: &Arc<Broker>,
+    context: RequestContext,
+    request: IncrementalAlterConfigsRequest,
+    required: RequiredOperation,
+) {
+    let resources = request
+        .resources
+        .into_iter()
+        .map(|resource| {
+            let changes = resource.configs.into_iter().map(|config| ConfigChange {
+                name: config.name,
+                operation: config.config_operation,
+                value: config.value,
+            });
+            ResourceChange {
+                kind: resource.resource_type,
+                name: resource.resource_name,
+                wanted: ConfigRequest::Change(changes.collect()),
+            }
+        })
+        .collect();
+    config_changes::run(broker, context, request.validate_only, resources, required, |context, results| {
+        let responses = results
             .into_iter()
-            .map(|resource| {
-                let changes = resource.configs.into_iter().map(|config| ConfigChange {
-                    name: config.name,
-                    operation: config.config_operation,
-                    value: config.value,
-                });
-                ResourceChange {
-                    kind: resource.resource_type,
-                    name: resource.resource_name,
-                    wanted: ConfigRequest::Change(changes.collect()),
-                }
+            .map(|result| AlterConfigsResourceResponse {
+                error_code: result.code.code(),
+                error_message: result.message,
+                resource_type: result.kind,
+                resource_name: result.name,
             })
             .collect();
-        config_changes::run(broker, context, request.validate_only, resources, |context, results| {
-            let responses = results
-                .into_iter()
-                .map(|result| AlterConfigsResourceResponse {
-                    error_code: result.code.code(),
-                    error_message: result.message,
-                    resource_type: result.kind,
-                    resource_name: result.name,
-                })
-                .collect();
-            context.reply(&IncrementalAlterConfigsResponse { responses, ..Default::default() });
-        });
-    }
+        context.reply(&IncrementalAlterConfigsResponse { responses, ..Default::default() });
+    });
 }

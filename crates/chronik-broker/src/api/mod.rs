@@ -71,6 +71,8 @@ mod outcomes;
 mod planned_change;
 mod produce;
 mod raft_voters;
+mod released;
+mod remote_operations;
 mod repeats;
 mod requester;
 mod sasl_authenticate;
@@ -112,6 +114,7 @@ use crate::reply::{Reply, Responder};
 pub use entry::{ApiSpec, Operation, Quota, RequiredAcl, Resource};
 
 use entry::ApiEntry;
+use released::WithReleasedForms;
 use share_group_state::ShareGroupState;
 
 /// The supported APIs, in key order. Add an API only when its handler supports every version that it declares.
@@ -131,7 +134,7 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<list_groups::ListGroups>(),
     ApiEntry::of::<sasl_handshake::SaslHandshake>(),
     ApiEntry::of::<api_versions::ApiVersions>(),
-    ApiEntry::of::<create_topics::CreateTopics>(),
+    ApiEntry::of::<WithReleasedForms<create_topics::CreateTopics>>(),
     ApiEntry::of::<delete_topics::DeleteTopics>(),
     ApiEntry::of::<delete_records::DeleteRecords>(),
     ApiEntry::of::<init_producer_id::InitProducerId>(),
@@ -144,7 +147,7 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<describe_acls::DescribeAcls>(),
     ApiEntry::of::<create_acls::CreateAcls>(),
     ApiEntry::of::<delete_acls::DeleteAcls>(),
-    ApiEntry::of::<describe_configs::DescribeConfigs>(),
+    ApiEntry::of::<WithReleasedForms<describe_configs::DescribeConfigs>>(),
     ApiEntry::of::<alter_configs::AlterConfigs>(),
     ApiEntry::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
     ApiEntry::of::<describe_log_dirs::DescribeLogDirs>(),
@@ -156,7 +159,7 @@ pub(crate) const APIS: &[ApiEntry] = &[
     ApiEntry::of::<delegation_tokens::DescribeDelegationToken>(),
     ApiEntry::of::<delete_groups::DeleteGroups>(),
     ApiEntry::of::<elect_leaders::ElectLeaders>(),
-    ApiEntry::of::<incremental_alter_configs::IncrementalAlterConfigs>(),
+    ApiEntry::of::<WithReleasedForms<incremental_alter_configs::IncrementalAlterConfigs>>(),
     ApiEntry::of::<alter_partition_reassignments::AlterPartitionReassignments>(),
     ApiEntry::of::<list_partition_reassignments::ListPartitionReassignments>(),
     ApiEntry::of::<offset_delete::OffsetDelete>(),
@@ -198,11 +201,17 @@ pub(crate) const APIS: &[ApiEntry] = &[
 ];
 
 /// Chronik's own APIs. They are not advertised, because clients and tools list the keys that they do not know.
-const OWN_APIS: &[ApiEntry] = &[
+pub(crate) const OWN_APIS: &[ApiEntry] = &[
     ApiEntry::of::<links::AlterLink>(),
     ApiEntry::of::<links::DescribeLinks>(),
     ApiEntry::of::<schema_registry::SchemaRegistry>(),
     ApiEntry::of::<schema_registry::SchemaRegistryFetch>(),
+    ApiEntry::of::<undelete::DescribeDeletedTopics>(),
+    ApiEntry::of::<undelete::UndeleteTopic>(),
+    ApiEntry::of::<upgrade::DescribeBuilds>(),
+    ApiEntry::of::<mirror_list::ListMirrors>(),
+    ApiEntry::of::<remote_operations::AlterRemoteOperation>(),
+    ApiEntry::of::<remote_operations::DescribeRemoteOperation>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.

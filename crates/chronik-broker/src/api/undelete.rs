@@ -1,24 +1,24 @@
-//! The forms of `DescribeConfigs` and `CreateTopics` that list deleted topics and undelete one.
-//! [`chronik_remote::undelete`] defines them.
+//! `DescribeDeletedTopics` (key 32004) and `UndeleteTopic` (key 32005), Chronik's own APIs to undo a deletion.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use chronik_controller::{
-    ApiError, NewTopic, Placer, PlannedTopic, TopicOperation, check, plan_former_topic,
-};
+use chronik_controller::{ApiError, NewTopic, TopicOperation, check, plan_former_topic};
 use chronik_metadata::{
-    ConfigMap, ConfigResource, DELETION_FORMAT, DeletedTopic, FINALIZE_ADVICE, MetadataImage, UndeleteTopic,
+    ConfigMap, ConfigResource, DELETION_FORMAT, DeletedTopic, FINALIZE_ADVICE, MetadataImage,
 };
 use chronik_protocol::messages::create_topics_request::CreatableTopic;
-use chronik_protocol::messages::describe_configs_response::{
-    DescribeConfigsResourceResult, DescribeConfigsResult,
+use chronik_protocol::messages::describe_deleted_topics_response::DeletedTopicSummary as Summary;
+use chronik_protocol::messages::{
+    CreateTopicsRequest, DescribeDeletedTopicsRequest, DescribeDeletedTopicsResponse, UndeleteTopicRequest,
+    UndeleteTopicResponse,
 };
-use chronik_protocol::messages::{CreateTopicsRequest, DescribeConfigsResponse};
-use chronik_remote::undelete::{RESOURCE_TYPE, Summary, UNDELETE_CONFIG, configs};
+use chronik_remote::undelete::{PARTITION_LINES_MAX, configs, missing};
 use chronik_security::{Operation, Resource};
 use chronik_types::{ErrorCode, TopicId};
 
+use super::create_topics::{self, Plan, Planning};
+use super::entry::{self, Api, Quota, RequiredAcl};
 use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::config::{BrokerValues, TopicConfigDef, is_tiered_and_compacted};
@@ -26,7 +26,59 @@ use crate::context::RequestContext;
 
 const BACKUP_ENABLE: &str = "remote.backup.enable";
 
-fn check_support(image: &MetadataImage) -> Result<(), ApiError> {
+/// The handler of `DescribeDeletedTopics`.
+pub(super) struct DescribeDeletedTopics;
+
+impl Api for DescribeDeletedTopics {
+    type Request = DescribeDeletedTopicsRequest;
+    type Response = DescribeDeletedTopicsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: entry::Resource::Topic });
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: Self::Request) {
+        list(broker, context, request.name, |context, listed| {
+            let mut response = Self::Response::default();
+            match listed {
+                Ok(topics) => response.topics = topics,
+                Err(it) => (response.error_code, response.error_message) = (it.code.code(), Some(it.message)),
+            }
+            context.reply(&response);
+        });
+    }
+}
+
+/// The handler of `UndeleteTopic`.
+pub(super) struct UndeleteTopic;
+
+impl Api for UndeleteTopic {
+    type Request = UndeleteTopicRequest;
+    type Response = UndeleteTopicResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Create, resource: entry::Resource::Topic });
+    const QUOTA: Quota = Quota::Mutation { rejects_from: 0 };
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: Self::Request) {
+        let UndeleteTopicRequest { deleted_topic_id, name, timeout_ms, validate_only } = request;
+        let topics = vec![CreatableTopic { name, ..Default::default() }];
+        create_topics::run(
+            broker,
+            context,
+            CreateTopicsRequest { topics, timeout_ms, validate_only },
+            Box::new(move |planning, topic| plan(planning, &topic.name, deleted_topic_id)),
+            |context, mut results| {
+                let Some(result) = results.pop() else { return };
+                let (error_code, error_message) = (result.error_code, result.error_message);
+                context.reply(&Self::Response { error_code, error_message, ..Default::default() });
+            },
+        );
+    }
+}
+
+pub(super) fn check_support(image: &MetadataImage) -> Result<(), ApiError> {
     let cause = if image.remote_state().is_none() {
         if image.deleted_topics().next().is_some() {
             let message = "The cluster has left the bucket with its deleted topics. Set remote.storage.url back on all \
@@ -44,28 +96,17 @@ fn check_support(image: &MetadataImage) -> Result<(), ApiError> {
 }
 
 /// Responds with the deleted topics of a name, or with all, the latest deletion first.
-pub(super) fn list(broker: &Arc<Broker>, context: RequestContext, name: String) {
+pub(super) fn list(
+    broker: &Arc<Broker>,
+    context: RequestContext,
+    name: String,
+    reply: fn(RequestContext, Result<Vec<Summary>, ApiError>),
+) {
     let broker_then = Arc::clone(broker);
     broker.cluster.with_fresh_image(move |image| {
         let image = image.map_err(|error| ApiError::from(&error));
-        let empty = DescribeConfigsResult { resource_type: RESOURCE_TYPE, ..Default::default() };
-        let entry = |(name, value): (&str, String)| DescribeConfigsResourceResult {
-            name: name.to_owned(),
-            value: Some(value),
-            ..Default::default()
-        };
-        let result = |summary: Summary| DescribeConfigsResult {
-            resource_name: summary.name.clone(),
-            configs: summary.into_entries().map(entry).collect(),
-            ..empty.clone()
-        };
-        let results = match image.and_then(|image| summaries(&broker_then, &context, &image, &name)) {
-            Ok(summaries) => summaries.into_iter().map(result).collect(),
-            Err(ApiError { code, message }) => {
-                vec![DescribeConfigsResult { error_code: code.code(), error_message: Some(message), ..empty }]
-            }
-        };
-        context.reply(&DescribeConfigsResponse { results, ..Default::default() });
+        let listed = image.and_then(|image| summaries(&broker_then, &context, &image, &name));
+        reply(context, listed);
     });
 }
 
@@ -90,21 +131,33 @@ fn summaries(
     let summaries = found.into_iter().filter_map(|deleted| match deleted.undeleted_as {
         None => (expired_until_ms < deleted.expires_at_ms).then(|| {
             let warnings = config_warnings(&deleted.configs, &new_configs(image, deleted, &values));
-            Summary { warnings, ..Summary::of(deleted, None) }
+            Summary { warnings, ..summarize(deleted) }
         }),
         Some(id) => {
             let topic = image.topic_by_id(id.get()).filter(|topic| is_visible(&topic.name))?;
-            let (checked_count, losses) = broker.remote.audit_results(image, topic);
-            Some(Summary { checked_count, losses, ..Summary::of(deleted, Some(topic.name.to_string())) })
+            let (checked_count, mut losses) = broker.remote.audit_results(image, topic);
+            losses.truncate(PARTITION_LINES_MAX);
+            let checked_count = u32::try_from(checked_count).unwrap_or(u32::MAX);
+            let undeleted_as = Some(topic.name.to_string());
+            Some(Summary { undeleted_as, checked_count, losses, ..summarize(deleted) })
         }
     });
     Ok(summaries.collect())
 }
 
-/// The id of the deleted topic, if the creation of a topic is an undeletion.
-pub(super) fn requested_id(topic: &CreatableTopic) -> Option<TopicId> {
-    let [config] = &topic.configs[..] else { return None };
-    TopicId::parse(config.value.as_deref().filter(|_| config.name == UNDELETE_CONFIG)?)
+fn summarize(deleted: &DeletedTopic) -> Summary {
+    let lengths = deleted.partitions.iter().map(|it| it.offsets().end.saturating_sub(it.offsets().start));
+    Summary {
+        name: deleted.name.clone(),
+        topic_id: deleted.topic_id.get(),
+        deleted_at_ms: deleted.deleted_at_ms,
+        expires_at_ms: deleted.expires_at_ms,
+        partition_count: u32::try_from(deleted.partitions.len()).unwrap_or(u32::MAX),
+        record_count: lengths.fold(0, i64::saturating_add),
+        group_count: u32::try_from(deleted.groups.len()).unwrap_or(u32::MAX),
+        missing: missing(deleted),
+        ..Default::default()
+    }
 }
 
 /// Whether a client that may create the topic `new` may fill it from the deleted topic `old`. Another name has other
@@ -157,23 +210,10 @@ fn config_warnings(old: &ConfigMap, new: &ConfigMap) -> Vec<String> {
 }
 
 /// Validates and places the undeleted topic, which the client may create.
-pub(super) fn plan(
-    broker: &Broker,
-    permissions: &Permissions<'_>,
-    (image, placer): (&MetadataImage, &mut Placer),
-    request: &CreateTopicsRequest,
-    deleted_id: TopicId,
-) -> Result<PlannedTopic, ApiError> {
+pub(super) fn plan(planning: Planning<'_>, name: &str, deleted_id: TopicId) -> Plan {
+    let Planning { broker, permissions, image, placer } = planning;
     check_support(image)?;
-    let name = match &request.topics[..] {
-        [it] if (it.num_partitions, it.replication_factor, it.assignments.len()) == (-1, -1, 0) => &it.name,
-        _ => {
-            let message =
-                "A request to undelete a topic must have no other topic, and set no partitions or replicas.";
-            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
-        }
-    };
-    check(image, &**name, TopicOperation::Undelete)?;
+    check(image, name, TopicOperation::Undelete)?;
     let expired_until_ms = broker.deletions.expired_until_ms(broker.cluster.clock.now());
     let deleted = image
         .deleted_topic(deleted_id)
@@ -190,7 +230,7 @@ pub(super) fn plan(
     }
     // As for a commit, because the groups get offsets in a topic that they have never read.
     let may_commit = |group: &String| permissions.authorize(Operation::Read, Resource::group(group));
-    if deleted.name != *name && !deleted.groups.keys().all(may_commit) {
+    if deleted.name != name && !deleted.groups.keys().all(may_commit) {
         let message =
             "Undeleting a topic under another name requires READ on each group that has offsets in it.";
         return Err(ApiError::new(ErrorCode::GroupAuthorizationFailed, message));
@@ -205,7 +245,7 @@ pub(super) fn plan(
     let defaults = broker.controller.topic_defaults(image)?;
     let kept = new_configs(image, deleted, &defaults.values);
     let wanted = NewTopic {
-        name: name.clone(),
+        name: name.to_owned(),
         partition_count: i32::try_from(deleted.partitions.len()).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(placer.clamp_factor(deleted.replication_factor))
             .unwrap_or(i16::MAX),
@@ -214,8 +254,9 @@ pub(super) fn plan(
         configs: kept.into_iter().map(|(name, value)| (name, Some(value))).collect(),
     };
     let mut planned = plan_former_topic(image, placer, &wanted, &defaults, || broker.cluster.random.uuid())?;
-    planned
-        .commands
-        .push(UndeleteTopic { deleted_id: deleted.topic_id, topic_id: planned.topic_id.into() }.into());
-    Ok(planned)
+    planned.commands.push(
+        chronik_metadata::UndeleteTopic { deleted_id: deleted.topic_id, topic_id: planned.topic_id.into() }
+            .into(),
+    );
+    Ok((planned, format!(" from the deleted topic {deleted_id}")))
 }

@@ -1,20 +1,19 @@
-//! The data format as a feature that `UpdateFeatures` raises, and the nodes' builds as a resource of `DescribeConfigs`.
+//! The data format as a feature that `UpdateFeatures` raises, and `DescribeBuilds` (key 32006).
 
-use chronik_metadata::{BrokerImage, Command, FORMAT_VERSION_MAX, MetadataImage, SetFormatVersion};
-use chronik_protocol::messages::DescribeConfigsResponse;
-use chronik_protocol::messages::describe_configs_response::{
-    DescribeConfigsResourceResult, DescribeConfigsResult,
-};
+use std::sync::Arc;
+
+use chronik_metadata::{Command, FORMAT_VERSION_MAX, MetadataImage, SetFormatVersion};
+use chronik_protocol::messages::describe_builds_response::DescribedBuild;
+use chronik_protocol::messages::{DescribeBuildsRequest, DescribeBuildsResponse};
 use chronik_security::Operation;
+use chronik_types::ErrorCode;
 
-use super::describe_configs::authorize_resource;
+use super::entry::{self, Api, RequiredAcl};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
 /// The feature whose level is the data format.
 pub(super) const FORMAT_FEATURE: &str = "chronik.format.version";
-/// The resource type that lists the builds. Kafka does not use it.
-pub(super) const BUILDS_RESOURCE_TYPE: i8 = 110;
 
 /// Returns the feature's name, its supported range and its level.
 pub(super) fn format_feature(image: &MetadataImage) -> (&'static str, i16, i16, i16) {
@@ -39,48 +38,41 @@ pub(super) fn plan(broker: &Broker, image: &MetadataImage, format: u32) -> Resul
     }
 }
 
-/// Responds with one result for each registered node. Requires DESCRIBE on the cluster.
-pub(super) fn describe_builds(broker: &Broker, context: RequestContext) {
-    let empty = DescribeConfigsResult { resource_type: BUILDS_RESOURCE_TYPE, ..Default::default() };
-    let authorized = authorize_resource(
-        &broker.access_control.permissions(&context),
-        Operation::Describe,
-        BUILDS_RESOURCE_TYPE,
-        "",
-    );
-    let image = broker.cluster.metadata.image();
-    let results = match authorized {
-        Ok(()) => image
-            .registrations()
-            .map(|node| DescribeConfigsResult { configs: entries(node), ..empty.clone() })
-            .collect(),
-        Err(error) => {
-            vec![DescribeConfigsResult {
-                error_code: error.code.code(),
-                error_message: Some(error.message),
-                ..empty
-            }]
-        }
-    };
-    context.reply(&DescribeConfigsResponse { results, ..Default::default() });
-}
+/// The handler of `DescribeBuilds`.
+pub(super) struct DescribeBuilds;
 
-fn entries(node: &BrokerImage) -> Vec<DescribeConfigsResourceResult> {
-    let mut fields = vec![("node", Some(node.id.to_string()))];
-    if let Some(build) = node.build() {
-        fields.extend([
-            ("version", Some(build.version)),
-            ("commit", build.commit),
-            ("format.max", Some(build.format_max.to_string())),
-            ("upgrade.auto.finalize", Some(build.auto_finalizes.to_string())),
-        ]);
-    }
-    fields
-        .into_iter()
-        .map(|(name, value)| DescribeConfigsResourceResult {
-            name: name.to_owned(),
-            value,
+impl Api for DescribeBuilds {
+    type Request = DescribeBuildsRequest;
+    type Response = DescribeBuildsResponse;
+
+    const VERSIONS: (i16, i16) = (0, 0);
+    const REQUIRED_ACL: Option<RequiredAcl> =
+        Some(RequiredAcl { operation: Operation::Describe, resource: entry::Resource::Cluster });
+
+    fn rejected(_request: Self::Request, error: ErrorCode, text: &str) -> Option<Self::Response> {
+        Some(Self::Response {
+            error_code: error.code(),
+            error_message: Some(text.into()),
             ..Default::default()
         })
-        .collect()
+    }
+
+    fn handle(broker: &Arc<Broker>, context: RequestContext, _request: Self::Request) {
+        context.reply(&Self::Response { nodes: builds(broker), ..Default::default() });
+    }
+}
+
+pub(super) fn builds(broker: &Broker) -> Vec<DescribedBuild> {
+    let image = broker.cluster.metadata.image();
+    let builds = image.registrations().map(|node| match node.build() {
+        Some(build) => DescribedBuild {
+            node_id: node.id.get(),
+            version: Some(build.version),
+            commit: build.commit,
+            format_max: i16::try_from(build.format_max).unwrap_or(i16::MAX),
+            auto_finalizes: build.auto_finalizes,
+        },
+        None => DescribedBuild { node_id: node.id.get(), ..Default::default() },
+    });
+    builds.collect()
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use chronik_metadata::{AddAcl, Command, CommandBatch, RemoveAcl, SetFormatVersion};
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
+use chronik_protocol::messages as m;
 use chronik_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use chronik_protocol::messages::alter_configs_request::AlterConfigsResource;
 use chronik_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
@@ -72,7 +73,7 @@ use chronik_security::{
 use chronik_types::{ErrorCode, NodeId, TimestampMs, TopicId};
 
 use super::{Fixture, LOCAL, code, connection, take_response};
-use crate::api::API_SPECS;
+use crate::api::{API_SPECS, OWN_APIS};
 use crate::config::{Authorization, BrokerConfig, SecurityConfig};
 use crate::connection::{Access, Connection, ConnectionId};
 
@@ -318,6 +319,17 @@ fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     let request = StreamsGroupTopologyDescriptionUpdateRequest { group_id: group_id(), ..Default::default() };
     call!(StreamsGroupTopologyDescriptionUpdate, 0, request,
         r: StreamsGroupTopologyDescriptionUpdateResponse => r.error_code);
+    let request = m::DescribeDeletedTopicsRequest { name: orders() };
+    call!(DescribeDeletedTopics, 0, request, r: m::DescribeDeletedTopicsResponse => r.error_code);
+    let request =
+        m::UndeleteTopicRequest { name: "back".to_owned(), timeout_ms: 1_000, ..Default::default() };
+    call!(UndeleteTopic, 0, request, r: m::UndeleteTopicResponse => r.error_code);
+    call!(DescribeBuilds, 0, m::DescribeBuildsRequest {}, r: m::DescribeBuildsResponse => r.error_code);
+    call!(ListMirrors, 0, m::ListMirrorsRequest {}, r: m::ListMirrorsResponse => r.error_code);
+    let request = m::AlterRemoteOperationRequest::default();
+    call!(AlterRemoteOperation, 0, request, r: m::AlterRemoteOperationResponse => r.error_code);
+    let request = m::DescribeRemoteOperationRequest::default();
+    call!(DescribeRemoteOperation, 0, request, r: m::DescribeRemoteOperationResponse => r.error_code);
     errors.sort_by_key(|(api_key, _)| api_key.key());
     errors
 }
@@ -325,7 +337,7 @@ fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
 /// The error codes of the APIs whose required ACL is on a resource other than the cluster.
 const NON_CLUSTER_ERRORS: [(ErrorCode, &[ApiKey]); 4] = [
     // These APIs filter their results, so the client gets an empty list.
-    (ErrorCode::None, &[ApiKey::ListGroups, ApiKey::ListTransactions]),
+    (ErrorCode::None, &[ApiKey::ListGroups, ApiKey::ListTransactions, ApiKey::ListMirrors]),
     (
         ErrorCode::TopicAuthorizationFailed,
         &[
@@ -343,6 +355,8 @@ const NON_CLUSTER_ERRORS: [(ErrorCode, &[ApiKey]); 4] = [
             ApiKey::IncrementalAlterConfigs,
             ApiKey::DescribeProducers,
             ApiKey::DescribeTopicPartitions,
+            ApiKey::DescribeDeletedTopics,
+            ApiKey::UndeleteTopic,
         ],
     ),
     (
@@ -390,8 +404,14 @@ fn every_api_denies_a_client_without_acls() {
     let mut fixture = secured(Authorization::Enforced);
     connect_as(&mut fixture, "eve");
     let errors = call_every_api(&fixture);
-    let protected: Vec<ApiKey> =
-        API_SPECS.iter().filter(|spec| spec.required_acl.is_some()).map(|spec| spec.api_key).collect();
+    // The APIs of links and of the registry respond from background tasks, which `call_every_api` does not run.
+    let own = OWN_APIS.iter().map(|it| &it.spec).filter(|it| ApiKey::SchemaRegistryFetch < it.api_key);
+    let protected: Vec<ApiKey> = API_SPECS
+        .iter()
+        .chain(own)
+        .filter(|spec| spec.required_acl.is_some())
+        .map(|spec| spec.api_key)
+        .collect();
     assert_eq!(errors.iter().map(|(api_key, _)| *api_key).collect::<Vec<_>>(), protected);
     for (api_key, error) in errors {
         let found = NON_CLUSTER_ERRORS.iter().find(|(_, api_keys)| api_keys.contains(&api_key));

@@ -57,6 +57,7 @@ mod quotas;
 mod racks;
 mod reassignment;
 mod registration;
+mod released;
 mod remote;
 mod repairs;
 mod replication_address;

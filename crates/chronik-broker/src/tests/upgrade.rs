@@ -2,11 +2,13 @@
 
 use chronik_metadata::{Build, FORMAT_VERSION_MAX, FenceBroker, RegisterBroker, Roles, UnfenceBroker};
 use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
-use chronik_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use chronik_protocol::messages::{
+    DescribeBuildsRequest, DescribeBuildsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
 use chronik_types::NodeId;
 
 use super::leadership::apply;
-use super::{Fixture, NODE};
+use super::{Fixture, NODE, released};
 
 fn finalize(fixture: &Fixture, format: u32, validate_only: bool) -> Result<(), String> {
     let update = FeatureUpdateKey {
@@ -76,4 +78,23 @@ fn single_node_with_the_setting_finalizes_before_it_serves() {
     let mut stopped = Fixture::new().shut_down();
     stopped.config.build.auto_finalizes = true;
     assert_eq!(stopped.start().image().format_version(), FORMAT_VERSION_MAX);
+}
+
+#[test]
+fn builds_are_listed_in_both_forms() {
+    let fixture = Fixture::new();
+    let (version, commit) = ("1.2.3".to_owned(), Some("abc".to_owned()));
+    let build = Build { version, commit, format_max: 9, auto_finalizes: true, ..Build::default() };
+    start_node(&fixture, 2, Roles::Broker, Some(&build));
+    start_node(&fixture, 3, Roles::Broker, None);
+    let nodes = fixture.call::<_, DescribeBuildsResponse>(0, &DescribeBuildsRequest {}).nodes;
+    let released = released::describe(&fixture, 110, &[]).unwrap();
+    for (id, fields, text) in [
+        (2, (Some("1.2.3"), 9), "node=2 version=1.2.3 commit=abc format.max=9 upgrade.auto.finalize=true"),
+        (3, (None, 0), "node=3"),
+    ] {
+        let at = nodes.iter().position(|it| it.node_id == id).unwrap();
+        assert_eq!((nodes[at].version.as_deref(), nodes[at].format_max), fields);
+        assert_eq!(released[at], text);
+    }
 }

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use chronik_remote::flush::{FlushRequest, REPORT_WAIT_MS, REQUEST_CONFIG};
+use chronik_admin::RemoteOperation;
+use chronik_remote::flush::REPORT_WAIT_MS;
 use clap::Args;
 use serde::Serialize;
 
-use super::remote_request::RemoteRequest;
+use super::remote_request;
 use crate::arguments::span;
 use crate::error::{CliError, Exit};
 use crate::output::clean;
 use crate::session::Session;
-
-const FLUSH: RemoteRequest =
-    RemoteRequest { operation: "cannot flush remote storage", config: REQUEST_CONFIG };
 
 /// Upload all records now, and write a checkpoint that restores them exactly.
 #[derive(Debug, Args)]
@@ -37,13 +35,13 @@ struct FlushOutput<'a> {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    FLUSH.check_support(session)?;
-    let wait_ms = u64::try_from(arguments.wait.as_millis()).unwrap_or(u64::MAX);
+    let flush = RemoteOperation::Flush(i64::try_from(arguments.wait.as_millis()).unwrap_or(i64::MAX));
+    session.execute(|client, deadline| flush.check_support(client, deadline))?;
     let limit = arguments
         .wait
         .saturating_add(Duration::from_millis(REPORT_WAIT_MS))
         .saturating_add(session.timeout());
-    let result = FLUSH.send(session, |id| FlushRequest { id, wait_ms }.to_string(), limit)?;
+    let result = remote_request::run(session, flush, limit)?;
     let (is_complete, checkpoint) = (result.causes.is_empty(), result.checkpoint.map(|id| id.to_string()));
     if session.is_json() {
         let generation = result.checkpoint.map(|id| id.generation);

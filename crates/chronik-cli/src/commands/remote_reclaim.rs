@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
-use chronik_remote::flush::RECLAIM_CONFIG;
+use chronik_admin::RemoteOperation::Reclaim;
+use chronik_remote::flush::WITHDRAW;
 use clap::Args;
 
-use super::remote_request::RemoteRequest;
+use super::remote_request;
 use crate::arguments::span;
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
 use crate::output::{Table, note};
 use crate::session::Session;
 
-const RECLAIM: RemoteRequest =
-    RemoteRequest { operation: "cannot reclaim the bucket", config: RECLAIM_CONFIG };
 const EFFECTS: [&str; 3] = [
     "This cluster becomes the only owner of the bucket that its controller reaches now",
     "It uploads again what the bucket lacks, and reports evicted records that are missing",
@@ -36,20 +35,23 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    RECLAIM.check_support(session)?;
+    session.execute(|client, deadline| Reclaim.check_support(client, deadline))?;
     let mut plan = Plan { changes: EFFECTS.to_vec(), table: Table::new(&["EFFECT"]), deletes: Vec::new() };
     for effect in EFFECTS {
         plan.table.row([effect.to_owned()]);
     }
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         note("waiting a checkpoint interval, to be sure that no other cluster writes to the bucket");
-        let result = RECLAIM.send(session, |id| id.to_string(), arguments.wait);
-        match result.inspect_err(|_| RECLAIM.withdraw(session))?.causes.first() {
-            Some(cause) => Err(CliError::Rejected(RECLAIM.rejected(cause))),
+        let result = remote_request::run(session, Reclaim, arguments.wait);
+        if result.is_err() {
+            drop(session.execute(|client, deadline| Reclaim.alter(client, (WITHDRAW, 0), false, deadline)));
+        }
+        match result?.causes.first() {
+            Some(cause) => Err(CliError::Rejected(Reclaim.rejected(cause))),
             None => Ok(()),
         }
     })?;
     finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
-        RECLAIM.validate(client, deadline)
+        Reclaim.alter(client, (WITHDRAW, 0), true, deadline)
     })
 }

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_admin::{
-    AdminError, Config, Creation, Layout, OffsetSpec, counted, create_each_topic, describe_own_resources,
-    iso_time, offsets_at,
+    AdminError, DeletedTopicSummary as Summary, Layout, OffsetSpec, counted, deleted_topics, iso_time,
+    offsets_at, undelete_topic,
 };
 use chronik_client::{Client, Deadline};
-use chronik_remote::undelete::{RESOURCE_TYPE, Summary, UNDELETE_CONFIG};
 use chronik_types::TimestampMs;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -59,9 +58,9 @@ struct DeletedTopic<'a> {
     id: String,
     deleted_at_ms: i64,
     expires_at_ms: i64,
-    partition_count: usize,
+    partition_count: u32,
     record_count: i64,
-    group_count: usize,
+    group_count: u32,
     is_complete: bool,
     missing: &'a [String],
     warnings: &'a [String],
@@ -104,7 +103,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         return print_list(session, &found);
     }
     let chosen = choose(&found, arguments.id.as_deref());
-    let mut summary = chosen.map_err(|reason| CliError::Rejected(rejected(old_name, reason)))?.clone();
+    let rejected = |reason| AdminError::Rejected { operation: format!("cannot undelete {old_name}"), reason };
+    let mut summary = chosen.map_err(|reason| CliError::Rejected(rejected(reason)))?.clone();
     if arguments.id.is_none() && 1 < found.len() {
         note(&format!(
             "{old_name} was deleted {} times; --list shows them, and --id chooses another",
@@ -112,7 +112,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         ));
     }
     let name = arguments.new_name.as_deref().unwrap_or(old_name);
-    session.execute(|client, deadline| undelete(client, &summary, name, arguments.dry_run, deadline))?;
+    session
+        .execute(|client, deadline| undelete_topic(client, &summary, name, arguments.dry_run, deadline))?;
     for warning in &summary.warnings {
         note(&format!("warning: {warning}"));
     }
@@ -141,36 +142,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     Ok(Exit::from_health(summary.missing.is_empty()))
 }
 
-fn operation(name: &str) -> String {
-    if name.is_empty() {
-        "cannot list the deleted topics".to_owned()
-    } else {
-        format!("cannot undelete {name}")
-    }
-}
-
-fn rejected(name: &str, reason: String) -> AdminError {
-    AdminError::Rejected { operation: operation(name), reason }
-}
-
 fn time(at_ms: i64) -> String {
     iso_time(TimestampMs(at_ms)).unwrap_or_default()
-}
-
-/// The deleted topics of a name, or all if it is empty. The latest deletion comes first.
-fn deleted_topics(
-    client: &Client,
-    node: Option<i32>,
-    name: &str,
-    deadline: Deadline,
-) -> Result<Vec<Summary>, AdminError> {
-    let described = describe_own_resources(client, node, (RESOURCE_TYPE, name), &operation(name), deadline)?;
-    let parse = |configs: &Vec<Config>| {
-        Summary::parse(|key| configs.iter().find(|it| it.name == key)?.value.as_deref())
-    };
-    let unsupported =
-        || rejected(name, "the broker is not a release of Chronik that can undelete topics".to_owned());
-    described.and_then(|all| all.iter().map(parse).collect()).ok_or_else(unsupported)
 }
 
 /// Chooses a deleted topic. An empty one has typically been created automatically after the deletion that matters.
@@ -191,30 +164,6 @@ fn choose<'a>(found: &'a [Summary], id: Option<&str>) -> Result<&'a Summary, Str
             "it is undeleted already, and exists as {name}; for another deletion, see --list and --id"
         ))
     })
-}
-
-fn undelete(
-    client: &Client,
-    summary: &Summary,
-    name: &str,
-    validate_only: bool,
-    deadline: Deadline,
-) -> Result<(), AdminError> {
-    let config = [(UNDELETE_CONFIG.to_owned(), Some(summary.topic_id.to_string()))];
-    let results =
-        create_each_topic(client, &[name.to_owned()], None, None, &config, validate_only, deadline)?;
-    let reason = match results.into_iter().next() {
-        Some(Creation::Created(_)) => return Ok(()),
-        Some(Creation::Exists(..)) => format!(
-            "a topic named {name} already exists, which a client may have created automatically; choose another name with \
-             --as, or stop its clients, delete it, and repeat this command with --id {}",
-            summary.topic_id
-        ),
-        Some(Creation::Failed(_, AdminError::Rejected { reason, .. })) => reason,
-        Some(Creation::Failed(_, error)) => return Err(error),
-        None => "the broker has returned no result".to_owned(),
-    };
-    Err(rejected(&summary.name, reason))
 }
 
 /// Waits until the topic is usable, and otherwise adds the cause to the summary. It continues after errors.
@@ -257,7 +206,7 @@ fn unfinished_work(
     // The leader of a tiered partition has not read the bucket yet, and must for this lookup.
     let first = OffsetSpec::Time(TimestampMs(0));
     let readable = offsets_at(client, &layout, available.into_keys(), first, deadline)?;
-    let count = summary.partition_count.saturating_sub(readable.len());
+    let count = (summary.partition_count as usize).saturating_sub(readable.len());
     let known_count = summary.missing.len();
     let is_checked = add_losses(client, &layout, summary, deadline)?;
     // A partition with a loss waits for the operator.
@@ -275,7 +224,7 @@ fn add_losses(
     deadline: Deadline,
 ) -> Result<bool, AdminError> {
     let leaders: BTreeSet<i32> = layout.partitions().filter_map(|(_, partition)| partition.leader).collect();
-    let mut checked_count = 0_usize;
+    let mut checked_count = 0_u32;
     for leader in leaders {
         let all = deleted_topics(client, Some(leader), &summary.name, deadline)?;
         // Once the deleted topic has expired, only `chronik status` shows the losses.

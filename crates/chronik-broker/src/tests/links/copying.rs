@@ -16,7 +16,8 @@ use chronik_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use chronik_protocol::messages::{
-    ApiVersionsResponse, FetchRequest, FetchResponse, Message, MetadataResponse,
+    ApiVersionsResponse, FetchRequest, FetchResponse, ListMirrorsRequest, ListMirrorsResponse, Message,
+    MetadataResponse,
 };
 use chronik_protocol::records::patch_append;
 use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -28,7 +29,7 @@ use crate::tests::fetchers::decode_fetch;
 use crate::tests::initial_sync::record_at;
 use crate::tests::leadership::apply;
 use crate::tests::manual_pool::ManualPool;
-use crate::tests::{Fixture, NODE};
+use crate::tests::{Fixture, NODE, released};
 use crate::{SourceCallback, SourceChannel, SourceClient, SourceConnector};
 
 const TOPIC: &str = "mirror";
@@ -268,4 +269,13 @@ fn job_that_runs_after_the_promotion_appends_nothing() {
     apply(&setup.fixture, vec![epoch.into(), SetMirror { mirror, removes: false }.into()]);
     pool.take().pop().unwrap()();
     assert_eq!((setup.end(0), partition.is_mirror()), (0, false));
+}
+
+#[test]
+fn mirrors_are_listed_in_both_forms() {
+    let fixture = Setup::new(1, 1).fixture;
+    fixture.create_topic("plain", 1, &[]);
+    let mirrors = fixture.call::<_, ListMirrorsResponse>(0, &ListMirrorsRequest {}).mirrors;
+    assert_eq!(mirrors.iter().map(|it| (&*it.topic, &*it.link)).collect::<Vec<_>>(), [(TOPIC, "old")]);
+    assert_eq!(released::describe(&fixture, 120, &[]).unwrap(), ["mirror=old"]);
 }

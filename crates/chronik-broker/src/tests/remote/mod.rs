@@ -4,6 +4,7 @@ mod adoption;
 mod followers;
 mod gaps;
 mod lost_objects;
+mod operations;
 mod proof;
 mod reads;
 mod request_counts;

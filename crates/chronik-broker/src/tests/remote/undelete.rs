@@ -10,10 +10,9 @@ use chronik_protocol::messages::alter_share_group_offsets_request::{
 };
 use chronik_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use chronik_protocol::messages::delete_topics_request::DeleteTopicState;
-use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use chronik_protocol::messages::describe_deleted_topics_response::DeletedTopicSummary;
 use chronik_protocol::messages::{self as m, DeleteTopicsRequest, DeleteTopicsResponse};
 use chronik_protocol::records::BatchOptions;
-use chronik_remote::undelete::{RESOURCE_TYPE, Summary, UNDELETE_CONFIG};
 use chronik_remote::{Bucket, Store};
 use chronik_security::{Operation, Principal, Resource};
 use chronik_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TopicId};
@@ -25,7 +24,7 @@ use crate::config::{Authorization, DELETION_PROTECTION};
 use crate::tests::authorization::{allow, connect_as};
 use crate::tests::groups::{commit_request, committed_or_error, find_coordinator};
 use crate::tests::leadership::apply;
-use crate::tests::{Fixture, Pending, code, produce, take_response};
+use crate::tests::{Fixture, Pending, code, produce, released, take_response};
 
 const RETENTION_MS: u64 = 100_000;
 
@@ -43,7 +42,7 @@ fn setup_in(format: u32, configs: &[(&str, &str)]) -> Setup {
     setup
 }
 
-fn setup(configs: &[(&str, &str)]) -> Setup {
+pub(super) fn setup(configs: &[(&str, &str)]) -> Setup {
     setup_in(DELETION_FORMAT, configs)
 }
 
@@ -80,7 +79,13 @@ fn create(fixture: &Fixture, name: &str, (config, value): (&str, &str)) -> Error
 }
 
 fn undelete_as(setup: &Setup, id: TopicId, name: &str) -> ErrorCode {
-    create(&setup.fixture, name, (UNDELETE_CONFIG, &id.to_string()))
+    let request = m::UndeleteTopicRequest {
+        deleted_topic_id: id,
+        name: name.to_owned(),
+        timeout_ms: 1_000,
+        validate_only: false,
+    };
+    code(setup.fixture.call::<_, m::UndeleteTopicResponse>(0, &request).error_code)
 }
 
 fn undelete(setup: &Setup, id: TopicId) {
@@ -88,15 +93,10 @@ fn undelete(setup: &Setup, id: TopicId) {
     setup.pass(2_000);
 }
 
-fn list(fixture: &Fixture) -> Result<Vec<Summary>, String> {
-    let resources = vec![DescribeConfigsResource { resource_type: RESOURCE_TYPE, ..Default::default() }];
-    let response: m::DescribeConfigsResponse =
-        fixture.call(4, &m::DescribeConfigsRequest { resources, ..Default::default() });
-    let summaries = response.results.into_iter().map(|result| {
-        Summary::parse(|name| result.configs.iter().find(|it| it.name == name)?.value.as_deref())
-            .ok_or(result.error_message.unwrap_or_default())
-    });
-    summaries.collect()
+fn list(fixture: &Fixture) -> Result<Vec<DeletedTopicSummary>, String> {
+    let response: m::DescribeDeletedTopicsResponse =
+        fixture.call(0, &m::DescribeDeletedTopicsRequest::default());
+    response.error_message.map_or(Ok(response.topics), Err)
 }
 
 fn missing(setup: &Setup) -> String {
@@ -480,4 +480,26 @@ fn longest_retention_of_all_nodes_applies() {
     delete(&setup);
     let summary = list(&setup.fixture).unwrap().remove(0);
     assert_eq!(summary.expires_at_ms - summary.deleted_at_ms, 777_000);
+}
+
+#[test]
+fn released_forms_list_and_undelete_a_topic() {
+    let setup = setup(&[]);
+    setup.append(3);
+    let id = delete(&setup);
+    let DeletedTopicSummary { deleted_at_ms, expires_at_ms, .. } = list(&setup.fixture).unwrap().remove(0);
+    let expected = format!(
+        "name={TOPIC} id={id} deleted.at.ms={deleted_at_ms} expires.at.ms={expires_at_ms} partitions=2 records=3 \
+         groups=0 checked.partitions=0 losses= missing="
+    );
+    assert_eq!(released::describe(&setup.fixture, 100, &[]), Ok(vec![expected]));
+    assert_eq!(
+        create(&setup.fixture, TOPIC, ("chronik.undelete.topic.id", &id.to_string())),
+        ErrorCode::None
+    );
+    setup.pass(2_000);
+    assert_eq!(setup.consume(0), [0, 1, 2]);
+    assert!(
+        released::describe(&setup.fixture, 100, &[]).unwrap()[0].ends_with(&format!(" undeleted.as={TOPIC}"))
+    );
 }
