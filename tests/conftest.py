@@ -70,7 +70,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     # Python programs that tests start import the same helper modules.
-    os.environ["PYTHONPATH"] = os.pathsep.join(map(str, config.getini("pythonpath")))
+    os.environ["PYTHONPATH"] = str(ROOT / "tests/lib")
     os.environ["PATH"] = prerequisites.search_path()
     if config.getoption("keep_clusters"):
         os.environ["KEEP_CLUSTERS"] = "1"

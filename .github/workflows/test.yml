@@ -27,10 +27,10 @@ jobs:
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '[""]' || '[
             "--full",
             "--long rust",
-            "--long lint clients cli ops",
-            "--long cluster crash upgrade",
-            "--long production chaos",
-            "--long groups transactions",
+            "--long lint cli ops tests/protocol",
+            "--long tests/cluster",
+            "--long chaos crash upgrade tests/kraft",
+            "--long tests/clients tests/groups tests/transactions",
             "--long remote link",
             "--long registry",
             "advisories"

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 pytestmark = [
-    pytest.mark.suite("chaos", area="chaos"),
+    pytest.mark.suite("chaos"),
     pytest.mark.full,
     pytest.mark.needs("kafka", "network"),
     pytest.mark.heavy,

@@ -19,7 +19,7 @@ from run_checker import JAVA_TOPIC, PARTITIONS, TOPIC
 import changes
 import wire
 
-pytestmark = [pytest.mark.suite("chaos-checker", area="chaos"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("chaos-checker"), pytest.mark.default, pytest.mark.no_server]
 
 
 def log(*batches: tuple[int, list[bytes]]) -> bytes:

@@ -14,7 +14,7 @@ from client_processes import Client, DeadlockError
 
 from cluster import eventually
 
-pytestmark = [pytest.mark.suite("chaos-checker", area="chaos"), pytest.mark.full, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("chaos-checker"), pytest.mark.full, pytest.mark.no_server]
 
 # A program whose threads are named like librdkafka's. Each holds a lock and waits for the next thread's lock. The
 # arguments are the thread names, and the timeout of each wait, or -1 for none.

@@ -15,7 +15,7 @@ from namespaces import unshare
 from prerequisites import MissingPrerequisite
 
 pytestmark = [
-    pytest.mark.suite("chart-cluster", area="ops"),
+    pytest.mark.suite("chart-cluster"),
     pytest.mark.long,
     pytest.mark.needs("helm", "kubernetes", "iproute2", "curl", "openssl"),
     pytest.mark.heavy,

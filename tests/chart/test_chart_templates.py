@@ -14,7 +14,7 @@ from control_plane import CHART, Object, helm_environment, helm_path
 from prerequisites import ROOT, program
 
 pytestmark = [
-    pytest.mark.suite("chart", area="ops"),
+    pytest.mark.suite("chart"),
     pytest.mark.full,
     pytest.mark.needs("helm", "prometheus"),
     pytest.mark.no_server,

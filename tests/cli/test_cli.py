@@ -25,7 +25,7 @@ from daemon import Daemon
 from data import topic_name
 from prerequisites import ROOT
 
-pytestmark = [pytest.mark.suite("cli", area="cli", processes=2), pytest.mark.full]
+pytestmark = [pytest.mark.suite("cli", processes=2), pytest.mark.full]
 
 LARGE = 1152921504606846976
 # A timestamp in the past, and the setting that keeps retention from deleting such records.
@@ -130,7 +130,7 @@ def test_every_help_example_works(tool: Tool) -> None:
             # These need a source, a bucket or older data: see tests/link, tests/remote and tests/stored.
             continue
         if line.startswith(("chronik console", "chronik dev")):
-            # These run until they are stopped: see test_cli_clusters.py and tests/dev.
+            # These run until they are stopped: see test_cli_clusters.py and test_dev.py.
             continue
         if "create refunds" in line:
             tool.run("topic", "delete", "refunds", "--yes")

@@ -37,7 +37,7 @@ from cluster import Cluster, eventually
 from daemon import Chronik, Daemon, Kafka
 from data import topic_name
 
-pytestmark = [pytest.mark.suite("cli-admin", area="cli"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("cli-admin"), pytest.mark.full]
 
 PASSWORD = "pä ss=,word"
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")

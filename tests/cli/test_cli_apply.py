@@ -16,7 +16,7 @@ from cluster import Cluster, eventually
 from daemon import Daemon
 from security import broker
 
-pytestmark = [pytest.mark.suite("cli-apply", area="cli"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("cli-apply"), pytest.mark.full]
 
 APPLY = ("apply", "--timeout", "60s", "-f")
 UNCHANGED = "No changes.\n"

@@ -19,7 +19,7 @@ from daemon import settings_of
 from kafka_cluster import KafkaCluster
 from prerequisites import kafka_libs
 
-pytestmark = [pytest.mark.suite("cli", area="cli", processes=2), pytest.mark.full]
+pytestmark = [pytest.mark.suite("cli", processes=2), pytest.mark.full]
 
 # Kafka's throttle lets the first fetch responses through, 1 MB each.
 MEGABYTES = 12

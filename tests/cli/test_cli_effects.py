@@ -17,7 +17,7 @@ from test_cli_admin import Secured, becomes
 from checks import expect
 from daemon import Daemon
 
-pytestmark = [pytest.mark.suite("cli-admin", area="cli"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("cli-admin"), pytest.mark.full]
 
 ROOT = Path(__file__).resolve().parents[2]
 NAMES_WITH_COLONS = ("system:serviceaccount:shop:api", "spiffe://example.org/shop")

@@ -17,7 +17,7 @@ import wire
 from cluster import Cluster, eventually
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("cli-explanations", area="cli"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cli-explanations"), pytest.mark.full, pytest.mark.chronik_only]
 
 PASSWORD = "a-password-for-this-test"
 

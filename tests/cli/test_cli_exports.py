@@ -15,7 +15,7 @@ from cluster import Cluster, await_leader
 from daemon import Chronik
 from security import broker, metric, set_quota
 
-pytestmark = [pytest.mark.suite("cli-exports", area="cli"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cli-exports"), pytest.mark.full, pytest.mark.chronik_only]
 
 # 4 MB, which take several fetches.
 VALUE, BATCH_COUNT, BATCH_RECORDS = b"x" * 1_000, 40, 100

@@ -18,7 +18,7 @@ from daemon import Daemon
 from data import topic_name
 
 pytestmark = [
-    pytest.mark.suite("cli", area="cli", processes=2),
+    pytest.mark.suite("cli", processes=2),
     pytest.mark.full,
     pytest.mark.broker_configs(
         {

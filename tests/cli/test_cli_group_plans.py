@@ -13,7 +13,7 @@ from daemon import Daemon
 from data import topic_name
 
 pytestmark = [
-    pytest.mark.suite("cli-groups", area="cli", processes=2),
+    pytest.mark.suite("cli-groups", processes=2),
     pytest.mark.full,
     pytest.mark.chronik_only,
     pytest.mark.broker_configs(

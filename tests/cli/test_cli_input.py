@@ -20,7 +20,7 @@ from cluster import eventually
 from daemon import Daemon
 from data import topic_name
 
-pytestmark = [pytest.mark.suite("cli", area="cli", processes=2), pytest.mark.full]
+pytestmark = [pytest.mark.suite("cli", processes=2), pytest.mark.full]
 
 WEEK_AGO_MS = int(time.time() - 7 * 86400) * 1000
 

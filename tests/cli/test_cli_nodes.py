@@ -26,7 +26,7 @@ from cluster import Cluster, eventually
 from daemon import Chronik
 from prerequisites import ROOT
 
-pytestmark = [pytest.mark.suite("cli-nodes", area="cli", processes=3), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cli-nodes", processes=3), pytest.mark.full, pytest.mark.chronik_only]
 
 # The prefix of an ApiVersions request, and of the Produce entry in its response: all but the last byte of max_version.
 API_VERSIONS, PRODUCE_UP_TO = bytes([0, 18]), bytes(5)

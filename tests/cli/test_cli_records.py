@@ -16,7 +16,7 @@ from ports import free_port
 
 from security import broker
 
-pytestmark = [pytest.mark.suite("cli-exports", area="cli"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cli-exports"), pytest.mark.full, pytest.mark.chronik_only]
 
 DAY_MS = 86_400_000
 ORIGIN_HEADERS = (

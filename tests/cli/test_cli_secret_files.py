@@ -10,7 +10,7 @@ from cli_tool import Tool
 
 from cluster import Cluster, eventually
 
-pytestmark = [pytest.mark.suite("cli", area="cli", processes=2), pytest.mark.full]
+pytestmark = [pytest.mark.suite("cli", processes=2), pytest.mark.full]
 
 SECRET = "a secret of more than sixteen characters"
 

@@ -17,7 +17,7 @@ DLQ_TOPIC = "errors.deadletterqueue.topic.name"
 DLQ_ENABLE = "errors.deadletterqueue.group.enable"
 
 pytestmark = [
-    pytest.mark.suite("cli-groups", area="cli", processes=2),
+    pytest.mark.suite("cli-groups", processes=2),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.broker_configs(

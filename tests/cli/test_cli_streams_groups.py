@@ -19,7 +19,7 @@ LONG_TIMEOUT_MS = 900_000
 ROLES = ("ActiveTasks", "StandbyTasks", "WarmupTasks")
 
 pytestmark = [
-    pytest.mark.suite("cli-groups", area="cli", processes=2),
+    pytest.mark.suite("cli-groups", processes=2),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.broker_configs(

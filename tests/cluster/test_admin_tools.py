@@ -17,7 +17,7 @@ from cluster import Cluster, Node, await_same_segments, create_topics, eventuall
 from kafka_tools import CONFIGS, DELETE_RECORDS, GET_OFFSETS, LEADER_ELECTION, REASSIGN, TOPICS
 
 pytestmark = [
-    pytest.mark.suite("cluster-tools", area="cluster", processes=4),
+    pytest.mark.suite("cluster-tools", processes=4),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,

@@ -15,7 +15,7 @@ from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 
 pytestmark = [
-    pytest.mark.suite("cluster-balance", area="cluster"),
+    pytest.mark.suite("cluster-balance"),
     pytest.mark.full,
     pytest.mark.chronik_only,
     pytest.mark.failure_detection,

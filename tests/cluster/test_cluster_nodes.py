@@ -46,7 +46,7 @@ from daemon import Chronik
 from schema_codec import Schemas
 
 pytestmark = [
-    pytest.mark.suite("cluster-nodes", area="cluster", processes=4),
+    pytest.mark.suite("cluster-nodes", processes=4),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

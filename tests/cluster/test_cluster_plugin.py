@@ -13,7 +13,7 @@ import pytest
 import log_messages
 from cluster import Node
 
-pytestmark = [pytest.mark.suite("cluster-plugin", area="cluster"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cluster-plugin"), pytest.mark.full, pytest.mark.chronik_only]
 
 SESSION = "CHRONIK_BROKER_SESSION_TIMEOUT_MS"
 CONFTEST = """

@@ -17,7 +17,7 @@ from checks import expect
 from cluster import Cluster, Node, eventually, reassign
 
 pytestmark = [
-    pytest.mark.suite("cluster-compaction", area="production", processes=4),
+    pytest.mark.suite("cluster-compaction", processes=4),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -30,7 +30,7 @@ from cluster import Cluster, Node, create_topics, delete_topics, eventually
 from prerequisites import MissingPrerequisite
 
 pytestmark = [
-    pytest.mark.suite("cluster-disks", area="production", processes=2),
+    pytest.mark.suite("cluster-disks", processes=2),
     pytest.mark.full,
     pytest.mark.needs("gcc", long=["e2fsprogs"]),
     pytest.mark.heavy,

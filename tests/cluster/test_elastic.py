@@ -40,7 +40,7 @@ from cluster import (
 )
 
 pytestmark = [
-    pytest.mark.suite("cluster-elastic", area="cluster", processes=4),
+    pytest.mark.suite("cluster-elastic", processes=4),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

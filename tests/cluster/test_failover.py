@@ -44,7 +44,7 @@ from cluster import Cluster, Node, await_leader, create_topics, eventually, meta
 from kafka_cluster import KafkaCluster, KafkaNode
 
 pytestmark = [
-    pytest.mark.suite("cluster-failover", area="cluster", processes=4),
+    pytest.mark.suite("cluster-failover", processes=4),
     pytest.mark.full,
     pytest.mark.needs("network"),
     pytest.mark.chronik_only,

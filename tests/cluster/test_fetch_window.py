@@ -12,7 +12,7 @@ from delay_proxy import DelayProxy
 import wire
 from cluster import Cluster, Node, create_topics, eventually
 
-pytestmark = [pytest.mark.suite("cluster-fetch-window", area="production"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cluster-fetch-window"), pytest.mark.full, pytest.mark.chronik_only]
 
 MIB = 1 << 20
 ROUND_TRIP_S = 0.3

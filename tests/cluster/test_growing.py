@@ -14,7 +14,7 @@ from checks import expect
 from cluster import Cluster, Node, create_topics, eventually, reassign
 
 pytestmark = [
-    pytest.mark.suite("cluster-growing", area="cluster"),
+    pytest.mark.suite("cluster-growing"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.chronik_only,

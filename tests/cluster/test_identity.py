@@ -22,7 +22,7 @@ from log_messages import READY
 from security import SECRET
 
 pytestmark = [
-    pytest.mark.suite("cluster-identity", area="production", processes=4),
+    pytest.mark.suite("cluster-identity", processes=4),
     pytest.mark.full,
     pytest.mark.chronik_only,
     pytest.mark.failure_detection,

@@ -27,7 +27,7 @@ from checks import expect
 from cluster import Cluster, Node, await_leader, await_same_segments, create_topics, eventually
 
 pytestmark = [
-    pytest.mark.suite("cluster-in-sync", area="cluster", processes=4),
+    pytest.mark.suite("cluster-in-sync", processes=4),
     pytest.mark.full,
     pytest.mark.needs("kafka", "network"),
     pytest.mark.chronik_only,

@@ -11,7 +11,7 @@ from checks import expect
 from cluster import Cluster, create_topics, eventually
 
 pytestmark = [
-    pytest.mark.suite("cluster-leader-spread", area="cluster"),
+    pytest.mark.suite("cluster-leader-spread"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.chronik_only,

@@ -29,7 +29,7 @@ from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, authenticate, 
 from wire import NO_TAGS, array, compact_array, compact_string, i8, i16, i32, i64, string, uvarint
 
 pytestmark = [
-    pytest.mark.suite("cluster-limits", area="production"),
+    pytest.mark.suite("cluster-limits"),
     pytest.mark.full,
     pytest.mark.needs("openssl"),
     pytest.mark.heavy,

@@ -26,7 +26,7 @@ from daemon import Chronik, Daemon, settings_of
 from schema_codec import Message, Schemas, error_codes
 
 pytestmark = [
-    pytest.mark.suite("log-dirs", area="production", processes=2),
+    pytest.mark.suite("log-dirs", processes=2),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -23,7 +23,7 @@ from checks import expect
 from cluster import Cluster, Node, Partition, create_topics, eventually
 
 pytestmark = [
-    pytest.mark.suite("cluster-many-partitions", area="production"),
+    pytest.mark.suite("cluster-many-partitions"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.chronik_only,

@@ -18,7 +18,7 @@ from daemon import settings_of
 from schema_codec import Schemas
 
 pytestmark = [
-    pytest.mark.suite("log-dirs", area="production", processes=2),
+    pytest.mark.suite("log-dirs", processes=2),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,

@@ -26,7 +26,7 @@ from cluster import Cluster, Node, Partition, await_same_segments, eventually, t
 from daemon import settings_of
 
 pytestmark = [
-    pytest.mark.suite("cluster-mission", area="cluster"),
+    pytest.mark.suite("cluster-mission"),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -38,7 +38,7 @@ from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 
 pytestmark = [
-    pytest.mark.suite("cluster-mixed-load", area="production"),
+    pytest.mark.suite("cluster-mixed-load"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.chronik_only,

@@ -33,7 +33,7 @@ from daemon import Chronik
 from security import metric
 
 pytestmark = [
-    pytest.mark.suite("cluster-overload", area="production"),
+    pytest.mark.suite("cluster-overload"),
     pytest.mark.full,
     pytest.mark.needs("openssl"),
     pytest.mark.heavy,

@@ -15,7 +15,7 @@ from checks import expect
 from cluster import Cluster, Node, await_same_segments, create_topics, eventually, write_everywhere
 
 pytestmark = [
-    pytest.mark.suite("cluster-quorum", area="cluster", processes=2),
+    pytest.mark.suite("cluster-quorum", processes=2),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -21,7 +21,7 @@ from workload import Producer, all_in_sync
 from checks import expect
 from cluster import Cluster, Node, await_leader, create_topics, eventually
 
-pytestmark = [pytest.mark.suite("cluster-racks", area="cluster"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cluster-racks"), pytest.mark.full, pytest.mark.chronik_only]
 
 TOPIC = "near"
 RACKS = {1: "east", 2: "north", 3: "west"}

@@ -10,7 +10,7 @@ import pytest
 
 from cluster import Cluster, Node, eventually
 
-pytestmark = [pytest.mark.suite("readiness-reasons", area="cluster"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("readiness-reasons"), pytest.mark.full, pytest.mark.chronik_only]
 
 
 @pytest.fixture

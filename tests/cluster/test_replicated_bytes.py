@@ -11,7 +11,7 @@ import security
 import wire
 from cluster import Cluster, await_leader, create_topics
 
-pytestmark = [pytest.mark.suite("cluster-fetch-window", area="production"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cluster-fetch-window"), pytest.mark.full, pytest.mark.chronik_only]
 
 PARTITIONS = 30
 BYTES_OUT = "kafka_server_brokertopicmetrics_replicationbytesout_total"

@@ -39,7 +39,7 @@ from checks import expect
 from cluster import Cluster, Node, await_same_segments, create_topics, eventually
 
 pytestmark = [
-    pytest.mark.suite("cluster-replication", area="cluster", processes=4),
+    pytest.mark.suite("cluster-replication", processes=4),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

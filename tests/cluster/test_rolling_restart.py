@@ -21,7 +21,7 @@ from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 
 pytestmark = [
-    pytest.mark.suite("cluster-rolling", area="cluster"),
+    pytest.mark.suite("cluster-rolling"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.chronik_only,

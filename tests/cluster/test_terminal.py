@@ -17,7 +17,7 @@ import pytest
 from cluster import eventually
 from daemon import STOP_TIMEOUT_S, Chronik, responds
 
-pytestmark = [pytest.mark.suite("terminal", area="cluster"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("terminal"), pytest.mark.full, pytest.mark.chronik_only]
 
 # Longer than a node waits for a SIGHUP after its terminal has gone, and for the reverse.
 GAP_S = 2.5

@@ -41,7 +41,7 @@ from cluster import CLUSTERS_IN
 from prerequisites import ROOT, go_suite
 
 pytestmark = [
-    pytest.mark.suite("compare", area="cli"),
+    pytest.mark.suite("compare"),
     pytest.mark.full,
     pytest.mark.needs("go", "kafka", "openssl"),
     pytest.mark.heavy,

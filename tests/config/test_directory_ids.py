@@ -15,7 +15,7 @@ import wire
 from cluster import Cluster, await_same_segments, create_topics, eventually, write_everywhere
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("directory-ids", area="ops"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("directory-ids"), pytest.mark.full, pytest.mark.chronik_only]
 
 TIMEOUT_S = 60
 ID_FILE, LIST_FILE, NEW_DISK = "directory-id", "raft/data-directories", "new-disk"

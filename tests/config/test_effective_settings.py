@@ -18,7 +18,7 @@ from cluster import eventually
 from daemon import Chronik, responds
 from security import SASL_AUTHENTICATE, SASL_HANDSHAKE, openssl, set_quota, sized
 
-pytestmark = [pytest.mark.suite("config", area="ops"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("config"), pytest.mark.full, pytest.mark.chronik_only]
 
 Start = Callable[..., Chronik]
 POLICY_VIOLATION, SASL_AUTHENTICATION_FAILED = 44, 58

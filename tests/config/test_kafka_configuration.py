@@ -18,7 +18,7 @@ from kafka import KafkaConsumer
 from checks import expect
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("config", area="ops"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("config"), pytest.mark.full, pytest.mark.chronik_only]
 
 TIMEOUT_S = 60.0
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"

@@ -16,7 +16,7 @@ import wire
 from cluster import Cluster, await_same_segments, create_topics, eventually, write_everywhere
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("mounts", area="ops"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("mounts"), pytest.mark.full, pytest.mark.chronik_only]
 
 TIMEOUT_S = 60
 NEW_DISK, NOT_MOUNTED = "new-disk", "is not mounted"

@@ -43,7 +43,7 @@ from cluster import Cluster, catch_up, eventually
 from scene import LARGE_NUMBER, LARGE_VALUE_BYTES, Scene
 
 pytestmark = [
-    pytest.mark.suite("console", area="ops"),
+    pytest.mark.suite("console"),
     pytest.mark.full,
     pytest.mark.needs("console", "openssl", "kafka"),
     pytest.mark.heavy,

@@ -21,7 +21,7 @@ from daemon import Chronik
 from schema_codec import Message, Schemas
 
 pytestmark = [
-    pytest.mark.suite("console", area="ops"),
+    pytest.mark.suite("console"),
     pytest.mark.full,
     pytest.mark.needs("console", "openssl", "kafka"),
     pytest.mark.heavy,

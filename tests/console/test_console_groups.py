@@ -21,7 +21,7 @@ from ports import free_port
 from cluster import eventually
 
 pytestmark = [
-    pytest.mark.suite("console", area="ops"),
+    pytest.mark.suite("console"),
     pytest.mark.full,
     pytest.mark.needs("console"),
     pytest.mark.heavy,

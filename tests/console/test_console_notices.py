@@ -20,7 +20,7 @@ from daemon import Chronik
 from security import broker
 
 pytestmark = [
-    pytest.mark.suite("console", area="ops"),
+    pytest.mark.suite("console"),
     pytest.mark.full,
     pytest.mark.needs("console"),
     pytest.mark.heavy,

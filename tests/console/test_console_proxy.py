@@ -20,7 +20,7 @@ from prerequisites import ROOT, program
 from security import PASSWORD, broker
 
 pytestmark = [
-    pytest.mark.suite("console-proxy", area="ops"),
+    pytest.mark.suite("console-proxy"),
     pytest.mark.long,
     pytest.mark.needs("console", "nginx"),
     pytest.mark.chronik_only,

@@ -24,7 +24,7 @@ from checks import expect
 from cluster import eventually
 
 pytestmark = [
-    pytest.mark.suite("console", area="ops"),
+    pytest.mark.suite("console"),
     pytest.mark.full,
     pytest.mark.needs("console"),
     pytest.mark.heavy,

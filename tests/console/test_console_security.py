@@ -26,7 +26,7 @@ from daemon import Chronik
 from prerequisites import program
 
 pytestmark = [
-    pytest.mark.suite("console", area="ops"),
+    pytest.mark.suite("console"),
     pytest.mark.full,
     pytest.mark.needs("console", "openssl", "kafka"),
     pytest.mark.heavy,

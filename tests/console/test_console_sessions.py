@@ -25,7 +25,7 @@ from cluster import Cluster, Node, eventually
 from security import await_ready, start_cluster
 
 pytestmark = [
-    pytest.mark.suite("console", area="ops"),
+    pytest.mark.suite("console"),
     pytest.mark.full,
     pytest.mark.needs("console"),
     pytest.mark.heavy,

@@ -19,7 +19,7 @@ from cluster import eventually
 from daemon import Chronik
 
 pytestmark = [
-    pytest.mark.suite("console", area="ops"),
+    pytest.mark.suite("console"),
     pytest.mark.full,
     pytest.mark.needs("console", "openssl", "kafka"),
     pytest.mark.heavy,

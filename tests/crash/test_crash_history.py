@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from crash_history import History, check
 
-pytestmark = [pytest.mark.suite("crash-checker", area="crash"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("crash-checker"), pytest.mark.default, pytest.mark.no_server]
 
 Log = dict[tuple[str, int], list[tuple[int, bytes]]]
 

@@ -29,7 +29,7 @@ from daemon import Chronik, Daemon
 from dumplog import check as check_dump
 
 pytestmark = [
-    pytest.mark.suite("crash", area="crash"),
+    pytest.mark.suite("crash"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.heavy,

@@ -12,7 +12,7 @@ from cluster import eventually
 from daemon import Chronik
 
 pytestmark = [
-    pytest.mark.suite("crash-reboot", area="crash"),
+    pytest.mark.suite("crash-reboot"),
     pytest.mark.full,
     pytest.mark.namespaces,
     pytest.mark.chronik_only,

@@ -15,7 +15,7 @@ from cluster import eventually
 from prerequisites import ROOT, program
 
 pytestmark = [
-    pytest.mark.suite("docker", area="ops"),
+    pytest.mark.suite("docker"),
     pytest.mark.long,
     pytest.mark.needs("docker", "kcat"),
     pytest.mark.heavy,

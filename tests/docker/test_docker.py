@@ -27,7 +27,7 @@ from cluster import catch_up, eventually, metadata
 from prerequisites import ROOT
 
 pytestmark = [
-    pytest.mark.suite("docker", area="ops"),
+    pytest.mark.suite("docker"),
     pytest.mark.long,
     pytest.mark.needs("docker"),
     pytest.mark.heavy,

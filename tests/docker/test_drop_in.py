@@ -18,7 +18,7 @@ from cluster import eventually
 from prerequisites import ROOT
 
 pytestmark = [
-    pytest.mark.suite("docker", area="ops"),
+    pytest.mark.suite("docker"),
     pytest.mark.long,
     pytest.mark.needs("docker"),
     pytest.mark.heavy,

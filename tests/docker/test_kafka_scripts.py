@@ -24,7 +24,7 @@ from daemon import Chronik
 from prerequisites import ROOT
 
 pytestmark = [
-    pytest.mark.suite("kafka-scripts", area="cli"),
+    pytest.mark.suite("kafka-scripts"),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -20,7 +20,7 @@ from daemon import Daemon
 from schema_codec import Schemas
 
 pytestmark = [
-    pytest.mark.suite("kafka-scripts", area="cli"),
+    pytest.mark.suite("kafka-scripts"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,

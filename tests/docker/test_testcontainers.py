@@ -11,7 +11,7 @@ from docker_engine import NODE_IMAGE, Engine
 from prerequisites import CACHE, installed, program
 
 pytestmark = [
-    pytest.mark.suite("testcontainers", area="ops"),
+    pytest.mark.suite("testcontainers"),
     pytest.mark.long,
     pytest.mark.needs("docker", "testcontainers", "openssl"),
     pytest.mark.heavy,

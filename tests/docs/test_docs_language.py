@@ -12,7 +12,7 @@ import pytest
 from test_docs_links import ROOT, tracked_files
 
 pytestmark = [
-    pytest.mark.suite("docs", area="cli", processes=3),
+    pytest.mark.suite("docs", processes=3),
     pytest.mark.default,
     pytest.mark.needs("git"),
     pytest.mark.no_server,

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 pytestmark = [
-    pytest.mark.suite("docs", area="cli", processes=3),
+    pytest.mark.suite("docs", processes=3),
     pytest.mark.default,
     pytest.mark.needs("git"),
     pytest.mark.no_server,

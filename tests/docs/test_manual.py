@@ -21,7 +21,7 @@ from checks import expect
 from prerequisites import CACHE, kafka_libs, program, search_path
 
 pytestmark = [
-    pytest.mark.suite("docs", area="cli", processes=3),
+    pytest.mark.suite("docs", processes=3),
     pytest.mark.full,
     pytest.mark.needs("iproute2", "curl", "kcat", "openssl", long=["kafka", "kafkajs", "go", "ssh", "nginx"]),
     pytest.mark.chronik_only,

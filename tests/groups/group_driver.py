@@ -25,23 +25,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from group_history import History, violations
 
 import prerequisites
-import wire
-from cluster import Node
 from data import topic_name
-from kafka_cluster import KafkaNode
-
-AnyNode = Node | KafkaNode
-
-
-def find_coordinator(node: AnyNode, group: str) -> int:
-    """Return the coordinator of a group according to a node (FindCoordinator v1), or -1."""
-    with node.connect(5.0) as connection:
-        reader = connection.request(wire.FIND_COORDINATOR, 1, wire.string(group) + wire.i8(0))
-    reader.i32()
-    code = reader.i16()
-    reader.string()
-    return reader.i32() if code == 0 else -1
-
 
 HERE = Path(__file__).resolve().parent
 SESSION_MS = 4_000

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
-from group_driver import AnyNode, Client, Group, Process, find_coordinator
+from group_driver import Client, Group, Process
 
 from checks import expect
 from cluster import Cluster, eventually
-from kafka_cluster import KafkaCluster
+from kafka_cluster import AnyNode, KafkaCluster, find_coordinator
 
 # Time limit for members to commit again. On a busy machine, sessions may expire meanwhile.
 RESUME_TIMEOUT_S = 180.0

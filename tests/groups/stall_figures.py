@@ -24,10 +24,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from confluent_kafka import Message, Producer
-from group_driver import Client, Process, find_client, find_coordinator
+from group_driver import Client, Process, find_client
 
 from cluster import Cluster, Node, create_topics, eventually
 from data import topic_name
+from kafka_cluster import find_coordinator
 
 PARTITIONS = 4
 MEMBERS = 2

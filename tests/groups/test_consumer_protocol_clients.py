@@ -28,7 +28,7 @@ FEATURES = "org.apache.kafka.tools.FeatureCommand"
 
 # Chronik keeps its default intervals. Kafka's would make the tests slow.
 pytestmark = [
-    pytest.mark.suite("groups-consumer-protocol", area="groups", processes=3),
+    pytest.mark.suite("groups-consumer-protocol", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
     pytest.mark.broker_configs(

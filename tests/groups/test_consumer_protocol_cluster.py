@@ -20,7 +20,7 @@ from kafka_cluster import KafkaCluster
 from schema_codec import Schemas
 
 pytestmark = [
-    pytest.mark.suite("groups-consumer-protocol", area="groups", processes=3),
+    pytest.mark.suite("groups-consumer-protocol", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
     pytest.mark.heavy,

@@ -31,7 +31,7 @@ ALL = [0, 1, 2, 3]
 FIRST = "!first"
 
 pytestmark = [
-    pytest.mark.suite("groups-consumer-protocol", area="groups", processes=3),
+    pytest.mark.suite("groups-consumer-protocol", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
     pytest.mark.broker_configs(

@@ -12,15 +12,16 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from group_driver import AnyNode, find_client
+from group_driver import find_client
 from replicated_group import RESUME_TIMEOUT_S, ReplicatedGroup
 
 import wire
 from checks import expect
 from cluster import Cluster
+from kafka_cluster import AnyNode
 
 pytestmark = [
-    pytest.mark.suite("cluster-groups", area="cluster", processes=4),
+    pytest.mark.suite("cluster-groups", processes=4),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -19,7 +19,7 @@ from cluster import create_topics, eventually
 from daemon import Chronik
 
 pytestmark = [
-    pytest.mark.suite("groups-consumer-protocol", area="groups", processes=3),
+    pytest.mark.suite("groups-consumer-protocol", processes=3),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

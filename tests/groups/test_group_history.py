@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from group_history import History, violations
 
-pytestmark = [pytest.mark.suite("groups-checker", area="groups"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("groups-checker"), pytest.mark.default, pytest.mark.no_server]
 
 
 def valid_history() -> History:

@@ -14,7 +14,7 @@ from group_driver import CLIENTS, Client, Group
 from daemon import Daemon
 
 pytestmark = [
-    pytest.mark.suite("groups-load", area="groups", processes=4),
+    pytest.mark.suite("groups-load", processes=4),
     pytest.mark.full,
     pytest.mark.needs("kafka", "kafkajs", "go"),
     pytest.mark.heavy,

@@ -10,7 +10,7 @@ from offset_commits import await_offsets, commit_offsets
 
 from daemon import Daemon
 
-pytestmark = [pytest.mark.suite("groups-replay", area="groups"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("groups-replay"), pytest.mark.full]
 
 GROUP_COUNT, PARTITION_COUNT = 1_000, 100
 

@@ -17,7 +17,7 @@ from data import topic_name
 from schema_codec import Message, Schemas, error_codes
 
 pytestmark = [
-    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.suite("groups-streams", processes=2),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,

@@ -24,7 +24,7 @@ from prerequisites import jars
 from schema_codec import Schemas
 
 pytestmark = [
-    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.suite("groups-streams", processes=2),
     pytest.mark.full,
     pytest.mark.needs("kafka", "streams", long=["streams-4.3.1"]),
     pytest.mark.heavy,

@@ -33,7 +33,7 @@ from schema_codec import Message, Schemas
 ALL = tasks(task_names(2))
 
 pytestmark = [
-    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.suite("groups-streams", processes=2),
     pytest.mark.full,
     pytest.mark.broker_configs(SCRIPTED_CONFIGS),
 ]

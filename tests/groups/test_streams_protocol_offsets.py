@@ -25,7 +25,7 @@ ALL = tasks(task_names(2))
 CLASSIC_GROUP_RECORD = 2
 
 pytestmark = [
-    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.suite("groups-streams", processes=2),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.broker_configs(SCRIPTED_CONFIGS | {"log.cleaner.backoff.ms": "200"}),

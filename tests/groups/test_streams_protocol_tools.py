@@ -47,7 +47,7 @@ CONFIGS = {
     "group.streams.max.session.timeout.ms": str(LONG_TIMEOUT_MS),
 }
 pytestmark = [
-    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.suite("groups-streams", processes=2),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.broker_configs(CONFIGS),

@@ -31,7 +31,7 @@ NOT_REQUESTED, NOT_STORED = 0, 1
 
 # Internal topics must not get the default partition count.
 pytestmark = [
-    pytest.mark.suite("groups-streams", area="groups", processes=2),
+    pytest.mark.suite("groups-streams", processes=2),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.broker_configs(SCRIPTED_CONFIGS | {"num.partitions": "7"}),

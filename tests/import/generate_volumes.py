@@ -1,7 +1,7 @@
 """Regenerates `volumes`: the directories of real Kafka nodes, each with a description of what that Kafka served.
 
 scripts/install-test-tools kafka kafka-3.9
-PYTHONPATH=tests/lib:tests/stored .cache/venv/tests/bin/python tests/import/generate_volumes.py 3.3 3.6 3.9 4.4
+PYTHONPATH=tests/lib .cache/venv/tests/bin/python tests/import/generate_volumes.py 3.3 3.6 3.9 4.4
 """
 
 from __future__ import annotations

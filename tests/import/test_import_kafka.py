@@ -21,7 +21,7 @@ from cluster import eventually
 from schema_codec import Schemas
 
 pytestmark = [
-    pytest.mark.suite("import-kafka", area="ops"),
+    pytest.mark.suite("import-kafka"),
     pytest.mark.full,
     pytest.mark.needs("kafka", long=["kafka-3.9"]),
     pytest.mark.heavy,

@@ -19,7 +19,7 @@ from prerequisites import ROOT
 from schema_codec import Schemas
 
 pytestmark = [
-    pytest.mark.suite("import", area="ops"),
+    pytest.mark.suite("import"),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -25,7 +25,7 @@ from cluster import eventually
 from schema_codec import Schemas, error_codes
 
 pytestmark = [
-    pytest.mark.suite("import", area="ops"),
+    pytest.mark.suite("import"),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

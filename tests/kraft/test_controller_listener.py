@@ -18,7 +18,7 @@ from daemon import responds
 from schema_codec import Schemas, error_codes
 from security import authenticate, java_sasl_properties
 
-pytestmark = [pytest.mark.suite("kraft", area="cluster"), pytest.mark.full, pytest.mark.needs("openssl")]
+pytestmark = [pytest.mark.suite("kraft"), pytest.mark.full, pytest.mark.needs("openssl")]
 
 SetupOf = Callable[[str], Setup]
 CLUSTER_TOOL, FEATURES = "org.apache.kafka.tools.ClusterTool", "org.apache.kafka.tools.FeatureCommand"

@@ -10,7 +10,7 @@ from kraft_setups import NAMES, Setup
 
 from cluster import eventually
 
-pytestmark = [pytest.mark.suite("kraft", area="cluster"), pytest.mark.full, pytest.mark.needs("openssl")]
+pytestmark = [pytest.mark.suite("kraft"), pytest.mark.full, pytest.mark.needs("openssl")]
 
 
 def assert_is_rejected(settings: dict[str, str]) -> None:

@@ -17,7 +17,7 @@ from cluster import eventually
 from daemon import responds
 
 pytestmark = [
-    pytest.mark.suite("kraft-lifecycle", area="cluster"),
+    pytest.mark.suite("kraft-lifecycle"),
     pytest.mark.long,
     pytest.mark.needs("openssl", "kafka"),
 ]

@@ -9,7 +9,7 @@ from pathlib import Path
 from ports import free_ports
 
 import wire
-from cluster import Metadata, metadata
+from cluster import Metadata, Node, metadata
 from daemon import Kafka
 
 DESCRIBE_QUORUM = 55
@@ -55,6 +55,19 @@ class KafkaNode(Kafka):
         if self.process is None:
             raise AssertionError(f"node {self.node_id} was not started")
         return self.process.pid
+
+
+AnyNode = Node | KafkaNode
+
+
+def find_coordinator(node: AnyNode, group: str) -> int:
+    """Return the coordinator of a group according to a node (FindCoordinator v1), or -1."""
+    with node.connect(5.0) as connection:
+        reader = connection.request(wire.FIND_COORDINATOR, 1, wire.string(group) + wire.i8(0))
+    reader.i32()
+    code = reader.i16()
+    reader.string()
+    return reader.i32() if code == 0 else -1
 
 
 class KafkaCluster:

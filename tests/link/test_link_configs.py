@@ -19,7 +19,7 @@ from daemon import settings_of
 from security import PASSWORD, java_sasl_properties
 
 pytestmark = [
-    pytest.mark.suite("link-behavior", area="link", processes=6),
+    pytest.mark.suite("link-behavior", processes=6),
     pytest.mark.full,
     pytest.mark.needs("kafka", "openssl"),
     pytest.mark.chronik_only,

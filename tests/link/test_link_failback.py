@@ -14,7 +14,7 @@ from link_tool import REFUSED, Link, expect_match
 from checks import expect
 from security import PASSWORD, java_sasl_properties
 
-pytestmark = [pytest.mark.suite("link-behavior", area="link"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("link-behavior"), pytest.mark.full, pytest.mark.chronik_only]
 
 NewLink = Callable[..., Link]
 NewSource = Callable[..., Source]

@@ -19,7 +19,7 @@ import wire
 from checks import expect
 
 pytestmark = [
-    pytest.mark.suite("link-load", area="link"),
+    pytest.mark.suite("link-load"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.heavy,

@@ -20,7 +20,7 @@ from checks import expect
 from security import token_properties
 
 pytestmark = [
-    pytest.mark.suite("link-behavior", area="link", processes=6),
+    pytest.mark.suite("link-behavior", processes=6),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,

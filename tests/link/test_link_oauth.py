@@ -23,7 +23,7 @@ import security
 from checks import expect
 
 pytestmark = [
-    pytest.mark.suite("link-behavior", area="link", processes=6),
+    pytest.mark.suite("link-behavior", processes=6),
     pytest.mark.full,
     pytest.mark.needs("kafka", "openssl"),
     pytest.mark.chronik_only,

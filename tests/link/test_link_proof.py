@@ -16,7 +16,7 @@ import prerequisites
 from schema_codec import Schemas
 
 pytestmark = [
-    pytest.mark.suite("link-sources", area="link"),
+    pytest.mark.suite("link-sources"),
     pytest.mark.full,
     pytest.mark.needs("kafka", "streams", long=["kafka-3.9", "connect"]),
     pytest.mark.heavy,

@@ -8,7 +8,7 @@ import pytest
 from alert_rules import expect_firing
 
 pytestmark = [
-    pytest.mark.suite("monitoring", area="ops"),
+    pytest.mark.suite("monitoring"),
     pytest.mark.full,
     pytest.mark.needs("prometheus"),
     pytest.mark.no_server,

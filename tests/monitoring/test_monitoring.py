@@ -23,7 +23,7 @@ from prerequisites import program
 from scene import Scene
 
 pytestmark = [
-    pytest.mark.suite("monitoring", area="ops"),
+    pytest.mark.suite("monitoring"),
     pytest.mark.full,
     pytest.mark.needs("prometheus"),
     pytest.mark.chronik_only,

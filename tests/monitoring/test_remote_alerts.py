@@ -11,7 +11,7 @@ import pytest
 from prerequisites import program
 
 pytestmark = [
-    pytest.mark.suite("monitoring", area="ops"),
+    pytest.mark.suite("monitoring"),
     pytest.mark.default,
     pytest.mark.needs("prometheus"),
     pytest.mark.no_server,

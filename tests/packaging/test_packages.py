@@ -13,7 +13,7 @@ from installed_root import run_in_new_root
 from prerequisites import CACHE, ROOT, program
 
 pytestmark = [
-    pytest.mark.suite("packages", area="ops"),
+    pytest.mark.suite("packages"),
     pytest.mark.long,
     pytest.mark.needs("packaging", "iproute2", "kcat"),
     pytest.mark.heavy,

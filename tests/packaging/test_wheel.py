@@ -16,7 +16,7 @@ from processes_below import Descendants
 
 from prerequisites import CACHE, ROOT, program
 
-pytestmark = [pytest.mark.suite("wheel", area="ops"), pytest.mark.full, pytest.mark.heavy, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("wheel"), pytest.mark.full, pytest.mark.heavy, pytest.mark.chronik_only]
 
 FAILING = """
 import pytest

@@ -13,7 +13,7 @@ from cluster import Cluster, eventually
 from schema_codec import RECORDING, Schemas, error_codes, recording_of
 
 pytestmark = [
-    pytest.mark.suite("protocol", area="clients"),
+    pytest.mark.suite("protocol"),
     pytest.mark.default,
     pytest.mark.chronik_only,
 ]

@@ -12,7 +12,7 @@ from daemon import Chronik, Daemon, Kafka
 from schema_codec import Message, Schemas, error_codes
 
 pytestmark = [
-    pytest.mark.suite("protocol", area="clients"),
+    pytest.mark.suite("protocol"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.heavy,

@@ -32,7 +32,7 @@ OTHER_ID = "b3RoZXItY2x1c3Rlci1pZA"
 TRANSACTION_KEY_TYPE, SHARE_KEY_TYPE = 1, 2
 
 pytestmark = [
-    pytest.mark.suite("protocol", area="clients"),
+    pytest.mark.suite("protocol"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.broker_configs(

@@ -35,7 +35,7 @@ from cluster import Cluster, retried
 
 CLIENTS = ("python", "confluent-go", "javascript", "franz-go")
 MARKS = [
-    pytest.mark.suite("registry-serializers", area="registry"),
+    pytest.mark.suite("registry-serializers"),
     pytest.mark.full,
     pytest.mark.chronik_only,
     pytest.mark.needs("serializers-python", "serializers-go", "serializers-javascript"),

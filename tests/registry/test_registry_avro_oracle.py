@@ -15,7 +15,7 @@ from registry_avro_schemas import families
 import prerequisites
 
 pytestmark = [
-    pytest.mark.suite("registry-avro-oracle", area="registry"),
+    pytest.mark.suite("registry-avro-oracle"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.no_server,

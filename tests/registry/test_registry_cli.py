@@ -19,7 +19,7 @@ from checks import expect
 from cluster import Cluster, eventually
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("registry-cli", area="registry"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("registry-cli"), pytest.mark.full, pytest.mark.chronik_only]
 
 SUBJECT_COUNT = 600
 LARGE = 1152921504606846977

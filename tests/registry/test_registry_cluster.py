@@ -25,7 +25,7 @@ from workload import all_in_sync
 from checks import expect
 from cluster import Cluster, eventually, reassign
 
-pytestmark = [pytest.mark.suite("registry-cluster", area="registry"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("registry-cluster"), pytest.mark.full, pytest.mark.chronik_only]
 
 NewCluster = Callable[..., Cluster]
 FIRST = record("First")

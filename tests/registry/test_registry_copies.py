@@ -17,7 +17,7 @@ from checks import expect
 from cluster import Cluster, retried
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("registry-copies", area="registry"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("registry-copies"), pytest.mark.full, pytest.mark.chronik_only]
 
 NUMBERS = itertools.count()
 

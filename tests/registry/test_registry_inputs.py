@@ -18,7 +18,7 @@ import wire
 from checks import expect
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("registry-inputs", area="registry"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("registry-inputs"), pytest.mark.full, pytest.mark.chronik_only]
 
 ACCOUNT = (
     'syntax = "proto3"; message Account { map<string,string> labels = 1; '

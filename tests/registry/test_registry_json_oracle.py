@@ -11,7 +11,7 @@ import pytest
 from prerequisites import CACHE, ROOT, installed
 
 pytestmark = [
-    pytest.mark.suite("registry-json-oracle", area="registry"),
+    pytest.mark.suite("registry-json-oracle"),
     pytest.mark.full,
     pytest.mark.no_server,
     pytest.mark.heavy,

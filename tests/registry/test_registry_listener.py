@@ -16,7 +16,7 @@ from cluster import eventually
 from daemon import Chronik
 from security import await_line, await_ready, broker, metric, page
 
-pytestmark = [pytest.mark.suite("registry-listener", area="registry"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("registry-listener"), pytest.mark.full, pytest.mark.chronik_only]
 
 CONNECTIONS_MAX = 1_024
 THREADS = {"registry-http", "schemas", "payloads"}

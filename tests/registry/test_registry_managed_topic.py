@@ -24,7 +24,7 @@ from data import topic_name
 from schema_codec import Message
 
 pytestmark = [
-    pytest.mark.suite("registry-validation", area="registry"),
+    pytest.mark.suite("registry-validation"),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

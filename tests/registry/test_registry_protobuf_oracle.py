@@ -18,7 +18,7 @@ from prerequisites import CACHE, ROOT, installed
 from security import broker
 
 pytestmark = [
-    pytest.mark.suite("registry-protobuf-oracle", area="registry"),
+    pytest.mark.suite("registry-protobuf-oracle"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.chronik_only,

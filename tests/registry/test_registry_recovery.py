@@ -17,7 +17,7 @@ from checks import expect
 from cluster import eventually
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("registry-recovery", area="registry"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("registry-recovery"), pytest.mark.full, pytest.mark.chronik_only]
 
 Start = Callable[..., tuple[Chronik, Tool]]
 USER, PAYMENT = record("User", name="string"), record("Payment", cents="long")

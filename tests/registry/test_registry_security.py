@@ -38,7 +38,7 @@ from security import (
 )
 
 pytestmark = [
-    pytest.mark.suite("registry-security", area="registry"),
+    pytest.mark.suite("registry-security"),
     pytest.mark.full,
     pytest.mark.needs("openssl"),
     pytest.mark.chronik_only,

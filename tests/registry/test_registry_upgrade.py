@@ -11,7 +11,7 @@ from registry_nodes import call, demand, enable, record
 from checks import expect
 from cluster import Cluster, Node, eventually
 
-pytestmark = [pytest.mark.suite("registry-upgrade", area="registry"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("registry-upgrade"), pytest.mark.full, pytest.mark.chronik_only]
 
 OWNED = {"schema": record("G", a="int"), "metadata": {"properties": {"owner": "x"}}}
 RELEASE_4_GUID, CONFLUENT_GUID = "cc1b25b2-c32d-18fe-5626-927ed343e458", "604e1a5b-a913-0af6-bccf-919ad1413e32"

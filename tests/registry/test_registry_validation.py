@@ -39,7 +39,7 @@ import wire
 from prerequisites import ROOT
 
 pytestmark = [
-    pytest.mark.suite("registry-validation", area="registry"),
+    pytest.mark.suite("registry-validation"),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

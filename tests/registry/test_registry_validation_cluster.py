@@ -30,7 +30,7 @@ from cluster import Cluster, Node, await_same_segments, reassign
 from daemon import settings_of
 
 pytestmark = [
-    pytest.mark.suite("registry-validation", area="registry"),
+    pytest.mark.suite("registry-validation"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,

@@ -22,7 +22,7 @@ from registry_validation import (
 )
 
 pytestmark = [
-    pytest.mark.suite("registry-validation", area="registry"),
+    pytest.mark.suite("registry-validation"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,

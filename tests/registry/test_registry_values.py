@@ -22,7 +22,7 @@ from registry_validation import (
 import wire
 from checks import expect
 
-pytestmark = [pytest.mark.suite("registry-validation", area="registry"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("registry-validation"), pytest.mark.full, pytest.mark.chronik_only]
 
 EVENTS = f"[{avro_record('Created', id='long')}, {avro_record('Deleted', id='long')}]"
 DELETED = "message Deleted { int64 id = 1; }"

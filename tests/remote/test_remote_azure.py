@@ -13,7 +13,7 @@ from remote_topic import UNTIERED, RemoteTopic
 from s3_server import forget_cloud_variables
 
 pytestmark = [
-    pytest.mark.suite("remote-azure", area="remote"),
+    pytest.mark.suite("remote-azure"),
     pytest.mark.long,
     pytest.mark.needs("kafka", "azurite"),
     pytest.mark.chronik_only,

@@ -15,7 +15,7 @@ from s3_server import S3Server
 from cluster import eventually
 
 pytestmark = [
-    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.suite("remote-cluster", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.chronik_only,

@@ -15,7 +15,7 @@ from data import topic_name
 from schema_codec import Message, Schemas
 
 pytestmark = [
-    pytest.mark.suite("remote-topics", area="remote"),
+    pytest.mark.suite("remote-topics"),
     pytest.mark.full,
     pytest.mark.needs("kafka", kafka=["tiered-storage"]),
 ]

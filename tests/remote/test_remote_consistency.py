@@ -17,7 +17,7 @@ from test_remote_restore import RESTORE, client_settings, commit_offset, committ
 from cluster import eventually
 
 pytestmark = [
-    pytest.mark.suite("remote-lifecycle", area="remote", processes=3),
+    pytest.mark.suite("remote-lifecycle", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.chronik_only,

@@ -16,7 +16,7 @@ from s3_server import S3Server
 from cluster import eventually
 
 pytestmark = [
-    pytest.mark.suite("remote-lifecycle", area="remote", processes=3),
+    pytest.mark.suite("remote-lifecycle", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.heavy,

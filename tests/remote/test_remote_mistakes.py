@@ -16,7 +16,7 @@ from workload import read_all
 from checks import expect
 
 pytestmark = [
-    pytest.mark.suite("remote-mistakes", area="remote", processes=3),
+    pytest.mark.suite("remote-mistakes", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.chronik_only,

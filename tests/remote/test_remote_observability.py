@@ -18,7 +18,7 @@ from checks import expect
 from cluster import Cluster
 
 pytestmark = [
-    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.suite("remote-cluster", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.chronik_only,

@@ -26,7 +26,7 @@ from checks import expect
 from cluster import eventually
 
 pytestmark = [
-    pytest.mark.suite("remote-topics", area="remote"),
+    pytest.mark.suite("remote-topics"),
     pytest.mark.full,
     pytest.mark.needs("kafka", kafka=["tiered-storage"]),
 ]

@@ -12,7 +12,7 @@ from s3_proxy import S3Proxy
 from s3_server import ACCESS_KEY, SECRET_KEY
 
 pytestmark = [
-    pytest.mark.suite("remote-lifecycle", area="remote", processes=3),
+    pytest.mark.suite("remote-lifecycle", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.chronik_only,

@@ -30,7 +30,7 @@ from cluster import eventually
 from data import topic_name
 
 pytestmark = [
-    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.suite("remote-cluster", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.chronik_only,

@@ -13,7 +13,7 @@ from cluster import eventually
 from schema_codec import Message
 
 pytestmark = [
-    pytest.mark.suite("remote-cluster", area="remote", processes=3),
+    pytest.mark.suite("remote-cluster", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.chronik_only,

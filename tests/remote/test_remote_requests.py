@@ -14,7 +14,7 @@ from remote_storage import Directory, S3Prefix
 from s3_proxy import S3Proxy
 
 pytestmark = [
-    pytest.mark.suite("remote-requests", area="remote"),
+    pytest.mark.suite("remote-requests"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.needs("kafka", "minio"),

@@ -27,7 +27,7 @@ from cluster import eventually
 from schema_codec import Message
 
 pytestmark = [
-    pytest.mark.suite("remote-lifecycle", area="remote", processes=3),
+    pytest.mark.suite("remote-lifecycle", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.chronik_only,

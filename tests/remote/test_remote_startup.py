@@ -19,7 +19,7 @@ from cluster import eventually
 from log_messages import LOGS_NOT_CLOSED, SHUTDOWN_BLOCKED
 
 pytestmark = [
-    pytest.mark.suite("remote-lifecycle", area="remote", processes=3),
+    pytest.mark.suite("remote-lifecycle", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "minio"),
     pytest.mark.chronik_only,

@@ -28,7 +28,7 @@ from daemon import Chronik
 from security import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, SECRET, authenticate, await_line, sized
 
 pytestmark = [
-    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.suite("security", processes=3),
     pytest.mark.full,
     pytest.mark.needs("openssl", "kcat", "kafka"),
     pytest.mark.chronik_only,

@@ -19,7 +19,7 @@ from cluster import Cluster, create_topics, eventually, metadata
 from daemon import Chronik
 
 pytestmark = [
-    pytest.mark.suite("rights", area="ops"),
+    pytest.mark.suite("rights"),
     pytest.mark.full,
     pytest.mark.needs("openssl", "kafka"),
     pytest.mark.chronik_only,

@@ -13,7 +13,7 @@ import pytest
 from secured_brokers import SecuredChronik, SecuredKafka
 
 pytestmark = [
-    pytest.mark.suite("rights", area="ops"),
+    pytest.mark.suite("rights"),
     pytest.mark.full,
     pytest.mark.needs("openssl", "kafka"),
     pytest.mark.heavy,

@@ -19,7 +19,7 @@ from cluster import Cluster, eventually
 from security import JAAS, PASSWORD, SECRET, await_ready, broker, create_acl, start_cluster
 
 pytestmark = [
-    pytest.mark.suite("sasl-listeners", area="ops"),
+    pytest.mark.suite("sasl-listeners"),
     pytest.mark.full,
     pytest.mark.needs("openssl"),
     pytest.mark.chronik_only,

@@ -22,7 +22,7 @@ from schema_codec import Message, Schemas, error_codes
 from security import broker, page
 
 pytestmark = [
-    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.suite("security", processes=3),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -20,7 +20,7 @@ from schema_codec import Message, Schemas
 from security import PASSWORD, SECRET, await_line, await_ready, java_sasl_properties, start_cluster, token_properties
 
 pytestmark = [
-    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.suite("security", processes=3),
     pytest.mark.full,
     pytest.mark.chronik_only,
 ]

@@ -28,7 +28,7 @@ from prerequisites import CACHE, debian_plugins, program
 from security import SASL_HANDSHAKE, SECRET, authentication_count, await_line, await_ready
 
 pytestmark = [
-    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.suite("security", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kerberos"),
     pytest.mark.chronik_only,

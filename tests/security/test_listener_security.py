@@ -19,7 +19,7 @@ from cluster import eventually
 from daemon import Chronik, Daemon, Kafka
 from security import CREATE_ACLS, JAAS
 
-pytestmark = [pytest.mark.suite("sasl-listeners", area="ops"), pytest.mark.full, pytest.mark.needs("openssl")]
+pytestmark = [pytest.mark.suite("sasl-listeners"), pytest.mark.full, pytest.mark.needs("openssl")]
 
 PLAIN, SCRAM = JAAS.format("plain.PlainLoginModule"), JAAS.format("scram.ScramLoginModule")
 OAUTH = JAAS.format("oauthbearer.OAuthBearerLoginModule")

@@ -17,7 +17,7 @@ from cluster import eventually
 from security import PASSWORD, broker, certificate_authority
 
 pytestmark = [
-    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.suite("security", processes=3),
     pytest.mark.full,
     pytest.mark.needs("openssl", "kcat", "kafka"),
     pytest.mark.chronik_only,

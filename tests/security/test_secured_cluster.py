@@ -21,7 +21,7 @@ from cluster import Cluster, Node, eventually, metadata
 from security import SECRET, await_ready
 
 pytestmark = [
-    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.suite("security", processes=3),
     pytest.mark.full,
     pytest.mark.needs("openssl", "kcat", "kafka"),
     pytest.mark.chronik_only,

@@ -31,7 +31,7 @@ from daemon import Chronik
 from security import JAAS, PASSWORD, authentication_count, broker, certificate_authority, java_sasl_properties
 
 pytestmark = [
-    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.suite("security", processes=3),
     pytest.mark.full,
     pytest.mark.needs(
         "openssl", "kcat", "kafka", "kafka-python-2.0.2", "kafkajs", "go", "rskafka", long=["rskafka-tls"]

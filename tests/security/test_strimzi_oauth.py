@@ -20,7 +20,7 @@ from daemon import Chronik
 from security import JAAS, await_line, certificate_authority
 
 pytestmark = [
-    pytest.mark.suite("security", area="ops", processes=3),
+    pytest.mark.suite("security", processes=3),
     pytest.mark.full,
     pytest.mark.needs("openssl"),
     pytest.mark.chronik_only,

@@ -1,6 +1,6 @@
 """Generates the fixture of a bucket whose cluster is lost.
 
-    export PYTHONPATH=tests/lib:tests/cli
+    export PYTHONPATH=tests/lib
     .cache/venv/tests/bin/python tests/stored/generate_bucket.py CHRONIK-SERVER tests/stored/bucket-COMMIT
 
 `bucket.tar.xz` holds `bucket`, and `contents.json` is what the cluster served. Only static settings keep its records

@@ -1,6 +1,6 @@
 """Generates the fixture of a node with several log directories, from format 10 on.
 
-    export PYTHONPATH=tests/lib:tests/cli
+    export PYTHONPATH=tests/lib
     .cache/venv/tests/bin/python tests/stored/generate_disks.py CHRONIK-SERVER tests/stored/format-10
 
 `disks.tar.xz` holds the directories `a`, `b` and `c` of a node that was killed. Each has one partition of `TOPIC`, with

@@ -1,6 +1,6 @@
 """Records the interfaces of a release, which test_released_interfaces.py requires of every later build.
 
-PYTHONPATH=tests/lib:tests/cli .cache/venv/tests/bin/python tests/stored/generate_interfaces.py BINARY COMMIT
+PYTHONPATH=tests/lib .cache/venv/tests/bin/python tests/stored/generate_interfaces.py BINARY COMMIT
 """
 
 from __future__ import annotations

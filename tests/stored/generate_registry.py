@@ -1,6 +1,6 @@
 """Generates the fixture of a node with a schema registry, from format 11 on.
 
-    export PYTHONPATH=tests/lib:tests/cli
+    export PYTHONPATH=tests/lib
     .cache/venv/tests/bin/python tests/stored/generate_registry.py CHRONIK-SERVER tests/stored/format-11
 
 `registry.tar.xz` holds the directory of a node that was killed, and `registry.json` its responses to `READS`. The topic

@@ -1,6 +1,6 @@
 """Generates the fixture of a node with a bucket and a link, from format 9 on.
 
-    export PYTHONPATH=tests/lib:tests/cli
+    export PYTHONPATH=tests/lib
     .cache/venv/tests/bin/python tests/stored/generate_remote.py CHRONIK-SERVER tests/stored/format-9
 
 `remote.tar.xz` holds `data`, the directory of a node that was killed, and `bucket`. Each topic has `VALUES`. Most

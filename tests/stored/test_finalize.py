@@ -17,7 +17,7 @@ from generate_remote import with_bucket
 from checks import expect
 from cluster import Cluster, eventually
 
-pytestmark = [pytest.mark.suite("stored", area="upgrade"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("stored"), pytest.mark.full, pytest.mark.chronik_only]
 
 HERE = Path(__file__).resolve().parent
 COMMAND = "chronik upgrade finalize"

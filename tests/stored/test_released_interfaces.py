@@ -18,7 +18,7 @@ from interface_facts import (
 )
 from interface_tour import TIMEOUT_S, Queries, tour
 
-pytestmark = [pytest.mark.suite("interfaces", area="upgrade"), pytest.mark.default, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("interfaces"), pytest.mark.default, pytest.mark.chronik_only]
 
 POLL_S = 0.5
 # Releases ignored a custom class in these settings, a wrong result. The built-in assignors are still accepted.

@@ -21,7 +21,7 @@ from checks import expect
 from cluster import LONG_BROKER_SESSION, Cluster, Node, eventually, write_everywhere
 from daemon import Chronik, settings_of
 
-pytestmark = [pytest.mark.suite("cluster-upgrade", area="upgrade"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cluster-upgrade"), pytest.mark.full, pytest.mark.chronik_only]
 
 NEW_FORMAT = 11
 SETTINGS = LONG_SESSIONS | settings_of(

@@ -14,7 +14,7 @@ from checks import expect
 from cluster import Cluster, Node, create_topics, eventually
 from security import CREATE_ACLS, PASSWORD, SECRET, authenticate, await_ready, create_acl, start_cluster
 
-pytestmark = [pytest.mark.suite("cluster-upgrade", area="upgrade"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("cluster-upgrade"), pytest.mark.full, pytest.mark.chronik_only]
 
 SETTINGS = {"CHRONIK_MIN_INSYNC_REPLICAS": "2", "CHRONIK_OFFSETS_TOPIC_NUM_PARTITIONS": "3"}
 PARTITIONS = 6

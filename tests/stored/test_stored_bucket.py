@@ -11,7 +11,7 @@ from cli_tool import LONG_TIMEOUTS
 from generate_bucket import PASSWORDS, contents, tool_of
 from generate_remote import with_bucket
 
-pytestmark = [pytest.mark.suite("stored", area="upgrade"), pytest.mark.default, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("stored"), pytest.mark.default, pytest.mark.chronik_only]
 
 FIXTURES = sorted(Path(__file__).resolve().parent.glob("bucket-*"))
 

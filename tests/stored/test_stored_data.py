@@ -35,7 +35,7 @@ from checks import expect
 from cluster import Cluster, Node, catch_up, eventually, retried
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("stored", area="upgrade"), pytest.mark.default, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("stored"), pytest.mark.default, pytest.mark.chronik_only]
 
 HERE = Path(__file__).resolve().parent
 SETTINGS = LONG_SESSIONS | {

@@ -13,7 +13,7 @@ from checks import expect
 from cluster import eventually, metadata
 from wire import Connection
 
-pytestmark = [pytest.mark.suite("stored", area="upgrade"), pytest.mark.default, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("stored"), pytest.mark.default, pytest.mark.chronik_only]
 
 ARCHIVES = sorted(Path(__file__).resolve().parent.glob("format-*/disks.tar.xz"))
 

@@ -15,7 +15,7 @@ from checks import expect
 from cluster import eventually
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("stored", area="upgrade"), pytest.mark.default, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("stored"), pytest.mark.default, pytest.mark.chronik_only]
 
 ARCHIVES = sorted(Path(__file__).resolve().parent.glob("format-*/registry.tar.xz"))
 INVALID_RECORD = 87

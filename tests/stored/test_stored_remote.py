@@ -16,7 +16,7 @@ from checks import expect
 from cluster import retried
 from daemon import Chronik
 
-pytestmark = [pytest.mark.suite("stored", area="upgrade"), pytest.mark.default, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("stored"), pytest.mark.default, pytest.mark.chronik_only]
 
 ARCHIVES = sorted(
     Path(__file__).resolve().parent.glob("format-*/remote.tar.xz"),

@@ -10,7 +10,7 @@ import pytest
 from prerequisites import ROOT
 
 pytestmark = [
-    pytest.mark.suite("scripts", area="lint"),
+    pytest.mark.suite("scripts"),
     pytest.mark.default,
     pytest.mark.needs("git"),
     pytest.mark.no_server,

@@ -9,7 +9,7 @@ import pytest
 import log_messages
 from prerequisites import ROOT
 
-pytestmark = [pytest.mark.suite("scripts", area="lint"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("scripts"), pytest.mark.default, pytest.mark.no_server]
 
 # Matches comments and character literals too, so that a quote inside one does not start a string.
 TOKEN = re.compile(r"""//[^\n]*|'(?:[^'\\]|\\.)'|"((?:[^"\\]|\\.)*)\"""", re.DOTALL)

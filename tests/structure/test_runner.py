@@ -16,9 +16,9 @@ from runner.report import Report
 from runner.scheduler import divide, run_tests
 from runner.steps import StepFailed, collect
 
-pytestmark = [pytest.mark.suite("runner", area="lint"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("runner"), pytest.mark.default, pytest.mark.no_server]
 
-HEADER = 'import os, pytest\npytestmark = [pytest.mark.suite("sample", area="samples"), pytest.mark.full]\n'
+HEADER = 'import os, pytest\npytestmark = [pytest.mark.suite("sample"), pytest.mark.full]\n'
 
 
 @pytest.fixture(autouse=True)
@@ -111,7 +111,7 @@ def test_run_passes_only_if_every_selected_test_has_run() -> None:
     assert run_module(source).summarize(Path("times.tsv"))
 
 
-@pytest.mark.parametrize("marker", ["full", 'suite("sample", area="samples")'])
+@pytest.mark.parametrize("marker", ["full", 'suite("sample")'])
 def test_module_without_suite_or_tier_is_rejected(marker: str) -> None:
     with pytest.raises(StepFailed, match="test_forgotten would never run"):
         collect_module("def test_forgotten(): pass", f"import pytest\npytestmark = pytest.mark.{marker}\n")
@@ -126,7 +126,7 @@ def test_closest_tier_marker_decides_what_a_name_selects() -> None:
     """)
     small, large, other = cases
     assert [case.tier for case in cases] == ["default", "long", "full"]
-    for name in ("sample", "samples", "test_sample.py", "./test_sample.py"):
+    for name in ("sample", "test_sample.py", "./test_sample.py"):
         assert [select(cases, name, tier) for tier in ("default", None, "long")] == [[small], [small, other], cases]
     assert select(cases, "test_sizes", None) == [small, large]
     assert select(cases, "large", None) == select(cases, large.node_id, None) == [large]
@@ -135,7 +135,7 @@ def test_closest_tier_marker_decides_what_a_name_selects() -> None:
 
 
 def test_jobs_have_each_test_once_and_do_not_mix_privileges() -> None:
-    cases = [Case(f"t{n}", "s", "a", "full", markers=["privileged"] * (n == 4), processes=3) for n in range(11)]
+    cases = [Case(f"t{n}", "s", "full", markers=["privileged"] * (n == 4), processes=3) for n in range(11)]
     jobs = divide(cases)
     assert sorted((case for tests in jobs for case in tests), key=cases.index) == cases
     assert [len(tests) for tests in jobs] == [4, 4, 2, 1] and jobs[-1] == [cases[4]]
@@ -146,7 +146,7 @@ def test_missing_privilege_is_a_skip_that_fails_in_ci(ci: str, outcome: str, mon
     monkeypatch.setenv("CI", ci)
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     monkeypatch.setattr(machine, "_namespace_error", lambda: "needs user namespaces")
-    cases = [Case(marker, "s", "a", "full", markers=[marker]) for marker in ("heavy", "root", "privileged")]
+    cases = [Case(marker, "s", "full", markers=[marker]) for marker in ("heavy", "root", "privileged")]
     report = Report()
     assert runnable(cases, report) == cases[:1]
     assert outcomes(report) == [("root", outcome), ("privileged", outcome)]

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 from runner import cargo
-from runner.cases import TIERS, Case
+from runner.cases import ALIASES, TIERS, Case, members
 from runner.programs import PROGRAMS
 from runner.steps import collect, known_prerequisites
 
 from prerequisites import ROOT
 
-pytestmark = [pytest.mark.suite("runner", area="lint"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("runner"), pytest.mark.default, pytest.mark.no_server]
 
 # Each needs a test marked `default(normal=NAME)`, and one marked `default(failure=NAME)`.
 FEATURES = """
@@ -67,6 +67,18 @@ def test_every_prerequisite_can_be_installed(cases: list[Case]) -> None:
     assert needs - cargo.BUILDS <= known_prerequisites()
 
 
-def test_nightly_workflow_runs_the_long_tier_of_each_area_once(cases: list[Case]) -> None:
+def test_nightly_workflow_runs_the_long_tier_of_each_test_once(cases: list[Case]) -> None:
     listed = re.findall(r'"--long ([^"]+)"', (ROOT / ".github/workflows/test.yml").read_text())
-    assert sorted(" ".join(listed).split()) == sorted({case.area for case in cases})
+    selected = [case.node_id for name in " ".join(listed).split() for case in members(cases, name)]
+    assert sorted(selected) == sorted(case.node_id for case in cases)
+
+
+def test_every_part_of_an_alias_selects_a_test(cases: list[Case]) -> None:
+    names = " ".join(ALIASES.values()).split()
+    assert [name for name in names if not any(case.belongs_to(name) for case in cases)] == []
+
+
+def test_name_selects_an_alias_before_a_suite_and_a_suite_before_an_area(cases: list[Case]) -> None:
+    assert {case.area for case in members(cases, "cli")} > {"cli"}
+    assert {case.suite for case in members(cases, "stored")} == {"stored"}
+    assert members(cases, "link") == members(cases, "tests/link") != []

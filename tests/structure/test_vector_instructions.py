@@ -9,7 +9,7 @@ import pytest
 
 from prerequisites import ROOT
 
-pytestmark = [pytest.mark.suite("scripts", area="lint"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("scripts"), pytest.mark.default, pytest.mark.no_server]
 
 # Without these features, a library detects no instructions at run time. crc32c, sha1, sha2 and aes need none, and
 # lz4_flex, snap, siphasher and md-5 have no vector code. zlib-rs selects AVX-512 only at compile time.

@@ -22,7 +22,7 @@ from cluster import eventually
 from daemon import Chronik, Daemon, Kafka
 
 pytestmark = [
-    pytest.mark.suite("tls", area="ops"),
+    pytest.mark.suite("tls"),
     pytest.mark.long,
     pytest.mark.needs("openssl", "kafka"),
     pytest.mark.heavy,

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 pytestmark = [
-    pytest.mark.suite("tls", area="ops"),
+    pytest.mark.suite("tls"),
     pytest.mark.long,
     pytest.mark.needs("openssl", "kafka"),
     pytest.mark.heavy,

@@ -19,7 +19,7 @@ from readers import TIMEOUT_S
 import prerequisites
 
 pytestmark = [
-    pytest.mark.suite("transactions-connect", area="transactions"),
+    pytest.mark.suite("transactions-connect"),
     pytest.mark.long,
     pytest.mark.needs("connect"),
     pytest.mark.heavy,

@@ -15,7 +15,7 @@ from checks import expect
 from cluster import Cluster
 
 pytestmark = [
-    pytest.mark.suite("transactions-epoch-limit", area="transactions"),
+    pytest.mark.suite("transactions-epoch-limit"),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.chronik_only,

@@ -16,7 +16,7 @@ from pipeline import Pipeline
 import prerequisites
 
 pytestmark = [
-    pytest.mark.suite("transactions-flink", area="transactions"),
+    pytest.mark.suite("transactions-flink"),
     pytest.mark.long,
     pytest.mark.needs("flink"),
     pytest.mark.heavy,

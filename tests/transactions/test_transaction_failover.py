@@ -32,7 +32,7 @@ from data import topic_name
 from kafka_cluster import KafkaCluster, KafkaNode
 
 pytestmark = [
-    pytest.mark.suite("transactions-failover", area="transactions"),
+    pytest.mark.suite("transactions-failover"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.heavy,

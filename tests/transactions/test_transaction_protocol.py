@@ -14,7 +14,7 @@ from checks import expect
 from data import topic_name
 from wire import compact_string
 
-pytestmark = [pytest.mark.suite("transactions-protocol", area="transactions"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("transactions-protocol"), pytest.mark.full]
 
 ADD_PARTITIONS, ADD_OFFSETS, END, COMMIT_OFFSETS, FETCH_OFFSETS = 24, 25, 26, 28, 9
 wire.FIRST_FLEXIBLE |= {ADD_PARTITIONS: 3, ADD_OFFSETS: 3, END: 3, COMMIT_OFFSETS: 3, FETCH_OFFSETS: 6}

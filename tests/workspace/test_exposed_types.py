@@ -17,7 +17,7 @@ from test_released_crates import CRATES, CURRENT, RELEASES, accepted
 from prerequisites import ROOT
 
 pytestmark = [
-    pytest.mark.suite("semver", area="upgrade"),
+    pytest.mark.suite("semver"),
     pytest.mark.full,
     pytest.mark.no_server,
     pytest.mark.needs("git"),

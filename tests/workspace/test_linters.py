@@ -12,7 +12,7 @@ from runner import cargo
 
 from prerequisites import CACHE, ROOT, installed
 
-pytestmark = [pytest.mark.suite("scripts", area="lint"), pytest.mark.default, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("scripts"), pytest.mark.default, pytest.mark.no_server]
 
 SHELL_SCRIPTS = [
     ".ci/run",
@@ -36,14 +36,14 @@ def linter(name: str) -> Path:
     return installed(CACHE / "venv/tools/bin" / name, "linters")
 
 
-@pytest.mark.suite("fmt", area="lint")
+@pytest.mark.suite("fmt")
 @pytest.mark.needs("rustfmt")
 def test_rust_is_formatted() -> None:
     run("cargo", "fmt", "--all", "--check")
     run("cargo", "fmt", "--check", "--manifest-path=tests/clients/rust/Cargo.toml")
 
 
-@pytest.mark.suite("clippy", area="lint")
+@pytest.mark.suite("clippy")
 @pytest.mark.needs("rust-tests", "clippy")
 def test_rustc_and_clippy_have_no_warnings(cargo_messages: list[dict[str, Any]]) -> None:
     assert os.environ.get(cargo.CLIPPY), f"the build did not use Clippy; set {cargo.CLIPPY}=1"
@@ -52,13 +52,13 @@ def test_rustc_and_clippy_have_no_warnings(cargo_messages: list[dict[str, Any]])
         pytest.fail("".join(sorted(warnings)), pytrace=False)
 
 
-@pytest.mark.suite("deny", area="lint")
+@pytest.mark.suite("deny")
 @pytest.mark.needs("rust", "cargo-deny")
 def test_dependencies_have_accepted_licences_and_sources() -> None:
     run("cargo", "deny", "--locked", "check", "--hide-inclusion-graph", "bans", "licenses", "sources")
 
 
-@pytest.mark.suite("macos", area="lint")
+@pytest.mark.suite("macos")
 @pytest.mark.long
 @pytest.mark.heavy
 @pytest.mark.needs("rust-macos")

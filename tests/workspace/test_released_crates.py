@@ -15,7 +15,7 @@ from commands import run
 from prerequisites import CACHE, ROOT, installed
 
 pytestmark = [
-    pytest.mark.suite("semver", area="upgrade"),
+    pytest.mark.suite("semver"),
     pytest.mark.long,
     pytest.mark.heavy,
     pytest.mark.no_server,

@@ -18,7 +18,7 @@ from commands import run
 from prerequisites import ROOT
 
 pytestmark = [
-    pytest.mark.suite("cargo-test", area="rust", processes=8),
+    pytest.mark.suite("cargo-test", processes=8),
     pytest.mark.default,
     pytest.mark.heavy,
     pytest.mark.no_server,

@@ -10,7 +10,7 @@ from commands import run
 from runner import cargo
 
 pytestmark = [
-    pytest.mark.suite("simulation", area="rust", processes=2),
+    pytest.mark.suite("simulation", processes=2),
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.no_server,

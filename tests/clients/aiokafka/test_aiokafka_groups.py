@@ -17,7 +17,7 @@ from aiokafka.errors import CommitFailedError, IllegalStateError
 from group_scenarios import GROUP_CONFIGS, GroupTests, Position
 
 pytestmark = [
-    pytest.mark.suite("groups-aiokafka", area="groups"),
+    pytest.mark.suite("groups-aiokafka"),
     pytest.mark.full,
     pytest.mark.broker_configs(GROUP_CONFIGS),
 ]

@@ -13,7 +13,7 @@ from checks import expect
 from data import topic_name
 
 pytestmark = [
-    pytest.mark.suite("transactions-aiokafka", area="transactions"),
+    pytest.mark.suite("transactions-aiokafka"),
     pytest.mark.full,
     pytest.mark.broker_configs(GROUP_CONFIGS),
 ]

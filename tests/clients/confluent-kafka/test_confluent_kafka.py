@@ -8,7 +8,7 @@ from confluent_kafka_adapter import Confluent
 from config_scenarios import ConfigTests
 from scenarios import ClientTests
 
-pytestmark = [pytest.mark.suite("confluent-kafka", area="clients"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("confluent-kafka"), pytest.mark.full]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from group_scenarios import GROUP_CONFIGS, GroupTests, Position
 from data import Record
 
 pytestmark = [
-    pytest.mark.suite("groups-confluent-kafka", area="groups"),
+    pytest.mark.suite("groups-confluent-kafka"),
     pytest.mark.full,
     pytest.mark.broker_configs(GROUP_CONFIGS),
 ]

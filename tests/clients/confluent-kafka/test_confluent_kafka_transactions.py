@@ -14,7 +14,7 @@ from confluent_kafka_adapter import TIMEOUT_S, Confluent, translate_errors
 from checks import expect
 from data import topic_name
 
-pytestmark = [pytest.mark.suite("transactions-confluent-kafka", area="transactions"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("transactions-confluent-kafka"), pytest.mark.full]
 
 PARTITIONS = 3
 

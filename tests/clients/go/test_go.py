@@ -8,7 +8,7 @@ from client_program import ClientProgram
 from prerequisites import go_suite
 from scenarios import CODECS
 
-pytestmark = [pytest.mark.suite("go", area="clients"), pytest.mark.default, pytest.mark.needs("go")]
+pytestmark = [pytest.mark.suite("go"), pytest.mark.default, pytest.mark.needs("go")]
 
 TESTS = [
     *[

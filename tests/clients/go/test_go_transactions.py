@@ -9,7 +9,7 @@ from group_scenarios import GROUP_CONFIGS
 from prerequisites import go_suite
 
 pytestmark = [
-    pytest.mark.suite("transactions-go", area="transactions"),
+    pytest.mark.suite("transactions-go"),
     pytest.mark.full,
     pytest.mark.needs("go"),
     pytest.mark.broker_configs(GROUP_CONFIGS),

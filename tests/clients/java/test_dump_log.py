@@ -12,7 +12,7 @@ import wire
 from checks import expect
 from daemon import Daemon
 
-pytestmark = [pytest.mark.suite("dump-log", area="clients"), pytest.mark.full, pytest.mark.needs("kafka")]
+pytestmark = [pytest.mark.suite("dump-log"), pytest.mark.full, pytest.mark.needs("kafka")]
 
 # Compaction leaves gaps between offsets, which the tool reports as errors.
 SUITES_WITH_COMPACTION = ("log-compaction-tester", "groups-")

@@ -15,7 +15,7 @@ from java_tools import Tools, assert_matches
 from checks import expect
 
 pytestmark = [
-    pytest.mark.suite("groups-java-tools", area="groups"),
+    pytest.mark.suite("groups-java-tools"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.broker_configs(GROUP_CONFIGS),

@@ -14,7 +14,7 @@ from checks import expect
 from data import topic_name
 from scenarios import CODECS, eventually
 
-pytestmark = [pytest.mark.suite("java-tools", area="clients"), pytest.mark.full, pytest.mark.needs("kafka")]
+pytestmark = [pytest.mark.suite("java-tools"), pytest.mark.full, pytest.mark.needs("kafka")]
 
 
 def test_topics_tool_creates_alters_and_deletes(tools: Tools) -> None:

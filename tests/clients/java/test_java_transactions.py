@@ -15,7 +15,7 @@ from cluster import eventually
 from daemon import Daemon
 
 pytestmark = [
-    pytest.mark.suite("transactions-java-tools", area="transactions"),
+    pytest.mark.suite("transactions-java-tools"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
 ]

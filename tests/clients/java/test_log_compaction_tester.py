@@ -16,7 +16,7 @@ from scenarios import CODECS
 
 # Small segments and a tiny dirty ratio give the cleaner plenty to do while the tool waits.
 pytestmark = [
-    pytest.mark.suite("log-compaction-tester", area="clients"),
+    pytest.mark.suite("log-compaction-tester"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.heavy,

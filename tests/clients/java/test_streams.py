@@ -18,7 +18,7 @@ from kafka_tools import JAVA
 from prerequisites import jars
 
 pytestmark = [
-    pytest.mark.suite("transactions-streams", area="transactions"),
+    pytest.mark.suite("transactions-streams"),
     pytest.mark.long,
     pytest.mark.needs("streams"),
     pytest.mark.heavy,

@@ -9,7 +9,7 @@ from config_scenarios import ConfigTests
 from scenarios import ClientTests
 
 pytestmark = [
-    pytest.mark.suite("kafka-python", area="clients"),
+    pytest.mark.suite("kafka-python"),
     pytest.mark.default(normal="produce-and-fetch topic-configs"),
     pytest.mark.also_in("kafka-python-2.0.2"),
 ]

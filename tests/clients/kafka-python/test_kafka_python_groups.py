@@ -18,7 +18,7 @@ from data import Record
 from kafka_python_join import resume_join
 
 pytestmark = [
-    pytest.mark.suite("groups-kafka-python", area="groups"),
+    pytest.mark.suite("groups-kafka-python"),
     pytest.mark.full,
     pytest.mark.broker_configs(GROUP_CONFIGS),
 ]

@@ -13,7 +13,7 @@ from cluster import eventually
 from data import topic_name
 
 pytestmark = [
-    pytest.mark.suite("transactions-kafka-python", area="transactions"),
+    pytest.mark.suite("transactions-kafka-python"),
     pytest.mark.full,
     pytest.mark.broker_configs(GROUP_CONFIGS),
 ]

@@ -7,7 +7,7 @@ from client_program import ClientProgram
 
 from prerequisites import kafkajs
 
-pytestmark = [pytest.mark.suite("kafkajs", area="clients"), pytest.mark.default, pytest.mark.needs("kafkajs")]
+pytestmark = [pytest.mark.suite("kafkajs"), pytest.mark.default, pytest.mark.needs("kafkajs")]
 
 TESTS = [
     "round_trip_None",

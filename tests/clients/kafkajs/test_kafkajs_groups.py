@@ -9,7 +9,7 @@ from group_scenarios import GROUP_CONFIGS
 from prerequisites import kafkajs
 
 pytestmark = [
-    pytest.mark.suite("groups-kafkajs", area="groups"),
+    pytest.mark.suite("groups-kafkajs"),
     pytest.mark.full,
     pytest.mark.needs("kafkajs"),
     pytest.mark.broker_configs(GROUP_CONFIGS),

@@ -12,7 +12,7 @@ from data import BASE_TIMESTAMP_MS, topic_name
 from prerequisites import program
 from wire import FIND_COORDINATOR, advertised_keys, codecs_of_batches
 
-pytestmark = [pytest.mark.suite("kcat", area="clients"), pytest.mark.default, pytest.mark.needs("kcat")]
+pytestmark = [pytest.mark.suite("kcat"), pytest.mark.default, pytest.mark.needs("kcat")]
 
 TIMEOUT_S = 40
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]

@@ -11,7 +11,7 @@ from record_helpers import CODECS, produce_v8, topic_with
 from checks import expect
 from wire import Batch, Connection, fetch
 
-pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("raw"), pytest.mark.full]
 
 
 def batch_of(codec: str, stream: bytes) -> bytes:

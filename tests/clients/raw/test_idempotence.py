@@ -8,7 +8,7 @@ from checks import expect
 from data import topic_name
 from wire import INIT_PRODUCER_ID, Connection, batch, fetch, i32, new_topic, produce, string
 
-pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("raw"), pytest.mark.full]
 
 OUT_OF_ORDER_SEQUENCE, DUPLICATE_SEQUENCE, INVALID_PRODUCER_EPOCH = 45, 46, 47
 

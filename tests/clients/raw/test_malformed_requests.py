@@ -40,7 +40,7 @@ from wire import (
     varint,
 )
 
-pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("raw"), pytest.mark.full]
 
 INT32_MAX = 0x7FFF_FFFF
 

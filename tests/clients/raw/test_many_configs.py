@@ -10,7 +10,7 @@ from data import topic_name
 from scenarios import eventually
 from wire import CREATE_TOPICS, DELETE_TOPICS, Connection, array, i8, i16, i32, string
 
-pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("raw"), pytest.mark.full]
 
 DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS = 32, 44
 wire.FIRST_FLEXIBLE |= {DESCRIBE_CONFIGS: 4, INCREMENTAL_ALTER_CONFIGS: 1}

@@ -40,7 +40,7 @@ from wire import (
     uvarint,
 )
 
-pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.default(failure="produce-and-fetch")]
+pytestmark = [pytest.mark.suite("raw"), pytest.mark.default(failure="produce-and-fetch")]
 
 CREATE_PARTITIONS, ELECT_LEADERS = 37, 43
 OFFSET_OUT_OF_RANGE, CORRUPT_MESSAGE, UNKNOWN_TOPIC_OR_PARTITION, REQUEST_TIMED_OUT = 1, 2, 3, 7

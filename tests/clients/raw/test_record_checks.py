@@ -34,7 +34,7 @@ from wire import (
     varint,
 )
 
-pytestmark = [pytest.mark.suite("raw", area="clients"), pytest.mark.full]
+pytestmark = [pytest.mark.suite("raw"), pytest.mark.full]
 
 UNKNOWN_SERVER_ERROR, MESSAGE_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD = -1, 10, 32, 87
 

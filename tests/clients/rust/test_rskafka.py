@@ -8,7 +8,7 @@ from client_program import ClientProgram
 from prerequisites import rskafka_suite
 from scenarios import CODECS
 
-pytestmark = [pytest.mark.suite("rskafka", area="clients"), pytest.mark.full, pytest.mark.needs("rskafka")]
+pytestmark = [pytest.mark.suite("rskafka"), pytest.mark.full, pytest.mark.needs("rskafka")]
 
 TESTS = [*[f"round_trip_{codec}" for codec in CODECS], "offsets", "many_partitions", "admin"]
 

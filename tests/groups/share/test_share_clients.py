@@ -21,7 +21,7 @@ from share_load import CLIENTS, PERIOD, REJECTED_REMAINDER, Load
 from cluster import eventually
 
 pytestmark = [
-    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.suite("groups-share", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
     pytest.mark.heavy,

@@ -7,7 +7,7 @@ from share_history import Delivery, violations
 from share_session import ACCEPT, REJECT, RELEASE
 
 pytestmark = [
-    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.suite("groups-share", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
 ]

@@ -13,7 +13,7 @@ from cluster import Node
 from daemon import Daemon
 
 pytestmark = [
-    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.suite("groups-share", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
     pytest.mark.chronik_only,

@@ -10,7 +10,7 @@ from share_session import ACCEPT, REJECT, RELEASE, Session, deliveries
 from cluster import eventually
 
 pytestmark = [
-    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.suite("groups-share", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
 ]

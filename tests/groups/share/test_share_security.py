@@ -18,7 +18,7 @@ from data import topic_name
 from schema_codec import Message, Schemas
 
 pytestmark = [
-    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.suite("groups-share", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
     pytest.mark.chronik_only,

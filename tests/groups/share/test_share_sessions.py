@@ -11,7 +11,7 @@ from cluster import eventually
 from schema_codec import Message
 
 pytestmark = [
-    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.suite("groups-share", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
 ]

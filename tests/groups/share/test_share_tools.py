@@ -21,7 +21,7 @@ from daemon import Daemon
 from schema_codec import Message
 
 pytestmark = [
-    pytest.mark.suite("groups-share", area="groups", processes=3),
+    pytest.mark.suite("groups-share", processes=3),
     pytest.mark.full,
     pytest.mark.needs("kafka", "go"),
 ]

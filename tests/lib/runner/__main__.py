@@ -15,7 +15,7 @@ from pathlib import Path
 
 from . import cargo, machine
 from .arguments import parse_arguments
-from .cases import COMMON_PROGRAMS, TIERS, Case, select
+from .cases import ALIASES, COMMON_PROGRAMS, TIERS, Case, members, select
 from .programs import BENCHMARKS, PROGRAMS, run_program
 from .report import Report, Result, totals
 from .scheduler import run_tests
@@ -63,7 +63,7 @@ def resolve(cases: list[Case], names: list[str], tier: str | None) -> list[Case]
     for name in (name for name in names if name not in PROGRAMS):
         if found := select(cases, name, tier):
             selected += found
-        elif any(case.belongs_to(name) for case in cases):
+        elif members(cases, name):
             raise UsageError(f"'{name}' has no test in the {tier or 'full'} tier; try --clients, --full or --long")
         elif cargo.defines_test(name):
             rust_tests.append(name)
@@ -81,11 +81,12 @@ def resolve(cases: list[Case], names: list[str], tier: str | None) -> list[Case]
 
 def list_suites(cases: list[Case]) -> None:
     """Print the number of tests that each tier adds to each suite."""
-    counts = Counter((case.suite, case.tier) for case in cases)
+    counts = Counter((case.area, case.suite, case.tier) for case in cases)
     print(f"{'area':14}{'suite':30}" + "".join(f"{tier:>8}" for tier in TIERS))
     for area, suite in sorted({(case.area, case.suite) for case in cases}):
-        print(f"{area:14}{suite:30}" + "".join(f"{counts[suite, tier] or '':>8}" for tier in TIERS))
+        print(f"{area:14}{suite:30}" + "".join(f"{counts[area, suite, tier] or '':>8}" for tier in TIERS))
     print(f"{'total':44}" + "".join(f"{sum(case.tier == tier for case in cases):>8}" for tier in TIERS))
+    print("\nAliases:", *(f"{alias:14}{names}" for alias, names in ALIASES.items()), sep="\n")
     print("\nOther names: mission, figures,", ", ".join(PROGRAMS))
 
 

@@ -56,7 +56,7 @@ def parse_arguments() -> argparse.Namespace:
         "scripts/test", description=DESCRIPTION, epilog=EPILOG, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("names", nargs="*", metavar="NAME", help="areas, suites, paths or tests")
+    add("names", nargs="*", metavar="NAME", help="aliases, suites, paths, areas (directories in tests/) or tests")
     tiers = parser.add_mutually_exclusive_group()
     for tier, text in TIER_HELP.items():
         tiers.add_argument(f"--{tier}", dest="tier", action="store_const", const=tier, help=text)

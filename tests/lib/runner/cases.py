@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 
 # Each tier includes those before it, except that `clients` runs alone: CI runs it after `default`.
 TIERS = ("default", "clients", "full", "long")
@@ -11,6 +12,23 @@ TIERS = ("default", "clients", "full", "long")
 COMMON_PROGRAMS = frozenset({"git", "openssl", "ps"})
 # A test that is marked `default` and needs anything else is in the `clients` tier.
 DEFAULT_NEEDS = COMMON_PROGRAMS | {"rust", "server", "simulator", "rust-tests"}
+# Names for several directories and suites. They take precedence over a suite or an area of the same name.
+ALIASES = {
+    "chaos": "tests/chaos",
+    "cli": "tests/cli tests/compare tests/docs kafka-scripts",
+    "clients": "tests/clients tests/protocol",
+    "cluster": "tests/cluster tests/kraft cluster-groups",
+    "crash": "tests/crash",
+    "groups": "tests/groups groups-*",
+    "lint": "tests/structure clippy deny fmt macos scripts",
+    "ops": "tests/chart tests/config tests/console tests/import tests/monitoring tests/packaging tests/security "
+    "tests/tls docker testcontainers",
+    "production": "cluster-compaction cluster-disks cluster-fetch-window cluster-identity cluster-limits "
+    "cluster-many-partitions cluster-mixed-load cluster-overload log-dirs",
+    "rust": "cargo-test simulation",
+    "transactions": "tests/transactions transactions-*",
+    "upgrade": "tests/stored semver",
+}
 
 
 @dataclass
@@ -19,7 +37,6 @@ class Case:
 
     node_id: str
     suite: str
-    area: str
     tier: str
     # Whether the tier is the test's own, instead of its module's.
     has_own_tier: bool = False
@@ -35,6 +52,11 @@ class Case:
     environment: str = "tests"
     timeout_s: float = 0
 
+    @property
+    def area(self) -> str:
+        """The directory in `tests` that contains this test."""
+        return self.node_id.removeprefix("tests/").partition("/")[0]
+
     def is_in(self, tier: str) -> bool:
         """Return whether a run of `tier` includes this test."""
         return self.tier == tier if tier == "clients" else TIERS.index(self.tier) <= TIERS.index(tier)
@@ -47,11 +69,18 @@ class Case:
         return name in (self.node_id, qualified, function, f"{function}[{parameters}]", parameters)
 
     def belongs_to(self, name: str) -> bool:
-        """Return whether `name` is this test's area, suite, directory, file or class, or `mission` if it covers it."""
+        """Return whether `name` is this test's suite, directory, file or class, or `mission` if it covers it."""
         if name == "mission":
             return any(reason.startswith("mission ") for reason in self.covers)
         path = os.path.relpath(name)
-        return name in (self.area, self.suite) or self.node_id.startswith((f"{path}/", f"{path}::"))
+        return fnmatchcase(self.suite, name) or self.node_id.startswith((f"{path}/", f"{path}::"))
+
+
+def members(cases: list[Case], name: str) -> list[Case]:
+    """Return the tests of an alias, else those of a suite or path, else those of an area."""
+    names = ALIASES[name].split() if name in ALIASES else [name]
+    found = [case for case in cases if any(map(case.belongs_to, names))]
+    return found or [case for case in cases if case.area == name]
 
 
 def select(cases: list[Case], name: str, tier: str | None) -> list[Case]:
@@ -60,7 +89,7 @@ def select(cases: list[Case], name: str, tier: str | None) -> list[Case]:
     A single test runs whatever its tier. Without a tier, a group of tests runs its full tier. If all its modules are in
     the long tier, it leaves out only the tests that are also marked `long` individually.
     """
-    group = [case for case in cases if case.belongs_to(name)]
+    group = members(cases, name)
     if not group:
         return [case for case in cases if case.is_named(name)]
     if tier is None and all("long" in case.markers for case in group):

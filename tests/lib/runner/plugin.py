@@ -45,10 +45,10 @@ def describe(item: pytest.Item) -> list[Case]:
     """Return the test, once for each Python environment that runs it. Fail if it lacks a suite or a tier."""
     suite = item.get_closest_marker("suite")
     tier = tier_of(item)
-    if suite is None or "area" not in suite.kwargs or tier is None:
+    if suite is None or tier is None:
         raise pytest.UsageError(
             f"{item.nodeid} would never run, because it lacks a suite or a tier; add to its module: "
-            'pytestmark = [pytest.mark.suite("NAME", area="AREA"), pytest.mark.full]'
+            'pytestmark = [pytest.mark.suite("NAME"), pytest.mark.full]'
         )
     needs = [] if item.get_closest_marker("no_server") else ["server"]
     own_needs = item.get_closest_marker("needs_only")
@@ -63,7 +63,6 @@ def describe(item: pytest.Item) -> list[Case]:
     case = Case(
         node_id=item.nodeid,
         suite=suite.args[0],
-        area=suite.kwargs["area"],
         tier="clients" if is_moved else tier,
         has_own_tier=any(marker.name in TIERS for marker in item.own_markers),
         markers=sorted({marker.name for marker in item.iter_markers()}),

@@ -23,7 +23,7 @@ from checks import expect
 from daemon import Chronik, Kafka
 
 pytestmark = [
-    pytest.mark.suite("foreign-directories", area="ops"),
+    pytest.mark.suite("foreign-directories"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.heavy,

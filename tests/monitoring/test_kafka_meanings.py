@@ -10,7 +10,7 @@ import pytest
 import wire
 from cluster import Cluster, await_leader, create_topics, eventually
 
-pytestmark = [pytest.mark.suite("metrics", area="ops"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("metrics"), pytest.mark.full, pytest.mark.chronik_only]
 
 TRAFFIC = "kafka_server_brokertopicmetrics"
 PARTITION = '{topic="t",partition="0"}'

@@ -12,7 +12,7 @@ import pytest
 from prerequisites import ROOT
 
 pytestmark = [
-    pytest.mark.suite("soak", area="chaos"),
+    pytest.mark.suite("soak"),
     pytest.mark.long,
     pytest.mark.needs("streams"),
     pytest.mark.heavy,

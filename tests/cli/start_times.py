@@ -1,6 +1,6 @@
 """Measures the time from starting `chronik dev` until a group has read its first record.
 
-    .cache/venv/tests/bin/python tests/dev/start_times.py target/release/chronik-server
+    .cache/venv/tests/bin/python tests/cli/start_times.py target/release/chronik-server
 
 Run it on a quiet machine, with a release build or with the `chronik` of an installed wheel. It exits with 1 if a median
 misses its target.

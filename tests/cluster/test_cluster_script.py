@@ -28,7 +28,7 @@ from cluster import create_topics, eventually, metadata
 from daemon import Chronik, responds
 
 pytestmark = [
-    pytest.mark.suite("cluster-script", area="cluster"),
+    pytest.mark.suite("cluster-script"),
     pytest.mark.full,
     pytest.mark.needs("ps"),
     pytest.mark.chronik_only,

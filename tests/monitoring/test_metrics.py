@@ -26,7 +26,7 @@ from cluster import eventually
 from daemon import Chronik
 from kafka_python_join import resume_join
 
-pytestmark = [pytest.mark.suite("metrics", area="ops"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("metrics"), pytest.mark.full, pytest.mark.chronik_only]
 
 NAME = re.compile(r"^[a-z][a-z0-9_]*$")
 GROUP = 'a "group" \\ of\nlines'

@@ -25,7 +25,7 @@ from processes_below import Descendants
 
 from cluster import eventually
 
-pytestmark = [pytest.mark.suite("dev", area="cli"), pytest.mark.full, pytest.mark.chronik_only]
+pytestmark = [pytest.mark.suite("dev"), pytest.mark.full, pytest.mark.chronik_only]
 
 TOPICS = "topics: [{name: invoices, partitions: 6}]\n"
 # Joins a group, and prints a line once it has the partitions.

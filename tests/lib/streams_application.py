@@ -12,7 +12,6 @@ from pathlib import Path
 
 import streams_history
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from group_driver import AnyNode, find_coordinator
 from streams_history import Event, instance_of
 from streams_messages import Tasks, counting_topics, decode_assignment, partition_of, task_names
 from streams_requests import describe
@@ -20,11 +19,11 @@ from streams_requests import describe
 from checks import expect
 from cluster import Cluster, create_topics, eventually, retried
 from data import topic_name
-from kafka_cluster import KafkaCluster
+from kafka_cluster import AnyNode, KafkaCluster, find_coordinator
 from kafka_tools import JAVA
 from schema_codec import Schemas
 
-SOURCE = Path(__file__).with_name("members") / "StreamsInstances.java"
+SOURCE = Path(__file__).with_name("StreamsInstances.java")
 PARTITIONS = 3
 # Subtopology 0 reads the input, and subtopology 1 counts.
 ALL_TASKS, STATEFUL_TASKS = task_names(PARTITIONS, PARTITIONS), task_names(0, PARTITIONS)

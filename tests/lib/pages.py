@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-RULES = tomllib.loads(Path(__file__).with_name("blocks.toml").read_text())
+RULES = tomllib.loads((ROOT / "tests/docs/blocks.toml").read_text())
 FOR_DEVELOPERS = {"ARCHITECTURE.md", "performance.md", "reliability.md"}
 PAGES = ["README.md", *sorted(f"docs/{it.name}" for it in ROOT.glob("docs/*.md") if it.name not in FOR_DEVELOPERS)]
 SHELL = {"", "sh", "bash", "console"}

@@ -27,7 +27,7 @@ from schema_codec import Message, Schemas, error_codes
 from security import java_sasl_properties
 
 pytestmark = [
-    pytest.mark.suite("admin-tools", area="clients"),
+    pytest.mark.suite("admin-tools"),
     pytest.mark.full,
     pytest.mark.needs("kafka"),
     pytest.mark.heavy,

@@ -8,7 +8,7 @@ import pytest
 from soak_ledger import Ledger
 from soak_resources import GROWS, LEVELS_OFF, MIB, TOO_SHORT, Series, judge
 
-pytestmark = [pytest.mark.suite("soak-checks", area="chaos"), pytest.mark.full, pytest.mark.no_server]
+pytestmark = [pytest.mark.suite("soak-checks"), pytest.mark.full, pytest.mark.no_server]
 
 
 def problems_of(history: str, *, partitions: int = 1, end: int | None = 0) -> list[str]:
