@@ -11,7 +11,6 @@ load.
 from __future__ import annotations
 
 import argparse
-import os
 import re
 import sys
 import tempfile
@@ -135,9 +134,9 @@ def idle(binary: Path) -> tuple[list[float], list[float]]:
     with Cluster(binary) as cluster:
         cluster.start()
         time.sleep(2)
-        before = [cpu_s(node) for node in cluster.nodes]
+        before = [node.cpu_s() for node in cluster.nodes]
         time.sleep(IDLE_S)
-        cpu = [100 * (cpu_s(node) - old) / IDLE_S for node, old in zip(cluster.nodes, before, strict=True)]
+        cpu = [100 * (node.cpu_s() - old) / IDLE_S for node, old in zip(cluster.nodes, before, strict=True)]
         return [resident_mb(node) for node in cluster.nodes], cpu
 
 
@@ -190,11 +189,6 @@ def configs_of_many(binary: Path, count: int) -> tuple[float, float]:
             node.kill()
 
 
-def cpu_s(node: Node | KafkaNode) -> float:
-    fields = Path(f"/proc/{node.pid()}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def resident_mb(node: Node | KafkaNode) -> float:
     status = Path(f"/proc/{node.pid()}/status").read_text()
     return int(re.findall(r"VmRSS:\s+(\d+)", status)[0]) / 1024
@@ -212,9 +206,9 @@ def measure_kafka(libs: Path) -> None:
         for node in cluster.nodes:
             node.wait_until_ready()
         time.sleep(20)
-        before = [cpu_s(node) for node in cluster.nodes]
+        before = [node.cpu_s() for node in cluster.nodes]
         time.sleep(IDLE_S)
-        cpu = [100 * (cpu_s(node) - old) / IDLE_S for node, old in zip(cluster.nodes, before, strict=True)]
+        cpu = [100 * (node.cpu_s() - old) / IDLE_S for node, old in zip(cluster.nodes, before, strict=True)]
         print_result("Kafka: idle memory", [resident_mb(node) for node in cluster.nodes], "MB", 30.0)
         print_result("Kafka: idle CPU", cpu, "% of a core", 1.0)
         started = time.monotonic()

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import ctypes
 import functools
 import json
 import re
@@ -71,13 +70,6 @@ def fill(cluster: Cluster, replicas: int) -> None:
             eventually("a commit", functools.partial(is_committed, number))
 
 
-def cpu_s(node: Node) -> float:
-    """Return a node's CPU time, including threads that have exited. /proc has a resolution of only 10 ms."""
-    clock = ctypes.c_int()
-    expect("the clock of a node", ctypes.CDLL(None).clock_getcpuclockid(node.pid(), ctypes.byref(clock)), 0)
-    return time.clock_gettime(clock.value)
-
-
 def console_s(node: Node) -> float:
     """Return a node's CPU time minus that of its broker threads. The console's client threads are short-lived."""
     others_ns = 0
@@ -85,7 +77,7 @@ def console_s(node: Node) -> float:
         with contextlib.suppress(OSError):
             if not (task / "comm").read_text().startswith(("console", "asker", "http", "tokio")):
                 others_ns += int((task / "schedstat").read_text().split()[0])
-    return cpu_s(node) - others_ns / 1e9
+    return node.cpu_s() - others_ns / 1e9
 
 
 def request_handling_s(node: Node) -> float:
@@ -104,11 +96,11 @@ def print_cpu_usage(label: str, cluster: Cluster, seconds: float, step: Callable
     """Print the console's CPU usage, as a percentage of one core, while `step` is repeated."""
     nodes = cluster.nodes
     handling = sum(map(request_handling_s, nodes))
-    began, total, own = time.monotonic(), sum(map(cpu_s, nodes)), console_s(nodes[0])
+    began, total, own = time.monotonic(), sum(map(Node.cpu_s, nodes)), console_s(nodes[0])
     while time.monotonic() < began + seconds:
         step()
     scale = 100 / (time.monotonic() - began)
-    total, own = (sum(map(cpu_s, nodes)) - total) * scale, (console_s(nodes[0]) - own) * scale
+    total, own = (sum(map(Node.cpu_s, nodes)) - total) * scale, (console_s(nodes[0]) - own) * scale
     handling = (sum(map(request_handling_s, nodes)) - handling) * scale
     print_result(label, own + handling, goal, "%")
     print(f"# console threads {own:.2f} %, request handling {handling:.2f} %; node total {total:.2f} %", flush=True)

@@ -17,7 +17,7 @@ def secrets(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("secrets")
     key = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
     openssl(directory, f"{key} -subj /CN=ca -keyout ca.key -out ca.pem")
-    for name in ["node-1", "node-2", "node-3", "visitor", "shop"]:
+    for name in ["node-1", "node-2", "node-3", "auditor", "shop"]:
         hosts = "DNS:shop" if name == "shop" else "DNS:localhost"
         extensions = f"-addext subjectAltName={hosts} -addext basicConstraints=CA:FALSE"
         files = f"-CA ca.pem -CAkey ca.key -keyout {name}.key -out {name}.pem"

@@ -216,15 +216,15 @@ def test_tls_controller_listener_requires_a_certificate_and_acls(
 
     arguments = ["--bootstrap-controller", address, config("shop"), "describe", "--status"]
     assert set(quorum(kafka_tools.call(kafka_libs, kafka_tools.METADATA_QUORUM, *arguments)[1])["Voters"]) == {1}
-    status = f"kafka-metadata-quorum {config('visitor')} describe --status"
+    status = f"kafka-metadata-quorum {config('auditor')} describe --status"
     assert "authoriz" in script(setup, status, address, code=1).lower()
-    allow = f"kafka-acls {config('shop')} --add --allow-principal User:CN=visitor --cluster --operation"
+    allow = f"kafka-acls {config('shop')} --add --allow-principal User:CN=auditor --cluster --operation"
     script(setup, f"{allow} Describe", address)
     # Every tool begins with DescribeCluster.
-    assert "ALTER" in script(setup, f"kafka-cluster cluster-id {config('visitor')}", address, code=1)
+    assert "ALTER" in script(setup, f"kafka-cluster cluster-id {config('auditor')}", address, code=1)
     script(setup, f"{allow} Alter", address)
     script(setup, status, address)
-    assert "authoriz" in script(setup, f"kafka-configs {config('visitor')} --describe --broker 1", address, 1).lower()
+    assert "authoriz" in script(setup, f"kafka-configs {config('auditor')} --describe --broker 1", address, 1).lower()
     assert "certificate" in script(setup, f"kafka-cluster cluster-id {config(None)}", address, code=1)
     assert not responds("127.0.0.1", setup.places.port(1, 9093), 60)
 

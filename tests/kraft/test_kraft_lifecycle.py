@@ -327,7 +327,7 @@ def test_directory_of_a_release_that_ignored_the_variables_opens(setup_of: Setup
     [
         ("sasl-users-per-node-file", 'password="test-3"', 'password="guess"', "'node-3' was rejected"),
         ("sasl-users-per-node-file", "CONTROLLER:SASL_PLAINTEXT", "CONTROLLER:PLAINTEXT", "has not authenticated"),
-        ("mutual-tls-file", "node-3.p12", "visitor.p12", "may not act as a node"),
+        ("mutual-tls-file", "node-3.p12", "auditor.p12", "may not act as a node"),
     ],
 )
 def test_node_without_valid_credentials_cannot_join(
