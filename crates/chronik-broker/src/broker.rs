@@ -124,16 +124,11 @@ impl Broker {
         let requests = Peers::new(&cluster, Arc::clone(&peers));
         let remote = Remote::new(&partitions, &requests);
         let share_states = ShareStates::new(&partitions, Arc::clone(&requests), Groups::catalog(&cluster));
-        let groups = Arc::new(Groups::new(&partitions, &share_states, cluster.config.groups.clone()));
+        let groups = Arc::new(Groups::new(&partitions, &share_states));
         let producer_ids = Arc::new(ProducerIds::new(Arc::clone(&cluster)));
         let marker_receiver = MarkerReceiver::new(&partitions, &groups);
-        let transactions = Transactions::new(
-            &partitions,
-            &producer_ids,
-            &marker_receiver,
-            Arc::clone(&requests),
-            cluster.config.transactions.clone(),
-        );
+        let transactions =
+            Transactions::new(&partitions, &producer_ids, &marker_receiver, Arc::clone(&requests));
         let coordinators = Arc::clone(&transactions) as Arc<dyn Coordinators>;
         let fetchers = Arc::new(ReplicaFetchers::new(Arc::clone(&partitions), peers));
         let controller =

@@ -23,7 +23,7 @@ use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard};
 use rpds::HashTrieMapSync;
 
 use crate::cluster::Cluster;
-use crate::config::{COPY_DIR, LogDirSettings, topic_log_config};
+use crate::config::{COPY_DIR, topic_log_config};
 use crate::deleted_topics::DeletedTopics;
 use crate::first_batches::FirstBatches;
 use crate::partition::{
@@ -277,10 +277,7 @@ impl Partitions {
     /// Passes the cluster's id and the rules for new logs to the log manager.
     pub(crate) fn follow_dir_settings(&self, image: &MetadataImage) {
         let values = self.cluster.configs.values();
-        let cordoned = match values.get(CORDONED_LOG_DIRS) {
-            Some(_) => LogDirSettings::read(|name| values.get(name)).cordoned,
-            None => self.cluster.config.log_dirs.cordoned.clone(),
-        };
+        let cordoned = values.get_or(CORDONED_LOG_DIRS, self.cluster.config.cordoned_log_dirs.clone());
         // On an imported volume, the logs are in a subdirectory of the configured path.
         let cordoned = cordoned.into_iter().flat_map(|path| [format!("{path}/{COPY_DIR}"), path]).collect();
         self.logs

@@ -1,17 +1,22 @@
-//! The valid values of configs, and the tables that define the settings of features.
+//! The table of all settings, and the valid values of configs.
 //!
-//! A setting has one row in its feature's table. Its flag, variable, help text, validation, dynamic scope and field in
-//! the feature's typed struct all come from that row.
+//! A setting has one row in `rows.rs`. Its flag, variable, help text, default, validation, dynamic scope, topic config
+//! and field in [`Settings`] all come from that row.
 
 mod allowed;
-mod features;
+mod groups;
+mod keywords;
 mod offset_reset;
+mod rows;
+mod settings;
 mod table;
+mod value;
 
 pub use allowed::{AllowedValues, ConfigType, address_limits, list_items};
-pub use features::{
-    DelegationTokenSettings, LogDirSettings, QuotaWindows, SchemaRegistrySettings, TABLES, TelemetrySettings,
-    TopicPolicySettings,
-};
+pub use groups::{AssignmentInterval, Assignor, RebalanceProtocols, TagKeys, clamped};
+pub use keywords::*;
 pub use offset_reset::OffsetReset;
-pub use table::{Scope, Setting, Table};
+pub use rows::{SETTINGS, Settings};
+pub use settings::DEFAULTS;
+pub use table::{Scope, SettingDef, env_name, flag_name};
+pub use value::{CleanupPolicy, Host, Invalid, Value, ValueType};

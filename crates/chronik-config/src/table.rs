@@ -1,8 +1,6 @@
-//! The form of a feature's table of settings.
+//! The form of a row, and the code that is generated from the rows.
 
-use chronik_security::Secret;
-
-use crate::{AllowedValues, TABLES, list_items};
+use crate::{AllowedValues, Invalid, SETTINGS, Value, ValueType};
 
 /// Where a setting can be changed, and when the change takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,131 +21,233 @@ pub enum Scope {
 
 /// The definition of one setting.
 #[derive(Clone, Copy, Debug)]
-pub struct Setting {
-    /// Its name.
+pub struct SettingDef {
+    /// Its name, as in the file.
     pub name: &'static str,
-    /// Its default; empty if there is none.
+    /// Its heading in the help and the documentation.
+    pub section: &'static str,
+    /// The default as text; empty if there is none.
     pub default: &'static str,
-    /// Its valid values.
-    pub allowed: AllowedValues,
-    /// Where it can be changed.
-    pub scope: Scope,
-    /// Whether its value must never be displayed.
-    pub is_secret: bool,
     /// Its description.
     pub doc: &'static str,
+    /// The type of its value.
+    pub value_type: ValueType,
+    /// The minimum and maximum of a numeric setting.
+    pub range: (i64, i64),
+    /// Where it can be changed.
+    pub scope: Scope,
+    /// Kafka's name for it, if different. The alias is accepted wherever the name is.
+    pub alias: Option<&'static str>,
+    /// The description of the default in the documentation, if `default` alone would mislead.
+    pub shown: Option<&'static str>,
+    /// The values of its dynamic configs, if the type and the range do not define them. Text without it must have no
+    /// control characters at startup.
+    pub(crate) allowed: Option<AllowedValues>,
+    /// The name and the description of the topic config that overrides it.
+    pub topic: Option<(&'static str, &'static str)>,
+    /// The group config that overrides it.
+    pub group: Option<&'static str>,
+    /// The setting that this one gives in a coarser unit, and the factor between the units.
+    pub unit_of: Option<(&'static str, i64)>,
 }
 
-impl Setting {
-    /// The feature setting with this name.
+impl SettingDef {
+    /// The parts that a row may leave out.
+    pub(crate) const BLANK: Self = Self {
+        name: "",
+        section: "",
+        default: "",
+        doc: "",
+        value_type: ValueType::Text,
+        range: (i64::MIN, i64::MAX),
+        scope: Scope::Static,
+        alias: None,
+        shown: None,
+        allowed: None,
+        topic: None,
+        group: None,
+        unit_of: None,
+    };
+
+    /// The setting of this name or alias.
     pub fn find(name: &str) -> Option<&'static Self> {
-        TABLES.iter().flat_map(|table| table.settings).find(|setting| setting.name == name)
+        SETTINGS.iter().find(|def| def.name == name || def.alias == Some(name))
+    }
+
+    /// The environment variable that sets it.
+    pub fn env_name(&self) -> String {
+        env_name(self.name)
+    }
+
+    /// The command-line flag that sets it, without its dashes.
+    pub fn flag_name(&self) -> String {
+        flag_name(self.name)
+    }
+
+    /// Whether its value must never be displayed.
+    pub fn is_secret(&self) -> bool {
+        self.value_type == ValueType::Secret
+    }
+
+    /// Whether it applies only to a node with remote storage.
+    pub fn needs_bucket(&self) -> bool {
+        self.section == "Remote storage"
+    }
+
+    /// Describes the valid values.
+    pub fn form(&self) -> String {
+        self.value_type.form(self.range)
+    }
+
+    /// The text of `doc` on one line.
+    pub fn doc_line(&self) -> String {
+        self.doc.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// The default as the documentation shows it.
+    pub fn default_text(&self) -> &'static str {
+        match self.shown {
+            Some(shown) => shown,
+            None if self.default.is_empty() => "none",
+            None => self.default,
+        }
+    }
+
+    /// Checks a value that is given at startup against the row's limits.
+    pub fn check(&self, text: &str) -> Result<(), Invalid> {
+        let is_valid = match (self.value_type, self.allowed) {
+            (ValueType::Integer, _) => {
+                text.parse().is_ok_and(|it: i64| self.range.0 <= it && it <= self.range.1)
+            }
+            (ValueType::Number, _) => self.allowed_values().normalize(self.name, text).is_ok(),
+            (ValueType::Text, None) => !text.contains(char::is_control),
+            _ => true,
+        };
+        if is_valid || text.is_empty() { Ok(()) } else { Err(None) }
+    }
+
+    /// Checks and parses a value that is given at startup.
+    pub fn parse<T: Value>(&self, text: &str) -> Result<T, Invalid> {
+        self.check(text).and_then(|()| T::parse(text))
+    }
+
+    /// The valid values of its dynamic configs.
+    #[expect(
+        clippy::cast_precision_loss,
+        clippy::cast_possible_truncation,
+        reason = "bounds are small or mean unbounded"
+    )]
+    pub const fn allowed_values(&self) -> AllowedValues {
+        let (min, max) = self.range;
+        match (self.allowed, self.value_type) {
+            (Some(allowed), _) => allowed,
+            (_, ValueType::Boolean) => AllowedValues::Boolean,
+            (_, ValueType::Integer) if max <= i32::MAX as i64 => AllowedValues::Int(min as i32, max as i32),
+            (_, ValueType::Integer) => AllowedValues::Long(min, max),
+            (_, ValueType::Number) if max == i64::MAX => AllowedValues::Double(min as f64, f64::MAX),
+            (_, ValueType::Number) => AllowedValues::Double(min as f64, max as f64),
+            (_, ValueType::OneOf(words)) => AllowedValues::OneOf(words),
+            (_, ValueType::ListOf(words)) => AllowedValues::ListOf(words),
+            _ => AllowedValues::Text,
+        }
+    }
+
+    /// This setting and those that give it in coarser units, finest first.
+    pub fn units(&self) -> impl Iterator<Item = &Self> {
+        let coarser = SETTINGS.iter().filter(|def| def.unit_of.is_some_and(|(name, _)| name == self.name));
+        std::iter::once(self).chain(coarser)
+    }
+
+    /// Its value, converted from the finest unit that has one. −1 is preserved.
+    pub fn resolve_units<'a>(&self, text_of: impl Fn(&Self) -> &'a str) -> Option<i64> {
+        self.units().find_map(|def| {
+            let count: i64 = text_of(def).parse().ok()?;
+            Some(count.saturating_mul(def.unit_of.map_or(1, |(_, factor)| factor)).max(-1))
+        })
+    }
+
+    /// The value that applies if nothing is set. A number without a default in any unit has its maximum.
+    pub fn effective_default(&self) -> String {
+        if self.default.is_empty() && self.value_type == ValueType::Integer {
+            self.resolve_units(|def| def.default).unwrap_or(self.range.1).to_string()
+        } else {
+            self.default.to_owned()
+        }
     }
 }
 
-/// The settings of one feature.
-#[derive(Clone, Copy, Debug)]
-pub struct Table {
-    /// Their heading in the help and the reference.
-    pub section: &'static str,
-    /// The rows.
-    pub settings: &'static [Setting],
+/// The environment variable for the setting of this name.
+pub fn env_name(name: &str) -> String {
+    format!("CHRONIK_{}", name.to_ascii_uppercase().replace('.', "_"))
 }
 
-/// A type that a field of a feature's settings can have.
-pub(crate) trait Field: Sized {
-    const IS_SECRET: bool = false;
-
-    fn parse(text: &str) -> Option<Self>;
+/// The flag for the setting of this name, without its dashes.
+pub fn flag_name(name: &str) -> String {
+    name.replace('.', "-")
 }
 
-macro_rules! parsed_fields {
-    ($($type:ty),+) => {$(
-        impl Field for $type {
-            fn parse(text: &str) -> Option<Self> {
-                text.parse().ok()
+// The generated code calls these two once per row. Inlined copies would only lengthen the build.
+#[inline(never)]
+pub(crate) fn default_value<T: Value>(name: &str, default: &str) -> T {
+    let effective = || T::parse_default(&SettingDef::find(name)?.effective_default()).ok();
+    let value = T::parse_default(default).ok().or_else(effective);
+    value.unwrap_or_else(|| panic!("the default of {name} does not parse"))
+}
+
+#[inline(never)]
+pub(crate) fn set_field<T: Value>(field: &mut T, text: &str) -> Result<(), Invalid> {
+    T::parse(text).map(|value| *field = value)
+}
+
+/// Defines `SETTINGS` and `Settings` from sections of rows:
+///
+/// ```text
+/// /// The description.
+/// "name" field: Type = "default" in MIN..=MAX, alias "other.name" => Dynamic;
+/// ```
+///
+/// Everything after the default is optional. Any optional field of [`SettingDef`] can be given like `alias`. A row has
+/// a [`ValueType`] in parentheses instead of a field if it is a coarser unit, or if its type belongs to the server.
+macro_rules! settings {
+    ($($section:literal {$(
+        $(#[doc = $doc:literal])+
+        $name:literal $(($value_type:ident))? $($field:ident: $type:ty)? = $default:literal
+        $(in $min:literal..=$max:expr)? $(, $key:ident $value:expr)* $(=> $scope:ident)?;
+    )+})+) => {
+        /// Every setting, in the order in which they are documented.
+        pub static SETTINGS: &[SettingDef] = &[$($(SettingDef {
+            name: $name,
+            section: $section,
+            default: $default,
+            doc: concat!($($doc),+),
+            value_type: $(<$type as Value>::TYPE)? $(ValueType::$value_type)?,
+            $(range: ($min, $max),)?
+            $(scope: Scope::$scope,)?
+            $($key: Some($value),)*
+            ..SettingDef::BLANK
+        },)+)+];
+
+        /// The values of all settings. Each field is named after its setting.
+        #[derive(Clone, Debug)]
+        pub struct Settings {$($($(
+            #[doc = $name]
+            pub $field: $type,
+        )?)+)+}
+
+        impl Settings {
+            pub(crate) fn parse_defaults() -> Self {
+                Self { $($($($field: default_value($name, $default),)?)+)+ }
+            }
+
+            /// Sets the field of a setting, if it has one. The range is not checked.
+            pub fn set(&mut self, name: &str, text: &str) -> Result<(), Invalid> {
+                match name {
+                    $($($($name => set_field(&mut self.$field, text),)?)+)+
+                    _ => Ok(()),
+                }
             }
         }
-    )+};
-}
-
-parsed_fields!(i32, i64, u64, String);
-
-impl Field for Option<u16> {
-    fn parse(text: &str) -> Option<Self> {
-        Some(text.parse().ok())
-    }
-}
-
-impl Field for Option<String> {
-    fn parse(text: &str) -> Option<Self> {
-        Some((!text.is_empty()).then(|| text.to_owned()))
-    }
-}
-
-impl Field for Vec<String> {
-    fn parse(text: &str) -> Option<Self> {
-        Some(list_items(text).map(str::to_owned).collect())
-    }
-}
-
-impl Field for Option<Secret> {
-    const IS_SECRET: bool = true;
-
-    fn parse(text: &str) -> Option<Self> {
-        Some((!text.is_empty()).then(|| text.into()))
-    }
-}
-
-/// Parses a value. One that another release has stored may be invalid, and counts as unset.
-pub(crate) fn field<T: Field + Default>(value: Option<&str>, default: &str) -> T {
-    value.and_then(T::parse).or_else(|| T::parse(default)).unwrap_or_default()
-}
-
-/// Defines the tables of all features, each with a struct of its values.
-macro_rules! tables {
-    ($(
-        $(#[doc = $table_doc:literal])+
-        $table:ident in $section:literal {$(
-            $(#[doc = $doc:literal])+
-            $name:literal $field:ident: $type:ty = $default:literal, $allowed:expr, $scope:ident;
-        )+}
-    )+) => {
-        /// The tables of all features.
-        pub const TABLES: &[Table] = &[$(Table {
-            section: $section,
-            settings: &[$(Setting {
-                name: $name,
-                default: $default,
-                allowed: $allowed,
-                scope: Scope::$scope,
-                is_secret: <$type as Field>::IS_SECRET,
-                doc: concat!($($doc),+),
-            }),+],
-        }),+];
-
-        $(
-            $(#[doc = $table_doc])+
-            #[derive(Clone, Debug)]
-            pub struct $table {$(
-                $(#[doc = $doc])+
-                pub $field: $type,
-            )+}
-
-            impl $table {
-                /// Reads the values that `value_of` returns by name, and uses the defaults for the others.
-                pub fn read<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Self {
-                    Self { $($field: field(value_of($name), $default),)+ }
-                }
-            }
-
-            impl Default for $table {
-                fn default() -> Self {
-                    Self::read(|_| None)
-                }
-            }
-        )+
     };
 }
 
-pub(crate) use tables;
+pub(crate) use settings;

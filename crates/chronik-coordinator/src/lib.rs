@@ -50,10 +50,9 @@ mod share_state;
 mod transactions;
 
 pub use group::{
-    Assignor, Catalog, ConsumerGroupConfig, CopiedOffset, GroupConfig, GroupCoordinator, GroupLimits,
-    GroupOverrides, GroupStats, GroupType, InternalTopic, MigrationPolicy, RebalanceCounts, ReplayError,
-    ResolvedRegex, Response, ShareGroupConfig, SharedCatalog, StateChange, StateChangeId, StreamsGroupConfig,
-    StreamsOverrides, StreamsStatus, Timing, Topics, offset_fetch_error, offset_fetch_groups,
+    Catalog, CopiedOffset, GroupConfig, GroupCoordinator, GroupLimits, GroupOverrides, GroupStats, GroupType,
+    InternalTopic, RebalanceCounts, ReplayError, ResolvedRegex, Response, SharedCatalog, StateChange,
+    StateChangeId, StreamsOverrides, StreamsStatus, Topics, offset_fetch_error, offset_fetch_groups,
     offset_fetch_response,
 };
 pub use partition::partition_for;

@@ -7,26 +7,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use chronik_config::{CleanupPolicy, CompressionType, DEFAULTS, Settings};
 use chronik_protocol::records::{Compression, TimestampType};
 use chronik_types::NodeId;
-
-/// How old records are removed (`cleanup.policy`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CleanupPolicy {
-    /// Segments beyond the retention limits are deleted.
-    pub delete: bool,
-    /// The last record of each key is kept.
-    pub compact: bool,
-}
-
-impl CleanupPolicy {
-    /// `cleanup.policy=delete`, the default.
-    pub const DELETE: Self = Self { delete: true, compact: false };
-    /// `cleanup.policy=compact`.
-    pub const COMPACT: Self = Self { delete: false, compact: true };
-    /// `cleanup.policy=compact,delete`.
-    pub const COMPACT_AND_DELETE: Self = Self { delete: true, compact: true };
-}
 
 /// The topic settings that affect a log.
 #[derive(Clone, Debug, PartialEq)]
@@ -93,41 +76,74 @@ pub struct LogConfig {
     pub skips_tiered_records: bool,
 }
 
-/// One hour in milliseconds.
-pub(crate) const HOUR_MS: u64 = 60 * 60 * 1000;
-/// One day in milliseconds.
-pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
-
-impl Default for LogConfig {
-    fn default() -> Self {
+impl From<&Settings> for LogConfig {
+    fn from(settings: &Settings) -> Self {
+        let (codec, level) = match settings.compression_type {
+            CompressionType::Producer => (None, None),
+            CompressionType::Uncompressed => (Some(Compression::None), None),
+            CompressionType::Gzip => (Some(Compression::Gzip), Some(settings.compression_gzip_level)),
+            CompressionType::Snappy => (Some(Compression::Snappy), None),
+            CompressionType::Lz4 => (Some(Compression::Lz4), Some(settings.compression_lz4_level)),
+            CompressionType::Zstd => (Some(Compression::Zstd), Some(settings.compression_zstd_level)),
+        };
         Self {
-            segment_bytes: 1024 * 1024 * 1024,
-            segment_ms: 7 * DAY_MS,
-            segment_jitter_ms: 0,
-            segment_index_bytes: 10 * 1024 * 1024,
-            index_interval_bytes: 4096,
-            retention_ms: Some(7 * DAY_MS),
-            retention_bytes: None,
-            cleanup_policy: CleanupPolicy::DELETE,
-            compression_type: None,
-            compression_level: None,
-            min_cleanable_dirty_ratio: 0.5,
-            min_compaction_lag_ms: 0,
-            max_compaction_lag_ms: None,
-            delete_retention_ms: DAY_MS,
-            max_message_bytes: 1_048_588,
-            max_decompressed_message_bytes: 2_147_483_639,
-            message_timestamp_type: TimestampType::CreateTime,
-            message_timestamp_before_max_ms: None,
-            message_timestamp_after_max_ms: Some(HOUR_MS),
-            flush_messages: None,
-            flush_ms: None,
-            file_delete_delay_ms: 60_000,
+            segment_bytes: unsigned(settings.log_segment_bytes.into()),
+            segment_ms: rolled_after_ms(settings),
+            segment_jitter_ms: unsigned(settings.log_roll_jitter_ms),
+            segment_index_bytes: unsigned(settings.log_index_size_max_bytes.into()),
+            index_interval_bytes: unsigned(settings.log_index_interval_bytes.into()),
+            retention_ms: limit(settings.log_retention_ms),
+            retention_bytes: limit(settings.log_retention_bytes),
+            cleanup_policy: settings.log_cleanup_policy,
+            compression_type: codec,
+            compression_level: level,
+            min_cleanable_dirty_ratio: settings.log_cleaner_min_cleanable_ratio,
+            min_compaction_lag_ms: unsigned(settings.log_cleaner_min_compaction_lag_ms),
+            max_compaction_lag_ms: limit(settings.log_cleaner_max_compaction_lag_ms),
+            delete_retention_ms: unsigned(settings.log_cleaner_delete_retention_ms),
+            max_message_bytes: usize::try_from(settings.message_max_bytes).unwrap_or(0),
+            max_decompressed_message_bytes: usize::try_from(settings.max_decompressed_message_bytes)
+                .unwrap_or(0),
+            message_timestamp_type: match settings.log_message_timestamp_type {
+                chronik_config::TimestampType::CreateTime => TimestampType::CreateTime,
+                chronik_config::TimestampType::LogAppendTime => TimestampType::LogAppendTime,
+            },
+            message_timestamp_before_max_ms: limit(settings.log_message_timestamp_before_max_ms),
+            message_timestamp_after_max_ms: limit(settings.log_message_timestamp_after_max_ms),
+            flush_messages: limit(settings.log_flush_interval_messages),
+            flush_ms: limit(settings.log_flush_interval_ms),
+            file_delete_delay_ms: unsigned(settings.log_segment_delete_delay_ms),
             is_topic_unknown: false,
             has_gaps: false,
             is_tiered: false,
             skips_tiered_records: false,
         }
+    }
+}
+
+impl Default for LogConfig {
+    fn default() -> Self {
+        Self::from(&*DEFAULTS)
+    }
+}
+
+/// Returns `None` for "no limit", which Kafka writes as −1 or as the largest integer.
+fn limit(value: i64) -> Option<u64> {
+    if value == i64::MAX { None } else { u64::try_from(value).ok() }
+}
+
+/// Converts a setting that validation guarantees to be non-negative.
+fn unsigned(value: i64) -> u64 {
+    u64::try_from(value).unwrap_or(0)
+}
+
+/// Returns the segment roll time. The active segment is never compacted, so it must roll within
+/// `max.compaction.lag.ms`.
+fn rolled_after_ms(settings: &Settings) -> u64 {
+    if settings.log_cleanup_policy.compact && settings.log_cleaner_max_compaction_lag_ms > 0 {
+        unsigned(settings.log_roll_ms.min(settings.log_cleaner_max_compaction_lag_ms))
+    } else {
+        unsigned(settings.log_roll_ms)
     }
 }
 
@@ -185,16 +201,16 @@ pub struct DirOptions {
     pub is_same_boot: bool,
 }
 
-impl Default for ManagerOptions {
-    fn default() -> Self {
+impl From<&Settings> for ManagerOptions {
+    fn from(settings: &Settings) -> Self {
         Self {
             boot_id: String::new(),
             checkpoint_interval_ms: 5_000,
             checkpoint_bytes_max: 64 * 1024 * 1024,
             background_sync_interval_ms: 60_000,
             rescan_bytes_max: 256 * 1024,
-            retention_check_interval_ms: 5 * 60 * 1000,
-            producer_id_expiration_ms: DAY_MS,
+            retention_check_interval_ms: settings.log_retention_check_interval_ms,
+            producer_id_expiration_ms: u64::try_from(settings.producer_id_expiration_ms).unwrap_or(u64::MAX),
             tail_ring_bytes_max: 4 * 1024 * 1024,
             tail_memory_bytes_max: 128 * 1024 * 1024,
             tail_idle_ms: 10_000,
@@ -202,5 +218,11 @@ impl Default for ManagerOptions {
             active_files_max: 65_536,
             dirs: DirOptions::default(),
         }
+    }
+}
+
+impl Default for ManagerOptions {
+    fn default() -> Self {
+        Self::from(&*DEFAULTS)
     }
 }

@@ -83,8 +83,9 @@ pub use append::{
     AppendOrigin, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
     VerificationGuard,
 };
+pub use chronik_config::CleanupPolicy;
 pub use cleaner::{Cleaner, CleanerOptions, CleanerWorker, CompactedOffsetDone, OtherReplicas};
-pub use config::{CleanupPolicy, DirOptions, LogConfig, ManagerOptions};
+pub use config::{DirOptions, LogConfig, ManagerOptions};
 pub use dirs::{DirRules, FutureReplica, Impairment, LogDirDescription, LogDirs, MoveError, Mover};
 pub use error::{AppendError, LogError, RejectedRecords, SchemaViolations};
 pub use flush::{FlushDone, FlushQueue, SyncClass, SyncExecutor, SyncJob, SyncedBatch, TopicIdSyncDone};

@@ -11,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use chronik_config::Settings;
 use chronik_protocol::records::BatchHeader;
 use chronik_types::{MonotonicMs, Now, Offset, TopicPartition};
 
@@ -53,9 +54,12 @@ pub struct ScrubberOptions {
     pub interval_ms: u64,
 }
 
-impl Default for ScrubberOptions {
-    fn default() -> Self {
-        Self { max_bytes_per_second: 16_777_216.0, interval_ms: 86_400_000 }
+impl From<&Settings> for ScrubberOptions {
+    fn from(settings: &Settings) -> Self {
+        Self {
+            max_bytes_per_second: settings.log_scrub_max_bytes_per_second,
+            interval_ms: settings.log_scrub_interval_ms,
+        }
     }
 }
 

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+pub use chronik_config::FileSend;
+use chronik_config::{DEFAULTS, Settings};
+
 /// The requests of one connection that may be in progress or unsent. Producers pipeline five by default, and librdkafka
 /// has no limit. Beyond this the socket is not read, so the client only sees a full send buffer.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 128;
@@ -64,17 +67,6 @@ pub const CREATION_RATE_UNLIMITED: u32 = 2_147_483_647;
 /// How long a client may take to authenticate, in milliseconds.
 pub const AUTHENTICATION_MS_MAX: u64 = 10_000;
 
-/// How file regions are sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileSend {
-    /// Read into memory, then written together with the adjacent parts.
-    Copy,
-    /// Handed to the kernel by `sendfile` if they are committed and cached, and the connection has no TLS.
-    Sendfile,
-    /// Like `Sendfile` for large regions, and like `Copy` for small ones.
-    Auto,
-}
-
 /// The limits of the connection layer; the defaults are those of the named options.
 #[derive(Clone, Debug)]
 pub struct Limits {
@@ -122,21 +114,26 @@ pub struct Limits {
     pub file_send: FileSend,
 }
 
-impl Default for Limits {
-    fn default() -> Self {
+impl From<&Settings> for Limits {
+    fn from(settings: &Settings) -> Self {
         Self {
-            connections_max: usize::try_from(i32::MAX).unwrap_or(usize::MAX),
+            connections_max: settings.max_connections,
             connections_possible_max: usize::MAX,
             node_connections_max: 0,
-            connections_per_ip_max: 2_147_483_647,
+            connections_per_ip_max: settings.max_connections_per_ip,
             connections_per_ip_overrides: BTreeMap::new(),
-            creation_rate_max: CREATION_RATE_UNLIMITED,
-            frame_bytes_max: 100 * 1024 * 1024,
-            bytes_in_flight_max: 256 * 1024 * 1024,
+            creation_rate_max: settings.max_connection_creation_rate,
+            frame_bytes_max: settings.socket_request_max_bytes,
+            bytes_in_flight_max: match settings.queued_max_request_bytes {
+                bytes @ 1.. => bytes.unsigned_abs(),
+                // Unlimited is half of what a u64 holds, so that sums stay far from overflowing.
+                _ => u64::MAX / 2,
+            },
             node_request_bytes_max: 64 * 1024 * 1024,
             response_bytes_max: 512 * 1024 * 1024,
             file_chunk_bytes_max: 128 * 1024 * 1024,
-            idle_ms_max: 600_000,
+            // A negative value disables the timeout.
+            idle_ms_max: u64::try_from(settings.connections_max_idle_ms).unwrap_or(i64::MAX.unsigned_abs()),
             requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
             unsent_bytes_max: UNSENT_BYTES_MAX,
             slow_sender_ms_max: SLOW_SENDER_MS_MAX,
@@ -145,7 +142,13 @@ impl Default for Limits {
             unauthenticated_max: UNAUTHENTICATED_MAX,
             authentication_ms_max: AUTHENTICATION_MS_MAX,
             cold_reads_max: 64,
-            file_send: FileSend::Auto,
+            file_send: settings.socket_sendfile,
         }
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self::from(&*DEFAULTS)
     }
 }

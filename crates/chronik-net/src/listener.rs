@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_broker::{Connections, RecentLines};
+use chronik_config::{DEFAULTS, Settings};
 use rustix::io::Errno;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -55,9 +56,20 @@ pub struct SocketOptions {
     pub port_variable: &'static str,
 }
 
+impl From<&Settings> for SocketOptions {
+    fn from(settings: &Settings) -> Self {
+        Self {
+            backlog: settings.socket_listen_backlog_size,
+            send_buffer_bytes: u32::try_from(settings.socket_send_buffer_bytes).ok(),
+            receive_buffer_bytes: u32::try_from(settings.socket_receive_buffer_bytes).ok(),
+            port_variable: KAFKA_PORT,
+        }
+    }
+}
+
 impl Default for SocketOptions {
     fn default() -> Self {
-        Self { backlog: 1024, send_buffer_bytes: None, receive_buffer_bytes: None, port_variable: KAFKA_PORT }
+        Self::from(&*DEFAULTS)
     }
 }
 

@@ -3,7 +3,6 @@
 
 use std::error::Error;
 use std::net::IpAddr;
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -583,18 +582,14 @@ fn hash_secret() -> Result<[u64; 2], Box<dyn Error>> {
 
 /// The cleaner's options from the dynamic broker configs, falling back to the values at startup.
 fn cleaner_options_in_force(at_start: &CleanerOptions, values: &BrokerValues) -> CleanerOptions {
-    fn set<T: FromStr>(values: &BrokerValues, name: &str) -> Option<T> {
-        values.get(name).and_then(|value| value.parse().ok())
-    }
     CleanerOptions {
-        dedupe_buffer_bytes: set(values, "log.cleaner.dedupe.buffer.size")
-            .unwrap_or(at_start.dedupe_buffer_bytes),
-        dedupe_buffer_load_factor: set(values, "log.cleaner.io.buffer.load.factor")
-            .unwrap_or(at_start.dedupe_buffer_load_factor),
-        io_buffer_bytes: set(values, "log.cleaner.io.buffer.size").unwrap_or(at_start.io_buffer_bytes),
-        io_max_bytes_per_second: set(values, "log.cleaner.io.max.bytes.per.second")
-            .unwrap_or(at_start.io_max_bytes_per_second),
-        backoff_ms: set(values, "log.cleaner.backoff.ms").unwrap_or(at_start.backoff_ms),
+        dedupe_buffer_bytes: values.get_or("log.cleaner.dedupe.buffer.size", at_start.dedupe_buffer_bytes),
+        dedupe_buffer_load_factor: values
+            .get_or("log.cleaner.io.buffer.load.factor", at_start.dedupe_buffer_load_factor),
+        io_buffer_bytes: values.get_or("log.cleaner.io.buffer.size", at_start.io_buffer_bytes),
+        io_max_bytes_per_second: values
+            .get_or("log.cleaner.io.max.bytes.per.second", at_start.io_max_bytes_per_second),
+        backoff_ms: values.get_or("log.cleaner.backoff.ms", at_start.backoff_ms),
         ..at_start.clone()
     }
 }

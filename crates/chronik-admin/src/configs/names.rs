@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
-use chronik_controller::configs::{GROUP_CONFIGS, TOPIC_CONFIGS, TopicConfigDef, is_kafka_broker_config};
+use chronik_controller::configs::{
+    GROUP_CONFIGS, SettingDef, TOPIC_CONFIGS, TopicConfigDef, is_kafka_broker_config,
+};
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
@@ -43,12 +45,7 @@ pub(super) fn suggestion<'a>(name: &str, candidates: impl Iterator<Item = &'a st
 
 /// Returns the name under which a broker setting can be changed for this resource, if that is another one.
 pub(super) fn replacement(resource: &Resource, name: &str) -> Option<&'static str> {
-    let dynamic = match name {
-        "log.retention.hours" | "log.retention.minutes" => "log.retention.ms",
-        "log.roll.hours" => "log.roll.ms",
-        "log.roll.jitter.hours" => "log.roll.jitter.ms",
-        _ => name,
-    };
+    let dynamic = SettingDef::find(name).and_then(|def| def.unit_of).map_or(name, |(finest, _)| finest);
     let def = TOPIC_CONFIGS.iter().find(|def| def.broker_synonym == Some(dynamic))?;
     let replacement = match resource {
         Resource::Topic(_) => Some(def.name),

@@ -163,17 +163,17 @@ fn new_token(
     if owner.name().is_empty() || RENEWERS_MAX < renewers.len() || NAMES_BYTES_MAX < names_bytes {
         return Err(ErrorCode::InvalidRequest);
     }
-    let (settings, now) = (&broker.cluster.config.delegation_tokens, context.now.wall);
+    let (settings, now) = (&broker.cluster.config, context.now.wall);
     let id = broker.cluster.random.uuid().to_string();
     let hmac = key.hmac(&id);
-    let renewable_until = after(now, request.max_lifetime_ms, settings.max_lifetime_ms);
+    let renewable_until = after(now, request.max_lifetime_ms, settings.delegation_token_max_lifetime_ms);
     let token = DelegationToken {
         id,
         owner,
         requester,
         renewers,
         issued_at: now,
-        expires_at: renewable_until.min(after(now, 0, settings.expiry_time_ms)),
+        expires_at: renewable_until.min(after(now, 0, settings.delegation_token_expiry_time_ms)),
         renewable_until,
         hmac_digest: hmac_digest(&hmac),
     };
@@ -236,7 +236,7 @@ impl Api for RenewDelegationToken {
         let (principal, now, digest) =
             (context.connection.principal(), context.now.wall, hmac_digest(&request.hmac));
         let until =
-            after(now, request.renew_period_ms, broker.cluster.config.delegation_tokens.expiry_time_ms);
+            after(now, request.renew_period_ms, broker.cluster.config.delegation_token_expiry_time_ms);
         let plan = move |image: &MetadataImage| {
             // A token of an earlier key cannot authenticate, so its renewer must not keep it.
             let token = image.delegation_token_by_hmac(&digest).filter(|token| key.has_issued(token));

@@ -12,8 +12,8 @@ impl Broker {
     /// All limits on clients. They allow everything until the process sets their values.
     pub fn limits(&self) -> [Arc<Limit>; 10] {
         let request_memory = Arc::clone(&self.quotas.request_memory);
-        let GroupLimits { groups, members, offsets, .. } = self.cluster.config.groups.limits.clone();
-        let transactional_ids = Arc::clone(&self.cluster.config.transactions.id_limit);
+        let GroupLimits { groups, members, offsets, .. } = self.cluster.config.group_limits.clone();
+        let transactional_ids = Arc::clone(&self.cluster.config.transactional_id_limit);
         let [partition_producers, producer_states] = self.partitions.logs.producer_limits();
         let tokens = Arc::clone(&self.authenticator.delegation_tokens.limit);
         let client_metrics = Arc::clone(&self.telemetry.limit);

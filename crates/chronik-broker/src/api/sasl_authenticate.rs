@@ -61,7 +61,7 @@ impl Api for SaslAuthenticate {
                         ..Default::default()
                     };
                     let connection = Arc::clone(&context.connection);
-                    let delay_ms = cluster.config.security.failed_authentication_delay_ms;
+                    let delay_ms = cluster.config.connection_failed_authentication_delay_ms;
                     let finish = |(context, response): (RequestContext, SaslAuthenticateResponse), _now| {
                         context.reply_and_close(&response, AUTHENTICATION_FAILED.to_owned());
                     };
@@ -104,7 +104,7 @@ pub(super) fn handle_raw_token(
             }
             AuthOutcome::Disconnect(reason) => return responder(Reply::Close(reason)),
             AuthOutcome::Rejected(_) => {
-                let delay_ms = cluster.config.security.failed_authentication_delay_ms;
+                let delay_ms = cluster.config.connection_failed_authentication_delay_ms;
                 let finish =
                     |responder: Responder, _now| responder(Reply::Close(AUTHENTICATION_FAILED.to_owned()));
                 Waiting::new(&cluster, Some(&client), |_| responder, finish)

@@ -38,7 +38,7 @@ impl DelegationTokens {
         usage.set(cluster.metadata.image().delegation_tokens().len() as u64);
         Self {
             cluster: Arc::clone(cluster),
-            key: cluster.config.delegation_tokens.secret_key.as_ref().map(DelegationTokenKey::new),
+            key: cluster.config.delegation_token_secret_key.as_ref().map(DelegationTokenKey::new),
             limit,
             usage: Mutex::new(usage),
             credentials: Mutex::default(),
@@ -108,7 +108,7 @@ impl DelegationTokens {
         if now.monotonic < *next_check {
             return Some(*next_check);
         }
-        *next_check = now.monotonic.plus_ms(self.cluster.config.delegation_tokens.expiry_check_interval_ms);
+        *next_check = now.monotonic.plus_ms(self.cluster.config.delegation_token_expiry_check_interval_ms);
         let due = *next_check;
         drop(next_check);
         let expired = image.delegation_tokens().filter(|token| token.is_expired(now.wall));

@@ -329,7 +329,8 @@ impl Authenticator {
         let listener = security.listeners.get(&attempt.connection.listener);
         let own_reauth_ms =
             listener.and_then(|listener| listener.reauth_ms_max.get(&attempt.mechanism).copied());
-        let reauth_ms = own_reauth_ms.or(Some(security.reauth_ms_max)).filter(|max| 0 < *max);
+        let reauth_ms =
+            own_reauth_ms.or(Some(self.cluster.config.connections_max_reauth_ms)).filter(|max| 0 < *max);
         let token_ms = token_ends_at
             .map(|end| u64::try_from(end.get().saturating_sub(attempt.now.wall.get())).unwrap_or_default());
         let lifetime_ms = reauth_ms.into_iter().chain(token_ms).min();

@@ -92,7 +92,7 @@ impl AccessControl {
             mode: security.authorization,
             authorizer: Authorizer::new(
                 security.super_users.iter().cloned(),
-                security.allow_everyone_if_no_acl_found,
+                cluster.config.allow_everyone_if_no_acl_found,
             ),
             cluster: Arc::clone(cluster),
             denied: Default::default(),

@@ -207,15 +207,14 @@ impl Cluster {
 impl Cluster {
     /// Returns the effective balancing config.
     pub(crate) fn balance_config(&self) -> BalanceConfig {
-        let (values, defaults) = (self.configs.values(), self.config.balance);
-        let number = |name: &str| values.get(name).and_then(|value| value.parse().ok());
-        let replace_after_ms = number(REPLACE_AFTER_MS).unwrap_or(defaults.replace_after_ms);
+        let (values, config) = (self.configs.values(), &self.config);
+        let replace_after_ms = values.get_or(REPLACE_AFTER_MS, config.cluster_replace_after_ms);
         BalanceConfig {
-            is_enabled: values.get(BALANCE_ENABLED).map_or(defaults.is_enabled, |value| value == "true"),
+            is_enabled: values.get(BALANCE_ENABLED).map_or(config.cluster_balance_enabled, |it| it == "true"),
             replace_after_ms,
             // If offline nodes are replaced quickly, new nodes must settle as quickly.
-            settling_ms: defaults.settling_ms.min(replace_after_ms),
-            move_bytes_per_second: number(MOVE_BYTES_PER_SECOND).unwrap_or(defaults.move_bytes_per_second),
+            settling_ms: config.settling_ms.min(replace_after_ms),
+            move_bytes_per_second: values.get_or(MOVE_BYTES_PER_SECOND, config.cluster_move_bytes_per_second),
         }
     }
 

@@ -7,7 +7,7 @@ pub(crate) const BALANCE_ENABLED: &str = "cluster.balance.enabled";
 /// The config for how long a node may be offline before its replicas are re-replicated.
 pub(crate) const REPLACE_AFTER_MS: &str = "cluster.replace.after.ms";
 
-/// The settings of automatic balancing.
+/// The effective settings of automatic balancing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BalanceConfig {
     /// `cluster.balance.enabled`: whether the controller starts reassignments automatically.
@@ -18,15 +18,4 @@ pub struct BalanceConfig {
     pub settling_ms: u64,
     /// `cluster.move.bytes.per.second`: the limit on a node's reassignment traffic, in each direction.
     pub move_bytes_per_second: u64,
-}
-
-impl Default for BalanceConfig {
-    fn default() -> Self {
-        Self {
-            is_enabled: true,
-            replace_after_ms: 900_000,
-            settling_ms: 60_000,
-            move_bytes_per_second: 50_000_000,
-        }
-    }
 }

@@ -66,7 +66,7 @@ impl Controller {
     /// Moves this broker's stable groups back to their preferred coordinators. Returns when to run again.
     pub(super) fn return_coordinators(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         let config = &self.cluster.config;
-        if !config.auto_leader_rebalance_enable || config.leader_imbalance_check_interval_ms.is_some() {
+        if !config.auto_leader_rebalance_enable || config.leader_imbalance_check_interval_seconds.is_some() {
             return None;
         }
         let image = self.cluster.metadata.image();

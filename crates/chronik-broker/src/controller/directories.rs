@@ -180,7 +180,7 @@ impl Controller {
             && report.faults.iter().any(|(key, fault)| *fault != ReplicaFault::Full && !own.is_offline(*key));
         let mut state = self.directory_reports.0.lock();
         state.unreported_since = is_unreported.then(|| state.unreported_since.unwrap_or(now.monotonic));
-        let timeout_ms = if can_report { self.cluster.config.log_dirs.failure_timeout_ms } else { 0 };
+        let timeout_ms = if can_report { self.cluster.config.log_dir_failure_timeout_ms } else { 0 };
         if state.unreported_since.take_if(|since| timeout_ms <= now.monotonic.since_ms(*since)).is_some() {
             drop(state);
             tracing::error!(

@@ -218,7 +218,7 @@ impl Controller {
     fn plan_meta(&self, placer: &mut Placer) -> Option<CommandBatch> {
         let config = &self.cluster.config;
         let least = if config.kraft.is_some() { KRAFT_META_REPLICAS_MIN } else { 1 };
-        let wanted_count = i32::from(config.default_replication_factor.max(least));
+        let wanted_count = i32::from(config.replication_factor.max(least));
         let factor = placer.clamp_factor(wanted_count);
         let topic_id = self.cluster.random.uuid();
         let replicas = placer.place_topic(1, factor).ok()?;

@@ -184,7 +184,8 @@ impl Controller {
         if !self.cluster.config.auto_leader_rebalance_enable {
             return None;
         }
-        let interval_ms = self.cluster.config.leader_imbalance_check_interval_ms;
+        let interval_ms =
+            self.cluster.config.leader_imbalance_check_interval_seconds.map(|it| it.saturating_mul(1_000));
         let next_check = now.monotonic.plus_ms(interval_ms.unwrap_or(PREFERRED_LEADERS_MS));
         let due = *state.preferred_at.get_or_insert(next_check);
         if now.monotonic < due {

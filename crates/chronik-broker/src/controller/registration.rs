@@ -136,7 +136,7 @@ impl Controller {
         commands.push(registration.into());
         commands.extend(self.first_directory_report());
         commands.extend(self.skip_ids_of_original());
-        let restore = config.remote.restore_request().filter(|it| it.is_open(&self.cluster.metadata.image()));
+        let restore = config.restore_request().filter(|it| it.is_open(&self.cluster.metadata.image()));
         commands.extend(restore.map(|it| it.publish(config.node_id, self.cluster.incarnation)));
         if !self.cluster.is_in_cluster() {
             commands.push(UnfenceBroker::new(self.cluster.node_id(), None).into());

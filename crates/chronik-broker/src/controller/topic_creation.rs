@@ -80,7 +80,7 @@ impl Controller {
         }
         Ok(TopicDefaults {
             partition_count: self.cluster.config.num_partitions,
-            replication_factor: self.cluster.config.default_replication_factor,
+            replication_factor: self.cluster.config.replication_factor,
             values: self.cluster.configs.values(),
         })
     }
@@ -91,9 +91,9 @@ impl Controller {
         image: &MetadataImage,
         configs: impl IntoIterator<Item = (&'a String, &'a String)>,
     ) -> Result<(), ApiError> {
-        let settings = &self.cluster.config.schema_registry;
-        let exists = settings.port.is_some()
-            || image.topic(&settings.topic).is_some()
+        let settings = &self.cluster.config;
+        let exists = settings.schema_registry_port.is_some()
+            || image.topic(&settings.schema_registry_topic).is_some()
             || image.managed_schema_topic().is_some();
         match configs.into_iter().find(|(name, value)| crate::config::needs_registry(name, value)) {
             Some((name, _)) if !exists => Err(ApiError::new(
@@ -109,9 +109,9 @@ impl Controller {
 
     /// Whether a new topic of this name belongs to the schema registry, whichever request causes its creation.
     fn is_schema_topic(&self, image: &MetadataImage, name: &str) -> bool {
-        let settings = &self.cluster.config.schema_registry;
-        settings.port.is_some()
-            && settings.topic == name
+        let settings = &self.cluster.config;
+        settings.schema_registry_port.is_some()
+            && settings.schema_registry_topic == name
             && SCHEMA_REGISTRY_FORMAT <= image.format_version()
             && image.managed_schema_topic().is_none()
     }
@@ -145,12 +145,12 @@ impl Controller {
                 ],
             ),
             SHARE_STATE_TOPIC => (
-                config.shares.state_topic_num_partitions,
-                config.shares.state_topic_replication_factor,
-                config.shares.state_topic_segment_bytes,
+                config.share_coordinator_state_topic_num_partitions,
+                config.share_coordinator_state_topic_replication_factor,
+                config.share_coordinator_state_topic_segment_bytes,
                 vec![
                     ("compression.type", "producer".to_owned()),
-                    ("min.insync.replicas", config.shares.state_topic_min_isr.to_string()),
+                    ("min.insync.replicas", config.share_coordinator_state_topic_min_isr.to_string()),
                     ("unclean.leader.election.enable", "false".to_owned()),
                 ],
             ),

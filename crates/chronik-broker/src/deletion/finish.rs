@@ -47,7 +47,7 @@ impl Deletions {
                 .pending_deletion(*id)
                 .filter(|saved| deadline <= now.monotonic || !self.expects_more(image, saved))
         });
-        let retention_ms = checkpoint_retention_ms(image, self.cluster.config.remote.checkpoint_retention_ms);
+        let retention_ms = checkpoint_retention_ms(image, self.cluster.config.remote_checkpoint_retention_ms);
         let commands = due.take(TOPICS_PER_ROUND_MAX).map(|saved| FinishDeletion {
             topic_id: saved.topic_id,
             deleted_at_ms: now.wall.get(),

@@ -220,7 +220,8 @@ impl Deletions {
         }
         commands.extend(self.restore_offsets(now, image));
         if rounds.next_expiry <= now.monotonic {
-            rounds.next_expiry = now.monotonic.plus_ms(self.cluster.config.remote.task_interval_ms);
+            rounds.next_expiry =
+                now.monotonic.plus_ms(self.cluster.config.remote_log_manager_task_interval_ms);
             if is_controller {
                 commands.extend(expiry::plan(image, self.expired_until_ms(now)));
             }

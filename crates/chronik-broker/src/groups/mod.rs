@@ -108,17 +108,19 @@ impl Groups {
     }
 
     /// Creates the component, with no shards yet.
-    pub(crate) fn new(
-        partitions: &Arc<Partitions>,
-        share_states: &Arc<ShareStates>,
-        config: GroupConfig,
-    ) -> Self {
-        let catalog = Self::catalog(&partitions.cluster);
+    pub(crate) fn new(partitions: &Arc<Partitions>, share_states: &Arc<ShareStates>) -> Self {
+        let broker = &partitions.cluster.config;
+        let config = GroupConfig {
+            settings: Arc::clone(&broker.settings),
+            catalog: Self::catalog(&partitions.cluster),
+            limits: broker.group_limits.clone(),
+            rebalances: broker.rebalances.clone(),
+        };
         Self {
             partitions: Arc::clone(partitions),
             shards: Shards::new(
                 Arc::downgrade(partitions),
-                GroupConfig { catalog, ..config },
+                config,
                 Arc::new(StateChanger(Arc::clone(share_states))),
             ),
             topics_changed_at: AtomicU64::new(0),
@@ -147,7 +149,7 @@ impl Groups {
     /// Tells the coordinators about a closed connection, if they remove disconnected members.
     pub(crate) fn connection_closed(&self, connection: ConnectionId) {
         let cluster = &self.partitions.cluster;
-        if cluster.config.groups.disconnected_member_timeout_ms.is_none() {
+        if cluster.config.disconnected_member_timeout_ms().is_none() {
             return;
         }
         let now = cluster.clock.now();
@@ -258,7 +260,7 @@ impl Groups {
 
     /// The rebalances that this broker has started, by cause. Takes no lock.
     pub fn rebalance_counts(&self) -> &RebalanceCounts {
-        &self.partitions.cluster.config.groups.rebalances
+        &self.partitions.cluster.config.rebalances
     }
 
     /// Returns statistics of this broker's groups, ordered by shard and then by group id. Does not create missing

@@ -1,6 +1,9 @@
 //! The dynamic configs that the group coordinator uses: those of one group, and the broker's assignment intervals.
 
-use chronik_coordinator::{GroupOverrides, GroupType, StreamsOverrides};
+use std::sync::Arc;
+
+use chronik_config::clamped;
+use chronik_coordinator::{GroupConfig, GroupOverrides, GroupType, StreamsOverrides};
 use chronik_metadata::MetadataImage;
 use chronik_remote::restore::retention::OFFSETS_RETENTION;
 
@@ -54,24 +57,25 @@ impl Groups {
     pub(crate) fn follow_broker_configs(&self) {
         let cluster = &self.partitions.cluster;
         let values = cluster.configs.values();
-        let (mut given, mut config) = (cluster.config.groups.clone(), self.config());
+        let current = self.config();
+        let mut next = GroupConfig { settings: Arc::clone(&cluster.config.settings), ..current.clone() };
         // Only a restore sets this one dynamically.
-        let minutes = values.get(OFFSETS_RETENTION).and_then(|minutes| minutes.parse::<u32>().ok());
-        let retention_ms = minutes.map_or(given.offsets_retention_ms, |minutes| i64::from(minutes) * 60_000);
-        let mut has_changed =
-            std::mem::replace(&mut config.offsets_retention_ms, retention_ms) != retention_ms;
+        if let Some(minutes) = values.get(OFFSETS_RETENTION).and_then(|minutes| minutes.parse::<u32>().ok()) {
+            next.offsets_retention_minutes = i32::try_from(minutes).unwrap_or(i32::MAX);
+        }
+        let mut has_changed = next.offsets_retention_minutes != current.offsets_retention_minutes;
         for group_type in [GroupType::Consumer, GroupType::Share, GroupType::Streams] {
-            let given = given.timing_mut(group_type);
-            let (min, max) = given.assignment_interval_range_ms.clone().into_inner();
-            let name = timing_configs(group_type).assignment_interval.broker_synonym();
-            let dynamic = name.and_then(|name| values.get(name)?.parse::<i32>().ok());
-            let interval_ms = dynamic.map(|ms| ms.max(min).min(max)).or(given.assignment_interval_ms);
-            let current_ms = &mut config.timing_mut(group_type).assignment_interval_ms;
-            has_changed |= *current_ms != interval_ms;
-            *current_ms = interval_ms;
+            let Some(name) = timing_configs(group_type).assignment_interval.broker_synonym() else {
+                continue;
+            };
+            let (_, bounds) = next.assignment_interval(group_type);
+            if let Some(interval_ms) = clamped(values.get_or(name, None), bounds) {
+                next.set(name, &interval_ms.to_string()).expect("an interval is any integer");
+            }
+            has_changed |= next.assignment_interval(group_type) != current.assignment_interval(group_type);
         }
         if has_changed {
-            self.set_config(cluster.clock.now(), &config);
+            self.set_config(cluster.clock.now(), &next);
         }
     }
 }

@@ -13,7 +13,7 @@ impl Groups {
         let cluster = &self.partitions.cluster;
         let lacks = |feature| cluster.metadata.image().feature_level(feature) < 1;
         let message = match group_type {
-            GroupType::Consumer if !cluster.config.consumer_protocol_enabled => {
+            GroupType::Consumer if !cluster.config.group_coordinator_rebalance_protocols.consumer => {
                 "The consumer group protocol is disabled. Add it to group.coordinator.rebalance.protocols, or use \
                  group.protocol=classic."
             }
@@ -25,7 +25,7 @@ impl Groups {
                 "Share groups need the feature share.version 1 or higher. Run 'chronik upgrade finalize', or raise \
                  the feature if it was lowered."
             }
-            GroupType::Streams if !cluster.config.streams_protocol_enabled => {
+            GroupType::Streams if !cluster.config.group_coordinator_rebalance_protocols.streams => {
                 "The streams group protocol is disabled. Add it to group.coordinator.rebalance.protocols, or use \
                  group.protocol=classic."
             }

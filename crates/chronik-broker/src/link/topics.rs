@@ -82,7 +82,7 @@ impl Links {
         let rules =
             TopicRules { configs: &self.cluster.configs, image: &image, link_configs: &link.topic_configs };
         let mut placer = Placer::new(&image);
-        let schemas = self.cluster.config.schema_registry.topic.as_str();
+        let schemas = self.cluster.config.schema_registry_topic.as_str();
         let has_schemas = match (image.mirror_named(schemas), image.topic(schemas)) {
             (Some(mirror), Some(topic)) => mirror.link == link.name && mirror.topic_id.get() == topic.id,
             (None, None) => wanted.iter().any(|name| name == schemas),
@@ -125,7 +125,7 @@ impl Links {
                         let followed =
                             rules.follow_with_schemas(schemas, name, &configs, &TopicOverrides::new());
                         let replica_count =
-                            placer.clamp_factor(self.cluster.config.default_replication_factor.into());
+                            placer.clamp_factor(self.cluster.config.replication_factor.into());
                         found.extend(differences(source, replica_count, Some(&followed)));
                         self.plan_mirror(&image, &mut placer, link, (name, source), followed.copied)
                     });
@@ -163,11 +163,8 @@ impl Links {
             ..NewTopic::default()
         };
         let (config, values) = (&self.cluster.config, self.cluster.configs.values());
-        let defaults = TopicDefaults {
-            partition_count: 1,
-            replication_factor: config.default_replication_factor,
-            values,
-        };
+        let defaults =
+            TopicDefaults { partition_count: 1, replication_factor: config.replication_factor, values };
         // Never the source's id: after a failback, that of a deleted topic whose objects and logs may remain (META-5).
         let new_id = || self.cluster.random.uuid();
         let mut planned = plan_topic(image, placer, &wanted, &defaults, new_id)

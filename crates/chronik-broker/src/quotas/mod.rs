@@ -124,14 +124,12 @@ impl Quotas {
         match kind {
             QuotaKind::Produce | QuotaKind::Fetch => meter.debt_ms(now.0, *rate, self.burst_ms()),
             QuotaKind::Request => meter.debt_ms(now.0, *rate, self.burst_ms()).min(REQUEST_THROTTLE_MS_MAX),
-            QuotaKind::Mutation => {
-                meter.debt_ms(now.0, *rate, self.cluster.config.quota_windows.mutation_burst_ms())
-            }
+            QuotaKind::Mutation => meter.debt_ms(now.0, *rate, self.cluster.config.mutation_burst_ms()),
         }
     }
 
     fn burst_ms(&self) -> u64 {
-        self.cluster.config.quota_windows.burst_ms()
+        self.cluster.config.quota_burst_ms()
     }
 
     /// Charges a produce request's bytes, and throttles the client for the processing time of its earlier requests. The

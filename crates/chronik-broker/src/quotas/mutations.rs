@@ -36,7 +36,7 @@ impl Quotas {
             connection: Arc::clone(&context.connection),
             muted: Some(Arc::clone(&self.muted)),
             now: context.now.monotonic,
-            burst_ms: self.cluster.config.quota_windows.mutation_burst_ms(),
+            burst_ms: self.cluster.config.mutation_burst_ms(),
             rejects,
         }
     }

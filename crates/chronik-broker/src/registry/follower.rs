@@ -162,7 +162,7 @@ impl Registry {
 
     /// Starts to follow the topic if this node has the registry's port. Other nodes start when they first need to.
     pub(crate) fn start(self: &Arc<Self>) {
-        if self.cluster.config.schema_registry.port.is_some() {
+        if self.cluster.config.schema_registry_port.is_some() {
             self.start_following();
         }
     }

@@ -51,7 +51,7 @@ impl Registry {
         let mut image = self.cluster.metadata.image();
         if self.locate(&image).topic.is_none() {
             let (done, created) = callback();
-            self.controller.with_internal_topic(&self.cluster.config.schema_registry.topic, || done(()));
+            self.controller.with_internal_topic(&self.cluster.config.schema_registry_topic, || done(()));
             self.within(WAIT_MS_MAX, created).await;
             image = self.cluster.metadata.image();
         }

@@ -122,12 +122,12 @@ impl Registry {
         let (image, counts) = (self.cluster.metadata.image(), state.counts());
         let located = self.locate(&image);
         let (name, settings, mut problems) =
-            (located.name, &self.cluster.config.schema_registry, self.topic_problems(&located));
-        if settings.port.is_some() && settings.topic != name {
+            (located.name, &self.cluster.config, self.topic_problems(&located));
+        if settings.schema_registry_port.is_some() && settings.schema_registry_topic != name {
             problems.push(format!(
                 "Node {} has schema.registry.topic={}, but the cluster's registry uses {name}. Correct the setting.",
                 self.cluster.node_id(),
-                settings.topic
+                settings.schema_registry_topic
             ));
         }
         if let count @ 1.. = counts.skipped_records {

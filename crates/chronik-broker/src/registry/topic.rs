@@ -128,17 +128,17 @@ impl Registry {
     /// The topic that `schema.registry.topic` names. A node that lacks the setting, or has a wrong one, uses the topic
     /// that the cluster's registry owns: a second registry would assign the same ids again.
     pub(super) fn locate<'a>(&'a self, image: &'a MetadataImage) -> Located<'a> {
-        let settings = &self.cluster.config.schema_registry;
-        let own = Located::new(image, &settings.topic);
-        let is_doubtful =
-            own.owner == TopicOwner::Missing || own.owner == TopicOwner::External && settings.port.is_none();
+        let settings = &self.cluster.config;
+        let own = Located::new(image, &settings.schema_registry_topic);
+        let is_doubtful = own.owner == TopicOwner::Missing
+            || own.owner == TopicOwner::External && settings.schema_registry_port.is_none();
         let managed = is_doubtful.then(|| image.managed_schema_topic()).flatten();
         managed.map_or(own, |topic| Located::new(image, &topic.name))
     }
 
     /// Whether this node serves the registry's API. Another registry's topic is served only by nodes with the port.
     pub(crate) fn is_enabled(&self, image: &MetadataImage) -> bool {
-        self.cluster.config.schema_registry.port.is_some() || self.locate(image).owner == TopicOwner::Managed
+        self.cluster.config.schema_registry_port.is_some() || self.locate(image).owner == TopicOwner::Managed
     }
 
     /// Completes once the topic has another leader, or after `delay_ms`. A leader that hangs never closes its connections.

@@ -186,7 +186,7 @@ impl Remote {
 
     /// Checks the partitions in turn. The rounds begin at a random one, so that restarts starve none.
     pub(crate) async fn audit_in_turn(&self) {
-        let interval_ms = self.cluster.config.remote.task_interval_ms;
+        let interval_ms = self.cluster.config.remote_log_manager_task_interval_ms;
         let first = u64::from(self.cluster.random.next_u32());
         loop {
             self.cluster.sleep_ms(interval_ms).await;

@@ -39,7 +39,7 @@ impl Remote {
         } else {
             Vec::new()
         };
-        if !is_due(&mut evictions.next_round, self.cluster.config.remote.retention_check_interval_ms)
+        if !is_due(&mut evictions.next_round, self.cluster.config.log_retention_check_interval_ms)
             && filling.is_empty()
         {
             return;

@@ -107,8 +107,11 @@ impl Remote {
         let (config, proof) = (&cluster.config.remote, proof::Proof::new(&cluster));
         let access = config.store.as_ref().map(|store| {
             let (store, clock) = (counters.count_requests_to(store, &proof), Arc::clone(&cluster.clock));
-            let reader =
-                Reader::new(store.clone(), Box::new(move || clock.now().monotonic), config.cache_bytes);
+            let reader = Reader::new(
+                store.clone(),
+                Box::new(move || clock.now().monotonic),
+                cluster.config.remote_cache_bytes,
+            );
             Access { store, reader }
         });
         Arc::new(Self {

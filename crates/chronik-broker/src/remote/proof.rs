@@ -39,7 +39,7 @@ impl Proof {
         if image.remote_state().is_some_and(|state| state.is_rolled_back && state.generation == conceded) {
             return Some(Hold::Doubt(Doubt::Forked));
         }
-        Hold::find(&image, &self.evidence(), now, self.cluster.config.remote.task_interval_ms)
+        Hold::find(&image, &self.evidence(), now, self.cluster.config.remote_log_manager_task_interval_ms)
             .or_else(|| self.is_contradicted().then_some(Hold::Unverified))
     }
 

@@ -141,7 +141,8 @@ impl Remote {
             self.confirm_bucket().await?;
             damage = self.repair(&partition, epoch, &head, audit, settings.skips_lost_objects).await?;
         }
-        let (mut audits, interval_ms) = (self.audits.lock(), self.cluster.config.remote.task_interval_ms);
+        let (mut audits, interval_ms) =
+            (self.audits.lock(), self.cluster.config.remote_log_manager_task_interval_ms);
         let is_new = |damage: &&Damage| audits.damage(key).is_none_or(|it| it.message != damage.message);
         if let Some(damage) = damage.as_ref().filter(is_new) {
             tracing::error!("The bucket has lost records: {}", damage.message);

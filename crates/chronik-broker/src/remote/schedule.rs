@@ -145,9 +145,11 @@ impl Remote {
     }
 
     pub(super) fn tick_ms(&self) -> u64 {
-        let config = &self.cluster.config.remote;
-        let shortest =
-            config.task_interval_ms.min(config.upload_interval_ms).min(config.retention_check_interval_ms);
+        let config = &self.cluster.config;
+        let shortest = config
+            .remote_log_manager_task_interval_ms
+            .min(config.remote_upload_interval_ms)
+            .min(config.log_retention_check_interval_ms);
         (shortest / 4).clamp(TICK_MS.0, TICK_MS.1)
     }
 
@@ -292,7 +294,7 @@ impl Remote {
             tracked.pending = tracked.pending.map(|it| Pending { since: at, due_since: None, ..it });
         }
         if is_timed && self.flush_count.load(Ordering::Acquire) == 0 {
-            tracked.next_timed_upload = at.plus_ms(self.cluster.config.remote.upload_interval_ms);
+            tracked.next_timed_upload = at.plus_ms(self.cluster.config.remote_upload_interval_ms);
         }
     }
 }
@@ -379,7 +381,7 @@ impl Visit<'_> {
         }
         let is_retention_due = self.tracked.retention_at <= self.now.monotonic;
         if is_retention_due {
-            let interval_ms = self.remote.cluster.config.remote.retention_check_interval_ms;
+            let interval_ms = self.remote.cluster.config.log_retention_check_interval_ms;
             self.tracked.retention_at = self.now.monotonic.plus_ms(interval_ms);
         }
         self.revisit_at(self.tracked.retention_at);
@@ -403,16 +405,16 @@ impl Visit<'_> {
         settings: &RemoteSettings,
         backlog: &Backlog,
     ) {
-        let (now, config) = (self.now, &self.remote.cluster.config.remote);
+        let (now, config) = (self.now, &self.remote.cluster.config);
         let size_bytes = if settings.uploads() { backlog.size_bytes() } else { 0 };
         let new = Pending { size_bytes, since: now.monotonic, due_since: None };
         let mut pending = self.tracked.pending.map_or(new, |pending| Pending { size_bytes, ..pending });
-        let interval_end = pending.since.plus_ms(config.upload_interval_ms);
+        let interval_end = pending.since.plus_ms(config.remote_upload_interval_ms);
         let last_stable_offset = self.partition.last_stable_offset();
         let conditions = Conditions {
             settings,
             last_stable_offset,
-            object_bytes: config.object_bytes,
+            object_bytes: config.remote.object_bytes,
             has_waited: self.tracked.is_inherited || interval_end <= now.monotonic,
             is_recent: now.monotonic < self.tracked.next_timed_upload,
             is_flushing: 0 < self.remote.flush_count.load(Ordering::Acquire)

@@ -210,7 +210,7 @@ impl Remote {
         let last_failure = self.counters.failures.lock().last.clone();
         let mut stats = RemoteStats {
             is_writable: self.writable_generation(&image).is_some(),
-            checkpoint_interval_ms: self.cluster.config.remote.task_interval_ms,
+            checkpoint_interval_ms: self.cluster.config.remote_log_manager_task_interval_ms,
             request_counts: self.counters.requests.each_ref().map(read),
             error_counts: self.counters.errors.each_ref().map(read),
             uploaded_bytes: read(&self.counters.uploaded_bytes),

@@ -122,7 +122,7 @@ impl Remote {
         self.await_schemas(&partition).await?;
         let mut object_count = 0;
         while upload.next < end && (is_indivisible || object_count < COMMIT_OBJECTS_MAX) {
-            let interval_ms = self.cluster.config.remote.upload_interval_ms;
+            let interval_ms = self.cluster.config.remote_upload_interval_ms;
             let until = head.is_tiered.then(|| object_end(began, log, upload.next, interval_ms));
             let until = until.flatten().map_or(end, |until| until.min(end));
             let needs_whole = 0 < object_count && until == end && extent == Extent::WholeObjects(end);

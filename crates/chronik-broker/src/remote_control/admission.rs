@@ -86,10 +86,7 @@ impl RemoteControl {
                 admission = self.preempted_restore().map_or(admission, Admission::Refused);
             }
         }
-        if self.cluster.config.remote.restore.is_some()
-            && admission == Admission::Admitted
-            && !self.is_restoring()
-        {
+        if self.cluster.config.restore.is_some() && admission == Admission::Admitted && !self.is_restoring() {
             tracing::info!(
                 "The setting restore has no effect: this cluster has topics, or owns the bucket already. To restore \
                  again or to another time, start all nodes with empty data directories"

@@ -38,15 +38,15 @@ impl RemoteControl {
             return Err(doubt.into());
         }
         self.add_writer(term).await?;
-        let (image, config) = (self.image(), &self.cluster.config.remote);
+        let (image, config) = (self.image(), &self.cluster.config);
         if self.remote.writable_generation(&image) != Some(own.generation) {
             return Err("the cluster's claim on the bucket has changed".into());
         }
         let info = CheckpointInfo {
             taken_at_ms: self.remote.now().wall.get(),
             is_complete: is_complete(&image),
-            interval_ms: config.task_interval_ms,
-            upload_interval_ms: config.upload_interval_ms,
+            interval_ms: config.remote_log_manager_task_interval_ms,
+            upload_interval_ms: config.remote_upload_interval_ms,
         };
         let checkpoint = Checkpoint { info, image: MetadataImage::clone(&image) };
         let id @ CheckpointId { generation, index } = checkpoint.id();

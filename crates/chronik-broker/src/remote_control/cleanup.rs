@@ -10,7 +10,7 @@ use crate::remote::Failure;
 impl RemoteControl {
     /// Runs a pass after each new checkpoint.
     pub(super) async fn clean_up(&self, store: &Store) {
-        let own_ms = self.cluster.config.remote.checkpoint_retention_ms;
+        let own_ms = self.cluster.config.remote_checkpoint_retention_ms;
         let mut cleanup = Cleanup::new(store.clone(), own_ms);
         let mut last = self.image().remote_state().map(|state| state.checkpointed_index);
         loop {

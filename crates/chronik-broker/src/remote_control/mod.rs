@@ -142,7 +142,7 @@ impl RemoteControl {
     }
 
     fn interval_ms(&self) -> u64 {
-        self.cluster.config.remote.task_interval_ms
+        self.cluster.config.remote_log_manager_task_interval_ms
     }
 
     /// Completes when the metadata or the controller changes, and at the latest after a delay.

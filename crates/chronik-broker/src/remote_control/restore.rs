@@ -79,7 +79,7 @@ impl RemoteControl {
 
     /// Whether this node's settings ask for a restore that has not begun and is possible.
     pub(super) fn wants_restore(&self, image: &MetadataImage) -> bool {
-        self.cluster.config.remote.restore_request().is_some_and(|request| request.is_open(image))
+        self.cluster.config.restore_request().is_some_and(|request| request.is_open(image))
     }
 
     /// Why the restore that this node has waited for can no longer begin, if so.
@@ -100,7 +100,7 @@ impl RemoteControl {
 
     /// Checks whether the bucket can be restored from. It retries while the bucket fails.
     pub(super) async fn survey(&self, store: &Store) -> Admission {
-        let id = self.cluster.config.remote.restore.as_deref().unwrap_or_default();
+        let id = self.cluster.config.restore.as_deref().unwrap_or_default();
         let work = "read the cluster to restore";
         let store = &self.retrying(store, work);
         loop {
@@ -126,7 +126,7 @@ impl RemoteControl {
     }
 
     fn refuse_restore(&self, store: &Store, cause: &dyn std::fmt::Display) -> Admission {
-        let id = self.cluster.config.remote.restore.as_deref().unwrap_or_default();
+        let id = self.cluster.config.restore.as_deref().unwrap_or_default();
         Admission::Refused(format!("cannot restore cluster {id} from {}: {cause}", store.location()))
     }
 

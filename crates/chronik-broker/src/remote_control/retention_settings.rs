@@ -20,8 +20,8 @@ impl RemoteControl {
         let is_cleaner_off =
             cleaner.and_then(|it| it.value.as_ref()).is_some_and(|it| it.eq_ignore_ascii_case("false"));
         let value = |name: &str, default: &str| match name {
-            OFFSETS_RETENTION => (config.groups.offsets_retention_ms / 60_000).to_string(),
-            CHECKPOINT_RETENTION => config.remote.checkpoint_retention_ms.to_string(),
+            OFFSETS_RETENTION => config.offsets_retention_minutes.to_string(),
+            CHECKPOINT_RETENTION => config.remote_checkpoint_retention_ms.to_string(),
             MIN_COMPACTION_LAG if is_cleaner_off => i64::MAX.to_string(),
             _ => config.topic_values.get(name).unwrap_or(default).to_owned(),
         };

@@ -47,7 +47,7 @@ async fn latest_checkpoint(store: &Store, generation: u64) -> Result<Option<Chec
 impl RemoteControl {
     /// Whether this node's settings accept the loss of metadata.
     pub(super) fn is_rollback_declared(&self) -> bool {
-        self.cluster.config.recovers_quorum || self.cluster.config.votes_after_loss
+        self.cluster.config.recovers_quorum || self.cluster.config.vote_after_loss
     }
 
     /// Sets the flag if this node's settings ask for it.

@@ -134,7 +134,7 @@ impl ReplicaFetchers {
             .iter()
             .find_map(|resource| image.config(resource, NUM_REPLICA_FETCHERS)?.trim().parse::<u32>().ok());
         let count = dynamic
-            .map_or(self.cluster.config.num_replica_fetchers, |count| u8::try_from(count).unwrap_or(u8::MAX));
+            .map_or(self.cluster.config.replica_fetchers, |count| u8::try_from(count).unwrap_or(u8::MAX));
         let count = count.clamp(1, REPLICA_FETCHERS_MAX);
         let mut leaders = BTreeSet::new();
         if self.fetcher_count.swap(count, Ordering::Relaxed) == count {

@@ -94,8 +94,8 @@ impl ReplicaFetchers {
     pub(crate) fn new(partitions: Arc<Partitions>, peers: Arc<dyn PeerClient>) -> Self {
         let cluster = Arc::clone(&partitions.cluster);
         Self {
-            repairs: Repairs::new(&partitions.logs, cluster.config.scrubber),
-            fetcher_count: AtomicU8::new(cluster.config.num_replica_fetchers.clamp(1, REPLICA_FETCHERS_MAX)),
+            repairs: Repairs::new(&partitions.logs, (&*cluster.config).into()),
+            fetcher_count: AtomicU8::new(cluster.config.replica_fetchers.clamp(1, REPLICA_FETCHERS_MAX)),
             windows: Arc::new(Windows::new(&cluster.config)),
             first_records_bytes: Arc::default(),
             cluster,

@@ -47,7 +47,7 @@ impl ShareStates {
     /// Creates the component, with no shards yet.
     pub(crate) fn new(partitions: &Arc<Partitions>, peers: Arc<Peers>, catalog: SharedCatalog) -> Arc<Self> {
         let config =
-            ShareCoordinatorConfig { catalog, ..partitions.cluster.config.shares.coordinator.clone() };
+            ShareCoordinatorConfig { settings: Arc::clone(&partitions.cluster.config.settings), catalog };
         Arc::new(Self {
             partitions: Arc::clone(partitions),
             shards: Shards::new(Arc::downgrade(partitions), config, Arc::new(Pruner)),

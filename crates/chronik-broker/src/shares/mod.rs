@@ -107,7 +107,7 @@ impl Shares {
     /// A group's current settings.
     pub(crate) fn settings(&self, group_id: &str) -> ShareSettings {
         let cluster = &self.partitions.cluster;
-        share_settings(&cluster.config.shares, &cluster.metadata.image(), group_id)
+        share_settings(&cluster.config, &cluster.metadata.image(), group_id)
     }
 
     /// Returns a share partition if it is loaded or loading. Fails unless this broker leads the partition.

@@ -94,7 +94,7 @@ impl Shares {
     /// The number and the limit of the sessions, and of their partitions.
     pub(crate) fn session_usage(&self) -> [(usize, usize); 2] {
         let sessions = self.sessions.lock();
-        let sessions_max = self.partitions.cluster.config.shares.sessions_max;
+        let sessions_max = self.partitions.cluster.config.group_share_max_share_sessions;
         [(sessions.count(), sessions_max), (sessions.partition_count, ALL_PARTITIONS_MAX)]
     }
 
@@ -108,7 +108,7 @@ impl Shares {
         let id = cluster.next_parked_id();
         let mut sessions = self.sessions.lock();
         let replaced = sessions.remove(key);
-        if replaced.is_none() && cluster.config.shares.sessions_max <= sessions.count() {
+        if replaced.is_none() && cluster.config.group_share_max_share_sessions <= sessions.count() {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         let session = Session {

@@ -219,7 +219,7 @@ impl Telemetry {
             client_instance_id: instance,
             subscription_id: requested.id,
             push_interval_ms: requested.interval_ms,
-            telemetry_max_bytes: self.cluster.config.telemetry.max_bytes,
+            telemetry_max_bytes: self.cluster.config.telemetry_max_bytes,
             requested_metrics: requested.metrics,
             ..Default::default()
         })
@@ -255,7 +255,7 @@ impl Telemetry {
             (client.is_terminating, client.must_subscribe) = (request.terminating, mismatch.is_some());
             mismatch.map_or(Ok(()), Err)
         })?;
-        if usize::try_from(self.cluster.config.telemetry.max_bytes)
+        if usize::try_from(self.cluster.config.telemetry_max_bytes)
             .is_ok_and(|max| max < request.metrics.len())
         {
             return Err(ErrorCode::TelemetryTooLarge);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_config::Settings;
 use chronik_metadata::{CommandBatch, SetFormatVersion};
 use chronik_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -27,9 +28,12 @@ const SHA_512: Mechanism = Mechanism::Scram(ScramMechanism::Sha512);
 
 /// A broker that requires authentication, with the configured user `admin`.
 pub(super) fn secured(reauth_ms_max: u64) -> Fixture {
-    let security =
-        SecurityConfig { admin_password: Some("pencil".into()), reauth_ms_max, ..SecurityConfig::default() };
-    let mut fixture = Fixture::with_config(BrokerConfig { security, ..BrokerConfig::default() });
+    let security = SecurityConfig { admin_password: Some("pencil".into()), ..SecurityConfig::default() };
+    let mut fixture = Fixture::with_config(BrokerConfig {
+        settings: Settings { connections_max_reauth_ms: reauth_ms_max, ..Settings::default() }.into(),
+        security,
+        ..BrokerConfig::default()
+    });
     connect(&mut fixture);
     fixture
 }

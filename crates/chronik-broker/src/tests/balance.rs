@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_config::Settings;
 use chronik_controller::balance::{Cause, NODES_JOINING_CONFIG};
 use chronik_controller::{META_TOPIC, RequestedReassignments, complete_reassignment};
 use chronik_metadata::{
@@ -44,8 +45,11 @@ const TICK_MS: u64 = 500;
 /// Broker 1 as the only member of a cluster whose default replication factor is 3.
 fn single_broker() -> Fixture {
     let node = ClusterNode { id: NodeId(1), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
-    let config =
-        BrokerConfig { cluster_nodes: vec![node], default_replication_factor: 3, ..BrokerConfig::default() };
+    let config = BrokerConfig {
+        settings: Settings { replication_factor: 3, ..Settings::default() }.into(),
+        cluster_nodes: vec![node],
+        ..BrokerConfig::default()
+    };
     let fixture = Fixture::with_config(config);
     apply(&fixture, vec![SetFormatVersion::new(3).into(), admit(1)]);
     run_controller(&fixture);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_config::{RebalanceProtocols, Settings};
 use chronik_metadata::SetFormatVersion;
 use chronik_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest as Request,
@@ -65,8 +66,14 @@ fn describe(fixture: &Fixture) -> ErrorCode {
 /// Detects this bug: a group is created while a node that cannot load it may become its coordinator.
 #[test]
 fn protocol_is_unsupported_until_all_nodes_have_format_5_and_if_it_is_disabled() {
-    let disabled =
-        Fixture::with_config(BrokerConfig { consumer_protocol_enabled: false, ..BrokerConfig::default() });
+    let disabled = Fixture::with_config(BrokerConfig {
+        settings: Settings {
+            group_coordinator_rebalance_protocols: RebalanceProtocols { consumer: false, streams: true },
+            ..Settings::default()
+        }
+        .into(),
+        ..BrokerConfig::default()
+    });
     for (fixture, format) in [(coordinating(), 4), (disabled, 5)] {
         change(&fixture, vec![SetFormatVersion::new(format).into()]);
         assert_eq!(call(&fixture, &join("", &["t"])), Err(ErrorCode::UnsupportedVersion));

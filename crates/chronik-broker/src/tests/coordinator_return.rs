@@ -1,5 +1,6 @@
 //! When groups move back to their preferred coordinators.
 
+use chronik_config::Settings;
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_metadata::{
     AssignPartition, CreateTopic, FenceBroker, SetPartitionLeader, UnfenceBroker, UpdateIsr,
@@ -16,7 +17,10 @@ const OFFSETS: TopicId = TopicId(9);
 /// Brokers 1 (the controller) and 3 are unfenced. All groups are in one partition, whose preferred leader is broker 2.
 fn led_by(leader: i32) -> Fixture {
     // The followers never fetch in these tests, but must stay in the ISR.
-    let config = BrokerConfig { replica_lag_time_max_ms: 600_000, ..BrokerConfig::default() };
+    let config = BrokerConfig {
+        settings: Settings { replica_lag_time_max_ms: 600_000, ..Settings::default() }.into(),
+        ..BrokerConfig::default()
+    };
     let fixture = three_brokers_with(config);
     // Let the controller see broker 2 unfenced first.
     run_controller(&fixture, 100);

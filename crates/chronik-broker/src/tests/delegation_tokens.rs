@@ -30,7 +30,7 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: i64 = 86_400_000;
 
 fn set_key(config: &mut BrokerConfig, key: Option<&str>) {
-    config.delegation_tokens.secret_key = key.map(Into::into);
+    config.delegation_token_secret_key = key.map(Into::into);
     config.build.token_key = key.map(|key| DelegationTokenKey::new(&key.into()).fingerprint());
 }
 

@@ -1,5 +1,6 @@
 //! Finalized feature levels, and `UpdateFeatures` (KIP-584).
 
+use chronik_config::{RebalanceProtocols, Settings};
 use chronik_coordinator::GroupType;
 use chronik_metadata::{CommandBatch, MetadataLog as _, SetFormatVersion};
 use chronik_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -136,8 +137,11 @@ fn share_groups_and_streams_groups_are_enabled_by_format_6_and_disabled_by_their
 #[test]
 fn the_list_of_protocols_disables_streams_groups_but_not_share_groups() {
     let fixture = Fixture::with_config(BrokerConfig {
-        consumer_protocol_enabled: false,
-        streams_protocol_enabled: false,
+        settings: Settings {
+            group_coordinator_rebalance_protocols: RebalanceProtocols { consumer: false, streams: false },
+            ..Settings::default()
+        }
+        .into(),
         ..BrokerConfig::default()
     });
     raise_format(&fixture, 6);

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_config::Settings;
 use chronik_disk::{Fault, FaultRule, Operation};
 use chronik_metadata::{
     AssignPartition, BeginLeaderEpoch, Command, ConfigResource, CreateTopic, LinkImage, MirrorImage,
@@ -216,7 +217,7 @@ fn leader_that_does_not_know_a_new_topic_causes_no_logs_to_be_created() {
 
 #[test]
 fn partitions_are_spread_evenly_over_the_configured_fetchers() {
-    let (fixture, leader) = follower(BrokerConfig { num_replica_fetchers: 4, ..BrokerConfig::default() });
+    let (fixture, leader) = follower(BrokerConfig { replica_fetchers: 4, ..BrokerConfig::default() });
     create(&fixture, BUSY, 1, &[]);
     leader.settle();
     assert_eq!(leader.0.lock().len(), 2, "only one fetcher has connected");
@@ -232,7 +233,7 @@ fn partitions_are_spread_evenly_over_the_configured_fetchers() {
 
 #[test]
 fn mirror_has_its_own_fetcher_until_it_is_promoted() {
-    let (fixture, leader) = follower(BrokerConfig { num_replica_fetchers: 2, ..BrokerConfig::default() });
+    let (fixture, leader) = follower(BrokerConfig { replica_fetchers: 2, ..BrokerConfig::default() });
     let set_mirror = |version, state: MirrorState| {
         let (topic, link) = (format!("topic-{}", OTHER.0), "old".to_owned());
         let mirror = MirrorImage {
@@ -268,8 +269,10 @@ fn mirror_has_its_own_fetcher_until_it_is_promoted() {
 
 #[test]
 fn window_grows_for_a_distant_leader_and_shrinks_with_the_traffic() {
-    let (fixture, leader) =
-        follower(BrokerConfig { replica_fetch_max_bytes: 1_000, ..BrokerConfig::default() });
+    let (fixture, leader) = follower(BrokerConfig {
+        settings: Settings { replica_fetch_max_bytes: 1_000, ..Settings::default() }.into(),
+        ..BrokerConfig::default()
+    });
     create(&fixture, BUSY, 1, &[]);
     leader.settle();
     let round = |round_trip_ms, percent: i32| {
@@ -428,7 +431,10 @@ fn syncing_topic_ids(config: BrokerConfig, configs: &[(&str, &str)]) -> (Fixture
 #[test]
 fn first_records_are_fetched_again_only_beyond_their_memory_limit() {
     for (replica_fetch_response_max_bytes, repeated_count) in [(5_000, 0), (2_000, 6)] {
-        let config = BrokerConfig { replica_fetch_response_max_bytes, ..BrokerConfig::default() };
+        let config = BrokerConfig {
+            settings: Settings { replica_fetch_response_max_bytes, ..Settings::default() }.into(),
+            ..BrokerConfig::default()
+        };
         let (fixture, leader) = syncing_topic_ids(config, &[]);
         let count_repeated = |topic_id| {
             fixture.run(Task::Sync);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use chronik_config::Settings;
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_disk::{Fault as DiskFault, FaultRule, Operation};
 use chronik_log::AppendOrigin;
@@ -21,7 +22,7 @@ use super::groups::{
 };
 use super::{Fixture, LOG_DIR, NODE, code, take_response};
 use crate::clock::Clock;
-use crate::config::{BrokerConfig, GroupConfig};
+use crate::config::BrokerConfig;
 
 /// The partition of `__consumer_offsets` that stores the group `g`.
 fn group_partition() -> PartitionIndex {
@@ -308,14 +309,12 @@ fn a_topic_deleted_during_a_load_loses_its_offsets() {
 fn group_config_changes_apply_to_existing_and_later_shards() {
     let fixture = coordinating();
     let joined = one_member(&fixture);
-    let narrower = GroupConfig {
-        group_max_size: 1,
-        group_min_session_timeout_ms: 9_000,
-        group_initial_rebalance_delay_ms: 0,
-        ..fixture.broker.groups.config()
-    };
+    let mut narrower = fixture.broker.groups.config();
+    narrower.group_max_size = 1;
+    narrower.group_min_session_timeout_ms = 9_000;
+    narrower.group_initial_rebalance_delay_ms = 0;
     fixture.broker.groups.set_config(fixture.clock.now(), &narrower);
-    assert_eq!(fixture.broker.groups.config(), narrower);
+    assert_eq!(fixture.broker.groups.config().group_max_size, 1);
     let full: JoinGroupResponse = fixture.call(9, &join("", None));
     assert_eq!(code(full.error_code), ErrorCode::GroupMaxSizeReached);
     assert_eq!(heartbeat(&fixture, &joined), ErrorCode::None, "existing members stay in the group");
@@ -362,7 +361,10 @@ fn a_replaced_static_member_is_still_fenced_after_a_load() {
 #[test]
 fn compaction_removes_superseded_commits() {
     // The minimum segment size, so that a few commits fill several segments.
-    let config = BrokerConfig { offsets_topic_segment_bytes: 1 << 20, ..BrokerConfig::default() };
+    let config = BrokerConfig {
+        settings: Settings { offsets_topic_segment_bytes: 1 << 20, ..Settings::default() }.into(),
+        ..BrokerConfig::default()
+    };
     let fixture = Fixture::with_config(config);
     fixture.create_topic("t", 2, &[]);
     assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::None);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use chronik_config::Settings;
 use chronik_disk::{Fault, FaultRule, Operation};
 use chronik_log::AppendOrigin;
 use chronik_metadata::{
@@ -733,7 +734,8 @@ fn preferred_leaders_return_automatically_once_clients_can_have_reconnected() {
 #[test]
 fn leaders_return_only_after_the_imbalance_check_interval_if_it_is_set() {
     let fixture = three_brokers_with(BrokerConfig {
-        leader_imbalance_check_interval_ms: Some(60_000),
+        settings: Settings { leader_imbalance_check_interval_seconds: Some(60), ..Settings::default() }
+            .into(),
         ..Default::default()
     });
     elect_leader(&fixture, 2);
@@ -748,8 +750,10 @@ fn leaders_return_only_after_the_imbalance_check_interval_if_it_is_set() {
 
 #[test]
 fn leaders_stay_if_auto_leader_rebalance_is_disabled() {
-    let fixture =
-        three_brokers_with(BrokerConfig { auto_leader_rebalance_enable: false, ..Default::default() });
+    let fixture = three_brokers_with(BrokerConfig {
+        settings: Settings { auto_leader_rebalance_enable: false, ..Settings::default() }.into(),
+        ..Default::default()
+    });
     elect_leader(&fixture, 2);
     for _ in 0..200 {
         fixture.advance(100);

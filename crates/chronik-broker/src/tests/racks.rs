@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use chronik_config::Settings;
 use chronik_metadata::{
     AssignPartition, CreateTopic, Endpoint, FenceBroker, RegisterBroker, SetPartitionLeader, UnfenceBroker,
     UpdateIsr,
@@ -31,8 +32,8 @@ const VERSION: i16 = 12;
 fn fixture() -> Fixture {
     let node = |id: i32| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
     let fixture = Fixture::with_config(BrokerConfig {
+        settings: Settings { rack: Some("a".to_owned()), ..Settings::default() }.into(),
         cluster_nodes: [1, 2, 3].map(node).to_vec(),
-        rack: Some("a".to_owned()),
         ..BrokerConfig::default()
     });
     for id in [2, 3] {

@@ -1,5 +1,6 @@
 //! Tests of `DescribeTopicPartitions`: pagination, cursors and the fields of each partition.
 
+use chronik_config::Settings;
 use chronik_metadata::UpdateIsr;
 use chronik_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use chronik_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
@@ -9,7 +10,10 @@ use super::{Fixture, code};
 use crate::config::BrokerConfig;
 
 fn fixture() -> Fixture {
-    let config = BrokerConfig { max_request_partition_size_limit: 5, ..Default::default() };
+    let config = BrokerConfig {
+        settings: Settings { max_request_partition_size_limit: 5, ..Settings::default() }.into(),
+        ..Default::default()
+    };
     let fixture = Fixture::with_config(config);
     for (name, partition_count) in [("a", 3), ("b", 1), ("c", 4)] {
         fixture.create_topic(name, partition_count, &[]);

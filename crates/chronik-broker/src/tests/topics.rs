@@ -1,5 +1,6 @@
 //! `CreateTopics`, `DeleteTopics`, `CreatePartitions`.
 
+use chronik_config::Settings;
 use chronik_metadata::ConfigResource;
 use chronik_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
@@ -85,7 +86,10 @@ fn a_topic_is_created_in_every_version() {
 
 #[test]
 fn defaults_come_from_the_broker_and_are_clamped_to_the_cluster() {
-    let mut config = BrokerConfig { num_partitions: 5, default_replication_factor: 3, ..Default::default() };
+    let mut config = BrokerConfig {
+        settings: Settings { num_partitions: 5, replication_factor: 3, ..Settings::default() }.into(),
+        ..Default::default()
+    };
     config.topic_values.insert("log.retention.ms".to_owned(), "9".to_owned());
     let fixture = Fixture::with_config(config);
     let response = create(&fixture, 7, vec![new_topic("a", -1, -1)]);
@@ -292,7 +296,10 @@ fn topics_are_deleted_by_id_and_duplicates_are_rejected() {
 
 #[test]
 fn deletion_is_rejected_if_delete_topic_enable_is_false() {
-    let fixture = Fixture::with_config(BrokerConfig { delete_topic_enable: false, ..Default::default() });
+    let fixture = Fixture::with_config(BrokerConfig {
+        settings: Settings { delete_topic_enable: false, ..Settings::default() }.into(),
+        ..Default::default()
+    });
     fixture.create_topic("a", 1, &[]);
     for version in 1..=6 {
         let response = delete_named(&fixture, version, &["a"]);

@@ -82,8 +82,12 @@ impl Transactions {
         producer_ids: &Arc<ProducerIds>,
         receiver: &Arc<MarkerReceiver>,
         peers: Arc<Peers>,
-        config: TransactionConfig,
     ) -> Arc<Self> {
+        let broker = &partitions.cluster.config;
+        let config = TransactionConfig {
+            settings: Arc::clone(&broker.settings),
+            id_limit: Arc::clone(&broker.transactional_id_limit),
+        };
         let markers = MarkerSender::new(&partitions.cluster, Arc::clone(receiver), Arc::clone(&peers));
         let runner = Runner {
             producer_ids: Arc::clone(producer_ids),

@@ -6,7 +6,7 @@
 //! Scripts and operators set them together with other configs, so they are validated, stored and described as in Kafka.
 //! Security and address configs are not accepted this way, because they must not appear to be in effect.
 
-use super::AllowedValues;
+use super::{AllowedValues, SETTINGS, Scope};
 
 /// A config that is accepted for compatibility.
 #[derive(Clone, Copy, Debug)]
@@ -34,11 +34,19 @@ const THROTTLE: AllowedValues = AllowedValues::Long(0, i64::MAX);
 /// A list of Java classes, which must be empty in Chronik.
 const NO_CLASSES: AllowedValues = AllowedValues::ListOf(&[]);
 
-/// The accepted configs, sorted by name.
-pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
+/// The accepted configs. They include the dynamic settings of remote storage, which a server without a bucket omits.
+pub(super) fn accepted_configs() -> impl Iterator<Item = AcceptedConfig> {
+    SETTINGS
+        .iter()
+        .filter(|def| def.needs_bucket() && def.scope == Scope::Dynamic && def.topic.is_none())
+        .map(|def| accepted(def.name, Some(def.default), def.allowed_values()))
+        .chain(WITHOUT_SETTING.iter().copied())
+}
+
+/// The accepted configs that are no settings, sorted by name.
+const WITHOUT_SETTING: &[AcceptedConfig] = &[
     accepted("background.threads", Some("10"), COUNT),
     accepted("config.providers", Some(""), NO_CLASSES),
-    accepted("follower.fetch.last.tiered.offset.enable", Some("false"), AllowedValues::Boolean),
     accepted("follower.replication.throttled.rate", None, THROTTLE),
     accepted(
         "group.coordinator.cached.buffer.max.bytes",
@@ -52,13 +60,9 @@ pub(super) const ACCEPTED_CONFIGS: &[AcceptedConfig] = &[
         AllowedValues::ListOf(&["org.apache.kafka.common.metrics.JmxReporter"]),
     ),
     accepted("num.io.threads", Some("8"), COUNT),
-    accepted("remote.fetch.max.wait.ms", Some("500"), COUNT),
-    accepted("remote.list.offsets.request.timeout.ms", Some("30000"), BYTES_PER_SECOND),
     accepted("remote.log.index.file.cache.total.size.bytes", Some("1073741824"), BYTES_PER_SECOND),
     accepted("remote.log.manager.copier.thread.pool.size", Some("10"), COUNT),
-    accepted("remote.log.manager.copy.max.bytes.per.second", Some("9223372036854775807"), BYTES_PER_SECOND),
     accepted("remote.log.manager.expiration.thread.pool.size", Some("10"), COUNT),
-    accepted("remote.log.manager.fetch.max.bytes.per.second", Some("9223372036854775807"), BYTES_PER_SECOND),
     accepted("remote.log.manager.follower.thread.pool.size", Some("2"), COUNT),
     accepted("remote.log.reader.threads", Some("10"), COUNT),
     accepted("replica.alter.log.dirs.io.max.bytes.per.second", None, THROTTLE),

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use chronik_metadata::{ConfigResource, Delta, MetadataImage, NODES_LEAVING_CONFIG};
 use chronik_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 
-use super::accepted::ACCEPTED_CONFIGS;
+use super::accepted::accepted_configs;
 use super::{AllowedValues, BrokerValues, ConfigSource, ConfigType, Loggers, TOPIC_CONFIGS, TopicConfigDef};
 use super::{
-    ReloadTls, TopicOverrides, TopicPolicy, TopicPolicySettings, effective, ignored, listener_entry,
+    ReloadTls, SETTINGS, SettingDef, Settings, TopicOverrides, TopicPolicy, effective, ignored,
+    listener_entry,
 };
 use crate::balance::NODES_JOINING_CONFIG;
 use crate::roles::{TopicOperation, allows};
@@ -61,15 +62,10 @@ pub struct DescribedConfig {
 }
 
 /// Configs that express one setting in different units, finest first. The finest one that is set wins.
-const UNITS: &[&[&str]] = &[
-    &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
-    &["log.roll.ms", "log.roll.hours"],
-    &["log.roll.jitter.ms", "log.roll.jitter.hours"],
-];
-
-/// Broker configs that are unset by default, although their topic configs have a default.
-const WITHOUT_DEFAULT: &[&str] =
-    &["log.flush.interval.ms", "log.retention.ms", "log.roll.jitter.ms", "log.roll.ms"];
+static UNITS: LazyLock<Vec<Vec<&str>>> = LazyLock::new(|| {
+    let names = |def: &SettingDef| def.units().map(|unit| unit.name).collect::<Vec<_>>();
+    SETTINGS.iter().map(names).filter(|names| 1 < names.len()).collect()
+});
 
 /// Called with the effective values whenever they change.
 pub type ValuesListener = Box<dyn Fn(&BrokerValues) + Send + Sync>;
@@ -126,9 +122,10 @@ impl BrokerConfigs {
     }
 
     fn put(&self, values: BrokerValues) {
-        let min_insync_replicas = values.get("min.insync.replicas").and_then(|value| value.parse().ok());
-        self.min_insync_replicas.store(min_insync_replicas.unwrap_or(1), Ordering::Relaxed);
-        match TopicPolicy::parse(&TopicPolicySettings::read(|name| values.get(name))) {
+        let settings = values.applied_to(Settings::default());
+        self.min_insync_replicas
+            .store(usize::try_from(settings.min_insync_replicas).unwrap_or(1), Ordering::Relaxed);
+        match TopicPolicy::parse(&settings) {
             Ok(policy) => *self.topic_policy.write() = Arc::new(policy),
             Err(error) => tracing::warn!("Ignoring the stored topic policy; set it again: {error}"),
         }
@@ -307,14 +304,15 @@ pub(super) fn source_of(synonyms: &[Synonym]) -> ConfigSource {
 
 /// Adds an entry for each topic config's broker synonym that the server does not list.
 fn with_topic_defaults(mut entries: Vec<BrokerConfigEntry>, given: &BrokerValues) -> Vec<BrokerConfigEntry> {
-    for def in TOPIC_CONFIGS {
+    for def in &*TOPIC_CONFIGS {
         let Some(name) = def.broker_synonym else { continue };
         let allowed = allowed_for_brokers(def, name);
         if let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) {
             entry.dynamic = Some(allowed);
             continue;
         }
-        let default = (!WITHOUT_DEFAULT.contains(&name)).then(|| def.default.to_owned());
+        let has_default = SettingDef::find(name).is_none_or(|setting| !setting.default.is_empty());
+        let default = has_default.then(|| def.default.to_owned());
         let value = given.get(name);
         entries.push(BrokerConfigEntry {
             name: name.to_owned(),
@@ -351,7 +349,7 @@ const NODE_LISTS: [(&str, &str); 2] = [
 
 /// Adds the configs accepted for compatibility and the node lists, and sorts by name.
 fn with_compatibility_entries(mut entries: Vec<BrokerConfigEntry>) -> Vec<BrokerConfigEntry> {
-    for accepted in ACCEPTED_CONFIGS {
+    for accepted in accepted_configs() {
         if let Some(entry) = entries.iter_mut().find(|entry| entry.name == accepted.name) {
             entry.dynamic = Some(accepted.allowed);
             continue;

@@ -18,8 +18,8 @@ use super::scopes::{check_format, check_record_limit_support};
 use super::topic::COMPACTION_LAGS;
 use super::{
     BrokerConfigs, BrokerRule, GroupConfigDef, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER,
-    SUBSCRIPTION_CONFIGS, Subscription, TopicConfigDef, TopicPolicy, TopicPolicySettings,
-    check_topic_constraints, is_kafka_broker_config, listener_entry, resource_type,
+    SUBSCRIPTION_CONFIGS, Settings, Subscription, TopicConfigDef, TopicPolicy, check_topic_constraints,
+    is_kafka_broker_config, listener_entry, resource_type,
 };
 use crate::api_error::ApiError;
 use crate::balance::NODES_JOINING_CONFIG;
@@ -461,8 +461,7 @@ impl BrokerConfigs {
         }
         let values = self.values().with(&resource, next.clone());
         if requested.iter().any(|name| name.starts_with("topic.policy.")) {
-            TopicPolicy::parse(&TopicPolicySettings::read(|name| values.get(name)))
-                .map_err(invalid_request)?;
+            TopicPolicy::parse(&values.applied_to(Settings::default())).map_err(invalid_request)?;
         }
         let mut broken = BrokerRule::violated(|name| self.number(name, &values));
         if let Some(rule) =

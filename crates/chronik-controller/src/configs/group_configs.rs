@@ -3,28 +3,35 @@
 //! Most override the broker config of the same name with the prefix `group.`, within bounds that are broker configs
 //! too. A group may have the configs of any type of group; only those of its own type apply.
 
-use super::AllowedValues;
 use super::group::{GroupConfigDef, GroupDefault, STICKY_ASSIGNOR};
+use super::{AllowedValues, SETTINGS};
 
-/// A config that overrides a broker config, without bounds.
-macro_rules! inherited {
-    ($type:literal, $name:literal, $allowed:expr, $documentation:literal) => {
-        GroupConfigDef {
-            default: GroupDefault::Broker(concat!("group.", $type, ".", $name)),
-            ..fixed(concat!($type, ".", $name), "", $allowed, $documentation)
+/// A config that overrides the setting whose row names it. It has that setting's type and minimum.
+const fn inherited(name: &'static str, documentation: &'static str) -> GroupConfigDef {
+    let mut rows = SETTINGS;
+    while let [setting, rest @ ..] = rows {
+        if matches!(setting.group, Some(group) if group.eq_ignore_ascii_case(name)) {
+            let mut allowed = setting.allowed_values();
+            if let AllowedValues::Int(_, max) = &mut allowed {
+                *max = i32::MAX;
+            }
+            let default = GroupDefault::Broker(setting.name);
+            return GroupConfigDef { default, ..fixed(name, "", allowed, documentation) };
         }
-    };
+        rows = rest;
+    }
+    panic!("no setting names this group config")
 }
 
 /// An integer that overrides a broker config, within the broker configs with the prefixes `min.` and `max.`.
 macro_rules! bounded {
-    ($type:literal, $name:literal, $min:literal, $documentation:literal) => {
+    ($type:literal, $name:literal, $documentation:literal) => {
         GroupConfigDef {
             bounds: [
                 Some(concat!("group.", $type, ".min.", $name)),
                 Some(concat!("group.", $type, ".max.", $name)),
             ],
-            ..inherited!($type, $name, AllowedValues::Int($min, i32::MAX), $documentation)
+            ..inherited(concat!($type, ".", $name), $documentation)
         }
     };
 }
@@ -58,27 +65,25 @@ macro_rules! timing {
             heartbeat_interval: bounded!(
                 $type,
                 "heartbeat.interval.ms",
-                1,
                 "The heartbeat interval of the group's members, in milliseconds."
             ),
             session_timeout: bounded!(
                 $type,
                 "session.timeout.ms",
-                1,
                 "The time without a heartbeat after which a member is removed from the group, in milliseconds."
             ),
             assignment_interval: bounded!(
                 $type,
                 "assignment.interval.ms",
-                0,
                 "The minimum time between two target assignments of the group, in milliseconds. If neither the group \
                  nor the broker sets it, groups of up to 20 members are assigned at once."
             ),
             assignor_offload: GroupConfigDef {
                 is_internal: true,
-                ..inherited!(
-                    $type,
-                    "assignor.offload.enable",
+                default: GroupDefault::Broker(concat!("group.", $type, ".assignor.offload.enable")),
+                ..fixed(
+                    concat!($type, ".assignor.offload.enable"),
+                    "",
                     AllowedValues::Boolean,
                     "Whether the assignor runs on a background thread. Has no effect: Chronik decides this itself."
                 )
@@ -98,19 +103,17 @@ pub const STREAMS_TIMING: TimingConfigs = timing!("streams");
 pub const SHARE_LOCK_DURATION: GroupConfigDef = bounded!(
     "share",
     "record.lock.duration.ms",
-    1000,
     "How long a member may hold a record before it is delivered again, in milliseconds."
 );
 
 /// `share.delivery.count.limit`.
 pub const SHARE_DELIVERY_COUNT_LIMIT: GroupConfigDef =
-    bounded!("share", "delivery.count.limit", 2, "How often a record is delivered before it is archived.");
+    bounded!("share", "delivery.count.limit", "How often a record is delivered before it is archived.");
 
 /// `share.partition.max.record.locks`.
 pub const SHARE_RECORD_LOCKS: GroupConfigDef = bounded!(
     "share",
     "partition.max.record.locks",
-    100,
     "The maximum number of records of one partition that are in flight."
 );
 
@@ -176,62 +179,50 @@ pub const DEAD_LETTER_COPY: GroupConfigDef = fixed(
 /// `streams.num.standby.replicas`.
 pub const STREAMS_STANDBY_REPLICAS: GroupConfigDef = GroupConfigDef {
     bounds: [None, Some("group.streams.max.standby.replicas")],
-    ..inherited!(
-        "streams",
-        "num.standby.replicas",
-        AllowedValues::Int(0, i32::MAX),
-        "The number of standby replicas of each stateful task."
-    )
+    ..inherited("streams.num.standby.replicas", "The number of standby replicas of each stateful task.")
 };
 
 /// `streams.initial.rebalance.delay.ms`.
-pub const STREAMS_INITIAL_DELAY: GroupConfigDef = inherited!(
-    "streams",
-    "initial.rebalance.delay.ms",
-    AllowedValues::Int(0, i32::MAX),
-    "How long an empty group waits for more members before it assigns tasks, in milliseconds."
+pub const STREAMS_INITIAL_DELAY: GroupConfigDef = inherited(
+    "streams.initial.rebalance.delay.ms",
+    "How long an empty group waits for more members before it assigns tasks, in milliseconds.",
 );
 
 /// `streams.task.offset.interval.ms`.
 pub const STREAMS_TASK_OFFSET_INTERVAL: GroupConfigDef = GroupConfigDef {
     bounds: [Some("group.streams.min.task.offset.interval.ms"), None],
     is_internal: true,
-    ..inherited!(
-        "streams",
-        "task.offset.interval.ms",
-        AllowedValues::Int(1, i32::MAX),
-        "How often members report the offsets of their tasks, in milliseconds."
+    ..inherited(
+        "streams.task.offset.interval.ms",
+        "How often members report the offsets of their tasks, in milliseconds.",
     )
 };
 
 const STREAMS_WARMUP_REPLICAS: GroupConfigDef = GroupConfigDef {
     bounds: [None, Some("group.streams.max.warmup.replicas")],
     is_internal: true,
-    ..inherited!(
-        "streams",
-        "num.warmup.replicas",
+    default: GroupDefault::Broker("group.streams.num.warmup.replicas"),
+    ..fixed(
+        "streams.num.warmup.replicas",
+        "",
         AllowedValues::Int(0, i32::MAX),
-        "The maximum number of warm-up tasks. Has no effect: the sticky assignor assigns none."
+        "The maximum number of warm-up tasks. Has no effect: the sticky assignor assigns none.",
     )
 };
 
 /// `streams.acceptable.recovery.lag`.
 pub const STREAMS_RECOVERY_LAG: GroupConfigDef = GroupConfigDef {
     is_internal: true,
-    ..inherited!(
-        "streams",
-        "acceptable.recovery.lag",
-        AllowedValues::Long(0, i64::MAX),
-        "The changelog lag up to which members consider a task caught up, in offsets."
+    ..inherited(
+        "streams.acceptable.recovery.lag",
+        "The changelog lag up to which members consider a task caught up, in offsets.",
     )
 };
 
 /// `streams.rack.aware.assignment.tags`.
-pub const STREAMS_RACK_AWARE_TAGS: GroupConfigDef = inherited!(
-    "streams",
-    "rack.aware.assignment.tags",
-    AllowedValues::TagKeys,
-    "The keys of the client tags that members are expected to have."
+pub const STREAMS_RACK_AWARE_TAGS: GroupConfigDef = inherited(
+    "streams.rack.aware.assignment.tags",
+    "The keys of the client tags that members are expected to have.",
 );
 
 pub(super) const STREAMS_ASSIGNOR: GroupConfigDef = GroupConfigDef {

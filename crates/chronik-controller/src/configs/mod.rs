@@ -50,8 +50,8 @@ pub use schemas::{SchemaRules, SubjectStrategy, VALIDATION_SWITCHES, enables_val
 pub(crate) use scopes::check_record_limit_support;
 pub use scopes::{COPY_DIR, check_cordoned, configured_dir};
 pub use topic::{
-    ConfigSource, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicCleanup, TopicCompression, TopicConfigDef,
-    TopicOverrides, TopicSettings, check_topic_constraints, effective,
+    ConfigSource, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicConfigDef, TopicOverrides,
+    check_topic_constraints, effective, topic_settings,
 };
 pub use topic_policy::TopicPolicy;
 pub use values::BrokerValues;

@@ -6,7 +6,7 @@ use chronik_metadata::{ConfigResource, FINALIZE_ADVICE, MetadataImage, PARITY_FO
 use chronik_types::ErrorCode;
 
 use super::topic::RECORD_BYTES_MAX;
-use super::{BrokerConfigs, Scope, Setting, TopicConfigDef, TopicOverrides, list_items, listener};
+use super::{BrokerConfigs, Scope, SettingDef, TopicConfigDef, TopicOverrides, list_items, listener};
 use crate::api_error::ApiError;
 
 const CORDONED: &str = "cordoned.log.dirs";
@@ -75,7 +75,8 @@ impl BrokerConfigs {
         let is_for_all = *resource == ConfigResource::BrokerDefault;
         let is_own = *resource == ConfigResource::Broker(self.node_id);
         let store = listener::split(name).filter(|(_, setting)| setting.starts_with("ssl."));
-        let scope = store.map(|_| Scope::PerBroker).or_else(|| Setting::find(name).map(|it| it.scope));
+        let own_scope = SettingDef::find(name).map(|it| it.scope);
+        let scope = store.map(|_| Scope::PerBroker).or(own_scope);
         if scope == Some(Scope::PerBroker) && is_for_all {
             return Err(invalid(format!(
                 "Cannot update these configs at default cluster level, broker id must be specified: [{name}]"
@@ -84,7 +85,8 @@ impl BrokerConfigs {
         if scope == Some(Scope::ClusterWide) && !is_for_all {
             return Err(invalid(format!("{name} can only be set cluster-wide, not for a single broker.")));
         }
-        if Setting::find(name).is_some() && !value.is_empty() {
+        // Earlier formats have no settings with these scopes.
+        if matches!(own_scope, Some(Scope::PerBroker | Scope::ClusterWide)) && !value.is_empty() {
             check_format(image, name).map_err(unsupported)?;
         }
         check_record_limit_support(image, &[(name.to_owned(), value.to_owned())].into())

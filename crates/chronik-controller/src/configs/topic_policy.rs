@@ -8,7 +8,7 @@ use std::fmt;
 use chronik_types::ErrorCode;
 use regex::{Regex, RegexBuilder};
 
-use super::{BrokerValues, ConfigType, TopicConfigDef, TopicOverrides, TopicPolicySettings, effective};
+use super::{BrokerValues, ConfigType, Settings, TopicConfigDef, TopicOverrides, effective};
 use crate::api_error::ApiError;
 
 const NAME_PATTERN: &str = "topic.policy.name.pattern";
@@ -86,7 +86,7 @@ pub struct TopicPolicy {
 
 impl TopicPolicy {
     /// Parses the settings, or returns the message for the operator.
-    pub fn parse(settings: &TopicPolicySettings) -> Result<Self, String> {
+    pub fn parse(settings: &Settings) -> Result<Self, String> {
         let compile = |name: &str, pattern: &Option<String>| {
             let compiled = pattern.as_deref().map(whole_match).transpose();
             compiled.map_err(|error| {
@@ -96,9 +96,14 @@ impl TopicPolicy {
             })
         };
         Ok(Self {
-            name: compile(NAME_PATTERN, &settings.name_pattern)?.zip(settings.name_pattern.clone()),
-            exempt: compile("topic.policy.exempt.pattern", &settings.exempt_pattern)?,
-            ranges: settings.ranges.iter().map(|text| Range::parse(text)).collect::<Result<_, _>>()?,
+            name: compile(NAME_PATTERN, &settings.topic_policy_name_pattern)?
+                .zip(settings.topic_policy_name_pattern.clone()),
+            exempt: compile("topic.policy.exempt.pattern", &settings.topic_policy_exempt_pattern)?,
+            ranges: settings
+                .topic_policy_ranges
+                .iter()
+                .map(|text| Range::parse(text))
+                .collect::<Result<_, _>>()?,
         })
     }
 
@@ -176,11 +181,8 @@ mod tests {
     use super::*;
 
     fn policy(pattern: &str, ranges: &str) -> Result<TopicPolicy, String> {
-        TopicPolicy::parse(&TopicPolicySettings::read(|name| match name {
-            NAME_PATTERN => Some(pattern),
-            RANGES => Some(ranges),
-            _ => Some("_.*"),
-        }))
+        let values = [(NAME_PATTERN, pattern), (RANGES, ranges), ("topic.policy.exempt.pattern", "_.*")];
+        TopicPolicy::parse(&Settings::default().with(values))
     }
 
     fn overrides(name: &str, value: &str) -> TopicOverrides {

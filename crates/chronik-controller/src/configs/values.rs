@@ -7,7 +7,7 @@ use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage, SCHEMA_REGISTRY
 use chronik_types::NodeId;
 
 use super::remote_rules::{BACKUP_ENABLE, BROKER_BACKUP_ENABLE, SKIP_LOST};
-use super::{ConfigSource, TopicOverrides, UPLOAD_FIRST, ignored};
+use super::{ConfigSource, Settings, TopicOverrides, UPLOAD_FIRST, Value, ignored};
 
 /// Broker config values in three layers, in order of precedence: dynamic per-broker, dynamic cluster-wide, and static.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,6 +86,17 @@ impl BrokerValues {
     /// The effective value.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.find(name).map(|(value, _)| value)
+    }
+
+    /// The effective value, or `at_start` if there is no valid one.
+    pub fn get_or<T: Value>(&self, name: &str, at_start: T) -> T {
+        self.get(name).and_then(|text| T::parse(text).ok()).unwrap_or(at_start)
+    }
+
+    /// Overrides settings with the effective values.
+    pub fn applied_to(&self, settings: Settings) -> Settings {
+        let names = self.layers().flat_map(|(_, layer)| layer.keys());
+        settings.with(names.filter_map(|name| Some((name.as_str(), self.get(name)?))))
     }
 
     /// The layers, in order of precedence.

@@ -1,42 +1,18 @@
-//! The settings of the group coordinator, under Kafka's names and with Kafka's defaults.
+//! The configuration and the fixed limits of the group coordinator.
+
+use std::sync::Arc;
+
+use chronik_config::{Settings, deref_to_settings};
 
 use crate::group::catalog::SharedCatalog;
-use crate::group::consumer::config::ConsumerGroupConfig;
 use crate::group::limits::GroupLimits;
 use crate::group::rebalance::RebalanceCounts;
-use crate::group::share::ShareGroupConfig;
-use crate::group::streams::config::StreamsGroupConfig;
 
-/// Limits and delays of the group coordinator. Each field's comment names its broker config.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The settings and the shared state that a group coordinator gets from its broker.
+#[derive(Clone, Debug, Default)]
 pub struct GroupConfig {
-    /// `group.min.session.timeout.ms`: a `JoinGroup` below it is rejected with `INVALID_SESSION_TIMEOUT`.
-    pub group_min_session_timeout_ms: i32,
-    /// `group.max.session.timeout.ms`: a `JoinGroup` above it is rejected with `INVALID_SESSION_TIMEOUT`.
-    pub group_max_session_timeout_ms: i32,
-    /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members after the first.
-    pub group_initial_rebalance_delay_ms: u64,
-    /// `group.disconnected.member.timeout.ms`: how long a dynamic member may be without a connection.
-    pub disconnected_member_timeout_ms: Option<u64>,
-    /// `group.max.size`: the maximum number of members in one group.
-    pub group_max_size: usize,
-    /// `offsets.commit.timeout.ms`: how long a reply waits for its records to be committed.
-    pub offsets_commit_timeout_ms: u64,
-    /// `offset.metadata.max.bytes`: the longest metadata of a committed offset. Kafka counts UTF-16 units.
-    pub offset_metadata_bytes_max: usize,
-    /// `offsets.retention.minutes`, in milliseconds (KIP-211).
-    pub offsets_retention_ms: i64,
-    /// `offsets.retention.check.interval.ms`: how often to check for expired offsets and empty groups.
-    pub offsets_retention_check_interval_ms: u64,
-    /// How long a new member may wait in its first rebalance before it is evicted. Kafka fixes this at five minutes, so
-    /// that a client that gave up during a long rebalance does not stay in the group forever.
-    pub new_member_join_timeout_ms: u64,
-    /// The settings of groups of the consumer protocol.
-    pub consumer: ConsumerGroupConfig,
-    /// The settings of share groups.
-    pub share: ShareGroupConfig,
-    /// The settings of streams groups.
-    pub streams: StreamsGroupConfig,
+    /// The broker's settings.
+    pub settings: Arc<Settings>,
     /// The cluster's topics and group configs.
     pub catalog: SharedCatalog,
     /// The limits that all group coordinators of the node share.
@@ -45,28 +21,11 @@ pub struct GroupConfig {
     pub rebalances: RebalanceCounts,
 }
 
-impl Default for GroupConfig {
-    fn default() -> Self {
-        Self {
-            group_min_session_timeout_ms: 6_000,
-            group_max_session_timeout_ms: 1_800_000,
-            group_initial_rebalance_delay_ms: 3_000,
-            disconnected_member_timeout_ms: None,
-            group_max_size: 2_147_483_647,
-            offsets_commit_timeout_ms: 5_000,
-            offset_metadata_bytes_max: 4_096,
-            offsets_retention_ms: 10_080 * 60_000,
-            offsets_retention_check_interval_ms: 600_000,
-            new_member_join_timeout_ms: 300_000,
-            consumer: ConsumerGroupConfig::default(),
-            share: ShareGroupConfig::default(),
-            streams: StreamsGroupConfig::default(),
-            catalog: SharedCatalog::default(),
-            limits: GroupLimits::default(),
-            rebalances: RebalanceCounts::default(),
-        }
-    }
-}
+deref_to_settings!(GroupConfig);
+
+/// How long a new member may wait in its first rebalance before it is evicted. Kafka fixes this at five minutes, so
+/// that a client that gave up during a long rebalance does not stay in the group forever.
+pub(crate) const NEW_MEMBER_JOIN_TIMEOUT_MS: u64 = 300_000;
 
 /// The maximum number of pending member ids (KIP-394) per group. Any client can request one, and each costs a timer and
 /// a string. 10,000 is far beyond any real group.

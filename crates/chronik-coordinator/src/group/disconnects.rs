@@ -26,7 +26,7 @@ pub(crate) type MemberConnections = BTreeMap<u64, BTreeSet<(Arc<str>, Arc<str>)>
 impl GroupCoordinator {
     /// Records that a request's connection belongs to a member.
     pub(crate) fn record_connection(&mut self, context: &RequestContext, group_id: &str, member_id: &str) {
-        if self.config.disconnected_member_timeout_ms.is_none() || member_id.is_empty() {
+        if self.config.disconnected_member_timeout_ms().is_none() || member_id.is_empty() {
             return;
         }
         let mut members = self.connections.remove(&context.connection).unwrap_or_default();
@@ -41,7 +41,7 @@ impl GroupCoordinator {
     /// Starts the timers of the members that have used a connection which is now closed.
     pub fn connection_closed(&mut self, now: Now, connection: u64) {
         let members = self.connections.remove(&connection).unwrap_or_default();
-        let Some(timeout_ms) = self.config.disconnected_member_timeout_ms else { return };
+        let Some(timeout_ms) = self.config.disconnected_member_timeout_ms() else { return };
         for (group, member) in members {
             self.timers.schedule(Timer::Disconnected { group, member }, now.monotonic.plus_ms(timeout_ms));
         }

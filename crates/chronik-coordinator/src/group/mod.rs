@@ -28,25 +28,22 @@ mod timers;
 mod topics;
 
 pub use api::{CopiedOffset, offset_fetch_error, offset_fetch_groups, offset_fetch_response};
-pub use assignor::Assignor;
 pub use catalog::{Catalog, SharedCatalog};
 pub use config::GroupConfig;
-pub use consumer::config::{ConsumerGroupConfig, MigrationPolicy};
 pub use consumer::regexes::ResolvedRegex;
 pub use coordinator::GroupCoordinator;
 pub use limits::GroupLimits;
 pub use modern::GroupType;
-pub use modern::timing::{GroupOverrides, Timing};
+pub use modern::timing::GroupOverrides;
 pub use rebalance::RebalanceCounts;
 pub use records::ReplayError;
 pub(crate) use records::encode;
 #[cfg(test)]
 pub(crate) use records::tests::golden;
 pub use response::Response;
-pub use share::ShareGroupConfig;
 pub use share::state_changes::{StateChange, StateChangeId};
 pub use stats::GroupStats;
-pub use streams::config::{StreamsGroupConfig, StreamsOverrides};
+pub use streams::config::StreamsOverrides;
 pub use streams::internal_topics::InternalTopic;
 pub use streams::response::StatusCode as StreamsStatus;
 pub use topics::Topics;

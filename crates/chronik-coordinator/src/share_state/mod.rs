@@ -10,7 +10,9 @@ mod records;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use chronik_config::{Settings, deref_to_settings};
 use chronik_protocol::records::EndTxnMarker;
 use chronik_share::{SharePartitionId, ShareState};
 use chronik_types::{ErrorCode, MonotonicMs, Now, Offset};
@@ -25,29 +27,16 @@ use crate::runtime::{
 pub use records::ShareReplayError;
 use records::{Change, Stored, Update};
 
-/// The `share.coordinator.*` broker configs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The settings and the shared state that a share coordinator gets from its broker.
+#[derive(Clone, Debug, Default)]
 pub struct ShareCoordinatorConfig {
-    /// `write.timeout.ms`: how long a response waits for its record to be committed.
-    pub write_timeout_ms: u64,
-    /// `snapshot.update.records.per.snapshot`.
-    pub updates_per_snapshot: u32,
-    /// `state.topic.prune.interval.ms`: how often old snapshots are renewed and the log is truncated.
-    pub prune_interval_ms: u64,
+    /// The broker's settings.
+    pub settings: Arc<Settings>,
     /// The cluster's topics.
     pub catalog: SharedCatalog,
 }
 
-impl Default for ShareCoordinatorConfig {
-    fn default() -> Self {
-        Self {
-            write_timeout_ms: 5_000,
-            updates_per_snapshot: 500,
-            prune_interval_ms: 300_000,
-            catalog: SharedCatalog::default(),
-        }
-    }
-}
+deref_to_settings!(ShareCoordinatorConfig);
 
 /// The response to a request. Only reads and summaries return a state that matters.
 pub type StateResult = Result<ShareState, ErrorCode>;
@@ -101,7 +90,7 @@ impl CoordinatorTypes for ShareCoordinator {
     type Changes = (SharePartitionId, Change);
 
     fn write_timeout_ms(config: &ShareCoordinatorConfig) -> u64 {
-        config.write_timeout_ms
+        config.share_coordinator_write_timeout_ms
     }
 }
 
@@ -308,7 +297,10 @@ impl ShareCoordinator {
     }
 
     fn schedule_prune(&mut self, now: Now) {
-        self.timers.schedule(Timer::Prune, now.monotonic.plus_ms(self.config.prune_interval_ms.max(1)));
+        self.timers.schedule(
+            Timer::Prune,
+            now.monotonic.plus_ms(self.config.share_coordinator_state_topic_prune_interval_ms.max(1)),
+        );
     }
 
     /// Deletes the records below the oldest needed snapshot, and renews the snapshots that were already there last time,

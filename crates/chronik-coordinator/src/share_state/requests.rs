@@ -146,7 +146,7 @@ impl ShareCoordinator {
 
     /// The record for an update: the update itself, or a snapshot that includes it.
     fn update(&self, now: Now, stored: &Stored, state: ShareState) -> Change {
-        if stored.update_count < self.config.updates_per_snapshot {
+        if stored.update_count < self.config.share_coordinator_snapshot_update_records_per_snapshot {
             return Change::Update(Update { snapshot_epoch: stored.snapshot_epoch, state });
         }
         let mut next = stored.clone();

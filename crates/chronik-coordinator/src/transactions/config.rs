@@ -1,30 +1,24 @@
-//! The settings of the transaction coordinator, under Kafka's names and with Kafka's defaults.
+//! The configuration and the fixed limits of the transaction coordinator.
 
 use std::sync::Arc;
 
+use chronik_config::{Settings, deref_to_settings};
 use chronik_types::{Limit, LimitKind};
 
-/// Limits of the transaction coordinator. Each field's comment names its broker config.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The settings and the shared state that a transaction coordinator gets from its broker.
+#[derive(Clone, Debug)]
 pub struct TransactionConfig {
-    /// `transaction.max.timeout.ms`: an `InitProducerId` above it is rejected with `INVALID_TRANSACTION_TIMEOUT`.
-    pub transaction_max_timeout_ms: i32,
-    /// `transactional.id.expiration.ms`: an id that is unused for this long expires.
-    pub transactional_id_expiration_ms: i64,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: how often to check for expired ids.
-    pub expiration_check_interval_ms: u64,
+    /// The broker's settings.
+    pub settings: Arc<Settings>,
     /// `max.transactional.ids`, which all transaction coordinators of the node share.
     pub id_limit: Arc<Limit>,
 }
 
+deref_to_settings!(TransactionConfig);
+
 impl Default for TransactionConfig {
     fn default() -> Self {
-        Self {
-            transaction_max_timeout_ms: 900_000,
-            transactional_id_expiration_ms: 604_800_000,
-            expiration_check_interval_ms: 3_600_000,
-            id_limit: Limit::new(LimitKind::TransactionalIds),
-        }
+        Self { settings: Arc::default(), id_limit: Limit::new(LimitKind::TransactionalIds) }
     }
 }
 

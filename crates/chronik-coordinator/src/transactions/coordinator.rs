@@ -199,7 +199,8 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn set_config(&mut self, now: Now, config: TransactionConfig) {
-        let is_rescheduled = self.config.expiration_check_interval_ms != config.expiration_check_interval_ms;
+        let is_rescheduled = self.config.transaction_remove_expired_transaction_cleanup_interval_ms
+            != config.transaction_remove_expired_transaction_cleanup_interval_ms;
         self.config = config;
         if is_rescheduled && self.phase == Phase::Active {
             self.schedule_expiry(now);

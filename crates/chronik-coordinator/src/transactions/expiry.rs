@@ -13,14 +13,16 @@ const KEY_OVERHEAD_BYTES: usize = 4;
 
 impl TransactionCoordinator {
     pub(super) fn schedule_expiry(&mut self, now: Now) {
-        let deadline = now.monotonic.plus_ms(self.config.expiration_check_interval_ms.max(1));
+        let deadline = now
+            .monotonic
+            .plus_ms(self.config.transaction_remove_expired_transaction_cleanup_interval_ms.max(1));
         self.timers.schedule(Timer::Expiry, deadline);
     }
 
     /// Removes ids that were unused for `transactional.id.expiration.ms`. An id with an incomplete transaction never
     /// expires, because only its record lists the partitions that need markers.
     pub(super) fn expire(&mut self, now: Now, fx: &mut Effects) {
-        let oldest = now.wall.get().saturating_sub(self.config.transactional_id_expiration_ms);
+        let oldest = now.wall.get().saturating_sub(self.config.transactional_id_expiration_ms.into());
         let has_expired = |entry: &Entry| {
             let transaction = entry.transaction.as_ref().filter(|_| entry.pending.is_none());
             transaction.is_some_and(|transaction| {

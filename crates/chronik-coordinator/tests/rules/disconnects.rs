@@ -1,5 +1,6 @@
 //! `group.disconnected.member.timeout.ms` in classic groups.
 
+use chronik_config::Settings;
 use chronik_coordinator::{GroupConfig, RequestContext};
 use chronik_protocol::messages::HeartbeatRequest;
 use chronik_types::ErrorCode;
@@ -7,7 +8,10 @@ use chronik_types::ErrorCode;
 use crate::common::{Harness, Join};
 
 fn removing() -> Harness {
-    Harness::with(GroupConfig { disconnected_member_timeout_ms: Some(1_000), ..GroupConfig::default() })
+    Harness::with(GroupConfig {
+        settings: Settings { group_disconnected_member_timeout_ms: 1_000, ..Settings::default() }.into(),
+        ..GroupConfig::default()
+    })
 }
 
 fn close(harness: &mut Harness, connection: u64) {

@@ -1,5 +1,6 @@
 //! The state of a group after a coordinator failover.
 
+use chronik_config::Settings;
 use chronik_coordinator::{Coordinator as _, GroupConfig};
 use chronik_types::{ErrorCode, TimestampMs};
 
@@ -109,7 +110,10 @@ fn leave_is_answered_after_the_departure_is_committed() {
 
 #[test]
 fn many_departures_are_coalesced_into_few_records() {
-    let config = GroupConfig { group_initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
+    let config = GroupConfig {
+        settings: Settings { group_initial_rebalance_delay_ms: 0, ..Settings::default() }.into(),
+        ..GroupConfig::default()
+    };
     let mut harness = Harness::with(config);
     let members = harness.stable_group("g", 101);
     let before = harness.log.len();

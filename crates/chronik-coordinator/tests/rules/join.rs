@@ -1,5 +1,6 @@
 //! `JoinGroup` and the join phase.
 
+use chronik_config::Settings;
 use chronik_coordinator::{Coordinator as _, GroupConfig};
 use chronik_types::ErrorCode;
 
@@ -114,8 +115,10 @@ fn initial_delay_is_capped_by_the_rebalance_timeout() {
 
 #[test]
 fn without_an_initial_delay_the_first_generation_starts_immediately() {
-    let mut harness =
-        Harness::with(GroupConfig { group_initial_rebalance_delay_ms: 0, ..Default::default() });
+    let mut harness = Harness::with(GroupConfig {
+        settings: Settings { group_initial_rebalance_delay_ms: 0, ..Settings::default() }.into(),
+        ..Default::default()
+    });
     let (join, _) = harness.send_new(&Join::default());
     harness.advance(0);
     assert_eq!(harness.joined(join).generation_id, 1);
@@ -234,7 +237,10 @@ fn second_join_of_a_member_fails_the_first_with_a_retriable_error() {
 
 #[test]
 fn full_group_rejects_new_members() {
-    let mut harness = Harness::with(GroupConfig { group_max_size: 2, ..GroupConfig::default() });
+    let mut harness = Harness::with(GroupConfig {
+        settings: Settings { group_max_size: 2, ..Settings::default() }.into(),
+        ..GroupConfig::default()
+    });
     let members = harness.stable_group("g", 2);
     assert_eq!(join_error(&mut harness, &Join::default()), ErrorCode::GroupMaxSizeReached);
     let member = harness.send_join(&Join { member_id: &members[1], ..Join::default() });

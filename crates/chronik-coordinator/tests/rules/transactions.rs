@@ -107,7 +107,7 @@ fn stale_member_cannot_commit_transactional_offsets() {
 fn group_with_an_open_transaction_does_not_expire() {
     let mut harness = Harness::new();
     commit(&mut harness, 5, -1, "");
-    let retention_ms = u64::try_from(harness.config.offsets_retention_ms).unwrap();
+    let retention_ms = u64::try_from(harness.config.offsets_retention_ms()).unwrap();
     harness.advance(2 * retention_ms);
     assert_eq!(harness.state("g"), "Empty");
     end(&mut harness, COMMIT);

@@ -29,6 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use chronik_config::{DEFAULTS, Settings};
 use chronik_types::{MonotonicMs, Now, Offset, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
@@ -70,17 +71,24 @@ pub struct CleanerOptions {
     pub hash_secret: [u64; 2],
 }
 
-impl Default for CleanerOptions {
-    fn default() -> Self {
+impl From<&Settings> for CleanerOptions {
+    fn from(settings: &Settings) -> Self {
         Self {
-            thread_count: 1,
-            dedupe_buffer_bytes: 128 * 1024 * 1024,
-            dedupe_buffer_load_factor: 0.9,
-            io_buffer_bytes: 512 * 1024,
-            io_max_bytes_per_second: f64::MAX,
-            backoff_ms: 15_000,
+            thread_count: settings.log_cleaner_threads,
+            dedupe_buffer_bytes: usize::try_from(settings.log_cleaner_dedupe_buffer_size)
+                .unwrap_or(usize::MAX),
+            dedupe_buffer_load_factor: settings.log_cleaner_io_buffer_load_factor,
+            io_buffer_bytes: settings.log_cleaner_io_buffer_size,
+            io_max_bytes_per_second: settings.log_cleaner_io_max_bytes_per_second,
+            backoff_ms: settings.log_cleaner_backoff_ms,
             hash_secret: [0, 0],
         }
+    }
+}
+
+impl Default for CleanerOptions {
+    fn default() -> Self {
+        Self::from(&*DEFAULTS)
     }
 }
 

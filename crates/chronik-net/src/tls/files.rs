@@ -2,23 +2,12 @@
 
 use std::sync::{Arc, OnceLock};
 
+pub use chronik_config::ClientAuth;
 use chronik_tls::{Content, Identities, KeyStore, StoreError, TrustStore};
 use rustls::client::Resumption;
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use thiserror::Error;
-
-/// Whether clients must present certificates (`ssl.client.auth`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ClientAuth {
-    /// No certificate is requested.
-    #[default]
-    None,
-    /// A certificate is optional.
-    Requested,
-    /// A certificate is required.
-    Required,
-}
 
 /// The TLS settings of a listener.
 #[derive(Clone, Debug)]

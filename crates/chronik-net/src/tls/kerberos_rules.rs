@@ -2,11 +2,19 @@
 
 use std::str::FromStr;
 
+use chronik_config::{Invalid, Value};
+
 use super::principal_rules::{Case, PatternRule};
 
 /// An ordered list of rules. The first one that gives a name applies.
 #[derive(Clone, Debug)]
 pub struct KerberosRules(Vec<Option<Rule>>);
+
+impl Value for KerberosRules {
+    fn parse(text: &str) -> Result<Self, Invalid> {
+        text.parse().map_err(Some)
+    }
+}
 
 /// `RULE:[COUNT:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L`. The rule `DEFAULT` is `None`.
 #[derive(Clone, Debug)]

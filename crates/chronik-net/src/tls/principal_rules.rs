@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use chronik_config::{Invalid, Value};
 use chronik_regex::java::{self, Translation};
 use chronik_security::Principal;
 use fancy_regex::{Regex, RegexBuilder};
@@ -12,6 +13,12 @@ const BACKTRACKS_MAX: usize = 500_000;
 /// An ordered list of rules. The first match wins.
 #[derive(Clone, Debug)]
 pub struct PrincipalRules(Vec<Rule>);
+
+impl Value for PrincipalRules {
+    fn parse(text: &str) -> Result<Self, Invalid> {
+        text.parse().map_err(Some)
+    }
+}
 
 #[derive(Clone, Debug)]
 enum Rule {

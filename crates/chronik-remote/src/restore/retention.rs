@@ -3,6 +3,9 @@
 //! Of the old brokers' values of a setting, the one that keeps the most counts. It becomes a cluster-wide dynamic config
 //! if a new broker would keep less.
 
+use std::sync::LazyLock;
+
+use chronik_config::SettingDef;
 use chronik_metadata::{ConfigMap, ConfigResource, MetadataImage};
 
 use super::is_internal_topic;
@@ -20,17 +23,20 @@ const INT_MAX: &str = "2147483647";
 const LONG_MAX: &str = "9223372036854775807";
 
 /// The broker settings that decide how long data is kept, with their defaults.
-pub const SETTINGS: [(&str, &str); 9] = [
-    ("log.cleaner.delete.retention.ms", "86400000"),
-    (MAX_COMPACTION_LAG, LONG_MAX),
-    (MIN_COMPACTION_LAG, "0"),
-    (CLEANUP_POLICY, "delete"),
-    (BACKUP_ENABLE, "true"),
-    ("log.retention.bytes", "-1"),
-    ("log.retention.ms", "604800000"),
-    (OFFSETS_RETENTION, "10080"),
-    (CHECKPOINT_RETENTION, "86400000"),
-];
+pub static SETTINGS: LazyLock<[(&str, &str); 9]> = LazyLock::new(|| {
+    [
+        "log.cleaner.delete.retention.ms",
+        MAX_COMPACTION_LAG,
+        MIN_COMPACTION_LAG,
+        CLEANUP_POLICY,
+        BACKUP_ENABLE,
+        "log.retention.bytes",
+        "log.retention.ms",
+        OFFSETS_RETENTION,
+        CHECKPOINT_RETENTION,
+    ]
+    .map(|name| (name, &*SettingDef::find(name).expect("it has a row").effective_default().leak()))
+});
 
 /// The values that are assumed for a cluster that has not recorded its own.
 const NO_EXPIRY: [(&str, &str); 4] = [
@@ -69,7 +75,7 @@ pub fn recorded(old: &MetadataImage) -> ConfigMap {
 /// The cluster-wide configs that a cluster needs whose brokers have these static settings. Absent ones are the defaults.
 pub fn to_carry_over(old: &MetadataImage, new_brokers: &[&ConfigMap]) -> ConfigMap {
     let on_any_broker = |name: &str, holds: &dyn Fn(&str) -> bool| {
-        let default = value_in(&SETTINGS, name);
+        let default = value_in(&*SETTINGS, name);
         let values = new_brokers.iter().map(|given| given.get(name).map(String::as_str));
         values.filter_map(|given| cluster_wide(old, name).or(given).or(default)).any(holds)
     };

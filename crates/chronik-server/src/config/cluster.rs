@@ -7,10 +7,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use chronik_config::SettingDef;
+
 use super::advertise::{Advertise, parse_host};
 use super::external::ExternalListeners;
 use super::load::{ConfigError, Origin, SettingSource};
-use super::options::{Config, option};
+use super::options::Config;
 use super::peers::{Peer, Peers};
 
 /// The file below the data directory that persists the cluster's members, in the format of `cluster.peers`.
@@ -104,7 +106,7 @@ impl Config {
         if values.written("node.id").origin != Origin::Default {
             return Ok(());
         }
-        let text = option(because_of).and_then(|spec| values.text(spec)).unwrap_or_default();
+        let text = SettingDef::find(because_of).and_then(|spec| values.text(spec)).unwrap_or_default();
         let shown = self.cluster_peers.as_ref().map_or_else(|| text.to_owned(), Peers::to_string);
         let because = values.written(because_of);
         contradiction(format!(
@@ -141,7 +143,7 @@ impl Config {
         self.raft_port = own.raft_port;
         let advertise =
             self.advertise.get_or_insert_with(|| Advertise { host: own.host.clone(), port: None });
-        advertise.port.get_or_insert(self.kafka_port);
+        advertise.port.get_or_insert(self.settings.kafka_port);
         self.own_address = Some(own);
         Ok(())
     }
@@ -166,7 +168,8 @@ impl Config {
             self.persisted_members.iter().flat_map(Peers::as_slice).filter(|peer| peer.id != self.node_id);
         let has_listed_address =
             |other: &Peer| (&other.host, other.raft_port) == (&listed.host, listed.raft_port);
-        let text = option("cluster.peers").and_then(|spec| self.values.text(spec)).unwrap_or_default();
+        let text =
+            SettingDef::find("cluster.peers").and_then(|spec| self.values.text(spec)).unwrap_or_default();
         let is_named = || {
             let mut entries = text.split(',').filter_map(|entry| entry.trim().split_once('@'));
             entries.any(|(id, _)| id.parse() == Ok(self.node_id.get()))

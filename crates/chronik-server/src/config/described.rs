@@ -6,11 +6,11 @@
 use chronik_broker::config::{
     Authorization, BrokerConfigEntry, ConfigType, TOPIC_CONFIGS, kafka_broker_config, kafka_broker_default,
 };
+use chronik_config::SecurityMode;
 
 use super::Config;
 use super::listeners::LISTENER_SETTINGS;
 use super::secured::AUTHORIZERS;
-use super::value::SecurityMode;
 
 impl Config {
     /// Adds the Kafka settings that were given but have no entry, and converts all entries to Kafka's form.

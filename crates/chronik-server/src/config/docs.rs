@@ -6,15 +6,14 @@ use std::fmt::Write as _;
 use chronik_admin::similar_name;
 use chronik_broker::config::Scope;
 use chronik_broker::config::is_kafka_broker_config;
+use chronik_config::{SETTINGS, SettingDef, ValueType, flag_name};
 use clap::builder::NonEmptyStringValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::health;
 use super::load::{ConfigError, translated_names};
-use super::options::{OPTIONS, OptionSpec, flag_name, option};
 use super::sources::Flags;
-use super::value::ValueType;
 use super::verdicts;
 
 /// The parsed command line.
@@ -77,7 +76,6 @@ fn command() -> Command {
         .action(ArgAction::Append)
         .help("Override a setting of the file, as for kafka-server-start.sh. Can be repeated.");
     let sources = [config, properties, file, overrides];
-    let of_http_port = health::SETTINGS.iter().filter_map(|name| option(name));
     Command::new("chronik-server")
         .version(chronik_cli::version())
         .about("A Kafka-compatible broker. By default it serves clients on port 9092 and stores its data in \
@@ -111,22 +109,20 @@ fn command() -> Command {
                     "Also require the node to be in the ISR of each of its partitions (/health/in-sync).",
                 ))
                 .args(sources.clone())
-                .args(of_http_port.map(|spec| argument(spec, spec.name))),
+                .args(arguments_for(&health::SETTINGS)),
         )
         .subcommand(
             Command::new(QUORUM)
                 .about("Show the metadata state of a stopped node, to recover from the loss of a majority.")
                 .args(sources.clone())
-                .args(QUORUM_SETTINGS.iter().filter_map(|name| option(name)).map(|spec| argument(spec, spec.name))),
+                .args(arguments_for(&QUORUM_SETTINGS)),
         )
         .subcommand(
             Command::new(FORGET_KAFKA)
                 .about("Delete Kafka's files from a volume that this node has imported.")
                 .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Confirm the deletion."))
                 .args(sources.clone())
-                .args(
-                    FORGET_KAFKA_SETTINGS.iter().filter_map(|name| option(name)).map(|spec| argument(spec, spec.name)),
-                ),
+                .args(arguments_for(&FORGET_KAFKA_SETTINGS)),
         )
         .subcommand(
             Command::new(CLIENT_PROPERTIES)
@@ -143,13 +139,17 @@ fn command() -> Command {
 fn setting_arguments() -> impl Iterator<Item = Arg> {
     let translated =
         translated_names().map(|name| Arg::new(name).long(flag_name(name)).alias(name).hide(true));
-    let own = OPTIONS.iter().flat_map(|spec| {
+    let own = SETTINGS.iter().flat_map(|spec| {
         [Some(spec.name), spec.alias].into_iter().flatten().map(|name| argument(spec, name))
     });
     translated.chain(own)
 }
 
-fn argument(spec: &OptionSpec, name: &'static str) -> Arg {
+fn arguments_for(names: &[&str]) -> impl Iterator<Item = Arg> {
+    names.iter().filter_map(|name| SettingDef::find(name)).map(|spec| argument(spec, spec.name))
+}
+
+fn argument(spec: &SettingDef, name: &'static str) -> Arg {
     let mut argument = Arg::new(name)
         .long(flag_name(name))
         .action(ArgAction::Set)
@@ -167,7 +167,7 @@ fn argument(spec: &OptionSpec, name: &'static str) -> Arg {
     argument
 }
 
-fn value_name(spec: &OptionSpec) -> &'static str {
+fn value_name(spec: &SettingDef) -> &'static str {
     match spec.value_type {
         ValueType::Boolean => "BOOL",
         ValueType::Integer => "N",
@@ -217,7 +217,7 @@ pub(super) fn parse_arguments(
     if let Some((CLIENT_PROPERTIES, client)) = matches.subcommand() {
         return Ok(Arguments::ClientProperties(flags_of(client, std::iter::empty())?));
     }
-    let names = OPTIONS.iter().flat_map(|spec| [Some(spec.name), spec.alias]).flatten();
+    let names = SETTINGS.iter().flat_map(|spec| [Some(spec.name), spec.alias]).flatten();
     let names = names.chain(translated_names());
     if let Some((DATA_DIR, data_dir)) = matches.subcommand() {
         return flags_of(data_dir, names).map(Arguments::DataDir);
@@ -251,7 +251,7 @@ fn one_line(error: &clap::Error) -> ConfigError {
             Some(_) | None => String::new(),
         };
     if matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand) {
-        let flags = OPTIONS.iter().map(|spec| format!("--{}", spec.flag_name()));
+        let flags = SETTINGS.iter().map(|spec| format!("--{}", spec.flag_name()));
         let suggestion = similar_name(&argument, flags.chain(["--config".to_owned(), "--help".to_owned()]));
         return ConfigError::Unknown { written: argument, suggestion };
     }
@@ -293,7 +293,7 @@ pub fn markdown() -> String {
          - With any of Kafka's sources, `num.partitions` defaults to 1, as in Kafka.\n",
     );
     let mut section = "";
-    for spec in OPTIONS.iter() {
+    for spec in SETTINGS {
         if spec.section != section {
             section = spec.section;
             write_all(&mut text, format_args!("\n## {section}\n"));
@@ -308,13 +308,13 @@ pub fn markdown() -> String {
             write_all(&mut text, format_args!("- Kafka's {which}: `{alias}`\n"));
         }
         write_all(&mut text, format_args!("- Value: {}\n", spec.form()));
-        let default = if spec.default.is_empty() || spec.default_shown.is_some() {
+        let default = if spec.default.is_empty() || spec.shown.is_some() {
             spec.default_text().to_owned()
         } else {
             format!("`{}`", spec.default)
         };
         write_all(&mut text, format_args!("- Default: {default}\n"));
-        text.push_str(match spec.scope() {
+        text.push_str(match spec.scope {
             Scope::Dynamic => "- Can be changed at run time\n",
             Scope::PerBroker => "- Can be changed at run time, for one broker\n",
             Scope::ClusterWide => "- Can be changed at run time, for all brokers\n",

@@ -6,10 +6,10 @@
 use std::net::IpAddr;
 
 use chronik_client::FileReader;
+use chronik_config::Host;
 
 use super::load::ConfigError;
 use super::sources::{Environment, Flags, Scope, read_values};
-use super::value::Host;
 use super::{CONFIG_VARIABLE, PROPERTIES_VARIABLE};
 use crate::http_client::Url;
 

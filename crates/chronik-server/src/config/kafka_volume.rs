@@ -1,6 +1,5 @@
 //! Moves the node's directories into Kafka's, if the settings name a volume that Kafka has written (ADR 71).
 
-use chronik_broker::config::DelegationTokenSettings;
 use chronik_disk::RealDisk;
 use chronik_import::Identity;
 use chronik_security::DelegationTokenKey;
@@ -24,7 +23,7 @@ impl Config {
         let Some(volume) = volume else { return };
         let outer = std::mem::replace(&mut self.data_dir, volume.copy_dir());
         if let Some(dir) = self.values.log_dirs.iter_mut().find(|dir| **dir == outer) {
-            dir.clone_from(&self.data_dir);
+            dir.clone_from(&self.settings.data_dir);
         }
         if volume.metadata_dir == volume.log_dir {
             self.metadata_log_dir = None;
@@ -43,9 +42,6 @@ impl Config {
 
     /// `delegation.token.secret.key`, if it is set.
     pub(crate) fn delegation_token_key(&self) -> Option<DelegationTokenKey> {
-        DelegationTokenSettings::read(|name| self.text_of(name))
-            .secret_key
-            .as_ref()
-            .map(DelegationTokenKey::new)
+        self.delegation_token_secret_key.as_ref().map(DelegationTokenKey::new)
     }
 }

@@ -439,7 +439,7 @@ impl Config {
             // As on Kafka, a listener that is not advertised is advertised as it is bound.
             self.advertise = Some(Advertise { host: kraft.main.host.clone(), port: Some(kraft.main.port) });
             if let Some(listeners) = &mut self.external_listeners {
-                listeners.advertise_all(|bind| reachable(bind.unwrap_or(&self.bind.0)));
+                listeners.advertise_all(|bind| reachable(bind.unwrap_or(&self.settings.bind.0)));
             }
         }
         if directory.is_earlier_single_node() && !kraft.starts_alone {
@@ -481,7 +481,7 @@ impl Config {
     pub fn set_first_voters(&mut self, voters: Vec<Peer>) {
         let voters = Peers::from(voters);
         if let (Some(kraft), Some(own), Some(listed)) =
-            (&mut self.kraft, &mut self.own_address, voters.get(self.node_id))
+            (&mut self.kraft, &mut self.own_address, voters.get(self.settings.node_id))
         {
             let kafka_port =
                 if kraft.roles == Roles::Controller { listed.kafka_port } else { own.kafka_port };

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use chronik_admin::similar_name;
 use chronik_broker::config::is_kafka_broker_config;
+use chronik_config::{SETTINGS, SettingDef, Value, env_name, flag_name};
 use thiserror::Error;
 
 use super::listeners::{KafkaListeners, LISTENER_SETTINGS, ListenerDefinition};
-use super::options::{OPTIONS, OptionSpec, env_name, flag_name, option};
 use super::secured::is_jaas;
 use super::security::{is_for_listener, reject_plugin};
 use super::sources::{ImageSettings, Setting};
 use super::strimzi::{self, StrimziSettings};
-use super::value::{Value, byte_count};
+use super::value::byte_count;
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -219,13 +219,13 @@ impl fmt::Debug for Values {
 
 impl Values {
     /// The value of a setting, or else its default; `None` if it has neither.
-    pub fn text(&self, spec: &OptionSpec) -> Option<&str> {
+    pub fn text(&self, spec: &SettingDef) -> Option<&str> {
         let text = self.set.get(spec.name).map_or(self.default_of(spec), |(text, _)| text);
         (!text.is_empty()).then_some(text)
     }
 
     /// The default of a setting; empty if there is none.
-    pub fn default_of(&self, spec: &OptionSpec) -> &'static str {
+    pub fn default_of(&self, spec: &SettingDef) -> &'static str {
         self.defaults.get(spec.name).copied().unwrap_or(spec.default)
     }
 
@@ -387,7 +387,7 @@ impl Values {
         {
             return self.put("memory.bytes", written, bytes.to_string());
         }
-        match option(name) {
+        match SettingDef::find(name) {
             Some(spec) => self.put(spec.name, written, text),
             None => Err(unknown_in_file(&written)),
         }
@@ -430,50 +430,29 @@ impl Values {
 
     /// The value of a setting.
     pub(super) fn parse<T: Value>(&self, name: &'static str) -> Result<T, ConfigError> {
-        let found = self.find(name)?;
-        T::parse(found.text, found.spec.range).map_err(|detail| found.rejection(detail))
-    }
-
-    /// Parses a setting. On failure, returns `None` and adds the error to `errors`.
-    pub(super) fn parse_or_record<T: Value>(
-        &self,
-        name: &'static str,
-        errors: &mut Vec<ConfigError>,
-    ) -> Option<T> {
-        self.parse(name).map_err(|rejection| errors.push(rejection)).ok()
-    }
-
-    fn find(&self, name: &'static str) -> Result<Found<'_>, ConfigError> {
-        let Some(spec) = option(name) else {
+        let Some(spec) = SettingDef::find(name) else {
             return Err(ConfigError::Arguments(format!("{name} is not in the table of settings")));
         };
-        let (text, written) = match self.set.get(name) {
-            // An empty value unsets the setting; in a managed environment there may be no other way.
-            Some((text, _)) if text.is_empty() => (self.default_of(spec), None),
-            Some((text, written)) => (text.as_str(), Some(written)),
-            None => (self.default_of(spec), None),
-        };
-        Ok(Found { spec, text, written })
+        spec.parse(self.text_or_default(spec)).map_err(|detail| self.rejection(spec, detail))
     }
-}
 
-/// The value of a setting, and its source unless it is the default.
-struct Found<'a> {
-    spec: &'static OptionSpec,
-    text: &'a str,
-    written: Option<&'a SettingSource>,
-}
+    /// The text to parse. An empty value unsets the setting; in a managed environment there may be no other way.
+    pub(super) fn text_or_default(&self, spec: &SettingDef) -> &str {
+        self.text(spec).unwrap_or(self.default_of(spec))
+    }
 
-impl Found<'_> {
-    #[cold]
-    fn rejection(&self, detail: Option<String>) -> ConfigError {
-        let by_default = || SettingSource { name: self.spec.name.to_owned(), origin: Origin::Default };
-        ConfigError::Value {
-            written: self.written.cloned().unwrap_or_else(by_default),
-            value: if self.spec.is_secret() { "***".to_owned() } else { self.text.to_owned() },
-            form: self.spec.form(),
-            detail,
-        }
+    /// The names and effective values of the settings of which a coarser unit is set.
+    pub(super) fn converted_units(&self) -> impl Iterator<Item = (&'static str, String)> {
+        SETTINGS.iter().filter(|unit| self.is_set(unit.name)).filter_map(|unit| {
+            let spec = SettingDef::find(unit.unit_of?.0)?;
+            Some((spec.name, spec.resolve_units(|unit| self.text_or_default(unit))?.to_string()))
+        })
+    }
+
+    /// The error for an invalid value.
+    pub(super) fn rejection(&self, spec: &SettingDef, detail: Option<String>) -> ConfigError {
+        let value = if spec.is_secret() { "***" } else { self.text_or_default(spec) }.to_owned();
+        ConfigError::Value { written: self.written(spec.name), value, form: spec.form(), detail }
     }
 }
 
@@ -481,7 +460,7 @@ fn unknown_in_file(written: &SettingSource) -> ConfigError {
     if is_kafka_broker_config(&written.name) {
         return ConfigError::Unsupported { written: written.to_string() };
     }
-    let names = OPTIONS.iter().map(|spec| spec.name.to_owned());
+    let names = SETTINGS.iter().map(|spec| spec.name.to_owned());
     ConfigError::Unknown { written: written.to_string(), suggestion: similar_name(&written.name, names) }
 }
 

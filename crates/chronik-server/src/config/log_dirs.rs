@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use chronik_broker::config::{LogDirSettings, check_cordoned, configured_dir};
+use chronik_broker::config::{check_cordoned, configured_dir};
 use chronik_broker::node::METADATA_DIR;
 use chronik_log::PLACEMENT;
 
@@ -106,7 +106,7 @@ impl Config {
 
     /// Rejects a cordon for a directory that the node does not have.
     pub(super) fn check_cordons(&self) -> Result<(), ConfigError> {
-        let cordoned = LogDirSettings::read(|name| self.text_of(name)).cordoned.join(",");
+        let cordoned = self.cordoned_log_dirs.join(",");
         check_cordoned(&cordoned, &self.log_dirs_text()).map_err(ConfigError::Contradiction)
     }
 }

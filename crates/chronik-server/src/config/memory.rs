@@ -1,5 +1,7 @@
 //! `memory.bytes`, and the defaults of other settings that derive from it.
 
+use std::sync::Arc;
+
 use chronik_broker::REPLICA_FETCHERS_MAX;
 
 use super::load::Origin;
@@ -82,40 +84,50 @@ impl Config {
         // An operator who allows large batches needs requests that hold them.
         let largest_request =
             shares.largest_request.max(2 * u64::from(self.message_max_bytes.unsigned_abs()));
-        let values = &mut self.values;
-        lower(values, "max.request.memory.bytes", &mut self.max_request_memory_bytes, (total / 8).max(MIB));
-        lower(values, "max.groups", &mut self.max_groups, total / MEMORY_PER_GROUP);
-        lower(values, "max.group.members.bytes", &mut self.max_group_members_bytes, total / 16);
-        lower(values, "max.group.offsets.bytes", &mut self.max_group_offsets_bytes, total / 16);
+        let (values, settings) = (&mut self.values, Arc::make_mut(&mut self.settings));
+        lower(
+            values,
+            "max.request.memory.bytes",
+            &mut settings.max_request_memory_bytes,
+            (total / 8).max(MIB),
+        );
+        lower(values, "max.groups", &mut settings.max_groups, total / MEMORY_PER_GROUP);
+        lower(values, "max.group.members.bytes", &mut settings.max_group_members_bytes, total / 16);
+        lower(values, "max.group.offsets.bytes", &mut settings.max_group_offsets_bytes, total / 16);
         lower(
             values,
             "max.transactional.ids",
-            &mut self.max_transactional_ids,
+            &mut settings.max_transactional_ids,
             total / MEMORY_PER_TRANSACTIONAL_ID,
         );
         lower(
             values,
             "max.producer.states",
-            &mut self.max_producer_states,
+            &mut settings.max_producer_states,
             total / MEMORY_PER_PRODUCER_STATE,
         );
         lower(
             values,
             "max.client.metrics.bytes",
-            &mut self.max_client_metrics_bytes,
+            &mut settings.max_client_metrics_bytes,
             total / CLIENT_METRICS_DIVISOR,
         );
-        lower(values, "max.schemas.bytes", &mut self.max_schemas_bytes, total / SCHEMAS_DIVISOR);
-        lower(values, "queued.max.request.bytes", &mut self.queued_max_request_bytes, shares.client_requests);
-        if self.remote_storage_url.is_some() {
-            lower(values, "remote.cache.bytes", &mut self.remote_cache_bytes, shares.remote_cache);
+        lower(values, "max.schemas.bytes", &mut settings.max_schemas_bytes, total / SCHEMAS_DIVISOR);
+        lower(
+            values,
+            "queued.max.request.bytes",
+            &mut settings.queued_max_request_bytes,
+            shares.client_requests,
+        );
+        if settings.remote_storage_url.is_some() {
+            lower(values, "remote.cache.bytes", &mut settings.remote_cache_bytes, shares.remote_cache);
         }
-        lower(values, "socket.request.max.bytes", &mut self.socket_request_max_bytes, largest_request);
-        lower(values, "log.cleaner.dedupe.buffer.size", &mut self.log_cleaner_dedupe_buffer_size, dedupe);
+        lower(values, "socket.request.max.bytes", &mut settings.socket_request_max_bytes, largest_request);
+        lower(values, "log.cleaner.dedupe.buffer.size", &mut settings.log_cleaner_dedupe_buffer_size, dedupe);
         lower(
             values,
             "replica.fetch.response.max.bytes",
-            &mut self.replica_fetch_response_max_bytes,
+            &mut settings.replica_fetch_response_max_bytes,
             replica_fetch.max(MIB),
         );
         self.choose_log_threads(core_count());
@@ -127,9 +139,14 @@ impl Config {
         let affordable = pool_threads_max(self.memory().total) / self.log_dirs().len().max(1);
         let recoverers =
             (RECOVERY_THREADS_PER_CORE * core_count).min(affordable).clamp(2, DEFAULT_RECOVERY_THREADS_MAX);
+        let settings = Arc::make_mut(&mut self.settings);
         for (name, setting, count) in [
-            ("log.cleaner.threads", &mut self.log_cleaner_threads, cleaners),
-            ("num.recovery.threads.per.data.dir", &mut self.num_recovery_threads_per_data_dir, recoverers),
+            ("log.cleaner.threads", &mut settings.log_cleaner_threads, cleaners),
+            (
+                "num.recovery.threads.per.data.dir",
+                &mut settings.num_recovery_threads_per_data_dir,
+                recoverers,
+            ),
         ] {
             if !self.values.is_set(name) {
                 *setting = count;
@@ -221,7 +238,7 @@ mod tests {
             "--num-replica-fetchers=1",
             "--num-replica-fetchers=999",
         ];
-        assert_eq!(flags.map(|flag| broker(flag).num_replica_fetchers), [2, 4, 1, 16]);
+        assert_eq!(flags.map(|flag| broker(flag).replica_fetchers), [2, 4, 1, 16]);
         let limited = ["--replica-fetch-max-bytes=9", "--replica-fetch-response-max-bytes=9"].map(broker);
         let growth = limited
             .map(|config| (config.replica_fetch_max_bytes_grows, config.replica_fetch_growth_bytes_max));

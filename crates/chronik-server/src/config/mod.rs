@@ -7,15 +7,12 @@ mod byte_order_mark;
 mod client_properties;
 mod cluster;
 mod cluster_id;
-mod consumer_groups;
 mod contacts;
 mod described;
 mod directory;
 mod docs;
 mod encoding;
 mod external;
-mod features;
-mod group_options;
 mod health;
 mod jaas;
 mod kafka_volume;
@@ -33,14 +30,13 @@ mod peers;
 mod properties;
 mod quorum;
 mod remote;
+mod replica_selector;
 mod sasl;
 mod schema_registry;
 mod secured;
 mod security;
-mod share_groups;
 mod sources;
 mod ssl;
-mod streams_groups;
 mod strimzi;
 mod timeouts;
 mod tokens;
@@ -52,15 +48,16 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
-use chronik_broker::config::{BrokerRule, TOPIC_CONFIGS};
+use chronik_broker::config::{BrokerRule, TOPIC_CONFIGS, TopicPolicy};
+use chronik_config::SettingDef;
 
 use crate::http_client::Url;
 use sources::{Environment, Scope, read_values};
 
 pub use advertise::{Advertise, AdvertiseError};
+pub use chronik_config::{ConsoleAccess, Host, LogFormat, SecurityMode};
 pub use cluster::MEMBERS_FILE;
 pub use cluster_id::ExpectedClusterId;
-pub use consumer_groups::{Assignors, RebalanceProtocols};
 pub use contacts::{Contact, Contacts};
 pub use directory::Directory;
 pub use docs::markdown;
@@ -71,19 +68,15 @@ pub use listeners::Listener;
 pub use load::{ConfigError, Origin, SettingSource, Values};
 pub use local_node::local_node;
 pub use node_security::{LoginSettings, node_security_remedy};
-pub use options::{Config, OPTIONS, OptionSpec, option};
+pub use options::Config;
 pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};
 pub(crate) use remote::REMOTE_URL;
 pub(crate) use sasl::{CONSOLE_LISTENER, REGISTRY_LISTENER};
 pub use security::ListenerSettings;
 pub(crate) use sources::InitialTopic;
-pub use streams_groups::TagKeys;
 pub(crate) use tokens::{KeySource, TokenSettings};
-pub use value::{
-    AddressLimits, CleanupPolicies, CompressionType, ConsoleAccess, Host, LogFilter, LogFormat, SecurityMode,
-    StoreType, TimestampType, ValueType,
-};
+pub use value::{AddressLimits, LogFilter};
 
 /// The variable that names the configuration file.
 pub const CONFIG_VARIABLE: &str = "CHRONIK_CONFIG";
@@ -194,18 +187,13 @@ impl Config {
         self.check_cluster()?;
         let values = &self.values;
         let written = |name| values.written(name);
-        for def in TOPIC_CONFIGS {
-            let Some(spec) = def.broker_synonym.and_then(option) else { continue };
+        for def in &*TOPIC_CONFIGS {
+            let Some(spec) = def.broker_synonym.and_then(SettingDef::find) else { continue };
             let Some(text) = values.text(spec).filter(|_| values.is_set(spec.name)) else { continue };
-            def.normalize(text).map_err(|detail| ConfigError::Value {
-                written: written(spec.name),
-                value: text.to_owned(),
-                form: spec.form(),
-                detail: Some(detail),
-            })?;
+            def.normalize(text).map_err(|detail| values.rejection(spec, Some(detail)))?;
         }
         self.check_retention()?;
-        self.check_features()?;
+        TopicPolicy::parse(self).map_err(ConfigError::Contradiction)?;
         self.check_idle_time()?;
         self.check_numbers_together()?;
         let (min, max) = (self.log_cleaner_min_compaction_lag_ms, self.log_cleaner_max_compaction_lag_ms);
@@ -231,13 +219,9 @@ impl Config {
 impl Config {
     /// Rejects a retention of zero, which would empty every topic.
     fn check_retention(&self) -> Result<(), ConfigError> {
-        let units = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
-        let is_given = |name: &&str| {
-            self.values.is_set(name) && option(name).is_some_and(|spec| self.values.text(spec).is_some())
-        };
-        let in_force = units.into_iter().find(is_given);
-        match in_force {
-            Some(name) if self.retention_ms() == 0 => Err(ConfigError::Value {
+        let units = SettingDef::find("log.retention.ms").into_iter().flat_map(SettingDef::units);
+        match units.map(|unit| unit.name).find(|name| self.values.is_set(name)) {
+            Some(name) if self.log_retention_ms == 0 => Err(ConfigError::Value {
                 written: self.values.written(name),
                 value: "0".to_owned(),
                 form: "at least 1, or -1 for unlimited retention".to_owned(),
@@ -266,14 +250,14 @@ impl Config {
         let number = |name: &str| {
             // Kafka has no limit by default, and Chronik's default admits a larger request.
             let is_checked = name != "queued.max.request.bytes" || values.is_set(name);
-            option(name)
+            SettingDef::find(name)
                 .filter(|spec| is_checked && !self.is_unused(spec))
                 .and_then(|spec| values.text(spec)?.parse::<i64>().ok())
         };
         let is_set = |rule: &&BrokerRule| rule.names.iter().any(|name| values.is_set(name));
         let Some(rule) = BrokerRule::violated(number).find(is_set) else { return Ok(()) };
         let shown = |name: &str| {
-            let text = option(name).and_then(|spec| values.text(spec)).unwrap_or_default();
+            let text = SettingDef::find(name).and_then(|spec| values.text(spec)).unwrap_or_default();
             format!("{} is '{text}'", values.written(name))
         };
         let [one, other] = rule.names;
@@ -281,5 +265,7 @@ impl Config {
     }
 }
 
+#[cfg(test)]
+mod group_tests;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! Derives how nodes authenticate each other from Kafka's controller and inter-broker listeners (ADR 40).
 
 use chronik_broker::config::Authorization;
+use chronik_config::SecurityMode;
 use chronik_metadata::Roles;
 use chronik_net::tls::{ClientAuth, NodeAuthentication, NodeKeys, PrincipalRules, TlsSettings};
 use chronik_security::{Authorizer, Principal, Secret};
@@ -10,7 +11,6 @@ use super::kraft::Kraft;
 use super::load::ConfigError;
 use super::options::Config;
 use super::security::{ListenerSettings, ListenerView, Protocol};
-use super::value::SecurityMode;
 
 /// The SASL mechanisms whose JAAS entry has a password that nodes can log in with.
 const PASSWORD_MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
@@ -111,7 +111,7 @@ impl Config {
     pub fn node_authorizer(&self) -> Option<Authorizer> {
         let security = self.security_config();
         (security.authorization != Authorization::Off)
-            .then(|| Authorizer::new(security.super_users, security.allow_everyone_if_no_acl_found))
+            .then(|| Authorizer::new(security.super_users, self.allow_everyone_if_no_acl_found))
     }
 
     /// How nodes log in on the Raft port, unless a secret replaces that or nothing is required.

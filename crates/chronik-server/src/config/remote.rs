@@ -1,18 +1,17 @@
 //! The settings of remote storage: their validation, and what the broker gets of them.
 
-use chronik_broker::config::{RemoteConfig, TOPIC_CONFIGS};
+use chronik_broker::config::RemoteConfig;
+use chronik_config::{SETTINGS, SettingDef};
 use chronik_object_store::Location;
 use chronik_remote::restore::parse_time;
 
 use super::load::ConfigError;
-use super::options::{Config, OPTIONS, OptionSpec};
+use super::options::Config;
 
 /// The name of the setting that turns remote storage on.
 pub(crate) const REMOTE_URL: &str = "remote.storage.url";
 /// Kafka's setting for the same.
 const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
-/// The section of the table with these settings.
-pub(super) const SECTION: &str = "Remote storage";
 /// How many objects a node uploads at once.
 const UPLOADS_MAX: u64 = 4;
 
@@ -39,7 +38,7 @@ impl Config {
         self.check_local_retention(
             "log.local.retention.ms",
             self.log_local_retention_ms,
-            self.retention_ms(),
+            self.log_retention_ms,
         )?;
         self.check_local_retention(
             "log.local.retention.bytes",
@@ -72,7 +71,7 @@ impl Config {
                 self.values.written(name)
             )));
         }
-        for spec in OPTIONS.iter().filter(|spec| spec.section == SECTION && spec.name != SYSTEM_ENABLE) {
+        for spec in SETTINGS.iter().filter(|spec| spec.needs_bucket() && spec.name != SYSTEM_ENABLE) {
             if self.values.is_set(spec.name) {
                 let written = self.values.written(spec.name);
                 self.values.warn(format!("{written} has no effect: it applies only with {REMOTE_URL}"));
@@ -94,27 +93,20 @@ impl Config {
     }
 
     /// Whether a setting applies only to remote storage, and this node has none.
-    pub(super) fn is_unused(&self, spec: &OptionSpec) -> bool {
-        spec.section == SECTION && self.remote_storage_url.is_none()
+    pub(super) fn is_unused(&self, spec: &SettingDef) -> bool {
+        spec.needs_bucket() && self.remote_storage_url.is_none()
     }
 
     /// Whether DescribeConfigs gets an entry from this setting. Topics must not appear to inherit an unused one.
-    pub(super) fn is_described(&self, spec: &OptionSpec) -> bool {
-        let is_inherited = || TOPIC_CONFIGS.iter().any(|def| def.broker_synonym == Some(spec.name));
-        !self.is_unused(spec) || (self.values.is_set(spec.name) && !is_inherited())
+    pub(super) fn is_described(&self, spec: &SettingDef) -> bool {
+        !self.is_unused(spec) || (self.values.is_set(spec.name) && spec.topic.is_none())
     }
 
-    /// The broker's settings. The store is added when the node opens.
+    /// The values that are derived for the broker. The store is added when the node opens.
     pub(super) fn remote(&self) -> RemoteConfig {
         let defaults = RemoteConfig::default();
         RemoteConfig {
-            restore: self.restore.clone(),
             restore_time_ms: self.restore_time.as_deref().and_then(|time| parse_time(time).ok()),
-            task_interval_ms: self.remote_log_manager_task_interval_ms,
-            checkpoint_retention_ms: self.remote_checkpoint_retention_ms,
-            upload_interval_ms: self.remote_upload_interval_ms,
-            retention_check_interval_ms: self.log_retention_check_interval_ms,
-            cache_bytes: self.remote_cache_bytes,
             object_bytes: match self.memory().remote_uploads {
                 0 => defaults.object_bytes,
                 bytes => bytes / UPLOADS_MAX,

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_broker::config::ListenerAuthentication;
+use chronik_config::{SecurityMode, SettingDef, Value};
 use chronik_net::Mechanisms;
 use chronik_net::tls::ClientAuth;
 use chronik_security::{InitialUser, Mechanism, Principal};
 
 use super::kerberos::KerberosSettings;
 use super::load::{ConfigError, SettingSource};
-use super::options::{Config, option};
+use super::options::Config;
 use super::security::{ListenerSettings, ListenerView};
 use super::tokens::{self, TokenSettings};
-use super::value::{SecurityMode, Value};
 
 /// The listener name under which the console checks passwords. It appears in the audit log.
 pub(crate) const CONSOLE_LISTENER: &str = "the console";
@@ -48,12 +48,13 @@ impl ListenerView<'_> {
         mechanism: Mechanism,
         name: &str,
     ) -> Result<Option<T>, ConfigError> {
-        let Some(((text, written), spec)) = self.mechanism_text(mechanism, name).zip(option(name)) else {
+        let Some(((text, written), spec)) = self.mechanism_text(mechanism, name).zip(SettingDef::find(name))
+        else {
             return Ok(None);
         };
         let invalid =
             |detail| ConfigError::Value { written, value: text.to_owned(), form: spec.form(), detail };
-        T::parse(text, spec.range).map(Some).map_err(invalid)
+        spec.parse(text).map(Some).map_err(invalid)
     }
 
     /// The settings of a listener that uses SASL. `because` names the setting that requires it.

@@ -1,6 +1,6 @@
 //! Validates the settings of the schema registry.
 
-use chronik_broker::config::SchemaRegistrySettings;
+use chronik_config::ConsoleAccess;
 use chronik_controller::{TopicOperation, allows};
 use chronik_metadata::MetadataImage;
 use chronik_metadata::Roles;
@@ -9,24 +9,15 @@ use chronik_types::validate_topic_name;
 use super::external::ExternalListeners;
 use super::load::ConfigError;
 use super::options::Config;
-use super::value::ConsoleAccess;
 
 const PORT: &str = "schema.registry.port";
 const TOPIC: &str = "schema.registry.topic";
 
 impl Config {
-    /// The registry's settings. A controller-only node ignores the port, so that all nodes can share one configuration.
-    pub(super) fn schema_registry(&self) -> SchemaRegistrySettings {
-        let settings = SchemaRegistrySettings::read(|name| self.text_of(name));
-        SchemaRegistrySettings {
-            port: settings.port.filter(|_| self.roles() != Roles::Controller),
-            ..settings
-        }
-    }
-
-    /// The port on which this node serves the registry, if it does.
+    /// The port on which this node serves the registry, if it does. A controller-only node ignores the port, so that
+    /// all nodes can share one configuration.
     pub(crate) fn registry_port(&self) -> Option<u16> {
-        self.schema_registry().port
+        self.schema_registry_port.filter(|_| self.roles() != Roles::Controller)
     }
 
     /// Whether the registry's port exempts other hosts from TLS.
@@ -37,7 +28,7 @@ impl Config {
 
     /// Rejects an invalid topic, and a port that the node already uses.
     pub(super) fn check_schema_registry(&mut self) -> Result<(), ConfigError> {
-        let SchemaRegistrySettings { port, topic } = self.schema_registry();
+        let (port, topic) = (self.registry_port(), self.schema_registry_topic.clone());
         let is_allowed = allows(&MetadataImage::default(), &*topic, TopicOperation::HoldSchemas);
         let is_internal = (!is_allowed).then(|| "it is an internal topic".to_owned());
         if let Some(detail) = validate_topic_name(&topic).err().map(|error| error.to_string()).or(is_internal)
@@ -50,7 +41,7 @@ impl Config {
             });
         }
         let written = self.values.written(PORT);
-        if self.text_of(PORT).is_some() && self.roles() == Roles::Controller {
+        if self.schema_registry_port.is_some() && self.roles() == Roles::Controller {
             self.values.warn(format!(
                 "{written} has no effect on a controller-only node; brokers serve the schema registry"
             ));

@@ -13,13 +13,13 @@ use std::io;
 use std::path::Path;
 
 use chronik_broker::config::{Authorization, SecurityConfig};
+use chronik_config::{SecurityMode, SettingDef};
 use chronik_net::tls::{NodeAuthentication, NodeKeys, admin_password, metrics_token};
 use chronik_security::{Principal, Secret};
 
 use super::byte_order_mark::{self, is_marked, strip, stripped, with_variants};
 use super::load::{ConfigError, SettingSource};
-use super::options::{Config, option};
-use super::value::SecurityMode;
+use super::options::Config;
 
 /// Any peer can obtain a public key derived from the secret, so a short secret could be brute-forced offline.
 const SECRET_CHARS_MIN: usize = 32;
@@ -70,9 +70,9 @@ impl Config {
     /// Removes byte order marks from the password and the token, and warns that release 2 kept them.
     fn strip_byte_order_marks(&mut self) {
         for (what, secret, affected) in [
-            ("cluster secret", &self.cluster_secret, "a derived admin password or metrics token"),
-            ("admin password", &self.admin_password, "the password"),
-            ("metrics token", &self.metrics_token, "the token"),
+            ("cluster secret", &self.settings.cluster_secret, "a derived admin password or metrics token"),
+            ("admin password", &self.settings.admin_password, "the password"),
+            ("metrics token", &self.settings.metrics_token, "the token"),
         ] {
             if secret.as_ref().is_some_and(is_marked) {
                 self.values.warn(format!(
@@ -147,12 +147,9 @@ impl Config {
                 SecurityMode::Off => Authorization::Off,
             },
             super_users: named.chain(admin_password.is_some().then(Principal::built_in_admin)).collect(),
-            allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
             admin_password,
             listeners: self.authentication_by_listener(),
             initial_users: self.initial_users().unwrap_or_default(),
-            reauth_ms_max: self.connections_max_reauth_ms,
-            failed_authentication_delay_ms: self.connection_failed_authentication_delay_ms,
             secured_flag: match self.security_mode() {
                 SecurityMode::Enforced => Some(true),
                 // Only an explicit `security=off` disables security on a secured cluster.
@@ -235,7 +232,7 @@ impl Config {
         let is_explicit = self.security_mode() != SecurityMode::Off || self.security.is_some();
         (!is_explicit).then(|| {
             let setting = if self.is_clustered() { "cluster.secret" } else { "admin.password" };
-            let name = option(setting).map(super::OptionSpec::env_name).unwrap_or_default();
+            let name = SettingDef::find(setting).map(SettingDef::env_name).unwrap_or_default();
             format!(
                 "the data directory belongs to a secured node, but neither CHRONIK_CLUSTER_SECRET nor \
                  CHRONIK_ADMIN_PASSWORD is set; set {name} to its previous value, or set CHRONIK_SECURITY=off \

@@ -12,6 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use chronik_broker::config::ListenerAuthentication;
+use chronik_config::{SecurityMode, SettingDef};
 use chronik_metadata::Roles;
 use chronik_net::Mechanisms;
 use chronik_net::tls::{ClientAuth, PrincipalRules, TlsSettings};
@@ -21,11 +22,10 @@ use super::external::ExternalListeners;
 use super::kerberos::KerberosSettings;
 use super::listeners::ListenerDefinition;
 use super::load::{ConfigError, SettingSource};
-use super::options::{Config, option};
+use super::options::Config;
 use super::sasl::Sasl;
 use super::strimzi;
 use super::tokens::TokenSettings;
-use super::value::SecurityMode;
 
 /// The prefix of a per-listener setting.
 pub(super) const LISTENER_PREFIX: &str = "listener.name.";
@@ -162,7 +162,7 @@ pub(super) fn reject_plugin(written: &SettingSource, text: &str) -> Result<(), C
 pub(super) fn is_for_listener(name: &str) -> bool {
     let setting = name.strip_prefix(LISTENER_PREFIX).and_then(|rest| rest.split_once('.'));
     let is_among = |prefixes: &[&str], setting: &str| {
-        prefixes.iter().any(|known| setting.starts_with(known)) && option(setting).is_some()
+        prefixes.iter().any(|known| setting.starts_with(known)) && SettingDef::find(setting).is_some()
     };
     setting.is_some_and(|(_, setting)| {
         let of_mechanism = |mechanism: Mechanism| {
@@ -207,7 +207,8 @@ impl ListenerView<'_> {
     pub(super) fn text(&self, name: &str) -> Option<(&str, SettingSource)> {
         let values = &self.config.values;
         self.own_text(name).or_else(|| {
-            let text = option(name).filter(|_| values.is_set(name)).and_then(|spec| values.text(spec))?;
+            let text =
+                SettingDef::find(name).filter(|_| values.is_set(name)).and_then(|spec| values.text(spec))?;
             Some((text, values.written(name)))
         })
     }
@@ -224,7 +225,7 @@ impl ListenerView<'_> {
             return Err(ConfigError::Value {
                 written,
                 value: text.to_owned(),
-                form: option(name).map(super::OptionSpec::form).unwrap_or_default(),
+                form: SettingDef::find(name).map(SettingDef::form).unwrap_or_default(),
                 detail: Some("Chronik supports none of them".to_owned()),
             });
         }
@@ -328,7 +329,7 @@ impl Config {
         let are_all_plain = listeners.iter().all(|listener| listener.tls.is_none());
         for name in ["tls.cert", "tls.key", "tls.client.ca"] {
             if self.values.is_set(name)
-                && option(name).and_then(|spec| self.values.text(spec)).is_some()
+                && SettingDef::find(name).and_then(|spec| self.values.text(spec)).is_some()
                 && are_all_plain
             {
                 let why = if self.tls_cert.is_some() {

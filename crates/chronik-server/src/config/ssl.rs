@@ -1,13 +1,12 @@
 //! Derives a listener's TLS configuration from the `tls.*` and `ssl.*` settings.
 
+use chronik_config::{SecurityMode, SettingDef};
 use chronik_net::tls::{ClientAuth, PrincipalRules, TlsSettings};
 use chronik_security::Secret;
 use chronik_tls::{KeyStore, Source, TrustStore};
 
 use super::load::{ConfigError, Origin};
-use super::options::option;
 use super::security::{LISTENER_PREFIX, ListenerView};
-use super::value::SecurityMode;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
@@ -35,7 +34,7 @@ impl ListenerView<'_> {
         let is_disabled =
             self.config.values.is_listener_setting_empty(&format!("{LISTENER_PREFIX}{}.{NAME}", self.name));
         // The field of `Config` holds the default if the value is empty.
-        let general = option(NAME).and_then(|spec| self.config.values.text(spec));
+        let general = SettingDef::find(NAME).and_then(|spec| self.config.values.text(spec));
         !is_disabled && (self.own_text(NAME).is_some() || general.is_some())
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use chronik_config::SETTINGS;
 use chronik_net::tls::NodeAuthentication;
 use chronik_security::Mechanism;
 
@@ -53,20 +54,20 @@ fn defaults_need_no_settings() {
     let config = config(&[], &[], None);
     assert_eq!((config.kafka_port, config.node_id.0, config.num_partitions), (9092, 1, 3));
     assert_eq!(config.data_dir, PathBuf::from("./chronik-data"));
-    assert_eq!((config.advertise, config.rack), (None, None));
+    assert_eq!((config.advertise.as_ref(), config.rack.as_ref()), (None, None));
     assert!(!config.cluster_enabled);
 }
 
 #[test]
 fn defaults_are_valid_and_names_are_unique() {
     let mut names = Vec::new();
-    for spec in OPTIONS.iter() {
+    for spec in SETTINGS {
         // A single node has no Raft port to set.
         if !spec.default.is_empty() && spec.name != "raft.port" {
             run_with(&[&format!("--{}={}", spec.flag_name(), spec.default)], &[], None)
                 .unwrap_or_else(|error| panic!("{}: {error}", spec.name));
         }
-        names.extend([Some(spec.name), spec.alias].into_iter().flatten().map(options::env_name));
+        names.extend([Some(spec.name), spec.alias].into_iter().flatten().map(chronik_config::env_name));
         assert!(spec.doc_line().ends_with('.'), "{}", spec.name);
     }
     let count = names.len();
@@ -113,7 +114,7 @@ fn whitespace_and_carriage_returns_around_values_are_trimmed() {
     assert_eq!((given.data_dir.as_path(), given.kafka_port), (Path::new("/data"), 9095));
     assert_eq!((given.bind.0.as_str(), given.node_id.0, given.http_port), ("127.0.0.1", 7, None));
     assert_eq!((given.rack.as_deref(), given.log_cleanup_policy.compact), (Some("a"), true));
-    assert_eq!(given.advertise.map(|advertise| advertise.to_string()).as_deref(), Some("host:1"));
+    assert_eq!(given.advertise.as_ref().map(ToString::to_string).as_deref(), Some("host:1"));
     assert_eq!(given.values.written("node.id").origin, Origin::File("x.toml".into()));
     match run_with(&["health"], &[("CHRONIK_HTTP_PORT", "9645\r")], None) {
         Ok(Command::Health(url)) => assert!(format!("{url:?}").contains("9645"), "{url:?}"),
@@ -173,7 +174,7 @@ fn translated_kafka_settings_work_in_every_source() {
     let given = config(&["--advertised-listeners", "PLAINTEXT://host:1"], &variables, None);
     assert_eq!((given.bind.0.as_str(), given.kafka_port, given.node_id.0), ("127.0.0.1", 9000, 7));
     assert_eq!(given.data_dir, PathBuf::from("/x"));
-    assert_eq!(given.advertise.map(|advertise| advertise.to_string()).as_deref(), Some("host:1"));
+    assert_eq!(given.advertise.as_ref().map(ToString::to_string).as_deref(), Some("host:1"));
     assert!(given.log_cleanup_policy.compact && given.log_cleanup_policy.delete);
     assert_eq!(config(&["--config=x"], &[], Some("log.dirs = \"/y\"")).data_dir, PathBuf::from("/y"));
     assert_rejected(
@@ -219,7 +220,7 @@ fn boolean_flag_without_a_value_is_true() {
 
 #[test]
 fn negative_numbers_parse_and_an_empty_variable_is_unset() {
-    assert_eq!(config(&["--log-retention-ms", "-1"], &[], None).log_retention_ms, Some(-1));
+    assert_eq!(config(&["--log-retention-ms", "-1"], &[], None).log_retention_ms, -1);
     assert_eq!(config(&[], &[("CHRONIK_NODE_ID", "")], None).node_id.0, 1);
 }
 
@@ -457,7 +458,7 @@ fn peer_list_supplies_unset_ports_and_address() {
     assert_eq!(given.advertise.as_ref().map(ToString::to_string).as_deref(), Some("c:3"));
     assert_eq!(given.data_dir, Path::new("d"));
     let single = config(&[], &[], None);
-    assert_eq!((single.kafka_port, single.advertise), (9092, None));
+    assert_eq!((single.kafka_port, single.advertise.as_ref()), (9092, None));
     assert_eq!(single.data_dir, Path::new("./chronik-data"));
 }
 
@@ -558,7 +559,7 @@ fn values_that_kafka_rejects_are_rejected() {
         assert_rejected(&[flag], &[], None, &parts);
     }
     // The finest unit takes precedence.
-    assert_eq!(config(&["--log-retention-hours=0", "--log-retention-ms=5"], &[], None).retention_ms(), 5);
+    assert_eq!(config(&["--log-retention-hours=0", "--log-retention-ms=5"], &[], None).log_retention_ms, 5);
     let generous = config(&["--socket-request-max-bytes=500000000"], &[], None);
     assert_eq!(generous.queued_max_request_bytes, 268_435_456, "the default budget is kept");
     let limits =
@@ -639,7 +640,7 @@ fn help_and_version_are_printed() {
         other => panic!("{other:?}"),
     };
     let help = print("--help");
-    for spec in OPTIONS.iter() {
+    for spec in SETTINGS {
         assert!(help.contains(&format!("--{}", spec.flag_name())), "{}", spec.name);
         assert!(help.contains(&spec.env_name()), "{}", spec.name);
     }

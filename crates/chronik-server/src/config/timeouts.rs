@@ -1,11 +1,13 @@
 //! The timeouts of failure detection and of a graceful shutdown: settings that depend on each other.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use chronik_config::SettingDef;
 use chronik_raft::{RaftTimeouts, TimeoutSettings};
 
 use super::load::ConfigError;
-use super::options::{Config, option};
+use super::options::Config;
 
 const SESSION: &str = "broker.session.timeout.ms";
 const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
@@ -44,13 +46,14 @@ impl Config {
     pub(super) fn derive_timeouts(&mut self) -> Result<(), ConfigError> {
         let timeouts = self.raft_timeouts()?;
         let (handover_ms, shutdown_ms) = self.shutdown_limits()?;
+        let settings = Arc::make_mut(&mut self.settings);
         for (name, field, value) in [
-            (SESSION, &mut self.broker_session_timeout_ms, timeouts.session_ms()),
-            (HEARTBEAT, &mut self.broker_heartbeat_interval_ms, timeouts.heartbeat_ms()),
-            (LEASE, &mut self.quorum_lease_ms, timeouts.lease_ms()),
-            (ELECTION, &mut self.controller_quorum_election_timeout_ms, timeouts.election_ms()),
-            (HANDOVER, &mut self.controlled_shutdown_timeout_ms, handover_ms),
-            (SHUTDOWN, &mut self.shutdown_timeout_ms, shutdown_ms),
+            (SESSION, &mut settings.broker_session_timeout_ms, timeouts.session_ms()),
+            (HEARTBEAT, &mut settings.broker_heartbeat_interval_ms, timeouts.heartbeat_ms()),
+            (LEASE, &mut settings.quorum_lease_ms, timeouts.lease_ms()),
+            (ELECTION, &mut settings.controller_quorum_election_timeout_ms, timeouts.election_ms()),
+            (HANDOVER, &mut settings.controlled_shutdown_timeout_ms, handover_ms),
+            (SHUTDOWN, &mut settings.shutdown_timeout_ms, shutdown_ms),
         ] {
             if *field != value {
                 *field = value;
@@ -89,8 +92,11 @@ pub(super) fn fit_kafka_timeouts(
 ) -> Vec<(&'static str, Option<u64>, String)> {
     let mut changes = Vec::new();
     let [session_ms, mut heartbeat_ms, election_ms, fetch_ms] = KAFKA_TIMEOUTS.map(|name| {
-        let (text, spec) =
-            properties.get(name).map(|text| text.trim()).filter(|text| !text.is_empty()).zip(option(name))?;
+        let (text, spec) = properties
+            .get(name)
+            .map(|text| text.trim())
+            .filter(|text| !text.is_empty())
+            .zip(SettingDef::find(name))?;
         let given = text.parse::<i64>().ok();
         let value = given.map(|value| value.clamp(spec.range.0, spec.range.1));
         if given.is_none() || value != given {
@@ -157,7 +163,7 @@ mod tests {
             (timeouts.session_ms(), timeouts.heartbeat_ms(), timeouts.lease_ms()),
             (9_000, 2_000, 7_000)
         );
-        assert_eq!(config.values.text(option(LEASE).unwrap()), Some("7000"));
+        assert_eq!(config.values.text(SettingDef::find(LEASE).unwrap()), Some("7000"));
         assert!(config.values.warnings().is_empty());
     }
 

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use chronik_broker::config::{BalanceConfig, BrokerValues, ClusterNode, GroupConfig};
+use chronik_broker::config::{BrokerValues, ClusterNode};
 use chronik_broker::node::{NodeParts, OpenMetadata, Shutdown, Startup, Task as NodeTask, open_metadata};
 use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
+use chronik_config::Settings;
 use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
-use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions, ScrubberOptions};
+use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions};
 use chronik_metadata::MetadataLog as _;
 use chronik_raft::{RaftConfig, RaftDriver, RaftHandle, RaftWriter};
 use chronik_remote::Store;
@@ -270,7 +271,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         );
     } else if let Some(remote) = &plan.remote {
         // The longest retention of all nodes applies, and the default would outlast the history.
-        config.remote.checkpoint_retention_ms = remote.checkpoint_retention_ms;
+        config.remote_checkpoint_retention_ms = remote.checkpoint_retention_ms;
     }
     if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {
         config.default_address.0.clone_from(&node.host);
@@ -398,20 +399,6 @@ pub(super) fn disk_id(id: NodeId) -> DiskId {
     DiskId(id.get().unsigned_abs().into())
 }
 
-fn group_config() -> GroupConfig {
-    let mut config = GroupConfig {
-        group_initial_rebalance_delay_ms: 50,
-        group_min_session_timeout_ms: SESSION_TIMEOUT_MS,
-        ..GroupConfig::default()
-    };
-    config.streams.initial_rebalance_delay_ms = 50;
-    for timing in [&mut config.consumer.timing, &mut config.streams.timing] {
-        timing.session_timeout_ms = SESSION_TIMEOUT_MS;
-        timing.heartbeat_interval_ms = SESSION_TIMEOUT_MS / 5;
-    }
-    config
-}
-
 fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     let mut topic_values = BrokerValues::new();
     let mut give = |name: &str, value: String| topic_values.insert(name.to_owned(), value);
@@ -434,40 +421,47 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         give("log.flush.interval.messages", "1".to_owned());
     }
     let cluster_nodes = (0..plan.bootstrap_count).map(node_id).map(listed);
-    BrokerConfig {
-        node_id: id,
+    let mut config = BrokerConfig {
+        settings: Settings {
+            node_id: id,
+            cluster_voters_max: voters_max(id),
+            replication_factor: plan.replication_factor,
+            auto_create_topics_enable: false,
+            replica_lag_time_max_ms: plan.replica_lag_ms,
+            replica_fetch_wait_max_ms: plan.replica_wait_ms,
+            log_scrub_max_bytes_per_second: f64::MAX,
+            log_scrub_interval_ms: plan.scrub_ms,
+            // Small, so that a lagging follower needs several fetches.
+            replica_fetch_max_bytes: 16 << 10,
+            offsets_topic_num_partitions: 1,
+            offsets_topic_replication_factor: plan.replication_factor,
+            offsets_topic_segment_bytes: 1 << 20,
+            transaction_state_log_num_partitions: 2,
+            transaction_state_log_replication_factor: plan.replication_factor,
+            transaction_state_log_min_isr: plan.min_insync.into(),
+            transaction_state_log_segment_bytes: 1 << 20,
+            group_initial_rebalance_delay_ms: 50,
+            group_min_session_timeout_ms: SESSION_TIMEOUT_MS,
+            group_streams_initial_rebalance_delay_ms: 50,
+            group_consumer_session_timeout_ms: SESSION_TIMEOUT_MS,
+            group_consumer_heartbeat_interval_ms: SESSION_TIMEOUT_MS / 5,
+            group_streams_session_timeout_ms: SESSION_TIMEOUT_MS,
+            group_streams_heartbeat_interval_ms: SESSION_TIMEOUT_MS / 5,
+            ..Settings::default()
+        }
+        .into(),
         disk_id: disk_id(id),
         cluster_nodes: cluster_nodes.collect(),
-        cluster_voters_max: voters_max(id),
         default_address: (first_host(id), 9_092),
-        default_replication_factor: plan.replication_factor,
-        auto_create_topics_enable: false,
-        replica_lag_time_max_ms: plan.replica_lag_ms,
-        replica_fetch_wait_max_ms: plan.replica_wait_ms,
-        scrubber: ScrubberOptions { max_bytes_per_second: f64::MAX, interval_ms: plan.scrub_ms },
-        // Small, so that a lagging follower needs several fetches.
-        replica_fetch_max_bytes: 16 << 10,
-        num_replica_fetchers: if id.get() % 2 == 0 { 1 } else { 2 },
-        offsets_topic_num_partitions: 1,
-        offsets_topic_replication_factor: plan.replication_factor,
-        offsets_topic_segment_bytes: 1 << 20,
-        transaction_state_log_num_partitions: 2,
-        transaction_state_log_replication_factor: plan.replication_factor,
-        transaction_state_log_min_isr: plan.min_insync.into(),
-        transaction_state_log_segment_bytes: 1 << 20,
-        groups: group_config(),
+        replica_fetchers: if id.get() % 2 == 0 { 1 } else { 2 },
         topic_values,
-        balance: if plan.balances_soon {
-            BalanceConfig {
-                replace_after_ms: REPLACED_AFTER_MS,
-                settling_ms: SETTLING_MS,
-                ..BalanceConfig::default()
-            }
-        } else {
-            BalanceConfig::default()
-        },
         ..BrokerConfig::default()
+    };
+    if plan.balances_soon {
+        config.cluster_replace_after_ms = REPLACED_AFTER_MS;
+        config.settling_ms = SETTLING_MS;
     }
+    config
 }
 
 #[cfg(test)]

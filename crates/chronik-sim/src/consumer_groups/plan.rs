@@ -1,6 +1,7 @@
 //! The settings that a seed chooses for its history.
 
-use chronik_coordinator::{ConsumerGroupConfig, GroupConfig, MigrationPolicy, SharedCatalog, Timing};
+use chronik_config::{AssignmentInterval, DEFAULTS, MigrationPolicy, Settings};
+use chronik_coordinator::{GroupConfig, SharedCatalog};
 
 use crate::rng::Rng;
 
@@ -64,17 +65,18 @@ impl Plan {
     pub(super) fn config(&self, catalog: SharedCatalog) -> GroupConfig {
         let session_timeout_ms = i32::from(SESSION_TIMEOUT_MS);
         GroupConfig {
-            group_initial_rebalance_delay_ms: self.initial_rebalance_delay_ms,
-            consumer: ConsumerGroupConfig {
-                timing: Timing {
-                    session_timeout_ms,
-                    session_timeout_range_ms: session_timeout_ms..=session_timeout_ms,
-                    assignment_interval_ms: self.assignment_interval_ms,
-                    ..Timing::default()
-                },
-                migration_policy: self.migration_policy,
-                ..ConsumerGroupConfig::default()
-            },
+            settings: Settings {
+                group_initial_rebalance_delay_ms: self.initial_rebalance_delay_ms,
+                group_consumer_session_timeout_ms: session_timeout_ms,
+                group_consumer_min_session_timeout_ms: session_timeout_ms,
+                group_consumer_max_session_timeout_ms: session_timeout_ms,
+                group_consumer_assignment_interval_ms: self
+                    .assignment_interval_ms
+                    .map_or(DEFAULTS.group_consumer_assignment_interval_ms, AssignmentInterval::Set),
+                group_consumer_migration_policy: self.migration_policy,
+                ..Settings::default()
+            }
+            .into(),
             catalog,
             ..GroupConfig::default()
         }

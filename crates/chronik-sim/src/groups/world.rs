@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_config::Settings;
 use chronik_coordinator::{Completion, GroupConfig, GroupCoordinator, Record, RequestId, Response};
 
 use super::checkers::{CommittedLog, FetchedOffsets, GenerationOrder, Generations, Owners};
@@ -57,8 +58,12 @@ impl World {
     pub(super) fn new(seed: u64, bug: Option<PlantedBug>, is_traced: bool) -> Self {
         let mut rng = Rng::new(seed);
         let config = GroupConfig {
-            group_initial_rebalance_delay_ms: [0, 500, 3_000][rng.index(3)],
-            group_max_size: if rng.chance(10) { 3 } else { 100 },
+            settings: Settings {
+                group_initial_rebalance_delay_ms: [0, 500, 3_000][rng.index(3)],
+                group_max_size: if rng.chance(10) { 3 } else { 100 },
+                ..Settings::default()
+            }
+            .into(),
             ..GroupConfig::default()
         };
         let mut clients = Vec::new();

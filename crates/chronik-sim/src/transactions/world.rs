@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_config::Settings;
 use chronik_coordinator::{
     Completion, Coordinator as _, Record, RequestId, TransactionConfig, TransactionCoordinator,
     TransactionResponse,
@@ -71,8 +72,12 @@ impl World {
         // In some histories, transactional ids expire while clients still use them.
         let expires = rng.chance(20);
         let config = TransactionConfig {
-            transactional_id_expiration_ms: if expires { 5_000 } else { 604_800_000 },
-            expiration_check_interval_ms: 1_000,
+            settings: Settings {
+                transactional_id_expiration_ms: if expires { 5_000 } else { 604_800_000 },
+                transaction_remove_expired_transaction_cleanup_interval_ms: 1_000,
+                ..Settings::default()
+            }
+            .into(),
             ..TransactionConfig::default()
         };
         let mut clients = Vec::new();

@@ -34,7 +34,7 @@ use read::{FetchLimits, Replica, read_all, record_follower_fetch};
 /// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
 /// The config for the least time that a fetch waits for evicted records, and its default.
-const REMOTE_WAIT_MS: (&str, i32) = ("remote.fetch.max.wait.ms", 500);
+const REMOTE_WAIT_MS: &str = "remote.fetch.max.wait.ms";
 
 /// A decoded fetch with its partitions resolved.
 struct FetchPlan {
@@ -233,9 +233,12 @@ impl Api for Fetch {
         // As on Kafka, a fetch waits for a download even if the client would not wait for new records.
         let awaits_download = reading.bytes == 0 && plan.limits.awaits_download();
         if awaits_download {
-            let wait_ms =
-                broker.cluster.configs.values().get(REMOTE_WAIT_MS.0).and_then(|value| value.parse().ok());
-            plan.limits.max_wait_ms = plan.limits.max_wait_ms.max(wait_ms.unwrap_or(REMOTE_WAIT_MS.1));
+            let wait_ms = broker
+                .cluster
+                .configs
+                .values()
+                .get_or(REMOTE_WAIT_MS, broker.cluster.config.remote_fetch_max_wait_ms);
+            plan.limits.max_wait_ms = plan.limits.max_wait_ms.max(wait_ms);
             plan.limits.min_bytes = plan.limits.min_bytes.max(1);
         }
         let is_time_up = plan.limits.max_wait_ms <= 0;

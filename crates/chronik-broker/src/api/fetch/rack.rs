@@ -25,7 +25,9 @@ impl Rack {
     /// Classifies the request's rack id, which exists from version 11.
     pub(super) fn of(broker: &Broker, connection: &Connection, request: &FetchRequest) -> Self {
         let name = request.rack_id.as_str();
-        if name.is_empty() || replica_of(request).is_some() || !broker.cluster.config.selects_replica_by_rack
+        if name.is_empty()
+            || replica_of(request).is_some()
+            || !broker.cluster.config.selects_replica_by_rack()
         {
             return Self::Unnamed;
         }

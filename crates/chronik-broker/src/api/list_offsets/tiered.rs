@@ -15,7 +15,7 @@ use crate::context::RequestContext;
 use crate::partition::Partition;
 
 /// The config for the timeout of a request that has none, and its default.
-const TIMEOUT_MS: (&str, u64) = ("remote.list.offsets.request.timeout.ms", 30_000);
+const TIMEOUT_MS: &str = "remote.list.offsets.request.timeout.ms";
 
 fn position(offset: i64, epoch: Option<LeaderEpoch>) -> TimestampAndOffset {
     let leader_epoch = epoch.unwrap_or(LeaderEpoch::NONE);
@@ -55,10 +55,10 @@ pub(super) fn respond_later(
     mut topics: Vec<ListOffsetsTopicResponse>,
     lookups: Vec<((usize, usize), TimeLookup)>,
 ) {
-    let configured = || broker.cluster.configs.values().get(TIMEOUT_MS.0)?.parse().ok();
-    let timeout_ms = u64::try_from(timeout_ms).ok().filter(|ms| 0 < *ms).or_else(configured);
-    let (version, deadline) =
-        (context.version(), context.now.monotonic.plus_ms(timeout_ms.unwrap_or(TIMEOUT_MS.1)));
+    let at_start = broker.cluster.config.remote_list_offsets_request_timeout_ms;
+    let configured = || broker.cluster.configs.values().get_or(TIMEOUT_MS, at_start);
+    let timeout_ms = u64::try_from(timeout_ms).ok().filter(|ms| 0 < *ms).unwrap_or_else(configured);
+    let (version, deadline) = (context.version(), context.now.monotonic.plus_ms(timeout_ms));
     let (positions, lookups): (Vec<_>, Vec<_>) = lookups.into_iter().unzip();
     let finish = Box::new(move |context: RequestContext, outcomes: Vec<Option<Found>>| {
         for ((topic, partition), found) in positions.into_iter().zip(outcomes) {

@@ -145,10 +145,12 @@ impl Shares {
         image: &'a MetadataImage,
         name: &str,
     ) -> Result<Option<&'a TopicImage>, DeadLetterError> {
-        let config = &self.partitions.cluster.config.shares;
+        let config = &self.partitions.cluster.config;
         if validate_topic_name(name).is_err() || name.starts_with("__") {
             return Err(DeadLetterError::InvalidName);
-        } else if !name.starts_with(&config.dead_letter_topic_prefix) {
+        } else if !name
+            .starts_with(config.errors_deadletterqueue_topic_name_prefix.as_deref().unwrap_or_default())
+        {
             return Err(DeadLetterError::WrongPrefix);
         }
         check(image, name, TopicOperation::WriteDeadLetters)
@@ -157,7 +159,7 @@ impl Shares {
             Some(_) if requires_schemas(image, name) => Err(DeadLetterError::Validated),
             Some(topic) if accepts_dead_letters(image, name) => Ok(Some(topic)),
             Some(_) => Err(DeadLetterError::NoOptIn),
-            None if config.creates_dead_letter_topics => Ok(None),
+            None if config.errors_deadletterqueue_auto_create_topics_enable => Ok(None),
             None => Err(DeadLetterError::MissingTopic),
         }
     }

@@ -1,5 +1,6 @@
 //! Group configs, and the dynamic broker configs of groups.
 
+use chronik_config::{AssignmentInterval, Settings};
 use chronik_controller::SHARE_STATE_TOPIC;
 use chronik_coordinator::{GroupOverrides, GroupType, StreamsOverrides};
 use chronik_metadata::{AddAcl, Command, CommandBatch, SetConfig, SetFeatureLevel, SetFormatVersion};
@@ -8,7 +9,7 @@ use chronik_protocol::messages::{CreatePartitionsRequest, CreatePartitionsRespon
 use chronik_security::{Operation, Principal, Resource};
 
 use super::*;
-use crate::config::{Authorization, CONFIGURED_GROUPS_MAX, Overridable, SecurityConfig, ShareConfig};
+use crate::config::{Authorization, CONFIGURED_GROUPS_MAX, SecurityConfig};
 use crate::groups::overrides::{group_overrides, streams_overrides};
 use crate::groups::share_settings::{OffsetReset, ShareSettings, share_settings};
 use crate::tests::authorization::{acl, connect_as};
@@ -121,11 +122,11 @@ fn one_request_cannot_exceed_the_limit_on_groups_with_configs() {
 
 #[test]
 fn the_dynamic_assignment_interval_reaches_the_coordinator_within_its_bounds() {
-    let interval = |fixture: &Fixture| fixture.broker.groups.config().consumer.timing.assignment_interval_ms;
+    let interval = |fixture: &Fixture| fixture.broker.groups.config().group_consumer_assignment_interval_ms;
     let fixture = start(BrokerConfig::default());
-    assert_eq!(interval(&fixture), None);
+    assert_eq!(interval(&fixture), AssignmentInterval::Default(1_000));
     set(&fixture, BROKER, "", &[(SET, BROKER_ASSIGNMENT, Some("500"))]);
-    assert_eq!(interval(&fixture), Some(500));
+    assert_eq!(interval(&fixture), AssignmentInterval::Set(500));
     let (error, message) = change(&fixture, BROKER, "", &[(SET, BROKER_ASSIGNMENT, Some("15001"))]);
     assert_eq!(error, ErrorCode::InvalidRequest);
     assert!(message.contains("group.consumer.max.assignment.interval.ms"), "{message}");
@@ -135,9 +136,9 @@ fn the_dynamic_assignment_interval_reaches_the_coordinator_within_its_bounds() {
         SetConfig::new(&ConfigResource::BrokerDefault, BROKER_ASSIGNMENT, Some("99999".to_owned())),
     );
     let fixture = fixture.restart();
-    assert_eq!(interval(&fixture), Some(15_000));
+    assert_eq!(interval(&fixture), AssignmentInterval::Set(15_000));
     set(&fixture, BROKER, "", &[(DELETE, BROKER_ASSIGNMENT, None)]);
-    assert_eq!(interval(&fixture), None);
+    assert_eq!(interval(&fixture), AssignmentInterval::Default(1_000));
 }
 
 #[test]
@@ -154,12 +155,16 @@ fn each_type_of_group_has_its_own_timing() {
     ];
     set(&fixture, BROKER, "", &dynamic);
     let timing = |group_type| {
-        let interval_ms = fixture.broker.groups.config().timing_mut(group_type).assignment_interval_ms;
+        let interval_ms = fixture.broker.groups.config().assignment_interval(group_type).0;
         (group_overrides(&fixture.image(), group_type, "g").session_timeout_ms, interval_ms)
     };
     assert_eq!(
         [GroupType::Consumer, GroupType::Share, GroupType::Streams].map(timing),
-        [(None, None), (Some(46_000), Some(1)), (Some(47_000), Some(2))]
+        [
+            (None, AssignmentInterval::Default(1_000)),
+            (Some(46_000), AssignmentInterval::Set(1)),
+            (Some(47_000), AssignmentInterval::Set(2))
+        ]
     );
 }
 
@@ -211,8 +216,11 @@ fn share_settings_combine_the_group_configs_with_the_current_bounds_and_feature_
     ];
     set(&fixture, GROUP, "g", &own.map(|(name, value)| (SET, name, Some(value))));
     set(&fixture, GROUP, "other", &[(SET, "errors.deadletterqueue.topic.name", Some(" "))]);
-    let record_lock_duration_ms = Overridable { default: 20_000, range: 15_000..=40_000 };
-    let config = ShareConfig { record_lock_duration_ms, ..ShareConfig::default() };
+    let config = Settings {
+        group_share_record_lock_duration_ms: 20_000,
+        group_share_max_record_lock_duration_ms: 40_000,
+        ..Settings::default()
+    };
     let settings = |group_id| share_settings(&config, &fixture.image(), group_id);
     let defaults = ShareSettings {
         partition: chronik_share::Settings {
@@ -251,8 +259,10 @@ fn share_settings_combine_the_group_configs_with_the_current_bounds_and_feature_
 
 #[test]
 fn the_share_state_topic_keeps_its_records_and_its_partition_count() {
-    let shares = ShareConfig { state_topic_num_partitions: 2, ..ShareConfig::default() };
-    let fixture = start(BrokerConfig { shares, ..BrokerConfig::default() });
+    let fixture = start(BrokerConfig {
+        settings: Settings { share_coordinator_state_topic_num_partitions: 2, ..Settings::default() }.into(),
+        ..BrokerConfig::default()
+    });
     fixture.broker.controller.with_internal_topic(SHARE_STATE_TOPIC, || {});
     assert_eq!(fixture.image().topic(SHARE_STATE_TOPIC).unwrap().partition_count(), 2);
     for (name, expected) in [

@@ -29,7 +29,7 @@ fn propose(fixture: &Fixture, command: Command) {
 
 fn fixture(configs: &[(&str, &str)]) -> Fixture {
     let mut config = BrokerConfig::default();
-    config.schema_registry.port = Some(0);
+    config.schema_registry_port = Some(0);
     let fixture = Fixture::with_config(config);
     propose(&fixture, SetFormatVersion::new(SCHEMA_REGISTRY_FORMAT).into());
     fixture.create_topic("a", 1, configs);

@@ -1,5 +1,6 @@
 //! The topic policy: where it can be set, and which requests it checks.
 
+use chronik_config::Settings;
 use chronik_metadata::{PARITY_FORMAT, SetFormatVersion};
 use chronik_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -14,7 +15,7 @@ use chronik_protocol::messages::{
 use chronik_types::ErrorCode::{self, PolicyViolation};
 
 use super::{BROKER, DELETE, SET, TOPIC, change, entry, replace, set};
-use crate::config::{BrokerConfig, Setting};
+use crate::config::{BrokerConfig, SettingDef};
 use crate::tests::leadership::{apply, three_brokers_with};
 use crate::tests::{Fixture, code};
 
@@ -25,12 +26,11 @@ const EXEMPT: &str = "topic.policy.exempt.pattern";
 
 /// Three brokers with the topic `shared`, which has one partition and three replicas. So has a topic by default.
 fn in_format(format: u32) -> Fixture {
-    let entries =
-        [NAME, RANGES, EXEMPT].map(|name| entry(name, "", Setting::find(name).map(|it| it.allowed)));
+    let entries = [NAME, RANGES, EXEMPT]
+        .map(|name| entry(name, "", SettingDef::find(name).map(SettingDef::allowed_values)));
     let config = BrokerConfig {
+        settings: Settings { num_partitions: 1, replication_factor: 3, ..Settings::default() }.into(),
         entries: entries.to_vec(),
-        num_partitions: 1,
-        default_replication_factor: 3,
         ..Default::default()
     };
     let fixture = three_brokers_with(config);

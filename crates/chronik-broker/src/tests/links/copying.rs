@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
+use chronik_config::Settings;
 use chronik_metadata::{
     AssignPartition, BeginLeaderEpoch, CreateTopic, FORMAT_VERSION_MAX, LinkImage, MirrorImage, MirrorState,
     SetFormatVersion, SetLink, SetMirror, SetPartitionLeader, UpdateIsr,
@@ -113,8 +114,12 @@ struct Setup {
 impl Setup {
     fn new(broker_count: i32, partition_count: i32) -> Self {
         let fixture = Fixture::with_config(BrokerConfig {
-            replica_fetch_max_bytes: UNIT_BYTES,
-            replica_fetch_response_max_bytes: 10 * UNIT_BYTES,
+            settings: Settings {
+                replica_fetch_max_bytes: UNIT_BYTES,
+                replica_fetch_response_max_bytes: 10 * UNIT_BYTES,
+                ..Settings::default()
+            }
+            .into(),
             replica_fetch_growth_bytes_max: (64 * UNIT_BYTES).try_into().ok(),
             ..BrokerConfig::default()
         });

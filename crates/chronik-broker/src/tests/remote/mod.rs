@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use chronik_config::Settings;
 use chronik_metadata::{FORMAT_VERSION_MAX, RemoteHead, SetFormatVersion, SetPartitionLeader};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
@@ -123,13 +124,20 @@ impl Setup {
         let bucket = Arc::<TestBucket>::default();
         let remote = RemoteConfig {
             store: Some(Store::new(Arc::clone(&bucket) as Arc<dyn Bucket>)),
-            task_interval_ms: 2_000,
-            upload_interval_ms: UPLOAD_INTERVAL_MS,
-            retention_check_interval_ms: 2_000,
             object_bytes: 8_000,
             ..RemoteConfig::default()
         };
-        let mut config = BrokerConfig { remote, ..BrokerConfig::default() };
+        let mut config = BrokerConfig {
+            settings: Settings {
+                remote_log_manager_task_interval_ms: 2_000,
+                remote_upload_interval_ms: UPLOAD_INTERVAL_MS,
+                log_retention_check_interval_ms: 2_000,
+                ..Settings::default()
+            }
+            .into(),
+            remote,
+            ..BrokerConfig::default()
+        };
         change(&mut config);
         let setup = Self { fixture: Fixture::with_config(config), bucket };
         apply(&setup.fixture, vec![SetFormatVersion::new(format).into()]);

@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 
+use chronik_config::DEFAULTS;
+use chronik_coordinator::GroupLimits;
 use chronik_metadata::{
     CONSISTENT_RESTORE_FORMAT, ConfigResource, CreateTopic, MetadataLog as _, PARITY_FORMAT, QuorumChange,
     QuorumState, SetConfig, SetDelegationToken, SetFormatVersion,
 };
 use chronik_remote::restore::Request;
-use chronik_remote::restore::retention::{CHECKPOINT_RETENTION, OFFSETS_RETENTION, SETTINGS};
+use chronik_remote::restore::retention::{CHECKPOINT_RETENTION, OFFSETS_RETENTION};
 use chronik_security::{DelegationToken, Principal};
 use chronik_types::{NodeId, TimestampMs, TopicId};
 
 use super::{Setup, TOPIC, UPLOAD_INTERVAL_MS, apply};
 use crate::clock::Clock as _;
-use crate::config::{BrokerValues, GroupConfig, RemoteConfig, TOPIC_CONFIGS};
+use crate::config::BrokerValues;
 use crate::node::Startup;
 use crate::tests::{Fixture, NODE, StoppedNode, TestDisk};
 
@@ -30,7 +32,7 @@ fn old_node(records_settings: bool) -> Setup {
     let mut setup = Setup::in_format(CONSISTENT_RESTORE_FORMAT - 1, &[]);
     let mut stopped = setup.fixture.shut_down();
     stopped.config.topic_values.insert("log.retention.ms".into(), "-1".into());
-    stopped.config.groups.offsets_retention_ms = 2 * MONTH_MS.cast_signed();
+    stopped.config.offsets_retention_minutes = i32::try_from(2 * MONTH_MS / 60_000).unwrap();
     setup.fixture = stopped.start();
     if records_settings {
         raise_format(&setup);
@@ -45,10 +47,11 @@ fn replace(mut setup: Setup, time_ms: Option<i64>) -> Setup {
     let id = setup.fixture.image().cluster_id().map(str::to_owned);
     let mut new = StoppedNode { disk: TestDisk::default(), ..setup.fixture.shut_down().in_new_cluster() };
     *new.clock.0.lock() += MONTH_MS;
-    (new.config.topic_values, new.config.groups) = (BrokerValues::new(), GroupConfig::default());
-    new.config.remote.checkpoint_retention_ms = 10_000;
+    (new.config.topic_values, new.config.group_limits) = (BrokerValues::new(), GroupLimits::default());
+    new.config.offsets_retention_minutes = DEFAULTS.offsets_retention_minutes;
+    new.config.remote_checkpoint_retention_ms = 10_000;
     new.config.cluster_id.clone_from(&id);
-    (new.config.remote.restore, new.config.remote.restore_time_ms) = (id, time_ms);
+    (new.config.restore, new.config.remote.restore_time_ms) = (id, time_ms);
     setup.fixture = new.start_unregistered(None);
     let (mut startup, mut admitted_count) = (Startup::default(), 0);
     for _ in 0..200 {
@@ -63,17 +66,6 @@ fn replace(mut setup: Setup, time_ms: Option<i64>) -> Setup {
 }
 
 #[test]
-fn defaults_of_the_retention_settings_are_those_of_the_broker() {
-    let minutes = (GroupConfig::default().offsets_retention_ms / 60_000).to_string();
-    let checkpoint_ms = RemoteConfig::default().checkpoint_retention_ms.to_string();
-    for (name, default) in SETTINGS {
-        let other = if name == CHECKPOINT_RETENTION { &checkpoint_ms } else { &minutes };
-        let def = TOPIC_CONFIGS.iter().find(|def| def.broker_synonym == Some(name));
-        assert_eq!(def.map_or(other.as_str(), |def| def.default), default, "{name}");
-    }
-}
-
-#[test]
 fn old_records_and_offsets_are_kept_until_the_operator_removes_the_carried_configs() {
     for records_settings in [true, false] {
         let mut setup = replace(old_node(records_settings), None);
@@ -82,7 +74,7 @@ fn old_records_and_offsets_are_kept_until_the_operator_removes_the_carried_confi
         setup.fixture = setup.fixture.restart();
         setup.pass(700_000);
         let offsets_retention_ms =
-            || setup.fixture.broker.groups.config().offsets_retention_ms.cast_unsigned();
+            || setup.fixture.broker.groups.config().offsets_retention_ms().cast_unsigned();
         assert_eq!(setup.consume(0), [0, 1, 2]);
         assert!(2 * MONTH_MS <= offsets_retention_ms());
         assert_eq!(offsets_retention_ms() == 2 * MONTH_MS, records_settings);

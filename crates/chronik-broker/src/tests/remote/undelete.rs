@@ -31,11 +31,11 @@ const RETENTION_MS: u64 = 100_000;
 /// A node with ACLs and two partitions of [`TOPIC`], to which a super user is connected.
 fn setup_in(format: u32, configs: &[(&str, &str)]) -> Setup {
     let mut setup = Setup::without_topic(format, |config| {
-        config.remote.checkpoint_retention_ms = RETENTION_MS;
+        config.remote_checkpoint_retention_ms = RETENTION_MS;
         config.security.authorization = Authorization::Enforced;
         config.security.super_users = vec![Principal::user("admin")];
         config.offsets_topic_num_partitions = 1;
-        config.shares.state_topic_num_partitions = 2;
+        config.share_coordinator_state_topic_num_partitions = 2;
     });
     connect_as(&mut setup.fixture, "admin");
     setup.fixture.create_topic(TOPIC, 2, configs);
@@ -138,7 +138,7 @@ fn topic_without_any_upload_returns_with_its_records_configs_and_start_offset() 
 fn undeleted_topic_is_exempt_from_the_topic_policy() {
     const NAME: &str = "topic.policy.name.pattern";
     let setup = Setup::without_topic(DELETION_FORMAT, |config| {
-        config.remote.checkpoint_retention_ms = RETENTION_MS;
+        config.remote_checkpoint_retention_ms = RETENTION_MS;
         config.topic_values = [(NAME.to_owned(), TOPIC.to_owned())].into_iter().collect();
     });
     setup.fixture.create_topic(TOPIC, 2, &[]);

@@ -55,7 +55,7 @@ impl GroupCoordinator {
         if let Some(problem) = invalid_field(context.api_version, request) {
             return Err(Rejection::new(ErrorCode::InvalidRequest, problem));
         }
-        let enabled = || self.config.consumer.assignors.iter().map(|assignor| assignor.name());
+        let enabled = || self.config.group_consumer_assignors.iter().map(|assignor| assignor.name());
         if let Some(name) = request.server_assignor.as_deref().filter(|name| enabled().all(|it| it != *name))
         {
             let enabled = enabled().collect::<Vec<_>>().join(", ");

@@ -16,7 +16,7 @@ use chronik_types::{ErrorCode, Now};
 use crate::group::classic::{
     Group, Member, Protocol, State, complete_join, member_bytes, protocols_bytes, versioned_join_response,
 };
-use crate::group::config::PENDING_MEMBERS_MAX;
+use crate::group::config::{NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_MEMBERS_MAX};
 use crate::group::coordinator::{GroupCoordinator, env, join_error};
 use crate::group::env::{Change, Effects, Env};
 use crate::group::member_id::MemberIds;
@@ -294,7 +294,7 @@ impl Join<'_> {
             has_contacted: true,
             protocols: self.protocols,
         });
-        let deadline = env.now.monotonic.plus_ms(env.config.new_member_join_timeout_ms);
+        let deadline = env.now.monotonic.plus_ms(NEW_MEMBER_JOIN_TIMEOUT_MS);
         env.timers.schedule(group.session_timer(member_id), deadline);
         group.rebalance_or_complete(env, &trigger);
     }

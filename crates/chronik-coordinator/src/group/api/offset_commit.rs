@@ -87,7 +87,7 @@ impl GroupCoordinator {
                 .map_or_else(|| request.group_id.as_str().into(), Arc::clone),
             now,
             expire_timestamp: expire_timestamp(now, request.retention_time_ms),
-            metadata_max: env.config.offset_metadata_bytes_max,
+            metadata_max: env.config.offset_metadata_max_bytes,
             by_id,
             topics,
             offsets: &self.offsets,

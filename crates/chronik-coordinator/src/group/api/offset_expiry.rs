@@ -70,7 +70,7 @@ impl GroupCoordinator {
             let is_expired = |offset: &CommittedOffset| {
                 unused_since(topic, offset).is_some_and(|since| match offset.expire_timestamp {
                     Some(expire_timestamp) => expire_timestamp <= now,
-                    None => now.get().saturating_sub(since.get()) >= self.config.offsets_retention_ms,
+                    None => now.get().saturating_sub(since.get()) >= self.config.offsets_retention_ms(),
                 })
             };
             if !is_unstable && committed.is_some_and(is_expired) {

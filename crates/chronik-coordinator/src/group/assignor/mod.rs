@@ -10,6 +10,7 @@ mod uniform;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chronik_config::Assignor;
 use chronik_types::TopicId;
 
 /// Partitions by topic. No topic has an empty set.
@@ -26,35 +27,16 @@ pub(crate) struct Subscriber<'a> {
     pub(crate) target: &'a Assignment,
 }
 
-/// A value of `group.consumer.assignors`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Assignor {
-    /// Gives each member an even share, and moves as few partitions as possible.
-    Uniform,
-    /// Gives each member a contiguous range of each topic, so that topics of equal size are co-partitioned.
-    Range,
-}
-
-impl Assignor {
-    /// The name that clients use.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Uniform => "uniform",
-            Self::Range => "range",
-        }
-    }
-
-    /// Returns the new target of each member, in the order of `members`.
-    ///
-    /// A topic that is missing from `partition_counts` has no partitions.
-    pub(crate) fn assign(
-        self,
-        members: &[Subscriber<'_>],
-        partition_counts: &BTreeMap<TopicId, i32>,
-    ) -> Vec<Assignment> {
-        match self {
-            Self::Uniform => uniform::assign(members, partition_counts),
-            Self::Range => range::assign(members, partition_counts),
-        }
+/// Returns the new target of each member, in the order of `members`.
+///
+/// A topic that is missing from `partition_counts` has no partitions.
+pub(crate) fn assign(
+    assignor: Assignor,
+    members: &[Subscriber<'_>],
+    partition_counts: &BTreeMap<TopicId, i32>,
+) -> Vec<Assignment> {
+    match assignor {
+        Assignor::Uniform => uniform::assign(members, partition_counts),
+        Assignor::Range => range::assign(members, partition_counts),
     }
 }

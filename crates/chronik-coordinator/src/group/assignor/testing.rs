@@ -60,7 +60,7 @@ impl Group {
     }
 
     pub(super) fn assign(&self, assignor: Assignor) -> Vec<Assignment> {
-        assignor.assign(&self.subscribers(), &self.partition_counts)
+        super::assign(assignor, &self.subscribers(), &self.partition_counts)
     }
 
     /// Asserts that each partition of a subscribed topic has exactly one owner, which subscribes to it.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use chronik_config::MigrationPolicy;
 use chronik_protocol::messages::leave_group_request::MemberIdentity;
 use chronik_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse,
@@ -14,7 +15,6 @@ use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, Now};
 
 use super::ConsumerGroup;
-use super::config::MigrationPolicy;
 use super::embedded::{Subscription, read_subscription, write_assignment};
 use super::member::{ClassicMetadata, Member, MemberState, Metadata, partitions_of};
 use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, Protocol};
@@ -169,7 +169,7 @@ impl ConsumerGroup {
         must_repeat: bool,
     ) -> Result<i32, Rejection> {
         let protocols = Protocol::from_request(&request.protocols);
-        let is_compatible = env.config.consumer.migration_policy != MigrationPolicy::Disabled
+        let is_compatible = env.config.group_consumer_migration_policy != MigrationPolicy::Disabled
             && request.protocol_type == CONSUMER_PROTOCOL_TYPE
             && protocols.iter().any(|protocol| self.all_classic_members_support(&protocol.name));
         let subscription = (protocols.first().filter(|_| is_compatible))

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_config::MigrationPolicy;
 use chronik_types::log_event::RebalanceCause;
 use chronik_types::{ErrorCode, Now};
 
 use super::ConsumerGroup;
-use super::config::MigrationPolicy;
 use super::embedded::{read_assignment, read_subscription, write_assignment};
 use super::member::{ClassicMetadata, Current, Member, Metadata, by_topic};
 use crate::group::catalog::SharedCatalog;
@@ -106,12 +106,14 @@ impl GroupCoordinator {
 
 /// The consumer group with the members and partitions of a classic group, or why there is none.
 fn upgraded(classic: &classic::Group, config: &GroupConfig) -> Result<ConsumerGroup, &'static str> {
-    if !matches!(config.consumer.migration_policy, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade)
-    {
+    if !matches!(
+        config.group_consumer_migration_policy,
+        MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade
+    ) {
         return Err("online upgrade is disabled by group.consumer.migration.policy");
     } else if !classic.uses_consumer_protocol() {
         return Err("its members are not consumers");
-    } else if config.consumer.max_size < classic.member_count() {
+    } else if config.group_consumer_max_size < classic.member_count() {
         return Err("it has more members than group.consumer.max.size");
     }
     let mut group = ConsumerGroup::new(Arc::clone(&classic.id));
@@ -171,7 +173,7 @@ fn upgraded(classic: &classic::Group, config: &GroupConfig) -> Result<ConsumerGr
 /// The Stable classic group with the members and partitions of a consumer group, if it may be converted.
 fn downgraded(group: &ConsumerGroup, config: &GroupConfig, now: Now) -> Option<classic::Group> {
     let is_allowed = matches!(
-        config.consumer.migration_policy,
+        config.group_consumer_migration_policy,
         MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade
     );
     let count = group.members.len();

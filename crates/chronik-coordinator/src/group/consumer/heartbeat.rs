@@ -267,7 +267,7 @@ impl ConsumerGroup {
         metadata: &Metadata,
     ) -> Result<(), Rejection> {
         let before = known.and_then(|id| self.members.get_key_value(id));
-        let (group, max_size) = (&self.id, env.config.consumer.max_size);
+        let (group, max_size) = (&self.id, env.config.group_consumer_max_size);
         let is_new_name = |name: &Arc<str>| !self.named_topics.0.contains_key(name);
         if before.is_some_and(|(_, member)| member.metadata == *metadata) {
             Ok(())

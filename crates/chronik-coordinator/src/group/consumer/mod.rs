@@ -11,7 +11,6 @@
 
 mod classic_members;
 mod commits;
-pub(crate) mod config;
 mod convert;
 mod embedded;
 mod heartbeat;

@@ -71,7 +71,7 @@ impl GroupCoordinator {
         if let Some(resolution) = group.resolutions.get_mut(regex) {
             let is_stale = resolution.version < changed_at;
             let interval_ms =
-                if is_stale { REFRESH_MS_MIN } else { self.config.consumer.regex_refresh_interval_ms };
+                if is_stale { REFRESH_MS_MIN } else { self.config.group_consumer_regex_refresh_interval_ms };
             if resolution.claimed_at.is_some_and(|at| now.monotonic.since_ms(at) < interval_ms) {
                 return None;
             }

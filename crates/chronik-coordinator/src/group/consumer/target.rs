@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use chronik_config::Assignor;
 use chronik_types::TopicId;
 use chronik_types::log_event::RebalanceCause;
 
 use super::ConsumerGroup;
 use super::member::Metadata;
-use crate::group::assignor::{Assignor, Subscriber};
+use crate::group::assignor::{Subscriber, assign};
 use crate::group::catalog::SharedCatalog;
 use crate::group::config::GroupConfig;
 use crate::group::env::Env;
@@ -67,7 +68,7 @@ impl ConsumerGroup {
 
     /// The enabled assignor that most members name. Ties go to the first in `group.consumer.assignors`.
     pub(crate) fn assignor(&self, config: &GroupConfig) -> Assignor {
-        let enabled = config.consumer.assignors.iter().rev().copied();
+        let enabled = config.group_consumer_assignors.iter().rev().copied();
         enabled.max_by_key(|assignor| self.assignors.0.get(assignor.name())).unwrap_or(Assignor::Uniform)
     }
 
@@ -97,7 +98,7 @@ impl ConsumerGroup {
             })
             .collect();
         let targets =
-            self.assignor(env.config).assign(&subscribers, &self.topics.values().copied().collect());
+            assign(self.assignor(env.config), &subscribers, &self.topics.values().copied().collect());
         for (id, target) in self.members.keys().cloned().collect::<Vec<_>>().iter().zip(targets) {
             self.set_target(id, target);
         }

@@ -1,7 +1,6 @@
 //! The session timeout, heartbeat interval and assignment interval of a group.
 
-use std::ops::RangeInclusive;
-
+use chronik_config::{AssignmentInterval, clamped};
 use chronik_types::MonotonicMs;
 
 use super::GroupType;
@@ -9,40 +8,8 @@ use crate::group::config::GroupConfig;
 
 /// By default, groups of up to this size get a new target at once.
 const SMALL_GROUP_MAX: usize = 20;
-/// By default, larger groups get a new target at most this often, as in Kafka.
-const ASSIGNMENT_INTERVAL_MS: i32 = 1_000;
 
-/// The broker configs that `group.consumer.`, `group.share.` and `group.streams.` have in common.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Timing {
-    /// `session.timeout.ms`.
-    pub session_timeout_ms: i32,
-    /// `min.session.timeout.ms` and `max.session.timeout.ms`, which bound a group's override.
-    pub session_timeout_range_ms: RangeInclusive<i32>,
-    /// `heartbeat.interval.ms`. librdkafka also uses it as the timeout of a heartbeat, so it is never shortened (ADR 60).
-    pub heartbeat_interval_ms: i32,
-    /// `min.heartbeat.interval.ms` and `max.heartbeat.interval.ms`, which bound a group's override.
-    pub heartbeat_interval_range_ms: RangeInclusive<i32>,
-    /// `assignment.interval.ms`, if an operator has set it. Otherwise only large groups wait between assignments.
-    pub assignment_interval_ms: Option<i32>,
-    /// `min.assignment.interval.ms` and `max.assignment.interval.ms`, which bound a group's override.
-    pub assignment_interval_range_ms: RangeInclusive<i32>,
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Self {
-            session_timeout_ms: 45_000,
-            session_timeout_range_ms: 45_000..=60_000,
-            heartbeat_interval_ms: 5_000,
-            heartbeat_interval_range_ms: 5_000..=15_000,
-            assignment_interval_ms: None,
-            assignment_interval_range_ms: 0..=15_000,
-        }
-    }
-}
-
-/// The group configs with which one group overrides [`Timing`]. They are clamped to its ranges when they are used.
+/// The group configs with which one group overrides the broker's timing. They are clamped to its bounds when used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupOverrides {
     /// `session.timeout.ms`.
@@ -55,38 +22,68 @@ pub struct GroupOverrides {
 
 /// The effective timing of one group.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::struct_field_names, reason = "the names end in their unit")]
 pub(crate) struct GroupTiming {
     pub(crate) session_timeout_ms: u64,
+    /// librdkafka also uses it as the timeout of a heartbeat, so it is never shortened (ADR 60).
     pub(crate) heartbeat_interval_ms: i32,
-    assignment_interval_ms: Option<i32>,
+    assignment_interval: AssignmentInterval,
 }
 
 impl GroupConfig {
-    /// The broker's timing for a type of group.
-    pub fn timing_mut(&mut self, group_type: GroupType) -> &mut Timing {
+    /// The broker's assignment interval for a type of group, and the bounds of its overrides.
+    pub fn assignment_interval(&self, group_type: GroupType) -> (AssignmentInterval, [i32; 2]) {
         match group_type {
-            GroupType::Consumer => &mut self.consumer.timing,
-            GroupType::Share => &mut self.share.timing,
-            GroupType::Streams => &mut self.streams.timing,
+            GroupType::Consumer => (
+                self.group_consumer_assignment_interval_ms,
+                [
+                    self.group_consumer_min_assignment_interval_ms,
+                    self.group_consumer_max_assignment_interval_ms,
+                ],
+            ),
+            GroupType::Share => (
+                self.group_share_assignment_interval_ms,
+                [self.group_share_min_assignment_interval_ms, self.group_share_max_assignment_interval_ms],
+            ),
+            GroupType::Streams => (
+                self.group_streams_assignment_interval_ms,
+                [
+                    self.group_streams_min_assignment_interval_ms,
+                    self.group_streams_max_assignment_interval_ms,
+                ],
+            ),
         }
     }
 
     pub(crate) fn timing_of(&self, group_type: GroupType, group_id: &str) -> GroupTiming {
-        let broker = match group_type {
-            GroupType::Consumer => &self.consumer.timing,
-            GroupType::Share => &self.share.timing,
-            GroupType::Streams => &self.streams.timing,
+        let ([session_ms, heartbeat_ms], session_bounds, heartbeat_bounds) = match group_type {
+            GroupType::Consumer => (
+                [self.group_consumer_session_timeout_ms, self.group_consumer_heartbeat_interval_ms],
+                [self.group_consumer_min_session_timeout_ms, self.group_consumer_max_session_timeout_ms],
+                [
+                    self.group_consumer_min_heartbeat_interval_ms,
+                    self.group_consumer_max_heartbeat_interval_ms,
+                ],
+            ),
+            GroupType::Share => (
+                [self.group_share_session_timeout_ms, self.group_share_heartbeat_interval_ms],
+                [self.group_share_min_session_timeout_ms, self.group_share_max_session_timeout_ms],
+                [self.group_share_min_heartbeat_interval_ms, self.group_share_max_heartbeat_interval_ms],
+            ),
+            GroupType::Streams => (
+                [self.group_streams_session_timeout_ms, self.group_streams_heartbeat_interval_ms],
+                [self.group_streams_min_session_timeout_ms, self.group_streams_max_session_timeout_ms],
+                [self.group_streams_min_heartbeat_interval_ms, self.group_streams_max_heartbeat_interval_ms],
+            ),
         };
+        let (interval, bounds) = self.assignment_interval(group_type);
         let own = self.catalog.overrides(group_type, group_id);
-        let session_timeout_ms = clamp(own.session_timeout_ms, &broker.session_timeout_range_ms)
-            .unwrap_or(broker.session_timeout_ms);
+        let session_ms = clamped(own.session_timeout_ms, session_bounds).unwrap_or(session_ms);
         GroupTiming {
-            session_timeout_ms: u64::try_from(session_timeout_ms).unwrap_or(0),
-            heartbeat_interval_ms: clamp(own.heartbeat_interval_ms, &broker.heartbeat_interval_range_ms)
-                .unwrap_or(broker.heartbeat_interval_ms),
-            assignment_interval_ms: clamp(own.assignment_interval_ms, &broker.assignment_interval_range_ms)
-                .or(broker.assignment_interval_ms),
+            session_timeout_ms: u64::try_from(session_ms).unwrap_or(0),
+            heartbeat_interval_ms: clamped(own.heartbeat_interval_ms, heartbeat_bounds)
+                .unwrap_or(heartbeat_ms),
+            assignment_interval: clamped(own.assignment_interval_ms, bounds)
+                .map_or(interval, AssignmentInterval::Set),
         }
     }
 }
@@ -99,13 +96,10 @@ impl GroupTiming {
         assigned_at: Option<MonotonicMs>,
         member_count: usize,
     ) -> bool {
-        let default_ms = if member_count <= SMALL_GROUP_MAX { 0 } else { ASSIGNMENT_INTERVAL_MS };
-        let interval_ms = u64::try_from(self.assignment_interval_ms.unwrap_or(default_ms)).unwrap_or(0);
+        let interval_ms = match self.assignment_interval {
+            AssignmentInterval::Default(_) if member_count <= SMALL_GROUP_MAX => 0,
+            AssignmentInterval::Default(ms) | AssignmentInterval::Set(ms) => u64::try_from(ms).unwrap_or(0),
+        };
         assigned_at.is_none_or(|at| at.plus_ms(interval_ms) <= now)
     }
-}
-
-/// A group's stored value may lie outside bounds that were changed later.
-fn clamp(value: Option<i32>, range: &RangeInclusive<i32>) -> Option<i32> {
-    value.map(|value| value.min(*range.end()).max(*range.start()))
 }

@@ -202,7 +202,7 @@ impl ShareGroup {
         before: Option<&Metadata>,
         metadata: &Metadata,
     ) -> Result<(), Rejection> {
-        let (group, max_size) = (&self.id, env.config.share.max_size);
+        let (group, max_size) = (&self.id, env.config.group_share_max_size);
         let new_names: Vec<_> =
             metadata.topics.iter().filter(|name| !self.named_topics.0.contains_key(*name)).collect();
         if before.is_none() && max_size <= self.members.len() {

@@ -22,7 +22,6 @@ use crate::group::env::Env;
 use crate::group::limits::GroupLimits;
 use crate::group::modern::counts::Counts;
 use crate::group::modern::key::Key;
-use crate::group::modern::timing::Timing;
 use crate::group::modern::{FIRST_EPOCH, GroupType, ModernGroup, Unwritten};
 use crate::group::records::ReplayError;
 use crate::group::topics::Topics;
@@ -31,21 +30,6 @@ use state_changes::StatePartitions;
 
 /// The memory of one partition in the group, and of its state at a share coordinator, in bytes.
 const PARTITION_BYTES: usize = 400;
-
-/// The `group.share.*` broker configs of the group coordinator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShareGroupConfig {
-    /// The session timeout, heartbeat interval and assignment interval.
-    pub timing: Timing,
-    /// `max.size`: the maximum number of members in one group.
-    pub max_size: usize,
-}
-
-impl Default for ShareGroupConfig {
-    fn default() -> Self {
-        Self { timing: Timing::default(), max_size: 200 }
-    }
-}
 
 /// A member. Each of its three parts is one record.
 #[derive(Clone, Debug, Default)]

@@ -1,52 +1,13 @@
-//! The settings of streams groups, under Kafka's names and with Kafka's defaults.
+//! The effective settings of a streams group.
 
 use std::collections::BTreeMap;
 
 use crate::group::config::GroupConfig;
 use crate::group::modern::GroupType;
-use crate::group::modern::timing::{GroupTiming, Timing};
+use crate::group::modern::timing::GroupTiming;
 
 /// The maximum length of a string in a record.
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
-
-/// The `group.streams.*` broker configs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamsGroupConfig {
-    /// The session timeout, heartbeat interval and assignment interval.
-    pub timing: Timing,
-    /// `max.size`: the maximum number of members in one group.
-    pub max_size: usize,
-    /// `num.standby.replicas`.
-    pub standby_replicas: i32,
-    /// `max.standby.replicas`, which bounds a group's override.
-    pub standby_replicas_max: i32,
-    /// `initial.rebalance.delay.ms`: how long an empty group waits for more members after the first.
-    pub initial_rebalance_delay_ms: i32,
-    /// `task.offset.interval.ms`: how often members report the offsets of their tasks.
-    pub task_offset_interval_ms: i32,
-    /// `min.task.offset.interval.ms`, which bounds a group's override.
-    pub task_offset_interval_min_ms: i32,
-    /// `acceptable.recovery.lag`, which is only passed on to members.
-    pub acceptable_recovery_lag: i64,
-    /// `rack.aware.assignment.tags`: the client tags that members are expected to have.
-    pub rack_aware_tags: Vec<String>,
-}
-
-impl Default for StreamsGroupConfig {
-    fn default() -> Self {
-        Self {
-            timing: Timing::default(),
-            max_size: 2_147_483_647,
-            standby_replicas: 0,
-            standby_replicas_max: 2,
-            initial_rebalance_delay_ms: 3_000,
-            task_offset_interval_ms: 60_000,
-            task_offset_interval_min_ms: 15_000,
-            acceptable_recovery_lag: 10_000,
-            rack_aware_tags: Vec::new(),
-        }
-    }
-}
 
 /// The `streams.*` group configs of one group, other than its timing. They are not clamped to the broker's bounds yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,18 +37,26 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn of(config: &GroupConfig, group_id: &str) -> Self {
-        let (broker, own) = (&config.streams, config.catalog.streams_overrides(group_id));
-        let standby_replicas =
-            own.standby_replicas.map_or(broker.standby_replicas, |it| it.min(broker.standby_replicas_max));
-        let delay_ms = own.initial_rebalance_delay_ms.unwrap_or(broker.initial_rebalance_delay_ms);
+        let own = config.catalog.streams_overrides(group_id);
+        let standby_replicas = own.standby_replicas.map_or(config.group_streams_num_standby_replicas, |it| {
+            it.min(config.group_streams_max_standby_replicas)
+        });
+        let delay_ms =
+            own.initial_rebalance_delay_ms.unwrap_or(config.group_streams_initial_rebalance_delay_ms);
         Self {
             timing: config.timing_of(GroupType::Streams, group_id),
             standby_replicas: usize::try_from(standby_replicas).unwrap_or(0),
             initial_rebalance_delay_ms: u64::try_from(delay_ms).unwrap_or(0),
             task_offset_interval_ms: (own.task_offset_interval_ms)
-                .map_or(broker.task_offset_interval_ms, |it| it.max(broker.task_offset_interval_min_ms)),
-            acceptable_recovery_lag: own.acceptable_recovery_lag.unwrap_or(broker.acceptable_recovery_lag),
-            rack_aware_tags: own.rack_aware_tags.unwrap_or_else(|| broker.rack_aware_tags.clone()),
+                .map_or(config.group_streams_task_offset_interval_ms, |it| {
+                    it.max(config.group_streams_min_task_offset_interval_ms)
+                }),
+            acceptable_recovery_lag: own
+                .acceptable_recovery_lag
+                .unwrap_or(config.group_streams_acceptable_recovery_lag),
+            rack_aware_tags: own
+                .rack_aware_tags
+                .unwrap_or_else(|| config.group_streams_rack_aware_assignment_tags.0.clone()),
         }
     }
 

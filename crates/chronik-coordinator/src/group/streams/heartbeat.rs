@@ -314,7 +314,7 @@ impl StreamsGroup {
         (metadata, offsets): (&Metadata, &TaskOffsets),
         first_topology: Option<&(Topology, Layout)>,
     ) -> Result<(), Rejection> {
-        let (group, max_size) = (&self.id, env.config.streams.max_size);
+        let (group, max_size) = (&self.id, env.config.group_streams_max_size);
         if known.is_none() && max_size <= self.members.len() {
             let message = format!(
                 "Group {group} has reached its maximum of {max_size} members (group.streams.max.size)."

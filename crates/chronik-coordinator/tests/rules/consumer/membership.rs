@@ -97,7 +97,7 @@ fn static_member_hands_its_partitions_to_its_successor_without_a_rebalance() {
 /// Detects this bug: a full group rejects one of its own members.
 #[test]
 fn size_limit_rejects_only_additional_members() {
-    let mut group = Group::with(ConsumerGroupConfig { max_size: 1, ..Default::default() });
+    let mut group = Group::with(Settings { group_consumer_max_size: 1, ..Settings::default() });
     group.call(&as_instance("i", join("a"))).unwrap();
     assert_eq!(group.call(&join("b")), Err(ErrorCode::GroupMaxSizeReached));
     group.call(&as_instance("i", join("a"))).unwrap();
@@ -192,7 +192,8 @@ fn a_group_is_not_safe_to_move_just_after_a_member_has_received_partitions() {
 #[test]
 fn only_dynamic_members_are_removed_after_a_disconnect() {
     let mut group = Group::new();
-    let config = GroupConfig { disconnected_member_timeout_ms: Some(1_000), ..group.config.clone() };
+    let mut config = group.config.clone();
+    config.group_disconnected_member_timeout_ms = 1_000;
     group.harness = Harness::with(config);
     group.call(&join("a")).unwrap();
     group.call(&Request { instance_id: Some("one".to_owned()), ..join("b") }).unwrap();

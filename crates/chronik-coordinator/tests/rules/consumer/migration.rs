@@ -1,7 +1,8 @@
 //! Conversion in both directions, and classic members in a consumer group.
 
 use bytes::Bytes;
-use chronik_coordinator::{MigrationPolicy, Record};
+use chronik_config::MigrationPolicy;
+use chronik_coordinator::Record;
 use chronik_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use chronik_protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, SyncGroupRequest,
@@ -138,8 +139,10 @@ fn failed_downgrade_is_written_again() {
 
 #[test]
 fn classic_members_keep_rebalancing_if_downgrades_are_disabled() {
-    let mut group =
-        Group::with(ConsumerGroupConfig { migration_policy: MigrationPolicy::Upgrade, ..Default::default() });
+    let mut group = Group::with(Settings {
+        group_consumer_migration_policy: MigrationPolicy::Upgrade,
+        ..Settings::default()
+    });
     let classic = group.mix();
     group.call(&beat("x", -1)).unwrap();
     assert_eq!(group.heartbeat("g", 2, &classic), ErrorCode::RebalanceInProgress);
@@ -206,12 +209,15 @@ fn downgraded_group_loads_without_the_tombstone_of_its_upgrade() {
 /// Detects this bug: an upgrade discards the user data of a custom assignor.
 #[test]
 fn upgrade_is_refused_without_disturbing_the_group() {
-    let with_policy = |migration_policy| ConsumerGroupConfig { migration_policy, ..Default::default() };
+    let with_policy = |migration_policy| Settings {
+        group_consumer_migration_policy: migration_policy,
+        ..Settings::default()
+    };
     for (config, assignment, cause) in [
-        (ConsumerGroupConfig::default(), assignment(ALL, Some(Bytes::from_static(b"data"))), "user data"),
-        (ConsumerGroupConfig::default(), Bytes::from_static(b"\0"), "malformed"),
+        (Settings::default(), assignment(ALL, Some(Bytes::from_static(b"data"))), "user data"),
+        (Settings::default(), Bytes::from_static(b"\0"), "malformed"),
         (with_policy(MigrationPolicy::Downgrade), assignment(ALL, None), "disabled"),
-        (ConsumerGroupConfig { max_size: 1, ..Default::default() }, assignment(ALL, None), "maximum"),
+        (Settings { group_consumer_max_size: 1, ..Settings::default() }, assignment(ALL, None), "maximum"),
     ] {
         let mut group = Group::with(config);
         let classic = group.start_classic(assignment);
@@ -224,9 +230,9 @@ fn upgrade_is_refused_without_disturbing_the_group() {
 
 #[test]
 fn empty_groups_convert_under_any_policy() {
-    let mut group = Group::with(ConsumerGroupConfig {
-        migration_policy: MigrationPolicy::Disabled,
-        ..Default::default()
+    let mut group = Group::with(Settings {
+        group_consumer_migration_policy: MigrationPolicy::Disabled,
+        ..Settings::default()
     });
     group.commit(&Commit { offset: 7, ..Commit::default() });
     assert_eq!(group.call(&join("a")), assigned(2, ALL));

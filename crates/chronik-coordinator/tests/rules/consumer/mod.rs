@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, RwLock};
 
+use chronik_config::{AssignmentInterval, Settings};
 use chronik_coordinator::{
-    Catalog, ConsumerGroupConfig, GroupConfig, GroupOverrides, GroupType, RequestId, ResolvedRegex, Response,
-    SharedCatalog, Timing,
+    Catalog, GroupConfig, GroupOverrides, GroupType, RequestId, ResolvedRegex, Response, SharedCatalog,
 };
 use chronik_protocol::messages::ConsumerGroupHeartbeatRequest as Request;
 use chronik_protocol::messages::ConsumerGroupHeartbeatResponse;
@@ -123,21 +123,25 @@ fn by_regex(regex: &str, request: Request) -> Request {
 
 impl Group {
     fn new() -> Self {
-        Self::with(ConsumerGroupConfig::default())
+        Self::with(Settings::default())
     }
 
-    fn with(consumer: ConsumerGroupConfig) -> Self {
+    fn with(settings: Settings) -> Self {
         let catalog = Arc::<TestCatalog>::default();
         let shared = SharedCatalog::new(Arc::clone(&catalog) as Arc<dyn Catalog>);
-        let harness = Harness::with(GroupConfig { consumer, catalog: shared, ..GroupConfig::default() });
+        let harness = Harness::with(GroupConfig {
+            settings: settings.into(),
+            catalog: shared,
+            ..GroupConfig::default()
+        });
         let group = Self { harness, catalog };
         group.set_topic("t0", T0, 4);
         group
     }
 
     fn assigning_every(interval_ms: i32) -> Self {
-        let timing = Timing { assignment_interval_ms: Some(interval_ms), ..Timing::default() };
-        Self::with(ConsumerGroupConfig { timing, ..Default::default() })
+        let interval = AssignmentInterval::Set(interval_ms);
+        Self::with(Settings { group_consumer_assignment_interval_ms: interval, ..Settings::default() })
     }
 
     /// In epoch 3, `a` has the partitions 0 and 1, and `b` has 2 and 3.

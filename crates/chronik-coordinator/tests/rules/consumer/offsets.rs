@@ -155,10 +155,8 @@ fn offset_committed_by_id_is_not_returned_for_a_recreated_topic() {
 
 #[test]
 fn offsets_of_unsubscribed_topics_expire_and_then_the_empty_group() {
-    let mut group = Group::with(ConsumerGroupConfig {
-        timing: Timing { session_timeout_ms: i32::MAX, ..Timing::default() },
-        ..Default::default()
-    });
+    let mut group =
+        Group::with(Settings { group_consumer_session_timeout_ms: i32::MAX, ..Settings::default() });
     group.call(&join("a")).unwrap();
     for topic in ["t0", "t1"] {
         assert_eq!(group.commit(&Commit { topic, ..commit("a", 2, 0) }), ErrorCode::None);

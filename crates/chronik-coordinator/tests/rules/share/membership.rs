@@ -29,7 +29,7 @@ fn a_lost_response_is_repeated_and_a_fenced_member_rejoins() {
 /// Detects this bug: a full group rejects one of its own members.
 #[test]
 fn the_size_limit_rejects_only_new_members() {
-    let mut group = Group::with(ShareGroupConfig { max_size: 1, ..Default::default() });
+    let mut group = Group::with(Settings { group_share_max_size: 1, ..Settings::default() });
     group.call(&join("a")).unwrap();
     assert_eq!(group.call(&join("b")), Err(ErrorCode::GroupMaxSizeReached));
     assert!(group.call(&join("a")).is_ok());

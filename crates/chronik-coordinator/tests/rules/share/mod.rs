@@ -8,9 +8,9 @@ mod state;
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 
+use chronik_config::Settings;
 use chronik_coordinator::{
-    Catalog, Coordinator as _, GroupConfig, GroupOverrides, GroupType, Response, ShareGroupConfig,
-    SharedCatalog, StateChange,
+    Catalog, Coordinator as _, GroupConfig, GroupOverrides, GroupType, Response, SharedCatalog, StateChange,
 };
 use chronik_protocol::messages::ShareGroupHeartbeatRequest as Request;
 use chronik_share::StateRequest;
@@ -78,16 +78,20 @@ struct Group {
 }
 
 impl Group {
-    fn with(share: ShareGroupConfig) -> Self {
+    fn with(settings: Settings) -> Self {
         let (catalog, shared) = TestCatalog::new();
         Self {
-            harness: Harness::with(GroupConfig { share, catalog: shared, ..GroupConfig::default() }),
+            harness: Harness::with(GroupConfig {
+                settings: settings.into(),
+                catalog: shared,
+                ..GroupConfig::default()
+            }),
             catalog,
         }
     }
 
     fn new() -> Self {
-        Self::with(ShareGroupConfig::default())
+        Self::with(Settings::default())
     }
 
     /// In epoch 3, `a` has both partitions.

@@ -43,8 +43,14 @@ impl Shard {
     /// Both partitions are initialized in state epoch 1.
     fn new() -> Self {
         let (catalog, topics) = TestCatalog::new();
-        let config =
-            ShareCoordinatorConfig { updates_per_snapshot: 3, catalog: topics, ..Default::default() };
+        let config = ShareCoordinatorConfig {
+            settings: Settings {
+                share_coordinator_snapshot_update_records_per_snapshot: 3,
+                ..Settings::default()
+            }
+            .into(),
+            catalog: topics,
+        };
         let coordinator = ShareCoordinator::new(config.clone(), 0);
         let (log, appended, responses) = Default::default();
         let mut shard = Self {

@@ -5,7 +5,7 @@ use chronik_protocol::messages::streams_group_heartbeat_request_v1::Endpoint;
 use super::*;
 
 fn with_standbys() -> Group {
-    Group::with(StreamsGroupConfig { standby_replicas: 1, ..StreamsGroupConfig::default() })
+    Group::with(Settings { group_streams_num_standby_replicas: 1, ..Settings::default() })
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn static_member_is_replaced_without_a_rebalance_after_it_has_left() {
 /// Detects this bug: a full group rejects one of its own members.
 #[test]
 fn full_group_rejects_only_new_members() {
-    let mut group = Group::with(StreamsGroupConfig { max_size: 2, ..StreamsGroupConfig::default() });
+    let mut group = Group::with(Settings { group_streams_max_size: 2, ..Settings::default() });
     for request in [join("a"), as_instance("i", join("b")), join("a"), as_instance("i", beat("b", -2))] {
         group.call(&request).unwrap();
     }

@@ -13,9 +13,10 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, RwLock};
 
+use chronik_config::Settings;
 use chronik_coordinator::{
     Catalog, GroupConfig, GroupOverrides, GroupType, RequestContext, RequestId, Response, SharedCatalog,
-    StreamsGroupConfig, StreamsOverrides, StreamsStatus as Status,
+    StreamsOverrides, StreamsStatus as Status,
 };
 use chronik_protocol::messages::streams_group_describe_response_v1::DescribedGroup;
 use chronik_protocol::messages::streams_group_heartbeat_request_v1::{
@@ -167,13 +168,17 @@ fn tag(key: &str, value: &str) -> KeyValue {
 
 impl Group {
     fn new() -> Self {
-        Self::with(StreamsGroupConfig::default())
+        Self::with(Settings::default())
     }
 
-    fn with(streams: StreamsGroupConfig) -> Self {
+    fn with(settings: Settings) -> Self {
         let catalog = Arc::<TestCatalog>::default();
         let shared = SharedCatalog::new(Arc::clone(&catalog) as Arc<dyn Catalog>);
-        let harness = Harness::with(GroupConfig { streams, catalog: shared, ..GroupConfig::default() });
+        let harness = Harness::with(GroupConfig {
+            settings: settings.into(),
+            catalog: shared,
+            ..GroupConfig::default()
+        });
         let group = Self { harness, catalog, last: StreamsGroupHeartbeatResponseV1::default() };
         group.configure(|overrides| overrides.initial_rebalance_delay_ms = Some(0));
         group.set_topic("t0", 2);

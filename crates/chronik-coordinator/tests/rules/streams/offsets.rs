@@ -118,7 +118,8 @@ fn classic_group_is_converted_only_when_empty_and_keeps_its_offsets() {
 #[test]
 fn offsets_of_inputs_expire_only_when_the_group_is_empty() {
     let mut group = Group::new();
-    (group.config.offsets_retention_ms, group.config.offsets_retention_check_interval_ms) = (1_000, 1_000);
+    (group.config.offsets_retention_minutes, group.config.offsets_retention_check_interval_ms) = (1, 1_000);
+    group.config.group_streams_session_timeout_ms = 90_000;
     group.fail_over();
     group.call(&join("a")).unwrap();
     for topic in ["t0", "t1"] {
@@ -126,8 +127,8 @@ fn offsets_of_inputs_expire_only_when_the_group_is_empty() {
             Commit { api_version: 9, member_id: "a", generation: 2, topic, offset: 7, ..Commit::default() };
         assert_eq!(group.commit(&commit), OK);
     }
-    group.advance(2_000);
+    group.advance(61_000);
     assert_eq!(["t0", "t1"].map(|topic| group.fetched("g", topic, 0)), [7, -1]);
-    group.advance(SESSION_MS);
+    group.advance(91_000);
     assert_eq!((group.listed().as_str(), group.config.limits.members.used()), ("", 0));
 }

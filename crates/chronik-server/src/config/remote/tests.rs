@@ -78,15 +78,12 @@ fn bucket_in_the_data_directory_causes_a_warning() {
 
 #[test]
 fn defaults_follow_the_interval_and_the_memory() {
-    assert_eq!(
-        with_url("remote.log.manager.task.interval.ms=10").remote().checkpoint_retention_ms,
-        86_400_000
-    );
+    assert_eq!(with_url("remote.log.manager.task.interval.ms=10").remote_checkpoint_retention_ms, 86_400_000);
     let sizes = |properties: &str, memory_mib: u64| {
         let mut config = with_url(properties);
         config.fit_to_memory(memory_mib * MIB);
         let remote = config.remote();
-        [remote.cache_bytes / MIB, remote.object_bytes / MIB]
+        [config.remote_cache_bytes / MIB, remote.object_bytes / MIB]
     };
     assert_eq!([sizes("", 8_192), sizes("", 512), sizes("", 64)], [[128, 32], [64, 8], [8, 1]]);
     assert_eq!(sizes("remote.cache.bytes=104857600", 512), [100, 8]);

@@ -5,10 +5,10 @@ use std::ffi::OsString;
 
 use chronik_admin::similar_name;
 use chronik_broker::config::kafka_broker_configs;
+use chronik_config::{SETTINGS, env_name};
 
 use super::{Scope, Setting};
 use crate::config::load::{ConfigError, Origin, translated_names};
-use crate::config::options::{OPTIONS, env_name};
 use crate::config::{CONFIG_VARIABLE, PROPERTIES_VARIABLE};
 
 const PREFIX: &str = "CHRONIK_";
@@ -85,7 +85,7 @@ impl Environment {
 
     /// The settings in `CHRONIK_*` variables.
     pub(super) fn chronik_settings(&self, scope: Scope) -> Result<Vec<Setting>, ConfigError> {
-        let names: BTreeMap<String, &str> = OPTIONS
+        let names: BTreeMap<String, &str> = SETTINGS
             .iter()
             .flat_map(|spec| [Some(spec.name), spec.alias])
             .flatten()

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use chronik_client::FileReader;
+use chronik_config::SettingDef;
 
 use super::volumes::{OWN_DATA_DIR, choose_data_dir, holds_data};
 use super::{Environment, InitialTopic, bitnami};
 use crate::config::load::{Origin, Values};
-use crate::config::options::option;
 use crate::config::peers::is_loopback;
 
 /// The directory for mounted configuration files in apache/kafka.
@@ -46,8 +46,9 @@ pub(super) fn mounted_properties(
 
 /// Chooses the data directory and the HTTP address.
 pub(super) fn apply_defaults(values: &mut Values, read: FileReader<'_>) {
-    let text =
-        |values: &Values, name: &str| option(name).and_then(|spec| values.text(spec)).map(str::to_owned);
+    let text = |values: &Values, name: &str| {
+        SettingDef::find(name).and_then(|spec| values.text(spec)).map(str::to_owned)
+    };
     // The health check connects to localhost, whichever host the main listener names.
     let bind = values.written("bind");
     if bind.name == "listeners"

@@ -22,13 +22,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use chronik_client::{ConfigProviders, FileReader, is_provider_setting, is_secret_setting};
+use chronik_config::SettingDef;
 
 pub(super) use environment::Environment;
 pub(super) use image::ImageSettings;
 pub(crate) use wurstmeister::InitialTopic;
 
 use super::load::{self, ConfigError, Origin, SettingSource, Values};
-use super::options::{OptionSpec, option};
 use super::{CONFIG_VARIABLE, Directory, PROPERTIES_VARIABLE, encoding, properties, verdicts};
 use kafka::KafkaSettings;
 
@@ -234,7 +234,7 @@ fn resolve_placeholders(
         if is_provider_setting(name) || !verdicts::uses_value(name) {
             continue;
         }
-        let is_secret = is_secret_setting(name) || option(name).is_some_and(OptionSpec::is_secret);
+        let is_secret = is_secret_setting(name) || SettingDef::find(name).is_some_and(SettingDef::is_secret);
         let text = providers
             .resolve(&setting.text, is_secret, &variable, read)
             .map_err(|problem| ConfigError::Placeholder { written: setting.written.to_string(), problem })?;

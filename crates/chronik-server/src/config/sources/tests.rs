@@ -7,9 +7,10 @@ use std::io;
 use std::path::Path;
 
 use chronik_broker::node::METADATA_DIR;
+use chronik_config::SettingDef;
 use chronik_disk::{Disk as _, RealDisk};
 
-use crate::config::{Command, Config, load, option};
+use crate::config::{Command, Config, load};
 
 /// Paths with their contents.
 type Files<'a> = &'a [(&'a str, &'a str)];
@@ -47,7 +48,7 @@ fn assert_refused(arguments: &str, variables: &str, files: Files<'_>, parts: &[&
 /// The merged text of a setting, which may have a listener prefix.
 fn text<'a>(config: &'a Config, name: &str) -> Option<&'a str> {
     let for_listener = || config.values.listener_setting(name).map(|(text, _)| text);
-    option(name).and_then(|spec| config.values.text(spec)).or_else(for_listener)
+    SettingDef::find(name).and_then(|spec| config.values.text(spec)).or_else(for_listener)
 }
 
 #[test]
@@ -163,7 +164,7 @@ fn kafkas_sources_are_read_as_one_configuration() {
     let variables = "KAFKA_BROKER_ID=07\nKAFKA_LOG_DIR=/b\nKAFKA_CONTROLLER_LISTENER_NAMES=QUORUM";
     let given = config("p", variables, &files);
     assert_eq!(
-        (given.data_dir.as_path(), given.node_id.0, given.external_listeners),
+        (given.data_dir.as_path(), given.node_id.0, given.external_listeners.as_ref()),
         (Path::new("/a"), 7, None)
     );
     assert_refused("p", "KAFKA_BROKER_ID=8", &files, &["node.id in p is '7'", "KAFKA_BROKER_ID is '8'"]);
@@ -194,9 +195,9 @@ fn special_values_mean_what_they_mean_in_kafka() {
     let with = |lines: &str| config("p", "", &[("p", lines)]);
     let topic_default =
         |lines: &str, name: &str| with(lines).broker(1).topic_values.get(name).map(ToString::to_string);
-    assert_eq!(with("log.retention.hours=-5").retention_ms(), -1);
+    assert_eq!(with("log.retention.hours=-5").log_retention_ms, -1);
     assert_eq!(
-        with("log.retention.ms=\nlog.retention.minutes=2\nlog.retention.hours=1").retention_ms(),
+        with("log.retention.ms=\nlog.retention.minutes=2\nlog.retention.hours=1").log_retention_ms,
         120_000
     );
     assert_eq!(with("log.retention.bytes=-2").log_retention_bytes, -1);

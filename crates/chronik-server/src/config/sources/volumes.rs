@@ -5,11 +5,11 @@ use std::path::Path;
 
 use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
 use chronik_client::FileReader;
+use chronik_config::SETTINGS;
 use chronik_import::META_PROPERTIES;
 
 use super::image::exists;
 use crate::config::load::Values;
-use crate::config::options::OPTIONS;
 use crate::os::kafka_volume::{COPY_DIR, MARKER};
 
 /// The image's own volume.
@@ -130,7 +130,7 @@ pub(super) fn choose_data_dir(values: &mut Values, read: FileReader<'_>) {
 /// Whether a mount could hold records, although neither the data directory nor another setting refers to it.
 fn is_unused(mount: &Mount, data_dir: &str, values: &Values, read: FileReader<'_>) -> bool {
     let point = Path::new(&mount.point);
-    let settings = OPTIONS.iter().filter_map(|spec| values.text(spec));
+    let settings = SETTINGS.iter().filter_map(|spec| values.text(spec));
     let mut paths = settings.chain(values.sources().iter().map(String::as_str));
     mount.is_writable
         && !mount.is_temporary

@@ -9,9 +9,9 @@ use std::fmt::Write as _;
 use chronik_admin::similar_name;
 use chronik_broker::config::{is_kafka_broker_config, kafka_broker_configs, kafka_broker_default};
 use chronik_client::is_provider_setting;
+use chronik_config::{SETTINGS, SettingDef};
 
 use super::load::{Origin, SettingSource, translated_names};
-use super::options::{OPTIONS, option};
 use super::secured::is_jaas;
 use super::security::{LISTENER_PREFIX, is_for_listener};
 use table::{REMOTE_PLUGIN, ROWS, Verdict};
@@ -63,7 +63,7 @@ pub(super) enum Outcome {
 
 /// Whether Chronik reads the setting.
 fn is_honoured(name: &str) -> bool {
-    option(name).is_some()
+    SettingDef::find(name).is_some()
         || translated_names().any(|translated| translated == name)
         || is_for_listener(name)
         || is_jaas(&SettingSource { name: name.to_owned(), origin: Origin::Default })
@@ -159,7 +159,7 @@ pub(super) fn judge<'a>(name: &str, text: &str, value_of: impl Fn(&str) -> Optio
             Outcome::Ignored(REMOTE_PLUGIN.to_owned())
         }
         None => {
-            let known = OPTIONS.iter().map(|spec| spec.name).chain(kafka_broker_configs().iter().copied());
+            let known = SETTINGS.iter().map(|spec| spec.name).chain(kafka_broker_configs().iter().copied());
             let suggestion = similar_name(name, known.map(str::to_owned));
             let suggestion = suggestion.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
             Outcome::Ignored(format!("it is not a setting of Chronik or Kafka 4.4{suggestion}"))
@@ -183,7 +183,7 @@ pub(super) fn markdown() -> String {
          | Setting | Verdict | Reason |\n|---|---|---|\n",
     );
     for name in kafka_broker_configs() {
-        let (word, reason) = match (verdict(name), option(name)) {
+        let (word, reason) = match (verdict(name), SettingDef::find(name)) {
             (Some(Verdict::Harmless(reason)), _) => ("harmless", reason.to_owned()),
             (Some(Verdict::Plugin), _) => (
                 "refused",

@@ -3,8 +3,10 @@
 use std::ffi::OsString;
 use std::io;
 
+use chronik_config::{SettingDef, ValueType};
+
 use super::*;
-use crate::config::{Command, Config, ValueType, load};
+use crate::config::{Command, Config, load};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
@@ -105,7 +107,7 @@ fn samples(name: &str) -> Vec<String> {
         "ssl.cipher.suites" => &["TLS_AES_128_GCM_SHA256"],
         "ssl.enabled.protocols" => &["TLSv1.3"],
         "ssl.principal.mapping.rules" => &["RULE:^CN=(.*)$/$1/"],
-        _ => match option(name).map(|spec| spec.value_type) {
+        _ => match SettingDef::find(name).map(|spec| spec.value_type) {
             Some(ValueType::Boolean) => &["true", "false"],
             Some(ValueType::Integer) | None => &["2", "5", "700", "4000", "6000", "50000", "200000000"],
             Some(ValueType::Number) => &["0.25"],
@@ -132,7 +134,7 @@ fn every_kafka_config_has_exactly_one_verdict() {
 }
 
 #[test]
-fn every_honoured_config_changes_what_the_node_does() {
+fn every_honoured_config_reaches_the_components() {
     let contexts = contexts().map(|context| (effect(&context), context));
     let has_effect = |name: &str| {
         contexts.iter().any(|(before, context)| {
@@ -146,6 +148,38 @@ fn every_honoured_config_changes_what_the_node_does() {
     let without_effect: Vec<&str> =
         honoured.filter(|name| !TESTED_ELSEWHERE.contains(name) && !has_effect(name)).collect();
     assert_eq!(without_effect, [""; 0]);
+}
+
+/// The Rust code below a path, without tests and without the rows.
+fn code_in(path: &std::path::Path) -> String {
+    let name = path.file_name().unwrap().to_string_lossy();
+    if name.contains("tests") || name == "rows.rs" {
+        String::new()
+    } else if path.is_dir() {
+        std::fs::read_dir(path).unwrap().map(|entry| code_in(&entry.unwrap().path())).collect()
+    } else {
+        let is_rust = path.extension().is_some_and(|it| it == "rs");
+        let text = if is_rust { std::fs::read_to_string(path).unwrap() } else { String::new() };
+        text.split("\nmod tests {").next().unwrap().to_owned()
+    }
+}
+
+/// The components receive all settings, so only their code shows whether they use one.
+#[test]
+fn every_setting_is_read_by_its_field_or_its_name() {
+    let crates = ["broker", "config", "controller", "coordinator", "log", "net", "server"];
+    let code = crates
+        .map(|name| code_in(format!("{}/../chronik-{name}/src", env!("CARGO_MANIFEST_DIR")).as_ref()))
+        .concat();
+    let is_read = |def: &SettingDef| {
+        // A listener composes the names of its token settings.
+        let name = def.name.trim_start_matches("sasl.oauthbearer.");
+        code.contains(&format!(".{}", def.name.replace('.', "_")))
+            || code.contains(&format!("{}\"", def.topic.map_or(name, |(topic, _)| topic)))
+            || def.unit_of.is_some()
+    };
+    let unread = SETTINGS.iter().filter(|def| !is_read(def) && !TESTED_ELSEWHERE.contains(&def.name));
+    assert_eq!(unread.map(|def| def.name).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]
@@ -246,12 +280,13 @@ fn metric_reporters_warn_that_cruise_control_gets_no_metrics() {
 
 #[test]
 fn kafkas_file_enables_follower_reads_only_with_a_selector() {
-    let selects = |properties: &str| loaded(properties).unwrap().broker(1).selects_replica_by_rack;
+    let selects = |properties: &str| loaded(properties).unwrap().broker(1).selects_replica_by_rack();
     assert!(!selects("") && !selects("replica.selector.class=") && !selects("replica.selector.class=none"));
     assert!(selects("replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector"));
     let custom = loaded("replica.selector.class=com.example.Own").unwrap();
     assert!(
-        custom.broker(1).selects_replica_by_rack && custom.values.warnings()[0].contains("selected by rack")
+        custom.broker(1).selects_replica_by_rack()
+            && custom.values.warnings()[0].contains("selected by rack")
     );
 }
 

@@ -51,6 +51,7 @@ impl RegistryPort {
         let Some(port) = config.registry_port() else { return Ok(None) };
         let port = super::open_for(PORT_VARIABLE, &config.bind.0, port)?;
         if let Some(address) = port.addresses().first() {
+            config.schema_registry_port = Some(address.port());
             config.values.set_effective("schema.registry.port", address.port().to_string());
         }
         Ok(Some(Self(port)))

@@ -41,7 +41,7 @@ impl RegistryPlan {
 
     /// Sets the broker configs of the registry.
     pub(super) fn configure(self, config: &mut BrokerConfig) {
-        config.schema_registry.port = (self.node_without_port != Some(config.node_id)).then_some(8_081);
+        config.schema_registry_port = (self.node_without_port != Some(config.node_id)).then_some(8_081);
         // A mirror that lags by more than this misses tombstones.
         if self.is_mirrored {
             config.topic_values.insert("log.cleaner.delete.retention.ms".to_owned(), 86_400_000.to_string());

@@ -151,15 +151,15 @@ impl RemotePlan {
         config.remote = RemoteConfig {
             restore_time_ms: self.origin.as_ref().and_then(|origin| origin.time_ms),
             store: Some(store),
-            restore: self.origin.as_ref().map(|origin| origin.cluster_id.clone()),
-            task_interval_ms: self.task_interval_ms,
-            checkpoint_retention_ms: self.checkpoint_retention_ms,
-            upload_interval_ms: self.upload_interval_ms,
-            retention_check_interval_ms: self.retention_check_ms,
-            cache_bytes: self.cache_bytes,
             object_bytes: self.object_bytes,
             directory_fingerprint: 0,
         };
+        config.restore = self.origin.as_ref().map(|origin| origin.cluster_id.clone());
+        config.remote_log_manager_task_interval_ms = self.task_interval_ms;
+        config.remote_checkpoint_retention_ms = self.checkpoint_retention_ms;
+        config.remote_upload_interval_ms = self.upload_interval_ms;
+        config.log_retention_check_interval_ms = self.retention_check_ms;
+        config.remote_cache_bytes = self.cache_bytes;
         let skips = self.skips_tiered_records.to_string();
         config.topic_values.insert("follower.fetch.last.tiered.offset.enable".to_owned(), skips);
     }

@@ -4,7 +4,6 @@ mod observer;
 pub(super) mod planted_bugs;
 
 use chronik_broker::BrokerConfig;
-use chronik_broker::config::{ShareConfig, ShareCoordinatorConfig};
 
 use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
@@ -94,31 +93,25 @@ impl SharePlan {
 
     /// Sets the broker configs of share groups.
     pub(super) fn configure(&self, config: &mut BrokerConfig, plan: &Plan, bug: Option<PlantedBug>) {
-        config.shares = ShareConfig {
-            creates_dead_letter_topics: self.queue == DeadLetterQueue::CreatedByBroker,
-            coordinator: ShareCoordinatorConfig {
-                write_timeout_ms: self.write_timeout_ms,
-                updates_per_snapshot: self.updates_per_snapshot,
-                prune_interval_ms: self.prune_interval_ms,
-                ..ShareCoordinatorConfig::default()
-            },
-            state_topic_num_partitions: self.state_partition_count,
-            state_topic_replication_factor: plan.replication_factor,
-            state_topic_min_isr: plan.min_insync.into(),
-            state_topic_segment_bytes: 1 << 20,
-            ..ShareConfig::default()
-        };
-        config.shares.record_lock_duration_ms.default = match bug {
+        config.errors_deadletterqueue_auto_create_topics_enable =
+            self.queue == DeadLetterQueue::CreatedByBroker;
+        config.share_coordinator_write_timeout_ms = self.write_timeout_ms;
+        config.share_coordinator_snapshot_update_records_per_snapshot = self.updates_per_snapshot;
+        config.share_coordinator_state_topic_prune_interval_ms = self.prune_interval_ms;
+        config.share_coordinator_state_topic_num_partitions = self.state_partition_count;
+        config.share_coordinator_state_topic_replication_factor = plan.replication_factor;
+        config.share_coordinator_state_topic_min_isr = plan.min_insync.into();
+        config.share_coordinator_state_topic_segment_bytes = 1 << 20;
+        config.group_share_record_lock_duration_ms = match bug {
             Some(PlantedBug::ExpireLocksEarly) => i32::from(self.lock_ms) / 2,
             Some(PlantedBug::NeverExpireLocks) => i32::MAX,
             _ => self.lock_ms.into(),
         };
-        config.shares.delivery_count_limit.default =
+        config.group_share_delivery_count_limit =
             i32::from(self.delivery_limit) + i32::from(bug == Some(PlantedBug::ExceedDeliveryLimit));
-        config.shares.record_locks_max.default = self.record_locks_max;
-        let timing = &mut config.groups.share.timing;
-        timing.session_timeout_ms = SESSION_TIMEOUT_MS.into();
-        timing.heartbeat_interval_ms = HEARTBEAT_INTERVAL_MS;
+        config.group_share_partition_max_record_locks = self.record_locks_max;
+        config.group_share_session_timeout_ms = SESSION_TIMEOUT_MS.into();
+        config.group_share_heartbeat_interval_ms = HEARTBEAT_INTERVAL_MS;
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_coordinator::MigrationPolicy;
+use chronik_config::MigrationPolicy;
 use chronik_types::MonotonicMs;
 
 use super::described_partitions;
