@@ -9,6 +9,8 @@ cases, by group:
   conditions  cold-backlog cold-backlog-200 cold-append slow-writes crash (one node on a cloud disk; needs root)
               stall-follower stall-controller stall-all (three nodes whose metadata disks stall; needs root)
               acks window new-replica (three distant nodes)
+  operations  start acls (one node), latency-3 produce-100-3 produce-1k-3 transactions catch-up kill-leader (three)
+  builds      the CPU time of two builds under simultaneous load; needs --beside
   all         all of these
 
 variables:
@@ -38,6 +40,8 @@ import compare_cluster
 import compare_disk
 import compare_docs
 import compare_node
+import compare_operations
+import compare_pairs
 import compare_traffic
 import compare_zones
 from compare_chart import chart
@@ -55,10 +59,14 @@ GROUPS = {
     "tls": list(TLS_WORKLOADS),
     "cluster": list(compare_cluster.CASES),
     "conditions": [*compare_disk.CASES, *compare_zones.CASES],
+    "operations": ["start", "acls", *compare_operations.CASES],
+    "builds": ["builds"],
 }
 GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
 ON_CLOUD_DISKS = {*compare_disk.CASES, *compare_zones.STALLS}
 WARM_UP_S = 10.0
+# These cases start their own brokers of each system.
+SEPARATE = {"start": compare_operations.starts, "acls": compare_pairs.acls, "builds": compare_pairs.builds}
 
 Started = contextlib.AbstractContextManager[Runner]
 # The cases that share brokers, in their order, and the function that starts the brokers.
@@ -69,6 +77,8 @@ SETUPS: list[tuple[list[str], Callable[[Options, dict[str, Path], list[str]], St
     (list(compare_disk.CASES), compare_disk.started),
     (list(compare_zones.CASES), compare_zones.started),
     (GROUPS["cluster"], lambda options, *_: contextlib.nullcontext(lambda it: compare_cluster.CASES[it](options))),
+    (list(compare_operations.CASES), compare_operations.started),
+    (list(SEPARATE), lambda options, programs, _: contextlib.nullcontext(lambda it: SEPARATE[it](options, programs))),
 ]
 
 
@@ -94,6 +104,10 @@ def parse_arguments() -> argparse.Namespace:
     named = {case for name in arguments.cases for case in GROUPS.get(name, [name])}
     if unknown := sorted(named - set(GROUPS["all"])):
         parser.error(f"unknown case '{unknown[0]}'; --help lists the cases")
+    if not arguments.beside:
+        if "builds" in arguments.cases:
+            parser.error("the case 'builds' compares two binaries; add --beside BINARY")
+        named.discard("builds")
     arguments.cases = [case for case in GROUPS["all"] if case in named]
     if WORKLOADS.keys() & named:
         arguments.cases.append("memory")
@@ -119,12 +133,14 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
     """Install and build what the cases need. Return the options, and the programs of the compared systems."""
     others, needs = {}, ["go"]
     has_traffic = bool(TRAFFIC.keys() & arguments.cases)
-    is_compared = has_traffic or {*WORKLOADS, *GROUPS["conditions"]}.intersection(arguments.cases)
+    is_compared = has_traffic or {*WORKLOADS, *GROUPS["conditions"], *GROUPS["operations"]}.intersection(
+        arguments.cases
+    )
     runs_kafka = is_compared and not (arguments.beside or arguments.chronik_only)
     # Kafka's jars include the Java client.
     if runs_kafka or has_traffic:
         needs.append("kafka")
-    if has_traffic or TLS_WORKLOADS.keys() & arguments.cases:
+    if has_traffic or {*TLS_WORKLOADS, "acls"}.intersection(arguments.cases):
         needs.append("openssl")
     if ON_CLOUD_DISKS.intersection(arguments.cases):
         needs.append("cloud-disk")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -148,13 +147,10 @@ class Writer(contextlib.ExitStack):
 
 
 def fill(system: System, topic: str, workload: Workload, options: Options) -> None:
-    """Write the records of a consume case. They are synced, so that no writeback runs during the measurement."""
+    """Write the records of a consume case."""
     records = options.scaled(workload.megabytes * MB / workload.size)
     system.load("produce", topic, f"-size {workload.size} -records {records} -seconds 240")
-    for path in system.files(topic):
-        if path.suffix == ".log":
-            with path.open("rb") as file:
-                os.fsync(file.fileno())
+    system.sync(topic)
 
 
 def alternate(turns: dict[str, Callable[[], Sample]], rounds: int) -> Samples:
@@ -176,9 +172,8 @@ def warm_up_jvm(system: System, turn: Callable[[], Sample], allowance_s: float) 
     system.spare_warm_up_s = max(0, until - time.monotonic())
 
 
-def run_case(case: str, systems: list[System], options: Options) -> Samples:
-    """Warm up each system with a case's load, and then measure them in turn."""
-    workload = (WORKLOADS | TLS_WORKLOADS)[case]
+def run_workload(workload: Workload, systems: list[System], options: Options, has_copy: bool = False) -> Samples:
+    """Warm up each system with a load, and then measure them in turn. `has_copy` adds the bare copy."""
     turns: dict[str, Callable[[], Sample]] = {}
     with contextlib.ExitStack() as topics:
         for system in systems:
@@ -193,7 +188,7 @@ def run_case(case: str, systems: list[System], options: Options) -> Samples:
                 warm_up_jvm(system, warm_up, options.warm_up_s * options.scale)
             else:
                 warm_up()
-        if case == "produce-1k":
+        if has_copy:
             turns["copy"] = partial(bare_copy, options.scaled(workload.megabytes * MB))
         return alternate(turns, options.rounds)
 
@@ -208,11 +203,17 @@ def started(options: Options, programs: dict[str, Path], _: list[str]) -> Iterat
     """Run one broker of each system."""
     with contextlib.ExitStack() as stack:
         systems = [stack.enter_context(running(name, program, options)) for name, program in programs.items()]
-        yield lambda case: peak_memory(systems) if case == "memory" else run_case(case, systems, options)
+        yield (
+            lambda case: (
+                peak_memory(systems)
+                if case == "memory"
+                else run_workload(WORKLOADS[case], systems, options, case == "produce-1k")
+            )
+        )
 
 
 @contextlib.contextmanager
 def started_with_tls(options: Options, programs: dict[str, Path], _: list[str]) -> Iterator[Runner]:
     """Run Chronik with and without TLS."""
     with running("chronik", programs["chronik"], options) as plain, running_with_tls(options) as encrypted:
-        yield lambda case: run_case(case, [plain, encrypted], options)
+        yield lambda case: run_workload(TLS_WORKLOADS[case], [plain, encrypted], options)

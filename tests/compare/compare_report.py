@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TypedDict
 
+from compare_operations import TRANSACTION_SHAPES, TRANSACTION_VERSIONS
 from compare_tools import WARM_JIT_CORES, WARM_JIT_SHARE, Samples
 from compare_traffic import TRAFFIC
 
@@ -81,6 +82,39 @@ CONDITIONS: list[tuple[str, str, str, float | None]] = [
     ("acks", "batches_round_trip", "One producer: batches per round trip", 4.5),
     ("window", "replica_mb", "A follower: MB per round trip", None),
     ("window", "link_mb", "A link, or a consumer of Kafka: MB per round trip", None),
+]
+OPERATIONS = [
+    ("start", "start_ms", "Start on an empty directory: ms"),
+    ("start", "rss_mb_none", "Idle: resident MB"),
+    ("start", "cpu_percent_none", "Idle: % of a core"),
+    ("start", "create_ms", "Create 10,000 partitions: ms"),
+    ("start", "rss_mb_many", "With these partitions: resident MB"),
+    ("start", "restart_ms", "Restart after `kill -9`: ms"),
+    ("start", "rss_mb_restarted", "After the restart: resident MB"),
+    ("acls", "cpu_ratio", "CPU time with 1,000 ACLs ÷ with one"),
+    *[("latency-3", f"{it}_ms", f"Producer to consumer: {it}, ms") for it in ("p50", "p99", "p999", "max")],
+    *[("latency-3", f"ack_{it}_ms", f"Acknowledgement: {it}, ms") for it in ("p50", "p99")],
+    *[
+        (f"{case}-3", it, f"{LABELS[case]}: {UNITS[it]}")
+        for case in ("produce-100", "produce-1k")
+        for it in ("mb_s", "cpu_s_gb")
+    ],
+    *[
+        ("transactions", f"v{it}_{ids}x{width}_per_s", f"Version {it}, producers {ids}, partitions {width}: commits/s")
+        for it in TRANSACTION_VERSIONS
+        for ids, width in TRANSACTION_SHAPES
+    ],
+    *[
+        ("transactions", f"v{it}_{share}_ms", f"Version {it}, commit to consumer: {share}, ms")
+        for it in TRANSACTION_VERSIONS
+        for share in ("p50", "p99")
+    ],
+    ("catch-up", "seconds", "A follower starts and fetches 1 GB: seconds"),
+    ("catch-up", "mb_s", "The same: MB/s"),
+    ("catch-up", "before_p99_ms", "Tailing clients' p99 before, ms"),
+    ("catch-up", "tail_p99_ms", "Tailing clients' p99 meanwhile, ms"),
+    ("catch-up", "others_in_sync", "Fewest other replicas in sync meanwhile"),
+    ("kill-leader", "seconds", "`kill -9` of a leader: seconds until a record is acknowledged"),
 ]
 THROUGHPUTS = {"mb_s", "batches_round_trip", "replica_mb", "link_mb"}
 COUNTS = {"rejected", "leader_changes"}
@@ -338,6 +372,22 @@ def tls_table(results: Results) -> str:
     return table(["Chronik", "Plaintext", "TLS"], lines)
 
 
+def operations_table(results: Results) -> str:
+    """Format the results of the group `operations`."""
+    other, measured = baseline(results), rows_of(results, ((*it, None) for it in OPERATIONS))
+    head = ["Case", "Measurement", "Chronik", *([other.title()] if other else [])]
+    return table(head, [[f"`{row.case}`", row.label, *row.figures()] for row in measured])
+
+
+def builds_table(results: Results) -> str:
+    """Format the geometric mean of the rounds' ratios, in which 0.8 and 1.25 cancel out."""
+    lines = []
+    for load, ratios in results["builds"]["samples"]["chronik"].items() if "builds" in results else ():
+        error = statistics.stdev(map(math.log, ratios)) / math.sqrt(len(ratios)) if len(ratios) > 1 else math.nan
+        lines.append([load.replace("_", ", "), f"{statistics.geometric_mean(ratios):.3f}", number(100 * error)])
+    return table(["Load", "CPU time, Chronik ÷ Other", "Standard error, %"], lines)
+
+
 def runs(results: Results) -> str:
     """Describe the runs that the results come from."""
     cases: dict[str, list[str]] = {}
@@ -351,5 +401,5 @@ def runs(results: Results) -> str:
 def report(results: Results) -> str:
     """Format everything that was measured."""
     sections = (runs, traffic_table, node_table, conditions_table, level_or_ahead, cluster_table, tls_table)
-    parts = [section(results) for section in sections]
+    parts = [section(results) for section in (*sections, operations_table, builds_table)]
     return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

@@ -114,6 +114,13 @@ class System:
         """Return the files of a topic's replicas."""
         return [file for node in self.nodes for file in node.data_dir.glob(f"{topic}-*/*")]
 
+    def sync(self, topic: str) -> None:
+        """Sync a topic's segments, so that no writeback runs during a measurement."""
+        for path in self.files(topic):
+            if path.suffix == ".log":
+                with path.open("rb") as file:
+                    os.fsync(file.fileno())
+
     def pids(self) -> list[int]:
         """Return the nodes' process ids."""
         return [node.process.pid for node in self.nodes if node.process]

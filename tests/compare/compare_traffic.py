@@ -6,7 +6,6 @@ They compare only CPU time.
 from __future__ import annotations
 
 import contextlib
-import os
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -84,7 +83,7 @@ class ProductionKafkaNode(KafkaNode, ProductionKafka):
 
 
 @contextlib.contextmanager
-def one_node(name: str, program: Path, options: Options) -> Iterator[System]:
+def one_node(name: str, program: Path, options: Options, configs: dict[str, str] | None = None) -> Iterator[System]:
     """Run a broker that also has a TLS listener, so that one warm-up serves all cases."""
     with security.certificate_authority("server") as directory:
         node, controller = new_node(name, program, directory / "data", options), ""
@@ -98,7 +97,10 @@ def one_node(name: str, program: Path, options: Options) -> Iterator[System]:
             "advertised.listeners": listeners,
             "ssl.keystore.type": "PEM",
             "ssl.keystore.location": store,
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": str(directory / "ca.pem"),
             "log.cleaner.backoff.ms": "500",
+            **(configs or {}),
         }
         try:
             node.start()
@@ -110,10 +112,12 @@ def one_node(name: str, program: Path, options: Options) -> Iterator[System]:
 
 
 @contextlib.contextmanager
-def three_nodes(name: str, program: Path, options: Options) -> Iterator[System]:
+def three_nodes(
+    name: str, program: Path, options: Options, configs: dict[str, str] = LONG_BROKER_SESSION
+) -> Iterator[System]:
     """Run a cluster."""
     cluster: KafkaCluster | Cluster
-    configs = LONG_BROKER_SESSION | {"min.insync.replicas": "2"}
+    configs = configs | {"min.insync.replicas": "2"}
     if name == "kafka":
         cluster = KafkaCluster(program, KAFKA_CONFIGS | configs, ProductionKafkaNode)
     else:
@@ -150,13 +154,6 @@ class Turns(contextlib.ExitStack):
             self.system.settle()
             touch_page_cache(self.turn_bytes)
 
-    def sync(self) -> None:
-        """Sync the segments, so that no writeback runs during the measurement."""
-        for path in self.system.files(self.topic):
-            if path.suffix == ".log":
-                with path.open("rb") as file:
-                    os.fsync(file.fileno())
-
     def stream(self) -> Sample:
         """Produce, while any consumers read the new records."""
         if not self.topic or self.topic_bytes > KEPT_BYTES_MAX:
@@ -171,7 +168,7 @@ class Turns(contextlib.ExitStack):
         if not self.topic:
             self.new_topic()
             self.system.load("replay", self.topic, self.writing)
-            self.sync()
+            self.system.sync(self.topic)
         flags = f"-from-start {self.traffic.flags}"
         return self.system.measure("replay", self.topic, self.recording.value_bytes, flags)
 
@@ -183,7 +180,7 @@ class Turns(contextlib.ExitStack):
         records = system.load("replay", self.topic, self.writing)["records"]
         # A later timestamp closes the segment.
         active = system.load("replay", self.topic, f"-file {self.file} -batches 1 -ahead 45m")["records"]
-        self.sync()
+        self.system.sync(self.topic)
         self.prepare_to_write()
 
         def is_clean() -> bool:

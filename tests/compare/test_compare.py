@@ -20,8 +20,10 @@ from compare_chart import BARS_WIDTH, BARS_X, chart
 from compare_node import alternate, running, warm_up_jvm
 from compare_report import (
     CONDITIONS,
+    OPERATIONS,
     TARGETS,
     Results,
+    builds_table,
     cluster_table,
     conditions_table,
     headline,
@@ -202,6 +204,21 @@ def test_cases_on_cloud_disks_are_skipped_without_root(
     assert capsys.readouterr().err == "Skipping crash: a cloud disk needs root.\n"
 
 
+def test_builds_are_compared_only_with_another_binary(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("sys.argv", ["compare", "all"])
+    assert "builds" not in parse_arguments().cases
+    monkeypatch.setattr("sys.argv", ["compare", "builds"])
+    with pytest.raises(SystemExit):
+        parse_arguments()
+    assert "add --beside BINARY" in capsys.readouterr().err
+
+
+def test_inverse_ratios_of_builds_cancel_out() -> None:
+    assert "| 1.000 | 22.3 |" in builds_table(measured("builds", "produce_small", chronik=[0.8, 1.25]))
+
+
 def test_idle_partitions_that_double_the_cost_miss_the_target() -> None:
     results = result("idle", {"chronik": {"record_us_none": [100], "record_us_many": [200]}})
     assert "| 2.00 | ≤ 1.5 | **no** |" in cluster_table(results)
@@ -249,6 +266,9 @@ def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tm
     results = json.loads((tmp_path / "results.json").read_text())
     assert set(results) == {*cases, "memory"}
     assert [(len(row.ours), len(row.theirs)) for row in rows(results)] == [(1, 1)] * len(TARGETS)
+    operations = rows_of(results, ((*it, None) for it in OPERATIONS))
+    assert [(len(row.ours), len(row.theirs)) for row in operations] == [(1, 1)] * len(OPERATIONS)
+    assert "| produce, replicated |" in done.stdout
     # Each partition starts with one record.
     assert results["consume-8"]["samples"]["chronik"]["records"] == [8 * (800 + 6)]
     assert not any(map(math.isnan, unit_costs(results).values()))

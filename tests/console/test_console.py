@@ -1,6 +1,8 @@
 """The console's pages in Chromium, on a three-node cluster with a demo workload.
 
 Set `CONSOLE_SCREENSHOTS` to a directory to save a screenshot of each page in both themes.
+
+The tests use one theme, or both with `--long`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The image's stand-ins for Kafka's scripts. These tests need no Docker: the executable's name selects the script."""
+"""The image's stand-ins for Kafka's scripts. These tests need no Docker: the executable's name selects the script.
+
+They must print what Kafka 4.4's scripts print. `--long` checks that recording.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The options of real serializers, on three nodes. Topics validate the schema ids and the payloads."""
+"""The options of real serializers, on three nodes. Topics validate the schema ids and the payloads.
+
+They are Confluent's for Python, Go and JavaScript, and franz-go's. Confluent's for Go needs a C compiler.
+"""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ CRATES = [
     ["protocol", "assignment", "security", "replication", "share", "registry"],
     ["metadata", "tls", "config"],
     ["log", "raft", "controller", "coordinator", "identity", "client", "remote", "link"],
-    ["broker", "admin", "bench", "object-store", "import"],
+    ["broker", "admin", "object-store", "import"],
     ["cli", "console", "net"],
     ["server", "sim"],
 ]

@@ -1,6 +1,11 @@
 """Runs the Rust tests of each crate, and those that plain `cargo test` ignores because they need Kafka's jars.
 
 The test programs run without Cargo, so that crates can run in parallel. There are no doctests.
+
+The simulation in chronik-replication checks REPL-1 to 3, REPL-5 and MOVE-1 to 4. That in chronik-raft checks RAFT-1
+to 4 and META-1 to 4. Counts of visits, syncs, reads and bytes show that cost follows the traffic: `idle_partitions`,
+`fetcher_scaling` and `balance::scans` in the broker, and `concurrent_syncs`, `checkpoint_deltas`, `idle_logs` and
+`read_costs` in chronik-log.
 """
 
 from __future__ import annotations
@@ -30,7 +35,7 @@ CRATES = [
     for crate in sorted((ROOT / "crates").iterdir())
     if any(re.search(rb"#\[(\w+::)?test\b", path.read_bytes()) for path in crate.rglob("*.rs"))
 ]
-WITH_OPENSSL = ("chronik-bench", "chronik-net", "chronik-tls")
+WITH_OPENSSL = ("chronik-net", "chronik-tls")
 PLANTED_BUGS = "planted_bugs"
 FUZZ_TARGET = "fuzz::mutated_schemas_and_payloads_break_no_rule"
 FULL_SIZE = {"CHRONIK_EVERY_CASE": "1", "CHRONIK_SIMULATION_SEEDS": "2000", "CHRONIK_SIM_SEEDS": "3000"}

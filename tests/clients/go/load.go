@@ -28,7 +28,7 @@ const loadTimeout = 5 * time.Minute
 type load struct {
 	address, topic, host                        string
 	partitions, replicas, size, clients, window int
-	rate, batchBytes                            int
+	rate, batchBytes, transactionVersion        int
 	records                                     int64
 	seconds                                     float64
 	fsync, spread, untilEOF                     bool
@@ -42,7 +42,19 @@ type loadResult struct {
 	Seconds float64 `json:"seconds"`
 	P50     float64 `json:"p50_ms,omitempty"`
 	P99     float64 `json:"p99_ms,omitempty"`
+	P999    float64 `json:"p999_ms,omitempty"`
+	Max     float64 `json:"max_ms,omitempty"`
 	AckP50  float64 `json:"ack_p50_ms,omitempty"`
+	AckP99  float64 `json:"ack_p99_ms,omitempty"`
+}
+
+func latencyResult(milliseconds []float64, began time.Time) loadResult {
+	slices.Sort(milliseconds)
+	count := int64(len(milliseconds))
+	return loadResult{
+		Records: count, Seconds: time.Since(began).Seconds(), P50: milliseconds[count/2],
+		P99: milliseconds[count*99/100], P999: milliseconds[count*999/1000], Max: milliseconds[count-1],
+	}
 }
 
 // runLoad is the load generator of scripts/compare. It keeps franz-go's defaults, including acks=all and idempotence,
@@ -51,32 +63,36 @@ func runLoad(arguments []string) error {
 	var l load
 	actions := map[string]func(context.Context, *kadm.Client) (loadResult, error){
 		"create": l.create, "delete": l.delete, "produce": l.produce, "consume": l.consume, "latency": l.latency,
-		"configure": l.configure, "replay": l.replay,
+		"configure": l.configure, "replay": l.replay, "transact": l.transact, "commit-latency": l.commitLatency,
 	}
 	if len(arguments) < 3 || actions[arguments[0]] == nil {
-		return errors.New("usage: go-suite load create|delete|produce|consume|latency|configure|replay HOST:PORT TOPIC [FLAG...]")
+		return errors.New("usage: go-suite load create|delete|produce|consume|latency|configure|replay|transact|commit-latency HOST:PORT TOPIC [FLAG...]")
 	}
 	l.address, l.topic = arguments[1], arguments[2]
 	flags := flag.NewFlagSet("load", flag.ExitOnError)
-	flags.IntVar(&l.partitions, "partitions", 6, "create: number of partitions")
+	flags.IntVar(&l.partitions, "partitions", 6, "create, transact, commit-latency: number of partitions")
 	flags.IntVar(&l.replicas, "replicas", 1, "create: replication factor")
 	flags.BoolVar(&l.fsync, "fsync", false, "create: set flush.messages=1")
 	flags.IntVar(&l.size, "size", 1000, "bytes per record value")
-	flags.IntVar(&l.clients, "clients", 1, "produce, consume: number of clients; each consumer reads the whole topic")
+	flags.IntVar(&l.clients, "clients", 1, "produce, consume, transact: number of clients; each consumer reads the whole topic")
 	flags.Int64Var(&l.records, "records", 100_000, "produce: maximum number of records over all clients")
-	flags.Float64Var(&l.seconds, "seconds", 60, "produce, latency: stop sending after this time")
+	flags.Float64Var(&l.seconds, "seconds", 60, "produce, latency, transact, commit-latency: stop sending after this time")
 	flags.IntVar(&l.window, "window", 0, "produce: unacknowledged records per client, without linger (0: defaults)")
 	flags.BoolVar(&l.spread, "spread", false, "produce, latency: send each record to the next partition")
 	flags.IntVar(&l.rate, "rate", 500, "latency: records per second")
 	flags.BoolVar(&l.untilEOF, "until-eof", false, "latency: print an empty line when ready, and stop at the end of standard input")
 	flags.IntVar(&l.batchBytes, "batch-bytes", 0, "produce: maximum size of a batch (0: default)")
 	flags.StringVar(&l.host, "host", "", "connect to this host instead of the advertised ones, without TLS")
+	flags.IntVar(&l.transactionVersion, "transaction-version", 2, "transact, commit-latency: 1, or 2 for KIP-890")
 	l.replayOptions.register(flags)
 	if err := flags.Parse(arguments[3:]); err != nil {
 		return err
 	}
 	if min(l.size, l.clients, l.rate, l.perRequest) < 1 {
 		return errors.New("-size, -clients, -rate and -per-request must be positive")
+	}
+	if l.transactionVersion != 1 && l.transactionVersion != 2 {
+		return errors.New("-transaction-version must be 1 or 2")
 	}
 	l.value = make([]byte, l.size)
 	rand.New(rand.NewSource(1)).Read(l.value)
@@ -134,11 +150,14 @@ func (l *load) create(ctx context.Context, admin *kadm.Client) (loadResult, erro
 		return loadResult{}, err
 	}
 	defer client.Close()
-	var records []*kgo.Record
+	return loadResult{Records: int64(l.partitions)}, client.ProduceSync(ctx, l.recordPerPartition()...).FirstErr()
+}
+
+func (l *load) recordPerPartition() (records []*kgo.Record) {
 	for partition := range int32(l.partitions) {
 		records = append(records, &kgo.Record{Partition: partition, Value: l.value})
 	}
-	return loadResult{Records: int64(len(records))}, client.ProduceSync(ctx, records...).FirstErr()
+	return records
 }
 
 func (l *load) delete(ctx context.Context, admin *kadm.Client) (loadResult, error) {
@@ -324,8 +343,7 @@ func (l *load) latency(ctx context.Context, admin *kadm.Client) (loadResult, err
 	if err := errors.Join(producer.Flush(ctx), context.Cause(ctx)); err != nil {
 		return loadResult{}, err
 	}
-	sent := count.Load()
-	slices.Sort(milliseconds)
-	slices.Sort(acks[:sent])
-	return loadResult{sent, time.Since(began).Seconds(), milliseconds[sent/2], milliseconds[sent*99/100], acks[sent/2]}, nil
+	result, acknowledged := latencyResult(milliseconds, began), latencyResult(acks[:count.Load()], began)
+	result.AckP50, result.AckP99 = acknowledged.P50, acknowledged.P99
+	return result, nil
 }

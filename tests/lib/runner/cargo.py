@@ -15,8 +15,8 @@ BUILDS = frozenset({"server", "simulator", "rust-tests"})
 # If this variable is set, all builds of a run use Clippy as the compiler.
 CLIPPY = "CHRONIK_CLIPPY"
 # Builds the server and the simulator through two tests that run them, because tests enable features that a plain build
-# does not. chronik-bench shares a dependency with build scripts, which would differ without it.
-_PROGRAMS = ("--test=launcher", "--test=command", "--bin=chronik-bench")
+# does not.
+_PROGRAMS = ("--test=launcher", "--test=command")
 
 
 def test_build(*targets: str) -> list[str]:
