@@ -46,18 +46,13 @@ pub(crate) trait Released: Ask {
 impl Route<'_> {
     /// Sends a request in the form that the broker understands.
     pub(crate) fn send<Q: Released>(&self, request: &Q) -> Result<Q::Answer, AdminError> {
-        // If the bootstrap node is unreachable, its error hides that the other nodes lack the API.
-        let may_lack_api = |error: &ClientError| match self.target {
-            _ if matches!(error, ClientError::Unsupported { .. }) => true,
-            Target::Any => error.is_silence(),
-            Target::Controller => error.is_unsent(),
-            Target::Node(_) => false,
+        // The error of an unreachable controller hides that the other nodes lack the API.
+        let may_lack_api = |error: &ClientError| {
+            matches!(error, ClientError::Unsupported { .. })
+                || (self.target == Target::Controller && error.is_unsent())
         };
         match self.send_as_is(request) {
-            Err(AdminError::Client(error)) if may_lack_api(&error) => match request.send_released(self) {
-                Err(again) if again.is_unavailable() && error.is_silence() => Err(error.into()),
-                response => response,
-            },
+            Err(AdminError::Client(error)) if may_lack_api(&error) => request.send_released(self),
             response => response,
         }
     }

@@ -206,13 +206,19 @@ impl Client {
             .collect();
         // If the bootstrap node hangs, leave time to try the others.
         let wait_deadline = if others.is_empty() { deadline } else { deadline.at_most(CONNECT_MAX) };
-        let failure = match self.send_to(entry, request, wait_deadline) {
+        let mut failure = match self.send_to(entry, request, wait_deadline) {
             Err(error) if error.is_silence() => error,
             response => return response,
         };
-        let responses =
-            others.iter().map(|node| self.send_to(&node.address, request, deadline.at_most(CONNECT_MAX)));
-        responses.into_iter().find_map(Result::ok).ok_or(failure)
+        for node in &others {
+            match self.send_to(&node.address, request, deadline.at_most(CONNECT_MAX)) {
+                Ok(response) => return Ok(response),
+                // The caller may have another request for such a node.
+                Err(error @ ClientError::Unsupported { .. }) => failure = error,
+                Err(_) => {}
+            }
+        }
+        Err(failure)
     }
 
     /// Like [`Client::any`], for a request that may be slow or must not be sent twice. It goes to the first node that
