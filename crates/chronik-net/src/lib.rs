@@ -39,4 +39,4 @@ pub use live::LiveLimits;
 pub use panic::panic_text;
 pub use service::Service;
 pub use startup::explain_startup;
-pub use stats::{API_KEYS_MAX, ApiStats, LATENCY_BOUNDS_US, Outcome, RequestStats};
+pub use stats::{API_KEYS_MAX, ApiStats, LATENCY_BOUNDS_US, OWN_API_KEYS, Outcome, RequestStats};

@@ -11,8 +11,19 @@ use chronik_broker::Connection;
 use chronik_disk::{SHARD_COUNT, thread_shard};
 use parking_lot::Mutex;
 
-/// API keys below this are counted separately; Kafka's go up to 93. All others share one counter.
+/// API keys below this are counted separately; Kafka's go up to 93. All unknown ones share one counter.
 pub const API_KEYS_MAX: usize = 128;
+/// The keys of Chronik's own APIs, which are also counted separately.
+pub const OWN_API_KEYS: std::ops::Range<i16> = 32_000..32_016;
+
+/// The position of an API's counters.
+fn position_of(api_key: i16) -> usize {
+    if OWN_API_KEYS.contains(&api_key) {
+        API_KEYS_MAX + 1 + usize::from(api_key.abs_diff(OWN_API_KEYS.start))
+    } else {
+        usize::try_from(api_key).unwrap_or(API_KEYS_MAX).min(API_KEYS_MAX)
+    }
+}
 
 /// The upper bounds of the latency histogram's buckets, in microseconds. One more bucket holds the rest.
 pub const LATENCY_BOUNDS_US: [u64; 15] = [
@@ -77,7 +88,7 @@ struct Open {
 impl RequestStats {
     /// Creates counters sharded for about `thread_count` threads.
     pub fn new(thread_count: usize) -> Self {
-        let shard = || (0..=API_KEYS_MAX).map(|_| ApiCounters::default()).collect();
+        let shard = || (0..=API_KEYS_MAX + OWN_API_KEYS.len()).map(|_| ApiCounters::default()).collect();
         Self {
             shards: (0..thread_count.clamp(1, SHARD_COUNT)).map(|_| shard()).collect(),
             connections_accepted: AtomicU64::new(0),
@@ -95,7 +106,7 @@ impl RequestStats {
         request_bytes: u64,
         response_bytes: u64,
     ) {
-        let at = usize::try_from(api_key).unwrap_or(API_KEYS_MAX).min(API_KEYS_MAX);
+        let at = position_of(api_key);
         let shard = self.shards.get(thread_shard() % self.shards.len());
         let Some(counters) = shard.and_then(|shard| shard.get(at)) else { return };
         let add = |counter: &AtomicU64, count| {
@@ -153,7 +164,7 @@ impl RequestStats {
 
     /// The statistics of an API. `None` selects the shared counter for unknown keys.
     pub fn of(&self, api_key: Option<i16>) -> ApiStats {
-        let at = api_key.and_then(|key| usize::try_from(key).ok()).unwrap_or(API_KEYS_MAX).min(API_KEYS_MAX);
+        let at = api_key.map_or(API_KEYS_MAX, position_of);
         let mut sum = ApiStats::default();
         for counters in self.shards.iter().filter_map(|shard| shard.get(at)) {
             let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -219,6 +230,10 @@ mod tests {
         let stats = RequestStats::new(1);
         for key in [i16::MIN, -1, i16::try_from(API_KEYS_MAX).unwrap(), i16::MAX] {
             stats.ended(key, Outcome::Closed, Duration::ZERO, 1, 0);
+        }
+        for key in OWN_API_KEYS {
+            stats.ended(key, Outcome::Completed, Duration::ZERO, 1, 0);
+            assert_eq!(stats.of(Some(key)).requests, 1);
         }
         assert_eq!((stats.of(None).requests, stats.of(None).closed), (4, 4));
     }

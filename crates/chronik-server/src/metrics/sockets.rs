@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use chronik_broker::{API_SPECS, RequestCounts};
-use chronik_net::{ApiStats, Gauges, LATENCY_BOUNDS_US, RequestStats};
+use chronik_net::{ApiStats, Gauges, LATENCY_BOUNDS_US, OWN_API_KEYS, RequestStats};
 use chronik_protocol::api::ApiKey;
 use chronik_types::ErrorCode;
 
@@ -105,8 +105,9 @@ fn collect_libraries(into: &mut Exposition<'_>, stats: &RequestStats) -> fmt::Re
 }
 
 fn collect_requests(into: &mut Exposition<'_>, stats: &RequestStats, counts: &RequestCounts) -> fmt::Result {
-    let api_keys = API_SPECS.iter().map(|spec| (spec.api_key.name(), Some(spec.api_key as i16)));
+    let api_keys = API_SPECS.iter().map(|spec| spec.api_key).chain(OWN_API_KEYS.filter_map(ApiKey::from_key));
     let apis: Vec<(&str, ApiStats)> = api_keys
+        .map(|key| (key.name(), Some(key as i16)))
         .chain([(UNKNOWN, None)])
         .map(|(name, key)| (name, stats.of(key)))
         .filter(|(_, stats)| stats.requests > 0)
