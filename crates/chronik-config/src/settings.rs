@@ -77,7 +77,7 @@ macro_rules! deref_to_settings {
 
 #[cfg(test)]
 mod tests {
-    use chronik_security::{BURST_MS, MUTATION_BURST_MS};
+    use chronik_security::BURST_MS;
 
     use super::*;
     use crate::{AssignmentInterval, SETTINGS, Scope, SettingDef};
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn bursts_follow_the_windows() {
-        assert_eq!((DEFAULTS.quota_burst_ms(), DEFAULTS.mutation_burst_ms()), (BURST_MS, MUTATION_BURST_MS));
+        assert_eq!((DEFAULTS.quota_burst_ms(), DEFAULTS.mutation_burst_ms()), (BURST_MS, 11_000));
         let names = SETTINGS.iter().filter(|def| def.section == "Quota windows").map(|def| def.name);
         let set =
             Settings::default().with(names.map(|name| (name, if name.ends_with("num") { "3" } else { "2" })));

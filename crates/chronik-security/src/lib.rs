@@ -34,9 +34,7 @@ pub use jaas::{JaasEntry, JaasError, JaasFile};
 pub use mechanism::{Mechanism, UnknownMechanism};
 pub use principal::Principal;
 pub use quota::{QuotaEntity, QuotaName};
-pub use quota_meter::{
-    BURST_MS, CONNECTION_RATE, MUTATION_BURST_MS, QuotaKind, QuotaMeter, matching_entities,
-};
+pub use quota_meter::{BURST_MS, CONNECTION_RATE, QuotaKind, QuotaMeter, matching_entities};
 pub use sasl::{AuthenticationFailure, PlainLogin};
 pub use scram::{ClientFirst, ITERATIONS_MAX, ITERATIONS_MIN, ScramServer, base36_string, keyed_hash};
 pub use scram_client::{ScramClient, ScramProof};

@@ -14,8 +14,6 @@ use crate::QuotaEntity;
 
 /// The burst allowance of byte rate and request quotas, in milliseconds (`quota.window.num` − 1 windows).
 pub const BURST_MS: u64 = 10_000;
-/// The burst allowance of controller mutation quotas, in milliseconds (`controller.quota.window.num` windows).
-pub const MUTATION_BURST_MS: u64 = 11_000;
 
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_S: f64 = 1e9;

@@ -57,7 +57,7 @@ impl Config {
                 "advertise" => config.advertise = values.parse(name)?,
                 "external.listeners" => config.external_listeners = values.parse(name)?,
                 "max.connections.per.ip.overrides" => {
-                    config.max_connections_per_ip_overrides = values.parse(name)?
+                    config.max_connections_per_ip_overrides = values.parse(name)?;
                 }
                 "log" => config.log = values.parse(name)?,
                 // Each listener parses these two again, with its own overrides.

@@ -33,7 +33,7 @@ use read::{FetchLimits, Replica, read_all, record_follower_fetch};
 
 /// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
-/// The config for the least time that a fetch waits for evicted records, and its default.
+/// The config for the least time that a fetch waits for evicted records.
 const REMOTE_WAIT_MS: &str = "remote.fetch.max.wait.ms";
 
 /// A decoded fetch with its partitions resolved.

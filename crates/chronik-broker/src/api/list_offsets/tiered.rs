@@ -14,7 +14,7 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::partition::Partition;
 
-/// The config for the timeout of a request that has none, and its default.
+/// The config for the timeout of a request that has none.
 const TIMEOUT_MS: &str = "remote.list.offsets.request.timeout.ms";
 
 fn position(offset: i64, epoch: Option<LeaderEpoch>) -> TimestampAndOffset {

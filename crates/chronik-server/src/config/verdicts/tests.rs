@@ -69,7 +69,9 @@ fn effect(properties: &str) -> Result<String, String> {
         config.num_recovery_threads_per_data_dir,
         config.replica_socket_timeout_ms,
     );
-    Ok(format!("{broker:?} {storage:?} {network:?} {cluster:?} {process:?}"))
+    // The broker holds all settings, whether it uses them or not.
+    let broker = format!("{broker:?}").replace(&format!("{:?}", broker.settings), "");
+    Ok(format!("{broker} {storage:?} {network:?} {cluster:?} {process:?}"))
 }
 
 /// The configurations in which an honoured setting may have its effect.
@@ -144,7 +146,12 @@ fn every_honoured_config_reaches_the_components() {
             samples(name).iter().any(changes)
         })
     };
-    let honoured = kafka_broker_configs().iter().copied().filter(|name| verdict(name).is_none());
+    let core = code_of(&["broker", "config", "controller", "coordinator"]);
+    let is_read_directly = |name: &str| SettingDef::find(name).is_some_and(|def| reads_field(&core, def));
+    let honoured = kafka_broker_configs()
+        .iter()
+        .copied()
+        .filter(|name| verdict(name).is_none() && !is_read_directly(name));
     let without_effect: Vec<&str> =
         honoured.filter(|name| !TESTED_ELSEWHERE.contains(name) && !has_effect(name)).collect();
     assert_eq!(without_effect, [""; 0]);
@@ -164,17 +171,23 @@ fn code_in(path: &std::path::Path) -> String {
     }
 }
 
+fn code_of(crates: &[&str]) -> String {
+    let sources = crates.iter().map(|name| format!("{}/../chronik-{name}/src", env!("CARGO_MANIFEST_DIR")));
+    sources.map(|path| code_in(path.as_ref())).collect()
+}
+
+fn reads_field(code: &str, def: &SettingDef) -> bool {
+    code.contains(&format!(".{}", def.name.replace('.', "_")))
+}
+
 /// The components receive all settings, so only their code shows whether they use one.
 #[test]
 fn every_setting_is_read_by_its_field_or_its_name() {
-    let crates = ["broker", "config", "controller", "coordinator", "log", "net", "server"];
-    let code = crates
-        .map(|name| code_in(format!("{}/../chronik-{name}/src", env!("CARGO_MANIFEST_DIR")).as_ref()))
-        .concat();
+    let code = code_of(&["broker", "config", "controller", "coordinator", "log", "net", "server"]);
     let is_read = |def: &SettingDef| {
         // A listener composes the names of its token settings.
         let name = def.name.trim_start_matches("sasl.oauthbearer.");
-        code.contains(&format!(".{}", def.name.replace('.', "_")))
+        reads_field(&code, def)
             || code.contains(&format!("{}\"", def.topic.map_or(name, |(topic, _)| topic)))
             || def.unit_of.is_some()
     };
