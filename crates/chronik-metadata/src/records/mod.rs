@@ -92,6 +92,8 @@ use crate::snapshot::SnapshotError;
 
 /// The format that has several log directories, delegation tokens, client metrics subscriptions and topic policies.
 pub const PARITY_FORMAT: u32 = 10;
+/// The format that has groups in ACLs and single sign-on. A node that lacks it would ignore a DENY for a group.
+pub const ACCESS_FORMAT: u32 = 12;
 
 /// A command's effect on the metadata.
 pub(crate) trait Record {
@@ -251,6 +253,8 @@ records! {
     }
     // No new command: the topic configs of the schema registry, and its records in `_schemas`.
     format 11 {}
+    // No new command: ACLs for groups take effect, and the console stores sessions from single sign-on.
+    format 12 {}
 }
 
 macro_rules! sections {
