@@ -5,13 +5,7 @@ use std::sync::Arc;
 
 use chronik_broker::Broker;
 use chronik_log::LogManager;
-use chronik_metadata::ConfigResource;
 use chronik_raft::RaftHandle;
-use chronik_types::NodeId;
-
-/// The configs in which the consoles share their sessions (ADR 67). Only the broker with this id could describe or
-/// alter them, and a restore skips them.
-pub(crate) const CONSOLE_STATE: ConfigResource = ConfigResource::Broker(NodeId(i32::MAX));
 
 /// Handles to the parts of a running node.
 #[derive(Clone)]

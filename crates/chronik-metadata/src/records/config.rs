@@ -20,6 +20,10 @@ use crate::visits::counted;
 /// Configs of one resource that differ from the defaults, by name.
 pub type ConfigMap = BTreeMap<String, String>;
 
+/// The configs in which the consoles share their sessions (ADR 67). Only the broker with this id could describe or
+/// alter them, and a restore skips them.
+pub const CONSOLE_STATE: ConfigResource = ConfigResource::Broker(NodeId(i32::MAX));
+
 /// The group configs that format 5 may hold.
 const GROUP_CONFIGS_OF_FORMAT_5: [&str; 3] =
     ["consumer.assignment.interval.ms", "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"];
@@ -115,21 +119,16 @@ impl Record for SetConfig {
         {
             return Err(CommandError::UnknownTopic { name: name.to_string() });
         }
-        let mut configs =
-            draft.next.configs(&resource).map(|configs| ConfigMap::clone(configs)).unwrap_or_default();
         if let Some(expected) = &self.expected
-            && configs.get(&self.key) != expected.value.as_ref()
+            && draft.next.config(&resource, &self.key) != expected.value.as_deref()
         {
             return Err(CommandError::ConfigChanged {
                 resource: resource.to_string(),
                 key: self.key.clone(),
             });
         }
-        match &self.value {
-            Some(value) => configs.insert(self.key.clone(), value.clone()),
-            None => configs.remove(&self.key),
-        };
-        draft.put_configs(resource, configs);
+        draft.next.sections.configs.set(&resource, &self.key, self.value.as_ref());
+        draft.touched.configs.insert(resource);
         Ok(CommandOutput::Done)
     }
 }
@@ -222,6 +221,24 @@ impl Configs {
                 add(&mut self.use_counts, key.clone(), step);
             }
         }
+        self.store(resource, configs);
+    }
+
+    /// Changes one config. Only a batch's first change copies the map, which for [`CONSOLE_STATE`] has megabytes.
+    fn set(&mut self, resource: &ConfigResource, key: &str, value: Option<&String>) {
+        let taken = self.by_resource.get_mut(resource).map(std::mem::take);
+        let mut configs = taken.map(Arc::unwrap_or_clone).unwrap_or_default();
+        let old = match value {
+            Some(value) => configs.insert(key.to_owned(), value.clone()),
+            None => configs.remove(key),
+        };
+        let uses = |value: Option<&String>| isize::from(value.is_some_and(|value| !value.is_empty()));
+        add(&mut self.use_counts, key.to_owned(), uses(value).saturating_sub(uses(old.as_ref())));
+        self.store(resource, configs);
+    }
+
+    /// Replaces a resource's configs, and updates everything but `use_counts`.
+    fn store(&mut self, resource: &ConfigResource, configs: ConfigMap) {
         if let ConfigResource::Group(group_id) = resource {
             let weight = |has_configs: bool| if has_configs { group_weight(group_id) } else { 0 };
             let others = self.groups_weight.saturating_sub(weight(self.by_resource.contains_key(resource)));

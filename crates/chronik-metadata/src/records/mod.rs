@@ -44,7 +44,9 @@ pub use broker::{
 pub use broker_directories::{BrokerDirectories, ReplicaFault, SetBrokerDirectories};
 pub use build::{Build, FINALIZE_ADVICE};
 pub use cluster::{MEMBERS_FORMAT, SetClusterId, SetFormatVersion, cluster_identity, reported_cluster_id};
-pub use config::{ConfigMap, ConfigResource, ExpectedConfig, SetConfig, group_config_format, group_weight};
+pub use config::{
+    CONSOLE_STATE, ConfigMap, ConfigResource, ExpectedConfig, SetConfig, group_config_format, group_weight,
+};
 pub use copied_group::SetCopiedGroup;
 pub use credential::{RemoveScramCredential, SetScramCredential, SetSecured};
 pub use delegation_token::{RemoveDelegationToken, SetDelegationToken};

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_metadata::{CommandBatch, ConfigMap, MetadataImage, MetadataLog as _, SetConfig};
+use chronik_metadata::{CONSOLE_STATE, CommandBatch, ConfigMap, MetadataImage, MetadataLog as _, SetConfig};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 use crate::health::Phase;
 use crate::metrics::Telemetry;
-use crate::node_sources::{CONSOLE_STATE, NodeSources};
+use crate::node_sources::NodeSources;
 
 /// How long a request waits for its change to be committed.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(5);

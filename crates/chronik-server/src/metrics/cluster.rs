@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use chronik_metadata::{
-    META_TOPIC, MetadataImage, MetadataLog as _, PartitionImage, PartitionKey, ReplicaFault,
+    CONSOLE_STATE, META_TOPIC, MetadataImage, MetadataLog as _, PartitionImage, PartitionKey, ReplicaFault,
 };
 use chronik_raft::LATENCY_BUCKETS_MS;
 use chronik_types::NodeId;
@@ -13,7 +13,6 @@ use super::NodeSources;
 use super::exposition::Exposition;
 use super::process::seconds;
 use super::replicas::IsrState;
-use crate::node_sources::CONSOLE_STATE;
 
 /// Totals over all partitions.
 #[derive(Default)]
