@@ -197,6 +197,12 @@ impl Connection {
         now.0 < self.authenticated_until.load(Ordering::Acquire)
     }
 
+    /// Limits the deadline of a fetch, so that it returns no records that arrive after its groups expire (ACCESS-3).
+    pub(crate) fn fetch_deadline(&self, wanted: MonotonicMs) -> MonotonicMs {
+        let ends_at = MonotonicMs(self.authenticated_until.load(Ordering::Acquire));
+        if ends_at < wanted && !self.principal.read().groups().is_empty() { ends_at } else { wanted }
+    }
+
     /// Returns whether the client must authenticate and never has. Its requests run sequentially until then.
     pub(crate) fn awaits_authentication(&self) -> bool {
         self.authenticated_until.load(Ordering::Acquire) == 0

@@ -41,6 +41,7 @@ pub use error::ClientError;
 pub use http::{HttpAnswer, http_get};
 pub use https::{FetchError, fetch_document, https_get, is_document_url};
 pub use link_settings::link_settings;
+pub use oauth::OAuthRequest;
 pub use partitioner::{murmur2, partition_of_key};
 pub use properties::parse_properties;
 pub use providers::{

@@ -66,6 +66,13 @@ keyword_enums! {
         /// Everything is shown, and changes are allowed through the link printed at startup.
         Write = "write",
     }
+    /// The users who may log in to the console with a password.
+    PasswordLogin {
+        /// All users who have one.
+        All = "all",
+        /// Only the built-in administrator.
+        Admin = "admin",
+    }
     /// The source of record timestamps.
     TimestampType {
         /// The producer's.

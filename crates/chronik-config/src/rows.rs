@@ -11,8 +11,8 @@ use chronik_types::NodeId;
 use crate::table::{default_value, set_field, settings};
 use crate::{
     AllowedValues, AssignmentInterval, Assignor, CleanupPolicy, ClientAuth, CompressionType, ConsoleAccess,
-    FileSend, Host, Invalid, LogFormat, MigrationPolicy, RebalanceProtocols, Scope, SecurityMode, SettingDef,
-    StoreType, TagKeys, TimestampType, Value, ValueType,
+    FileSend, Host, Invalid, LogFormat, MigrationPolicy, PasswordLogin, RebalanceProtocols, Scope,
+    SecurityMode, SettingDef, StoreType, TagKeys, TimestampType, Value, ValueType,
 };
 
 /// The largest of Kafka's 32-bit integers.
@@ -864,6 +864,30 @@ settings! {
         "delegation.token.max.lifetime.ms" delegation_token_max_lifetime_ms: i64 = "604800000" in 1..=LONG;
         /// How often expired tokens are deleted, in milliseconds.
         "delegation.token.expiry.check.interval.ms" delegation_token_expiry_check_interval_ms: u64 = "3600000" in 1..=LONG;
+    }
+    "Groups and single sign-on" {
+        /// The token claim that holds the user's groups, or a path such as `$.realm_access.roles`. ACLs and
+        /// `super.users` name a group as `Group:NAME`. The console uses the value without a listener prefix.
+        "sasl.oauthbearer.groups.claim.name" sasl_oauthbearer_groups_claim_name: Option<String> = "";
+        /// The issuer URL of an OIDC provider. Setting it enables single sign-on, and makes `console` default to `read`.
+        "console.oidc.issuer.url" console_oidc_issuer_url: Option<String> = "";
+        /// The console's client id at the provider.
+        "console.oidc.client.id" console_oidc_client_id: Option<String> = "";
+        /// The console's client secret. A public client has none.
+        "console.oidc.client.secret" console_oidc_client_secret: Option<Secret> = "";
+        /// A file that contains the client secret.
+        "console.oidc.client.secret.file" console_oidc_client_secret_file: Option<PathBuf> = "";
+        /// The URL at which browsers open the console, followed by `/api/v1/oidc/callback`. Single sign-on requires it.
+        /// Its host is added to `http.hosts`.
+        "console.oidc.redirect.url" console_oidc_redirect_url: Option<String> = "";
+        /// The scopes that the console requests. `openid` is always among them.
+        "console.oidc.scopes" console_oidc_scopes: Vec<String> = "openid,profile,email";
+        /// The claim that holds the user name. If unset, `sasl.oauthbearer.sub.claim.name` applies.
+        "console.oidc.user.claim" console_oidc_user_claim: Option<String> = "";
+        /// How long a session lasts until the provider is asked again, in milliseconds.
+        "console.oidc.session.ms" console_oidc_session_ms: u64 = "3600000" in 1_000..=43_200_000;
+        /// The users who may log in to the console with a password: `all`, or `admin` for only the built-in user.
+        "console.password.login" console_password_login: PasswordLogin = "all";
     }
     "Schema registry" {
         /// The port of the schema registry's REST API, usually 8081. Setting it enables the registry.

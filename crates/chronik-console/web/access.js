@@ -55,7 +55,7 @@ const hasName = (values) => values.resource_type !== "CLUSTER";
 const NEW_ACL = {
   title: "New ACL", path: "acls", verb: "Create", text: "Producers need write on a topic. Consumers need read on the topic and on their group.",
   fields: [
-    { name: "principal", label: "Principal", hint: "alice, or * for everyone", isRequired: true },
+    { name: "principal", label: "Principal", hint: "alice, Group:payments, or * for everyone", isRequired: true },
     { name: "permission", label: "Permission", type: "select", value: "ALLOW", options: options(["ALLOW", "DENY"]) },
     { name: "resource_type", label: "Resource type", type: "select", value: "TOPIC", options: options(Object.keys(OPERATIONS)) },
     { name: "resource_name", label: "Resource name", hint: "* for all", isRequired: true, when: hasName },

@@ -5,7 +5,7 @@ import { toggleZone, time, zone } from "./format.js";
 import { findPage } from "./pages.js";
 import { reloadRecords, resetRecords } from "./browse.js";
 import { dialog, resetForms, outcome } from "./forms.js";
-import { account, login } from "./login.js";
+import { account, login, repeatSignOn } from "./login.js";
 
 const PAGES = { "": "Overview", topics: "Topics", schemas: "Schemas", groups: "Groups", nodes: "Nodes", links: "Links", acls: "Access", events: "Events" };
 /** The pages that belong to another page's navigation entry. */
@@ -55,7 +55,9 @@ async function request(path, body) {
 async function fetchSession() {
   const previous = session;
   try {
-    session = await request("session");
+    const fetched = await request("session");
+    if (repeatSignOn(fetched)) return false;
+    session = fetched;
   } catch (problem) {
     if (!data) error = problem.message;
     session ??= {};

@@ -67,7 +67,7 @@ fn command() -> impl Strategy<Value = Command> {
                 command.with_wanted(wanted).into()
             }),
         1 => topic_id().prop_map(|id| DeleteTopic::new(id).into()),
-        1 => (0..4_u8, 0..2_u8, prop::option::of("[ab]")).prop_map(|(name, key, value)| {
+        1 => (0..4_u8, 0..2_u8, prop::option::of("[ab]?")).prop_map(|(name, key, value)| {
             let resource = ConfigResource::Topic(format!("topic-{name}").into());
             SetConfig::new(&resource, format!("key-{key}"), value).into()
         }),
@@ -82,12 +82,12 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (node(), 0..6_u128).prop_map(|(id, disk_id)| ForgetNode::new(id, DiskId(disk_id)).into()),
         1 => ("(transaction|group|share|streams)\\.version", -1..4_i16)
             .prop_map(|(name, level)| SetFeatureLevel::new(name, level).into()),
-        2 => (any::<bool>(), "[ab]?", 2..5_i32).prop_map(|(is_added, name, operation)| {
+        2 => (any::<bool>(), "[ab]?", 2..5_i32, "(User|Group):a").prop_map(|(is_added, name, operation, principal)| {
             let acl = Some(AclMessage {
                 resource_type: 2,
                 pattern_type: 3,
                 name,
-                principal: "User:a".to_owned(),
+                principal,
                 host: "*".to_owned(),
                 operation,
                 permission: 3,

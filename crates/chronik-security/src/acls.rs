@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-use crate::{Acl, AclFilter, Entry, Pattern, PatternType, Resource, ResourceType};
+use crate::{Acl, AclFilter, Entry, Groups, Pattern, PatternType, Resource, ResourceType};
 
 /// The wildcard. It matches every resource as a literal name, every principal as a user name, and every address as a
 /// host.
@@ -17,6 +17,8 @@ pub(crate) const WILDCARD: &str = "*";
 pub struct Acls {
     /// Never contains an empty index.
     by_kind: RedBlackTreeMapSync<(ResourceType, PatternType), NameIndex>,
+    /// The number of ACLs of each `Group:` principal that has any.
+    pub(crate) group_counts: RedBlackTreeMapSync<Arc<str>, usize>,
 }
 
 /// The ACLs of one resource type and pattern type, indexed by name.
@@ -36,6 +38,11 @@ impl Entries {
     /// Returns the entries for one principal.
     pub(crate) fn for_principal(&self, principal: &str) -> impl Iterator<Item = &Entry> {
         self.0.get(principal).into_iter().flat_map(|entries| entries.iter())
+    }
+
+    /// Returns the entries for any of these groups.
+    pub(crate) fn for_groups<'a>(&'a self, groups: &'a Groups) -> impl Iterator<Item = &'a Entry> {
+        groups.select(&self.0).into_iter().flat_map(|(_, entries)| entries.iter())
     }
 
     fn iter(&self) -> impl Iterator<Item = &Entry> {
@@ -99,8 +106,10 @@ impl Acls {
         let Acl { pattern, entry } = acl;
         let kind = (pattern.resource_type, pattern.pattern_type);
         let mut names = self.by_kind.get(&kind).cloned().unwrap_or_default();
+        let principal = Arc::clone(&entry.principal);
         let is_new = names.insert(&pattern.name, entry);
         if is_new {
+            self.count_group(&principal, 1);
             self.by_kind.insert_mut(kind, names);
         }
         is_new
@@ -113,12 +122,22 @@ impl Acls {
         if !names.remove(&acl.pattern.name, &acl.entry) {
             return false;
         }
+        self.count_group(&acl.entry.principal, -1);
         if names.by_name.is_empty() {
             self.by_kind.remove_mut(&kind);
         } else {
             self.by_kind.insert_mut(kind, names);
         }
         true
+    }
+
+    fn count_group(&mut self, principal: &Arc<str>, step: isize) {
+        if principal.starts_with(Groups::PREFIX) {
+            match self.group_counts.get(principal).copied().unwrap_or_default().saturating_add_signed(step) {
+                0 => _ = self.group_counts.remove_mut(principal),
+                count => self.group_counts.insert_mut(Arc::clone(principal), count),
+            }
+        }
     }
 
     /// Whether this exact ACL exists.

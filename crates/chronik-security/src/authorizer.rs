@@ -1,6 +1,6 @@
 //! Authorizes operations against ACLs, with the semantics of Kafka's `StandardAuthorizer`.
 //!
-//! The first rule that applies decides:
+//! An ACL matches if it names the user, `User:*` or one of the user's groups. The first rule that applies decides:
 //!
 //! 1. A super user is allowed.
 //! 2. A matching DENY denies.
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::acls::{Entries, WILDCARD};
-use crate::{Acls, Entry, Operation, PatternType, Permission, Principal, ResourceType, acl_host};
+use crate::{Acls, Entry, Groups, Operation, PatternType, Permission, Principal, ResourceType, acl_host};
 
 /// The ACL principal that matches all principals.
 const WILDCARD_PRINCIPAL: &str = "User:*";
@@ -75,11 +75,12 @@ impl Requester {
         self.host
     }
 
-    /// Returns the entries for this principal or the wildcard principal that apply to this host.
+    /// Returns the entries for this principal, its groups or the wildcard principal that apply to this host.
     fn entries<'a>(&'a self, entries: &'a Entries) -> impl Iterator<Item = &'a Entry> {
         let wildcard_entries =
             entries.for_principal(WILDCARD_PRINCIPAL).filter(|_| self.text != WILDCARD_PRINCIPAL);
-        let own_entries = entries.for_principal(&self.text);
+        let own_entries =
+            entries.for_principal(&self.text).chain(entries.for_groups(self.principal.groups()));
         own_entries.chain(wildcard_entries).filter(|entry| acl_host::matches(&entry.host, self.host))
     }
 }
@@ -105,19 +106,38 @@ impl Entry {
 #[derive(Clone, Debug, Default)]
 pub struct Authorizer {
     super_users: BTreeSet<Principal>,
+    /// The groups among the super users, each as `Group:NAME`.
+    super_groups: Vec<String>,
     is_open_without_acls: bool,
 }
 
 impl Authorizer {
     /// Creates an authorizer. `is_open_without_acls` is Kafka's `allow.everyone.if.no.acl.found`.
     pub fn new(super_users: impl IntoIterator<Item = Principal>, is_open_without_acls: bool) -> Self {
-        Self { super_users: super_users.into_iter().collect(), is_open_without_acls }
+        let super_users: BTreeSet<Principal> = super_users.into_iter().collect();
+        let super_groups = super_users
+            .iter()
+            .map(Principal::to_string)
+            .filter(|it| it.starts_with(Groups::PREFIX))
+            .collect();
+        Self { super_users, super_groups, is_open_without_acls }
     }
 
     /// Whether `principal` is a super user. `User:admin` includes the built-in administrator, but not vice versa.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
-        self.super_users.contains(principal)
+        self.super_users.contains(&principal.without_groups())
+            || self.super_groups.iter().any(|group| principal.groups().contains(group))
             || principal.is_built_in() && self.super_users.contains(&Principal::user(Principal::ADMIN))
+    }
+
+    /// The names of those of a principal's groups that an ACL or `super.users` names. It takes at most one lookup for
+    /// each group, however many ACLs there are.
+    pub fn named_groups<'a>(&'a self, acls: &'a Acls, principal: &'a Principal) -> BTreeSet<&'a str> {
+        let groups = principal.groups();
+        let in_acls = groups.select(&acls.group_counts).into_iter().map(|(group, _)| &**group);
+        let in_super_users =
+            self.super_groups.iter().map(String::as_str).filter(|group| groups.contains(group));
+        in_acls.chain(in_super_users).filter_map(|group| group.strip_prefix(Groups::PREFIX)).collect()
     }
 
     /// Whether the requester may perform `operation` on `resource`.

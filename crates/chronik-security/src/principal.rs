@@ -3,7 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// A principal type and name, as in `User:alice`. Comparison covers both and is case-sensitive.
+use crate::Groups;
+
+/// The encoding of the built-in administrator.
+const BUILT_IN: &str = "BuiltIn";
+/// The start of the encoding of any other user.
+const MEMBER: &str = "Member:";
+
+/// A principal type and name, as in `User:alice`, and the groups of the user's session. Comparison is case-sensitive and
+/// covers all three, so that nothing that is cached for a principal survives a change of its groups.
 ///
 /// The built-in administrator displays as `User:admin`, but is not equal to a token, certificate or JAAS user of that
 /// name.
@@ -12,6 +20,7 @@ pub struct Principal {
     kind: Arc<str>,
     name: Arc<str>,
     is_built_in: bool,
+    groups: Groups,
 }
 
 impl Principal {
@@ -22,7 +31,7 @@ impl Principal {
 
     /// Creates a `User` principal.
     pub fn user(name: impl Into<Arc<str>>) -> Self {
-        Self { kind: Self::USER.into(), name: name.into(), is_built_in: false }
+        Self { kind: Self::USER.into(), name: name.into(), is_built_in: false, groups: Groups::default() }
     }
 
     /// The built-in administrator: a client that has authenticated with the node's admin password.
@@ -33,6 +42,53 @@ impl Principal {
     /// Whether this is the built-in administrator.
     pub fn is_built_in(&self) -> bool {
         self.is_built_in
+    }
+
+    /// This user as a member of exactly these groups.
+    #[must_use]
+    pub fn with_groups(self, groups: Groups) -> Self {
+        Self { groups, ..self }
+    }
+
+    /// This user without groups, which is the same in all of the user's sessions.
+    #[must_use]
+    pub fn without_groups(&self) -> Self {
+        self.clone().with_groups(Groups::default())
+    }
+
+    /// The groups of the user's session.
+    pub fn groups(&self) -> &Groups {
+        &self.groups
+    }
+
+    /// Encodes a user and the groups for another node, as in `Member:5:alice8:payments`. Each name has its length, and
+    /// the built-in administrator has a mark of its own, so that no name can forge either (ACCESS-2).
+    pub fn encode(&self) -> String {
+        if self.is_built_in {
+            return BUILT_IN.to_owned();
+        }
+        let names = std::iter::once(self.name()).chain(self.groups.names());
+        names.fold(MEMBER.to_owned(), |text, name| text + &name.len().to_string() + ":" + name)
+    }
+
+    /// Reverses [`Self::encode`]. It also reads the `User:alice` of release 4; see [`Self::vouched_by_node`].
+    pub fn decode(text: &str) -> Option<Self> {
+        if text == BUILT_IN {
+            return Some(Self::built_in_admin());
+        }
+        // A mapping rule can produce an empty name, which `parse` would reject.
+        if let Some(name) = text.strip_prefix("User:") {
+            return Some(Self::user(name).vouched_by_node());
+        }
+        let (mut rest, mut names) = (text.strip_prefix(MEMBER)?, Vec::new());
+        while !rest.is_empty() {
+            let (length, after) = rest.split_once(':')?;
+            let (name, after) = after.split_at_checked(length.parse().ok()?)?;
+            names.push(name);
+            rest = after;
+        }
+        let mut names = names.into_iter();
+        Some(Self::user(names.next()?).with_groups(Groups::new(names)))
     }
 
     /// Interprets a principal that a cluster node or its console has sent as text, in which `User:admin` stands for
@@ -53,7 +109,7 @@ impl Principal {
         if kind.is_empty() || name.is_empty() {
             return None;
         }
-        Some(Self { kind: kind.into(), name: name.into(), is_built_in: false })
+        Some(Self { kind: kind.into(), name: name.into(), is_built_in: false, groups: Groups::default() })
     }
 
     /// The principal type, such as `User`.
@@ -86,5 +142,21 @@ mod tests {
             assert_eq!(Principal::parse(text), None, "{text}");
         }
         assert_eq!(Principal::anonymous().to_string(), "User:ANONYMOUS");
+    }
+
+    #[test]
+    fn no_name_forges_a_group_or_the_administrator_in_the_encoding() {
+        let names = ["admin", "User:admin", BUILT_IN, "a3:ops", "Group:ops", "a,b c\n", "ü", ""];
+        for name in names {
+            for groups in [Groups::default(), Groups::new(names)] {
+                let principal = Principal::user(name).with_groups(groups);
+                assert_eq!(Principal::decode(&principal.encode()), Some(principal));
+            }
+        }
+        let admin = Principal::built_in_admin();
+        assert_eq!(Principal::decode(&admin.encode()), Some(admin));
+        for text in ["", "Group:a", "Member:", "Member:2:a", "Member:1:ü", "Member:1:ab", "Member:-1:a"] {
+            assert_eq!(Principal::decode(text), None, "{text}");
+        }
     }
 }

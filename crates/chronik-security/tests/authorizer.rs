@@ -1,10 +1,11 @@
 //! Property tests that compare the authorizer with a linear scan over random ACLs.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use chronik_security::{
-    Acl, AclFilter, Acls, Authorizer, Entry, Operation, Pattern, PatternFilter, PatternType, Permission,
-    Principal, Requester, Resource, ResourceType,
+    Acl, AclFilter, Acls, Authorizer, Entry, Groups, Operation, Pattern, PatternFilter, PatternType,
+    Permission, Principal, Requester, Resource, ResourceType,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -18,7 +19,7 @@ fn acl() -> impl Strategy<Value = Acl> {
         "[ab*]{1,4}",
     );
     let entry = (
-        select(vec!["User:al", "User:bo", "User:*", "Group:al"]),
+        select(vec!["User:al", "User:bo", "User:*", "Group:al", "Group:ops", "Group:*"]),
         select(vec!["*", "*", "10.0.0.7", "10.0.0.8", "::ffff:10.0.0.7"]),
         select(vec![
             Operation::All,
@@ -97,6 +98,40 @@ fn names() -> Vec<String> {
 }
 
 proptest! {
+    #[test]
+    fn acls_of_a_group_apply_like_those_of_its_member(
+        listed in prop::collection::vec(acl(), 0..24),
+        removed_count in 0..4_usize,
+        groups in prop::sample::subsequence(vec!["al", "ops", "OPS", "bo", "*", "wheel"], 0..4),
+        user in select(vec!["al", "ops", "Group:ops", "wheel"]),
+        name in "[ab]{1,2}",
+        operation in select(Operation::ALL),
+    ) {
+        let authorizer = Authorizer::new(Principal::parse("Group:wheel"), false);
+        let mut acls = Acls::default();
+        for acl in &listed {
+            acls.insert(acl.clone());
+        }
+        for acl in listed.iter().take(removed_count) {
+            acls.remove(acl);
+        }
+        let (own, is_super_user) = (format!("User:{user}"), groups.contains(&"wheel"));
+        let mut named: BTreeSet<&str> = is_super_user.then_some("wheel").into_iter().collect();
+        let mut rewritten: Vec<Acl> = acls.iter().collect();
+        for Acl { entry, .. } in &mut rewritten {
+            if let Some(group) = groups.iter().find(|it| **it != "*" && *entry.principal == format!("Group:{it}")) {
+                named.insert(group);
+                entry.principal = own.as_str().into();
+            }
+        }
+        let member = Principal::user(user).with_groups(Groups::new(groups.iter().copied()));
+        prop_assert_eq!(authorizer.named_groups(&acls, &member), named);
+        prop_assert_eq!(
+            authorizer.allows(&acls, &Requester::new(member.clone(), HOST), operation, Resource::topic(&name)),
+            is_super_user || decide(&rewritten, false, &own, operation, Resource::topic(&name))
+        );
+    }
+
     #[test]
     fn decisions_match_the_reference_model(
         listed in prop::collection::vec(acl(), 0..12),

@@ -1,4 +1,6 @@
-//! Tests the wiring of a whole node, with its threads and a real directory, but without sockets.
+//! Tests the wiring of a whole node, with its threads and a real directory, but without Kafka connections.
+
+mod single_sign_on;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -35,14 +37,18 @@ fn open_with_url(data_dir: &Path, remote_storage_url: &str) -> Result<Node, Stri
     ];
     let loaded = config::load([OsString::from("chronik-server")], environment, |_| Ok(Vec::new()));
     let Ok(Command::Run(config)) = loaded else { panic!("the settings are right") };
+    start(*config, Telemetry::new(Clock::start(), 1))
+}
+
+fn start(config: config::Config, telemetry: Arc<Telemetry>) -> Result<Node, String> {
     let context = Context {
-        config: *config,
+        config,
         kafka_port: 9092,
         clock: Clock::start(),
         open_files_max: None,
         on_panic: Arc::new(|name, text| panic!("{name}: {text}")),
         on_failure: Arc::new(|| panic!("nothing fails here")),
-        telemetry: Telemetry::new(Clock::start(), 1),
+        telemetry,
         cluster: None,
         loggers: None,
         listeners: Arc::default(),

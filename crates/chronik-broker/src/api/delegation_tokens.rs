@@ -148,6 +148,10 @@ fn new_token(
 ) -> Result<(DelegationToken, Vec<u8>), ErrorCode> {
     let key = key_for(broker, context)?;
     let requester = Principal::clone(&context.connection.principal());
+    // A token would outlive the membership, and escape the DENY ACLs of the groups.
+    if !requester.groups().is_empty() {
+        return Err(ErrorCode::DelegationTokenRequestNotAllowed);
+    }
     let owner = if (kind, name) == (requester.kind(), requester.name()) {
         requester.clone()
     } else {
@@ -234,7 +238,7 @@ impl Api for RenewDelegationToken {
             Err(error) => return respond(context, Err(error)),
         };
         let (principal, now, digest) =
-            (context.connection.principal(), context.now.wall, hmac_digest(&request.hmac));
+            (context.connection.principal().without_groups(), context.now.wall, hmac_digest(&request.hmac));
         let until =
             after(now, request.renew_period_ms, broker.cluster.config.delegation_token_expiry_time_ms);
         let plan = move |image: &MetadataImage| {
@@ -284,7 +288,7 @@ impl Api for ExpireDelegationToken {
             return respond(context, Err(error));
         }
         let (principal, now, digest) =
-            (context.connection.principal(), context.now.wall, hmac_digest(&request.hmac));
+            (context.connection.principal().without_groups(), context.now.wall, hmac_digest(&request.hmac));
         let period_ms = request.expiry_time_period_ms;
         let plan = move |image: &MetadataImage| {
             let token = image.delegation_token_by_hmac(&digest).ok_or(ErrorCode::DelegationTokenNotFound)?;
@@ -352,7 +356,7 @@ fn describe(
         wanted.as_ref().is_none_or(|wanted| named.any(|it| wanted.contains(&(it.kind(), it.name()))))
     };
     let (principal, permissions) =
-        (context.connection.principal(), broker.access_control.permissions(context));
+        (context.connection.principal().without_groups(), broker.access_control.permissions(context));
     let is_visible = |token: &DelegationToken| {
         let allows = |operation, resource_type, name: &str| {
             permissions.is_visible(operation, Resource { resource_type, name })

@@ -13,9 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_executor::Pool;
+use chronik_metadata::{ACCESS_FORMAT, FINALIZE_ADVICE};
 use chronik_security::{
     AuthenticationFailure, ClientFirst, Mechanism, PlainLogin, Principal, ScramMechanism, ScramServer,
-    base36_string,
+    TokenError, base36_string,
 };
 use chronik_types::{MonotonicMs, Now, TimestampMs};
 use parking_lot::Mutex;
@@ -35,7 +36,7 @@ const LOGGED_CHARS_MAX: usize = 64;
 const TOKEN_REJECTED: &[u8] = br#"{"status":"invalid_token"}"#;
 
 /// Receives a token's principal and expiry time, or the reason to reject it.
-pub type TokenChecked = Box<dyn FnOnce(Result<(Principal, TimestampMs), AuthenticationFailure>) + Send>;
+pub type TokenChecked = Box<dyn FnOnce(Result<(Principal, TimestampMs), TokenError>) + Send>;
 
 /// Validates a token at the given time. The result may come later and from another thread, if keys must be fetched.
 pub type TokenCheck = Arc<dyn Fn(&str, TimestampMs, TokenChecked) + Send + Sync>;
@@ -268,7 +269,7 @@ impl Authenticator {
         let check = check.ok_or(AuthenticationFailure::new("no token validator is configured"));
         let ((token, claimed), check) = match bearer::token(message).and_then(|parsed| Ok((parsed, check?))) {
             Ok(found) => found,
-            Err(failure) => return done(self.finish_token(&attempt, Err(failure))),
+            Err(failure) => return done(self.finish_token(&attempt, Err(failure.into()))),
         };
         let (authenticator, claimed, now) = (Arc::clone(self), claimed.map(str::to_owned), attempt.now.wall);
         let checked: TokenChecked = Box::new(move |outcome| {
@@ -276,7 +277,8 @@ impl Authenticator {
                 if claimed.is_some_and(|user| user != principal.name()) {
                     return Err(AuthenticationFailure::new(
                         "the authorization id does not match the token's principal",
-                    ));
+                    )
+                    .into());
                 }
                 Ok((principal, ends_at))
             });
@@ -288,11 +290,24 @@ impl Authenticator {
     fn finish_token(
         &self,
         attempt: &Attempt,
-        outcome: Result<(Principal, TimestampMs), AuthenticationFailure>,
+        outcome: Result<(Principal, TimestampMs), TokenError>,
     ) -> AuthOutcome {
         match outcome {
-            Ok((principal, ends_at)) => self.start_session(attempt, principal, Some(ends_at), Vec::new()),
-            Err(failure) if failure.is_temporary() => self.reject(attempt, None, failure),
+            Ok((principal, ends_at)) => {
+                if !principal.groups().is_empty()
+                    && self.cluster.metadata.image().format_version() < ACCESS_FORMAT
+                {
+                    let line = format!(
+                        "The groups in tokens are ignored, also by DENY ACLs, until the cluster uses data format \
+                         {ACCESS_FORMAT}. {FINALIZE_ADVICE}"
+                    );
+                    self.cluster.audit.log(attempt.now.monotonic, &line);
+                }
+                self.start_session(attempt, principal, Some(ends_at), Vec::new())
+            }
+            Err(TokenError::Invalid(failure)) if failure.is_temporary() => {
+                self.reject(attempt, None, failure)
+            }
             Err(failure) => {
                 self.record_failure(attempt, None, failure);
                 AuthOutcome::Challenge(TOKEN_REJECTED.to_vec())
@@ -300,7 +315,7 @@ impl Authenticator {
         }
     }
 
-    /// Starts the session, unless the connection is already authenticated as another principal.
+    /// Starts the session, unless the connection is already authenticated as another user. The groups may change.
     fn start_session(
         &self,
         attempt: &Attempt,
@@ -311,7 +326,9 @@ impl Authenticator {
         let before = attempt.connection.with_sasl_state(|sasl| {
             sasl.session.as_ref().map(|session| (session.mechanism, Arc::clone(&session.principal)))
         });
-        if let Some((_, before)) = before.filter(|(_, before)| **before != principal) {
+        if let Some((_, before)) =
+            before.filter(|(_, before)| before.without_groups() != principal.without_groups())
+        {
             self.record_failure(
                 attempt,
                 Some(principal.name()),

@@ -1,11 +1,12 @@
 //! Authorization of requests that one node forwards to another.
 //!
 //! They run with the original client's permissions, not the node's. The client id field carries the client's address
-//! and principal, as in `10.0.0.7 User:alice`. `User:admin` stands for a super user, as in earlier releases, so any
-//! other client of that name is marked with a prefix.
+//! and [encoded principal](Principal::encode). Until the upgrade is finalized, it has the form of release 4, as in
+//! `10.0.0.7 User:alice`. There `User:admin` stands for a super user, so any other client of that name has a prefix.
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use chronik_metadata::ACCESS_FORMAT;
 use chronik_security::{Principal, Requester};
 
 use super::AccessControl;
@@ -22,7 +23,11 @@ pub(crate) fn client_id(access_control: &AccessControl, context: &RequestContext
 impl AccessControl {
     /// Describes a client for another node.
     pub(crate) fn encode_caller(&self, principal: &Principal, host: IpAddr) -> String {
-        encode(principal, host, self.authorizer.is_super_user(principal))
+        if ACCESS_FORMAT <= self.cluster.metadata.image().format_version() {
+            return format!("{} {}", host.to_canonical(), principal.encode());
+        }
+        let user = principal.without_groups();
+        encode_for_release_4(&user, host, self.authorizer.is_super_user(&user))
     }
 }
 
@@ -32,7 +37,7 @@ pub(super) fn original_requester(context: &RequestContext) -> Requester {
     named.unwrap_or_else(|| Requester::new(Principal::anonymous(), IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
 }
 
-fn encode(principal: &Principal, host: IpAddr, is_super_user: bool) -> String {
+fn encode_for_release_4(principal: &Principal, host: IpAddr, is_super_user: bool) -> String {
     let is_namesake = !is_super_user && *principal == Principal::user(Principal::ADMIN);
     format!("{}{} {principal}", if is_namesake { NAMESAKE } else { "" }, host.to_canonical())
 }
@@ -41,9 +46,8 @@ fn encode(principal: &Principal, host: IpAddr, is_super_user: bool) -> String {
 pub(crate) fn decode(id: &str) -> Option<Requester> {
     let namesake = id.strip_prefix(NAMESAKE);
     let (host, principal) = namesake.unwrap_or(id).split_once(' ')?;
-    // A mapping rule can produce an empty name, which must not become the anonymous principal.
-    let principal = Principal::user(principal.strip_prefix("User:")?);
-    let principal = if namesake.is_some() { principal } else { principal.vouched_by_node() };
+    let principal =
+        if namesake.is_some() { Principal::parse(principal) } else { Principal::decode(principal) }?;
     Some(Requester::new(principal, host.parse().ok()?))
 }
 
@@ -56,9 +60,12 @@ mod tests {
         let host = IpAddr::from([10, 0, 0, 7]);
         for name in ["alice", "admin", "CN=a b", ""] {
             let principal = Principal::user(name);
-            assert_eq!(decode(&encode(&principal, host, false)), Some(Requester::new(principal, host)));
+            assert_eq!(
+                decode(&encode_for_release_4(&principal, host, false)),
+                Some(Requester::new(principal, host))
+            );
         }
-        assert_eq!(encode(&Principal::built_in_admin(), host, true), "10.0.0.7 User:admin");
+        assert_eq!(encode_for_release_4(&Principal::built_in_admin(), host, true), "10.0.0.7 User:admin");
         assert_eq!(decode("10.0.0.7 User:admin"), Some(Requester::new(Principal::built_in_admin(), host)));
     }
 }

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use chronik_metadata::MetadataImage;
+use chronik_metadata::{ACCESS_FORMAT, MetadataImage};
 use chronik_protocol::api::ApiKey;
 use chronik_security::{Authorizer, Operation, Principal, Requester, Resource, ResourceType};
 use chronik_types::{ErrorCode, MonotonicMs, NodeId};
@@ -136,13 +136,16 @@ impl AccessControl {
         }
     }
 
-    fn permissions_as(&self, original_requester: Requester, api_key: ApiKey) -> Permissions<'_> {
-        Permissions(Some(Checked {
-            access_control: self,
-            image: self.cluster.metadata.image(),
-            original_requester,
-            api_key,
-        }))
+    fn permissions_as(&self, requester: Requester, api_key: ApiKey) -> Permissions<'_> {
+        let image = self.cluster.metadata.image();
+        // All nodes must decide alike (ACCESS-1), and those of an earlier release know no groups.
+        let original_requester =
+            if requester.principal().groups().is_empty() || ACCESS_FORMAT <= image.format_version() {
+                requester
+            } else {
+                Requester::new(requester.principal().without_groups(), requester.host())
+            };
+        Permissions(Some(Checked { access_control: self, image, original_requester, api_key }))
     }
 
     /// Returns the client's permissions for `operation` on topics, backed by its connection's cache.

@@ -49,7 +49,10 @@ type TokenOutcome = Result<(Principal, TimestampMs), AuthenticationFailure>;
 
 /// Gives the main listener a token validator that responds at once.
 fn set_token_check(fixture: &Fixture, check: fn(&str, TimestampMs) -> TokenOutcome) {
-    fixture.broker.set_token_check(None, Arc::new(move |token, now, checked| checked(check(token, now))));
+    fixture.broker.set_token_check(
+        None,
+        Arc::new(move |token, now, checked| checked(check(token, now).map_err(Into::into))),
+    );
 }
 
 pub(super) fn handshake(fixture: &Fixture, version: i16, mechanism: &str) -> ErrorCode {

@@ -12,7 +12,7 @@ use chronik_protocol::messages::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse, SaslAuthenticateRequest,
 };
 use chronik_security::{
-    DelegationTokenKey, Operation, Principal, Resource, ResourceType, ScramClient, ScramMechanism,
+    DelegationTokenKey, Groups, Operation, Principal, Resource, ResourceType, ScramClient, ScramMechanism,
 };
 use chronik_types::{ErrorCode, NodeId};
 
@@ -320,4 +320,16 @@ fn snapshot_keeps_tokens_and_their_kind_of_admin_but_no_password() {
         assert_eq!(decoded.delegation_token(&token.token_id).unwrap().owner, owner);
         assert!(!snapshot.windows(token.hmac.len()).any(|bytes| bytes == token.hmac));
     }
+}
+
+#[test]
+fn session_with_groups_creates_no_token_but_can_expire_an_earlier_one() {
+    let mut fixture = enabled();
+    let hmac = create(&fixture).unwrap().hmac;
+    let member = Principal::user("al").with_groups(Groups::new(["ops"]));
+    connect_with(&mut fixture, Access { certificate_principal: Some(member), ..Access::default() });
+    assert_eq!(create(&fixture).unwrap_err(), ErrorCode::DelegationTokenRequestNotAllowed);
+    let response: ExpireDelegationTokenResponse =
+        fixture.call(2, &ExpireDelegationTokenRequest { hmac, expiry_time_period_ms: -1 });
+    assert_eq!(response.error_code, 0);
 }

@@ -30,6 +30,7 @@ mod first_batches;
 mod followers;
 mod full_disk;
 mod gaps;
+mod group_acls;
 mod group_concurrency;
 mod group_shards;
 mod groups;

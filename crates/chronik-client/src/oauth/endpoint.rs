@@ -1,6 +1,5 @@
 //! Requests a token with the client credentials grant (RFC 6749, section 4.4). Redirects are not followed.
 
-use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -10,12 +9,9 @@ use chronik_security::Secret;
 use serde_json::Value;
 
 use super::cache::Grant;
-use super::{TokenError, valid_token};
+use super::{OAuthRequest, TokenError, valid_token};
 use crate::address::Address;
 use crate::deadline::Deadline;
-use crate::dial::dial;
-use crate::http_transport;
-use crate::stream::Stream;
 use crate::tls::Tls;
 
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024;
@@ -75,38 +71,14 @@ impl Endpoint {
     }
 
     fn exchange(&self, deadline: Deadline) -> Result<(u16, Vec<u8>), String> {
-        let socket = dial(&self.address, deadline).map_err(|error| error.cause())?;
-        let stream = match &self.tls {
-            Some(tls) => Stream::encrypted(socket, &self.address, tls).map_err(|error| error.to_string())?,
-            None => Stream::Plain(socket),
+        let request = OAuthRequest {
+            url: self.url.expose(),
+            authorization: Some(self.authorization.expose()),
+            form: Some(&self.form),
+            response_bytes_max: RESPONSE_BYTES_MAX,
+            ca_setting: "https.ca.location, or in ssl.truststore.location within sasl.jaas.config",
         };
-        let mut response = http_transport::agent(stream, deadline)
-            .post(self.url.expose())
-            .header("Accept", "application/json")
-            .header("Authorization", self.authorization.expose())
-            .header("Connection", "close")
-            .header("Content-Type", "application/x-www-form-urlencoded")
-            .send(self.form.as_str())
-            .map_err(describe)?;
-        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
-        Ok((response.status().as_u16(), body.map_err(describe)?))
-    }
-}
-
-fn describe(error: ureq::Error) -> String {
-    let ureq::Error::Io(error) = error else {
-        return "its response is not valid HTTP, or is too long".to_owned();
-    };
-    if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) {
-        "it has not responded in time".to_owned()
-    } else if let Some(rustls::Error::InvalidCertificate(_)) =
-        error.get_ref().and_then(|it| it.downcast_ref())
-    {
-        format!(
-            "{error}; its CA belongs in https.ca.location, or in ssl.truststore.location within sasl.jaas.config"
-        )
-    } else {
-        error.to_string()
+        request.exchange(&self.address, self.tls.as_ref(), deadline)
     }
 }
 

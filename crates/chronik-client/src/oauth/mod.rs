@@ -4,6 +4,7 @@
 
 mod cache;
 mod endpoint;
+mod request;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use crate::address::Address;
 use crate::deadline::Deadline;
 use cache::Cache;
 use endpoint::Endpoint;
+pub use request::OAuthRequest;
 pub(crate) use settings::{URL, extensions, file_path};
 
 /// Where tokens come from.

@@ -149,6 +149,13 @@ impl MetadataImage {
     pub fn acls_changed_at(&self) -> LogIndex {
         self.sections.acls.changed_at
     }
+
+    /// Invalidates the cached decisions, because the stored ACLs for groups take effect.
+    pub(super) fn on_groups_enabled(&mut self) {
+        if !self.acls().is_empty() {
+            self.sections.acls.changed_at = self.applied_index;
+        }
+    }
 }
 
 /// This section's fields in a snapshot.

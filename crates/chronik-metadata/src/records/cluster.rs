@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::reassignment::REPLICA_COUNT_FORMAT;
-use super::{FORMAT_VERSION_MAX, Record, Section};
+use super::{ACCESS_FORMAT, FORMAT_VERSION_MAX, Record, Section};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
@@ -85,6 +85,9 @@ impl Record for SetFormatVersion {
         }
         if current < proposed {
             draft.next.on_format_raised();
+        }
+        if current < ACCESS_FORMAT && ACCESS_FORMAT <= proposed {
+            draft.next.on_groups_enabled();
         }
         if current < REPLICA_COUNT_FORMAT && REPLICA_COUNT_FORMAT <= proposed {
             draft.lower_requested_factors();

@@ -22,7 +22,7 @@ pub async fn admit(mut socket: TcpStream, keys: &NodeKeys) -> io::Result<(Stream
         io::Error::new(io::ErrorKind::InvalidData, "the console handshake names no valid user")
     })?;
     let access = Access {
-        certificate_principal: Some(principal.vouched_by_node()),
+        certificate_principal: Some(principal),
         console_user_address: Some(address),
         is_encrypted: true,
         ..Access::default()

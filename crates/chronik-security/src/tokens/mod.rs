@@ -3,18 +3,26 @@
 //! The key determines the allowed signature algorithms, never the token. A token must have an expected audience if any
 //! are configured. It must also expire, because tokens cannot be revoked.
 
+mod groups_claim;
 mod key;
 mod strimzi;
+
+use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use chronik_types::TimestampMs;
 use serde_json::{Map, Value};
 
+pub use self::groups_claim::GroupsClaim;
 use self::key::Key;
 pub use self::strimzi::{StrimziRules, UserClaim};
+use crate::groups::Groups;
 use crate::principal::Principal;
 use crate::sasl::AuthenticationFailure;
+
+/// The claims of a token, by name.
+pub type Claims = Map<String, Value>;
 
 /// The requirements for a token's claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +34,8 @@ pub struct TokenRules {
     pub issuer: Option<String>,
     /// `sasl.oauthbearer.sub.claim.name`: the claim that holds the user name.
     pub subject_claim: String,
+    /// The claim that holds the user's groups.
+    pub groups_claim: Option<GroupsClaim>,
     /// `sasl.oauthbearer.clock.skew.seconds`: the allowed clock skew, in milliseconds.
     pub skew_ms: i64,
     /// Set if Strimzi's validator is configured. Its rules replace `subject_claim`.
@@ -38,28 +48,51 @@ impl Default for TokenRules {
             audiences: Vec::new(),
             issuer: None,
             subject_claim: "sub".to_owned(),
+            groups_claim: None,
             skew_ms: 30_000,
             strimzi: None,
         }
     }
 }
 
+impl TokenRules {
+    /// The user in `subject_claim`, if that is a string with a name.
+    pub fn user(&self, claims: &Claims) -> Option<Principal> {
+        let name = claims.get(&self.subject_claim)?.as_str()?.trim();
+        (!name.is_empty()).then(|| Principal::user(name))
+    }
+
+    /// The user's groups, or `None` if a groups claim is configured but absent.
+    pub fn groups(&self, claims: &Claims) -> Result<Option<Groups>, TokenError> {
+        self.groups_claim.as_ref().map_or(Ok(Some(Groups::default())), |claim| claim.read(claims))
+    }
+}
+
 /// The reason for rejecting a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenError {
     /// The token's key is not in the known key set. The issuer may have published newer keys.
     UnknownKey,
+    /// The groups claim cannot be used. The text names the claim, and has nothing from the token.
+    Groups(String),
     /// Any other validation failure.
     Invalid(AuthenticationFailure),
 }
 
-impl From<TokenError> for AuthenticationFailure {
-    fn from(error: TokenError) -> Self {
-        match error {
-            TokenError::UnknownKey => {
-                Self::new("the token is not signed with a key in the issuer's key set (kid)")
+impl From<AuthenticationFailure> for TokenError {
+    fn from(failure: AuthenticationFailure) -> Self {
+        Self::Invalid(failure)
+    }
+}
+
+impl fmt::Display for TokenError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::UnknownKey => {
+                f.write_str("the token is not signed with a key in the issuer's key set (kid)")
             }
-            TokenError::Invalid(failure) => failure,
+            Self::Groups(text) => f.write_str(text),
+            Self::Invalid(failure) => failure.fmt(f),
         }
     }
 }
@@ -86,6 +119,21 @@ impl TokenKeys {
         rules: &TokenRules,
         now: TimestampMs,
     ) -> Result<(Principal, TimestampMs), TokenError> {
+        let (claims, expires_at) = self.valid_claims(token, rules, now)?;
+        let user = match &rules.strimzi {
+            Some(strimzi) => strimzi.principal(&claims).map_err(invalid)?,
+            None => rules.user(&claims).ok_or_else(|| invalid("the token has no valid subject claim"))?,
+        };
+        Ok((user.with_groups(rules.groups(&claims)?.unwrap_or_default()), expires_at))
+    }
+
+    /// Validates a token's signature, times, issuer and audience, and returns its claims and expiry time.
+    pub fn valid_claims(
+        &self,
+        token: &str,
+        rules: &TokenRules,
+        now: TimestampMs,
+    ) -> Result<(Claims, TimestampMs), TokenError> {
         let claims = self.verified_claims(token)?;
         let time = |name: &str| claims.get(name).and_then(Value::as_f64).and_then(millis);
         let expires_at = time("exp").ok_or_else(|| invalid("the token has no valid expiry time (exp)"))?;
@@ -109,17 +157,12 @@ impl TokenKeys {
         if !rules.audiences.is_empty() && !has_audience(claims.get("aud"), &rules.audiences) {
             return Err(invalid("the token has a wrong audience (aud)"));
         }
-        if let Some(strimzi) = &rules.strimzi {
-            return Ok((strimzi.principal(&claims).map_err(invalid)?, TimestampMs(expires_at)));
-        }
-        let subject = text(&rules.subject_claim).map(str::trim).filter(|subject| !subject.is_empty());
-        let subject = subject.ok_or_else(|| invalid("the token has no valid subject claim"))?;
-        Ok((Principal::user(subject), TimestampMs(expires_at)))
+        Ok((claims, TimestampMs(expires_at)))
     }
 
     /// Verifies a token's signature, and returns its claims.
-    fn verified_claims(&self, token: &str) -> Result<Map<String, Value>, TokenError> {
-        let malformed = invalid("the token is not a valid JWT");
+    fn verified_claims(&self, token: &str) -> Result<Claims, TokenError> {
+        let malformed = AuthenticationFailure::new("the token is not a valid JWT");
         let object = |part: &str| {
             let json = BASE64.decode(part).map_err(|_| malformed)?;
             serde_json::from_slice::<Map<String, Value>>(&json).map_err(|_| malformed)
@@ -139,7 +182,7 @@ impl TokenKeys {
         let mut named = self.keys.iter().filter(|key| id.is_none() || key.id.as_deref() == id).peekable();
         let is_key_known = id.is_some() && named.peek().is_some();
         if named.any(|key| key.verifies(algorithm, message.as_bytes(), signature)) {
-            object(claims)
+            Ok(object(claims)?)
         } else if is_key_known {
             Err(invalid("the token's signature is invalid"))
         } else {
@@ -231,6 +274,21 @@ mod tests {
         assert!(Issuer::new().keys().check(&token, &rules(), NOW).is_err(), "signed with a different key");
         let late = TimestampMs(1_000_090_000);
         assert!(issuer.keys().check(&token, &rules(), late).is_err());
+    }
+
+    #[test]
+    fn groups_are_read_only_if_their_claim_is_configured() {
+        let issuer = Issuer::new();
+        let claims = json!({ "sub": "svc", "exp": 1_000_060, "iat": 1_000_000, "groups": ["ops"] });
+        let token = issuer.sign(&json!({ "alg": "ES256" }), &claims);
+        let groups = |claim: &str| {
+            let rules = TokenRules { groups_claim: GroupsClaim::parse(claim), ..TokenRules::default() };
+            issuer.keys().check(&token, &rules, NOW).ok().map(|(user, _)| user.groups().clone())
+        };
+        assert_eq!(
+            ["groups", "", "exp"].map(groups),
+            [Some(Groups::new(["ops"])), Some(Groups::default()), None]
+        );
     }
 
     #[test]

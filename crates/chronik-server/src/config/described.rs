@@ -37,6 +37,7 @@ impl Config {
                 entries.push(static_entry(name, value, documentation));
             }
         }
+        entries.extend(self.listener_claim_entries());
         for entry in &mut entries {
             self.convert(entry);
         }
@@ -86,7 +87,7 @@ impl Config {
 }
 
 /// An entry for one of Kafka's settings. As in Kafka, the value is hidden if it is a password or its type is unknown.
-fn static_entry(name: &str, value: &str, documentation: &str) -> BrokerConfigEntry {
+pub(super) fn static_entry(name: &str, value: &str, documentation: &str) -> BrokerConfigEntry {
     let config_type =
         kafka_broker_config(name).map_or(ConfigType::Unknown, |kafka| config_type(kafka.type_name));
     let is_sensitive = matches!(config_type, ConfigType::Password | ConfigType::Unknown);

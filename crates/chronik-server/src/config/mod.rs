@@ -1,5 +1,6 @@
 //! Configuration: one table of settings, read from flags, environment and a file.
 
+mod access;
 mod advertise;
 mod bootstrap;
 mod broker;
@@ -54,6 +55,7 @@ use chronik_config::SettingDef;
 use crate::http_client::Url;
 use sources::{Environment, Scope, read_values};
 
+pub(crate) use access::{OIDC_CALLBACK, OidcSettings, PROVIDER_CA, private_url};
 pub use advertise::{Advertise, AdvertiseError};
 pub use chronik_config::{ConsoleAccess, Host, LogFormat, SecurityMode};
 pub use cluster::MEMBERS_FILE;
@@ -170,12 +172,13 @@ fn command(
     config.resolve_kafka_volume();
     config.check_zookeeper()?;
     config.derive_timeouts()?;
-    config.resolve_address(read)?;
+    config.resolve_address(&mut read)?;
     config.join_instead_of_bootstrapping();
     config.check_cordons()?;
     config.check_schema_registry()?;
     config.check_secured()?;
     config.check_security()?;
+    config.check_access(read)?;
     config.check_initial_topics()?;
     let config = Box::new(config);
     Ok(if word == docs::QUORUM { Command::Quorum(config) } else { Command::Run(config) })

@@ -28,7 +28,7 @@ pub(super) const AUTHORIZERS: [&str; 2] =
     ["org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"];
 
 /// Reads a secret from a file.
-fn read_secret(
+pub(super) fn read_secret(
     config: &Config,
     setting: &'static str,
     (text, path): (Option<&Secret>, Option<&Path>),

@@ -94,6 +94,7 @@ impl ListenerView<'_> {
             issuer: text("expected.issuer"),
             subject_claim: text("sub.claim.name")
                 .unwrap_or_else(|| config.sasl_oauthbearer_sub_claim_name.clone()),
+            groups_claim: self.groups_claim()?,
             skew_ms: self.token_skew_ms()?,
             strimzi: None,
         };

@@ -20,7 +20,8 @@ use super::login::{Logins, Session};
 use super::response::{method_not_allowed, respond_json};
 use super::site::Site;
 use super::transport::Caller;
-use super::{anonymous, console};
+use super::{anonymous, console, single_sign_on};
+use crate::config::OIDC_CALLBACK;
 
 /// What an anonymous caller gets from a public route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,13 +38,15 @@ enum Public {
 const FILES: &str = "*";
 
 /// The routes that serve anonymous callers.
-const PUBLIC: [(&str, Public); 8] = [
+const PUBLIC: [(&str, Public); 10] = [
     ("/health/in-sync", Public::Status),
     ("/health/live", Public::Status),
     ("/health/ready", Public::Status),
     ("/", Public::LoginPage),
     (FILES, Public::LoginPage),
     ("/api/v1/session", Public::LoginPage),
+    (single_sign_on::LOGIN, Public::LoginPage),
+    (OIDC_CALLBACK, Public::LoginPage),
     ("/api/v1/login", Public::LoginForm),
     ("/api/v1/logout", Public::LoginForm),
 ];
@@ -69,8 +72,10 @@ pub(super) async fn admit(
         request.method = Method::GET;
         return anonymous::status_only(&next.run(Request::from_parts(request, body)).await);
     }
-    // Static files and health checks need no cross-origin protection.
-    let is_guarded = is_api || site.guards_all_routes && public.is_none();
+    // Static files and health checks need no cross-origin protection. The provider's page leads to the callback, which
+    // compares its state with a cookie instead.
+    let is_callback = is_for_login && request.uri.path() == OIDC_CALLBACK;
+    let is_guarded = is_api && !is_callback || site.guards_all_routes && public.is_none();
     if is_guarded && let Some(rejection) = site.guard.rejection(console::origin(&request, caller)) {
         return respond_json(StatusCode::FORBIDDEN, &json!({ "error": rejection }));
     }

@@ -139,9 +139,7 @@ async fn describe_session(
     let (mut request, body) = request.into_parts();
     if let Some(logins) = &api.site.logins {
         let Some(session) = logins.session(&Key::in_cookies(&request.headers, caller), caller).await? else {
-            return Ok(ok(
-                &json!({ "needs_login": true, "obstacle": logins.obstacle(caller), "may_change": false }),
-            ));
+            return Ok(ok(&logins.describe(caller)));
         };
         request.extensions.insert(session);
     }
@@ -151,7 +149,12 @@ async fn describe_session(
     let is_writable = api.console(&request).is_writable();
     let may_change = is_writable && api.is_identified(&request, caller);
     let user = request.extensions.get::<Session>().map(|session| session.visitor.principal.name());
-    Ok(ok(&json!({ "may_change": may_change, "is_writable": is_writable, "user": user })))
+    let mut described = json!({ "may_change": may_change, "is_writable": is_writable, "user": user });
+    if let Some(Session { visitor, remaining_ms: Some(remaining_ms), .. }) = request.extensions.get() {
+        described["groups"] = visitor.principal.groups().names().collect();
+        described["expires_in_ms"] = json!(remaining_ms);
+    }
+    Ok(ok(&described))
 }
 
 async fn log_in(
@@ -189,7 +192,7 @@ async fn log_out(
     // The lookup waits for a session that another node has just stored.
     logins.session(&keys, caller).await?;
     read_body(&request, body, LOGIN_BYTES_MAX).await?;
-    logins.log_out(&keys).await?;
+    logins.log_out(&keys, caller).await?;
     Ok(ok(&json!({ "done": "You are logged out." })))
 }
 

@@ -50,12 +50,19 @@ pub(super) fn enter(site: &Site, uri: &Uri, caller: Caller) -> Option<Response> 
     if !write_keys::accepts(site, &key) {
         return None;
     }
+    Some(redirect("./", &[key.cookie(caller)]))
+}
+
+/// Redirects the browser, and sets cookies.
+pub(super) fn redirect(location: &str, cookies: &[String]) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SEE_OTHER;
     put_headers(&mut response, "text/plain");
-    response.headers_mut().insert(LOCATION, HeaderValue::from_static("./"));
-    response.headers_mut().insert(SET_COOKIE, HeaderValue::from_str(&key.cookie(caller)).ok()?);
-    Some(response)
+    let headers = cookies.iter().map(|cookie| (SET_COOKIE, cookie.as_str())).chain([(LOCATION, location)]);
+    response
+        .headers_mut()
+        .extend(headers.filter_map(|(name, text)| Some((name, HeaderValue::from_str(text).ok()?))));
+    response
 }
 
 /// Applies a change on a blocking thread, and logs it.

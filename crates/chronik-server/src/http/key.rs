@@ -41,7 +41,12 @@ impl Key {
 
     /// The key that a query string claims.
     pub(super) fn in_query(query: &str) -> Option<Self> {
-        query.strip_prefix("key=").map(|text| Self(text.to_owned()))
+        query.strip_prefix("key=").map(Self::claimed)
+    }
+
+    /// The key that a browser has sent.
+    pub(super) fn claimed(text: &str) -> Self {
+        Self(text.to_owned())
     }
 
     /// Identifies the key without disclosing it, also through the timing of a comparison.
@@ -67,13 +72,22 @@ impl Key {
 
     /// The keys that a request's cookies claim, under the name of any port: the nodes behind a proxy may have several.
     pub(super) fn in_cookies(headers: &HeaderMap, caller: Caller) -> Vec<Self> {
-        let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let keys = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| {
-            let (suffix, key) = cookie.trim().strip_prefix(COOKIE_NAME)?.split_once('=')?;
-            (suffix.ends_with("-tls") == caller.is_encrypted).then(|| Self(key.to_owned()))
+        let keys = cookies(headers, COOKIE_NAME).filter_map(|(suffix, key)| {
+            (suffix.ends_with("-tls") == caller.is_encrypted).then(|| Self::claimed(key))
         });
         keys.take(COOKIES_MAX).collect()
     }
+}
+
+/// The cookies whose names have this prefix, as the rest of the name and the value.
+pub(super) fn cookies<'a>(
+    headers: &'a HeaderMap,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let lists = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+    lists
+        .flat_map(|list| list.split(';'))
+        .filter_map(move |it| it.trim().strip_prefix(prefix)?.split_once('='))
 }
 
 /// The cookie name, with its `=`. Browsers do not let a plain HTTP page replace a secure cookie, so the two have

@@ -23,6 +23,7 @@ mod remote_report;
 mod response;
 mod routes;
 mod shared_state;
+mod single_sign_on;
 mod site;
 mod transport;
 mod write_keys;

@@ -18,7 +18,7 @@ use chronik_types::TimestampMs;
 use parking_lot::Mutex;
 
 use super::key::Key;
-use super::login::{Credentials, Logins, security_of};
+use super::login::{Credentials, Logins, Provider, security_of};
 use super::shared_state::SharedState;
 use super::transport::Transports;
 use super::write_keys;
@@ -79,12 +79,18 @@ impl Site {
         let listeners = config.listener_settings().map_err(|error| error.to_string())?;
         let accepts_passwords = listeners.iter().any(ListenerSettings::accepts_password_alone);
         let is_on_by_default = if with_login.is_some() { accepts_passwords } else { is_loopback };
+        let oidc = config.oidc_settings(system::read_file).map_err(|error| error.to_string())?;
+        if oidc.is_some() && keys.is_none() {
+            let reason = "console.oidc.issuer.url is set, but the console has no key with which to act for its users; \
+                          set CHRONIK_CLUSTER_SECRET on every node, and remove CHRONIK_SECURITY=off";
+            return Err(reason.to_owned());
+        }
         let access = match config.console {
             Some(ConsoleAccess::Off) => None,
             Some(ConsoleAccess::Metadata) => Some(Access::Metadata),
             Some(ConsoleAccess::Read) => Some(Access::Read),
             Some(ConsoleAccess::Write) => Some(Access::Write),
-            None => is_on_by_default.then_some(Access::Read),
+            None => (is_on_by_default || oidc.is_some()).then_some(Access::Read),
         };
         let registry = external_registry(config)?;
         let console = |security: Security| {
@@ -104,8 +110,13 @@ impl Site {
         let local = |principal| {
             security_of(keys.as_ref(), Visitor { principal, address: Ipv4Addr::LOCALHOST.into() })
         };
-        let credentials =
-            Credentials::new(config.admin_user_password(), config.console_authentication(&listeners));
+        // If single sign-on alone enables the login, a password must not bypass the listeners' stronger authentication.
+        let has_password_users = with_login.is_some() && (accepts_passwords || config.console.is_some());
+        let credentials = if has_password_users && !config.is_password_login_for_admin_only() {
+            Credentials::new(config.admin_user_password(), config.console_authentication(&listeners))
+        } else {
+            Credentials::admin_only(config.admin_user_password())
+        };
         let tls = listeners.into_iter().find_map(|listener| listener.tls);
         let accepts_anonymous =
             with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
@@ -119,7 +130,8 @@ impl Site {
         };
         let with_token = |security: Security| security.with_http_token(telemetry.token().map(Secret::expose));
         // The console looks up the nodes' HTTP ports as the administrator.
-        let root = with_login.and_then(|_| console(with_token(local(Principal::built_in_admin()))));
+        let has_logins = with_login.is_some() || oidc.is_some();
+        let root = has_logins.then(|| console(with_token(local(Principal::built_in_admin())))).flatten();
         let anonymous = console(with_token(shared));
         // A console that is on only by default sends no requests until it is first used.
         if let Some(sampled) = root.as_ref().or(anonymous.as_ref()).filter(|_| config.console.is_some()) {
@@ -127,14 +139,17 @@ impl Site {
         }
         let state = SharedState::new(telemetry);
         let logins = root.map(|root| {
-            Arc::new(Logins::new(
-                Arc::clone(&state),
-                *telemetry.clock(),
-                credentials,
-                root,
-                keys.clone(),
-                config.console.is_some(),
-            ))
+            Arc::new(
+                Logins::new(
+                    Arc::clone(&state),
+                    *telemetry.clock(),
+                    credentials,
+                    root,
+                    keys.clone(),
+                    config.console.is_some(),
+                )
+                .with_provider(oidc.map(Provider::new)),
+            )
         });
         let key = (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten();
         if config.is_clustered() {
@@ -166,7 +181,7 @@ pub(super) fn origin_guard(config: &Config) -> OriginGuard {
     // Other nodes and tools use these host names.
     let known =
         config.advertise.iter().map(|own| &own.host).chain(config.own_address.iter().map(|own| &own.host));
-    let named = named.map(|name| name.trim().to_owned());
+    let named = named.map(|name| name.trim().to_owned()).chain(config.oidc_host());
     OriginGuard::new(known.cloned()).with_public_names(named)
 }
 

@@ -43,7 +43,7 @@ impl Waiter {
         match known.map(|keys| keys.check(&self.token, rules, self.now)) {
             None | Some(Err(TokenError::UnknownKey)) => Some(self),
             Some(outcome) => {
-                (self.checked)(outcome.map_err(Into::into));
+                (self.checked)(outcome);
                 None
             }
         }
@@ -69,12 +69,13 @@ fn start(
             return;
         };
         if TOKEN_BYTES_MAX < token.len() {
-            return (waiter.checked)(Err(TokenError::UnknownKey.into()));
+            return (waiter.checked)(Err(TokenError::UnknownKey));
         }
         if let Err(TrySendError::Full(waiter) | TrySendError::Disconnected(waiter)) = queue.try_send(waiter) {
             (waiter.checked)(Err(AuthenticationFailure::temporary(
                 "too many clients wait for the signing keys",
-            )));
+            )
+            .into()));
         }
     }))
 }
@@ -98,7 +99,7 @@ impl Loader {
                     tracing::debug!("Loaded the OAUTHBEARER signing keys from {}", source.url);
                     *self.keys.write() = Some(Arc::new(keys));
                     retry = None;
-                    TokenError::UnknownKey.into()
+                    TokenError::UnknownKey
                 }
                 Err(error) => {
                     if retry.is_none() {
@@ -113,10 +114,11 @@ impl Loader {
                     AuthenticationFailure::temporary(
                         "the signing keys cannot be read; check sasl.oauthbearer.jwks.endpoint.url",
                     )
+                    .into()
                 }
             };
             for waiter in waiters.drain(..).filter_map(|waiter| waiter.try_finish(&self.keys, rules)) {
-                (waiter.checked)(Err(failure));
+                (waiter.checked)(Err(failure.clone()));
             }
             // A client that arrived during the reload may have a newer key still, so only the next reload rejects it.
             self.take_queued(&mut waiters);
@@ -215,8 +217,12 @@ mod tests {
             let token = format!("{signed}.{}", BASE64.encode(pair(id).sign(signed.as_bytes())));
             let (sender, outcome) = channel();
             let checked: TokenChecked = Box::new(move |outcome| {
-                let failed = |failure: AuthenticationFailure| {
-                    if failure.is_temporary() { "retry" } else { "rejected" }
+                let failed = |error: TokenError| {
+                    if matches!(error, TokenError::Invalid(it) if it.is_temporary()) {
+                        "retry"
+                    } else {
+                        "rejected"
+                    }
                 };
                 sender.send(outcome.map_or_else(failed, |_| "accepted")).unwrap_or_default();
             });

@@ -107,6 +107,7 @@ pub(super) fn park(
     let now = context.now;
     let connection = Arc::clone(&context.connection);
     let deadline = now.monotonic.plus_ms(u64::try_from(plan.limits.max_wait_ms).unwrap_or(0));
+    let deadline = connection.fetch_deadline(deadline);
     let arrivals = Arrivals {
         needed_bytes: u64::try_from(plan.limits.min_bytes).unwrap_or(0),
         counted_bytes: AtomicU64::new(found_bytes),

@@ -166,7 +166,9 @@ fn plan(
         batch_size: if request.share_acquire_mode == BATCH_OPTIMIZED { request.batch_size.into() } else { 0 },
         min_bytes: unsigned(request.min_bytes.min(max_bytes)),
         max_bytes: unsigned(max_bytes),
-        deadline: context.now.monotonic.plus_ms(unsigned(request.max_wait_ms)),
+        deadline: context
+            .connection
+            .fetch_deadline(context.now.monotonic.plus_ms(unsigned(request.max_wait_ms))),
         acknowledged: Acknowledged::new(),
         failed: BTreeMap::new(),
     })

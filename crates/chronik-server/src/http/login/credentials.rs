@@ -15,6 +15,7 @@ pub(in crate::http) struct Credentials {
     configured: Vec<(String, Secret)>,
     has_admin: bool,
     accepts_stored_users: bool,
+    pub(super) is_admin_only: bool,
 }
 
 impl Credentials {
@@ -24,7 +25,22 @@ impl Credentials {
             has_admin: admin.is_some(),
             accepts_stored_users: !listener.rejects_stored_users_for_plain,
             configured: listener.users.into_values().flatten().chain(admin).collect(),
+            is_admin_only: false,
         }
+    }
+
+    /// Only the built-in administrator, if there is one.
+    pub(in crate::http) fn admin_only(password: Option<Secret>) -> Self {
+        Self {
+            accepts_stored_users: false,
+            is_admin_only: true,
+            ..Self::new(password, ListenerAuthentication::default())
+        }
+    }
+
+    /// Whether this user may try a password.
+    pub(super) fn admits(&self, user: &str) -> bool {
+        !self.is_admin_only || self.has_admin && user == Principal::ADMIN
     }
 
     /// The proof for a login whose password is correct.

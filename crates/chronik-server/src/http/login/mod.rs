@@ -1,8 +1,10 @@
-//! The console's login, for clusters that require authentication (ADR 24, ADR 67).
+//! The console's login, for clusters that require authentication (ADR 24, ADR 67, ADR 91).
 
 mod credentials;
+mod events;
 mod failures;
 mod passwords;
+mod provider;
 pub(super) mod sasl;
 mod sessions;
 mod views;
@@ -10,26 +12,37 @@ mod views;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use chronik_broker::RecentLines;
 use chronik_client::{Security, Visitor};
 use chronik_console::{Console, ConsoleResponse};
-use chronik_metadata::MetadataImage;
+use chronik_metadata::{ACCESS_FORMAT, FINALIZE_ADVICE, MetadataImage};
 use chronik_net::Clock;
 use chronik_net::tls::NodeKeys;
 use chronik_security::{Acl, PlainLogin, Principal, acl_host_matches};
 use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 
 use super::key::Key;
 use super::shared_state::{Changes, SharedState};
 use super::transport::Caller;
 use crate::config::CONSOLE_LISTENER;
 pub(super) use credentials::Credentials;
+pub(super) use events::LoginEvent;
 pub(super) use passwords::{LoginError, Passwords, Verified};
-use sessions::{StoredSession, entry_name};
+pub(super) use provider::{Attempt, Provider, SignOnError};
+use sessions::{StoredSession, entry_name, password_user};
 use views::Views;
 
 /// The minimum time between two proposals that store the use of a session.
 const RENEWAL_GAP_MS: u64 = 100;
+
+/// How a user logs in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Method {
+    Password,
+    SingleSignOn,
+}
 
 /// An authenticated user.
 #[derive(Clone, Debug)]
@@ -38,14 +51,19 @@ pub(super) struct Session {
     pub(super) visitor: Visitor,
     /// The proof of a program that sends its password with each request. Its session is not stored.
     request_proof: Option<String>,
+    /// For a session from single sign-on: how long it lasts without further use.
+    pub(super) remaining_ms: Option<u64>,
 }
 
 /// The sessions of the console's users.
 #[derive(Debug)]
 pub(super) struct Logins {
     state: Arc<SharedState>,
-    clock: Clock,
+    pub(super) clock: Clock,
     passwords: Arc<Passwords>,
+    /// The identity provider, if single sign-on is enabled.
+    pub(super) provider: Option<Arc<Provider>>,
+    failure_lines: RecentLines,
     /// The console with the node's own privileges. It serves no requests; the users' consoles are derived from it.
     root: Console,
     keys: Option<NodeKeys>,
@@ -82,17 +100,33 @@ impl Logins {
             root,
             keys,
             allows_clear_text,
+            provider: None,
+            failure_lines: RecentLines::default(),
             views: Mutex::default(),
             renewed_at: Mutex::new(MonotonicMs(0)),
         }
     }
 
+    pub(super) fn with_provider(self, provider: Option<Provider>) -> Self {
+        Self { provider: provider.map(Arc::new), ..self }
+    }
+
     /// The reason passwords are not accepted over this connection, if any.
-    pub(super) fn obstacle(&self, caller: Caller) -> Option<&'static str> {
-        (!caller.is_private() && !self.allows_clear_text).then_some(
-            "Login is disabled on this connection because the password would be sent unencrypted. Use https:// (the \
-             node needs CHRONIK_TLS_CERT) or an SSH tunnel. On a trusted network, set CHRONIK_CONSOLE=read on the node.",
-        )
+    fn obstacle(&self, caller: Caller) -> Option<LoginError> {
+        (!caller.is_private() && !self.allows_clear_text).then_some(LoginError::ClearText)
+    }
+
+    /// The data of the login page.
+    pub(super) fn describe(&self, caller: Caller) -> Value {
+        let obstacle = self.obstacle(caller).map(|it| it.to_string());
+        let mut page = json!({ "needs_login": true, "obstacle": obstacle, "may_change": false });
+        if let Some(provider) = &self.provider {
+            page["sso_url"] = format!("{}/", provider.settings.console_url).into();
+        }
+        if self.passwords.credentials.is_admin_only {
+            page["is_admin_only"] = true.into();
+        }
+        page
     }
 
     /// Checks a password. With `is_stored`, the session is valid for later requests, on every node.
@@ -102,20 +136,59 @@ impl Logins {
         login: PlainLogin,
         is_stored: bool,
     ) -> Result<Session, ConsoleResponse> {
-        if let Some(obstacle) = self.obstacle(caller) {
-            return Err(ConsoleResponse::error(403, obstacle));
+        let (key, user) = (Key::generate().ok_or(LoginError::Failed)?, login.user.clone());
+        let checked = match self.obstacle(caller) {
+            Some(obstacle) => Err(obstacle),
+            None => self.passwords.check(caller, login, &key, false).await,
+        };
+        let Verified { proof, .. } = checked.inspect_err(|error| {
+            self.report(
+                caller,
+                Method::Password,
+                LoginEvent::Failed { user: Some(&user), cause: &error.to_string() },
+            );
+        })?;
+        let principal = password_user(&user);
+        self.report(caller, Method::Password, LoginEvent::LoggedIn(&principal));
+        if is_stored {
+            self.store(&key, caller, Method::Password, principal.clone(), proof.clone()).await;
         }
+        let visitor = Visitor { principal, address: caller.address };
+        Ok(Session { key, visitor, request_proof: (!is_stored).then_some(proof), remaining_ms: None })
+    }
+
+    /// Fails unless this node serves clients, and all nodes understand a session from single sign-on.
+    pub(super) async fn check_sign_on(&self) -> Result<(), SignOnError> {
+        self.state.serving_node().ok_or(LoginError::NotServing)?;
+        let is_finalized = || ACCESS_FORMAT <= self.state.image().format_version();
+        if !is_finalized() {
+            self.state.catch_up().await;
+        }
+        is_finalized().then_some(()).ok_or_else(|| SignOnError {
+            status: 503,
+            cause: format!("Single sign-on requires data format {ACCESS_FORMAT}. {FINALIZE_ADVICE}."),
+        })
+    }
+
+    /// Starts the session of a user whom the provider has authenticated, and returns its key.
+    pub(super) async fn sign_on(
+        &self,
+        caller: Caller,
+        provider: &Provider,
+        principal: Principal,
+    ) -> Result<Key, LoginError> {
         let key = Key::generate().ok_or(LoginError::Failed)?;
-        let Verified { principal, proof } = self.passwords.check(caller, login, &key, false).await?;
-        let visitor = Visitor { principal: Principal::user(principal.name()), address: caller.address };
-        if !is_stored {
-            return Ok(Session { key, visitor, request_proof: Some(proof) });
-        }
-        let (now, user) = (self.clock.now().wall.get(), visitor.principal.name().to_owned());
-        let stored = StoredSession { began_at: now, used_at: now, address: caller.address, proof, user };
+        self.report(caller, Method::SingleSignOn, LoginEvent::LoggedIn(&principal));
+        self.store(&key, caller, Method::SingleSignOn, principal, provider.prove(&key)).await;
+        Ok(key)
+    }
+
+    async fn store(&self, key: &Key, caller: Caller, method: Method, principal: Principal, proof: String) {
+        let now = self.clock.now().wall.get();
+        let stored =
+            StoredSession { began_at: now, used_at: now, address: caller.address, proof, principal, method };
         // Until it is committed, the session is valid only on this node.
-        self.state.change(stored.add_to(self.state.entries(), &key)).await;
-        Ok(Session { key, visitor, request_proof: None })
+        self.state.change(stored.add_to(self.state.entries(), key)).await;
     }
 
     /// The newest valid session among those that a request's cookies name.
@@ -132,7 +205,8 @@ impl Logins {
         let valid = keys.iter().filter_map(|key| Some((key, self.find(key, caller.address)?)));
         Ok(valid.max_by_key(|(_, stored)| stored.began_at).map(|(key, stored)| Session {
             key: key.clone(),
-            visitor: Visitor { principal: Principal::user(stored.user.as_str()), address: caller.address },
+            remaining_ms: self.remaining_ms(&stored),
+            visitor: Visitor { principal: stored.principal, address: caller.address },
             request_proof: None,
         }))
     }
@@ -146,7 +220,7 @@ impl Logins {
     }
 
     /// Whether a session is still valid.
-    pub(super) fn is_valid(&self, Session { key, visitor, request_proof }: &Session) -> bool {
+    pub(super) fn is_valid(&self, Session { key, visitor, request_proof, .. }: &Session) -> bool {
         match request_proof {
             Some(proof) => self.passwords.is_current(key, visitor.principal.name(), proof),
             None => self.find(key, visitor.address).is_some(),
@@ -154,13 +228,15 @@ impl Logins {
     }
 
     /// Ends the sessions of these keys on every node.
-    pub(super) async fn log_out(&self, keys: &[Key]) -> Result<(), ConsoleResponse> {
+    pub(super) async fn log_out(&self, keys: &[Key], caller: Caller) -> Result<(), ConsoleResponse> {
         let now = self.clock.now().wall.get();
         let mut changes = Changes::new();
         for name in keys.iter().map(entry_name) {
             let Some(text) = self.state.get(&name) else { continue };
-            if let Some(StoredSession { user, address, .. }) = StoredSession::decode(&text, now) {
-                self.views.lock().remove(&Visitor { principal: Principal::user(user.as_str()), address });
+            if let Some(StoredSession { principal, address, method, .. }) = StoredSession::decode(&text, now)
+            {
+                self.report(caller, method, LoginEvent::LoggedOut(&principal));
+                self.views.lock().remove(&Visitor { principal, address });
             }
             changes.insert(name, None);
         }
@@ -173,14 +249,23 @@ impl Logins {
         ))
     }
 
+    fn remaining_ms(&self, session: &StoredSession) -> Option<u64> {
+        let provider = self.provider.as_ref().filter(|_| session.method == Method::SingleSignOn)?;
+        Some(session.remaining_ms(self.clock.now().wall.get(), provider.settings.session_ms))
+    }
+
     /// Finds a session that is valid at an address, and records its use.
     fn find(&self, key: &Key, address: IpAddr) -> Option<StoredSession> {
         let (name, now, image) = (entry_name(key), self.clock.now(), self.state.image());
         let text = self.state.get(&name)?;
         let stored = StoredSession::decode(&text, now.wall.get())?;
-        if !self.passwords.is_current(key, &stored.user, &stored.proof)
-            || !has_same_acls(&image, &stored, address)
-        {
+        let is_current = match stored.method {
+            Method::Password => self.passwords.is_current(key, stored.principal.name(), &stored.proof),
+            Method::SingleSignOn => {
+                self.provider.as_ref()?.prove(key) == stored.proof && 0 < self.remaining_ms(&stored)?
+            }
+        };
+        if !is_current || !has_same_acls(&image, &stored, address) {
             return None;
         }
         let mut renewed_at = self.renewed_at.lock();
@@ -199,8 +284,11 @@ impl Logins {
 fn has_same_acls(image: &MetadataImage, session: &StoredSession, address: IpAddr) -> bool {
     address == session.address
         || image.acls().iter().all(|Acl { entry, .. }| {
-            let applies =
-                entry.principal.strip_prefix("User:").is_some_and(|name| name == "*" || name == session.user);
+            let applies = entry
+                .principal
+                .strip_prefix("User:")
+                .is_some_and(|name| name == "*" || name == session.principal.name())
+                || session.principal.groups().contains(&entry.principal);
             !applies
                 || acl_host_matches(&entry.host, address) == acl_host_matches(&entry.host, session.address)
         })

@@ -19,14 +19,21 @@ use crate::http::transport::Caller;
 /// `connection.failed.authentication.delay.ms`, so the default allows 40 guesses a second.
 const CHECKS_MAX: usize = 4;
 /// The maximum length of a user name.
-const USER_BYTES_MAX: usize = 1_024;
+pub(super) const USER_BYTES_MAX: usize = 1_024;
+const CLEAR_TEXT: &str = "Login is disabled on this connection because the password would be sent unencrypted. Use https:// \
+    (the node needs CHRONIK_TLS_CERT) or an SSH tunnel. On a trusted network, set CHRONIK_CONSOLE=read on the node.";
+
 /// Why a password is not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in crate::http) enum LoginError {
+    #[error("{CLEAR_TEXT}")]
+    ClearText,
     #[error("The user name is too long.")]
     LongName,
     #[error("The user or the password is wrong.")]
     Wrong,
+    #[error("Only the built-in user admin may log in to this console with a password.")]
+    AdminOnly,
     #[error("Too many failed logins. Try again in {wait_s} s.")]
     Throttled { wait_s: u64 },
     #[error("The login could not be checked; try again.")]
@@ -43,6 +50,7 @@ impl LoginError {
         match self {
             Self::LongName => 400,
             Self::Wrong => 401,
+            Self::ClearText | Self::AdminOnly => 403,
             Self::Throttled { .. } => 429,
             Self::Failed => 500,
             Self::NotServing | Self::Busy => 503,
@@ -65,7 +73,7 @@ pub(in crate::http) struct Passwords {
     clock: Clock,
     /// The name under which the broker knows the port's users.
     listener: Arc<str>,
-    credentials: Credentials,
+    pub(super) credentials: Credentials,
     checks: Arc<Semaphore>,
     failures: Mutex<Failures>,
 }
@@ -98,6 +106,9 @@ impl Passwords {
     ) -> Result<Verified, LoginError> {
         if USER_BYTES_MAX < login.user.len() {
             return Err(LoginError::LongName);
+        }
+        if !self.credentials.admits(&login.user) {
+            return Err(LoginError::AdminOnly);
         }
         self.state.catch_up().await;
         // If the password changes during the check, the proof must become invalid.

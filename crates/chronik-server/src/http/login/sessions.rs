@@ -4,13 +4,19 @@ use std::cmp::Reverse;
 use std::net::IpAddr;
 
 use chronik_metadata::ConfigMap;
+use chronik_security::Principal;
 
+use super::Method;
 use crate::http::key::Key;
 use crate::http::shared_state::Changes;
 
 const NAME_PREFIX: &str = "console.session.";
+/// The start of a session from single sign-on.
+const OIDC_MARK: &str = "oidc ";
 /// The maximum number of sessions in the cluster.
-const SESSIONS_MAX: usize = 256;
+const SESSIONS_MAX: usize = 2_048;
+/// The maximum size of all sessions, with their names.
+const SESSIONS_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of sessions per user, so that one user cannot evict all others.
 const SESSIONS_PER_USER_MAX: usize = 8;
 /// How long a session lasts without a request or an open page: an hour.
@@ -27,9 +33,10 @@ pub(super) struct StoredSession {
     pub(super) used_at: i64,
     /// The address of the login.
     pub(super) address: IpAddr,
-    /// See [`super::Credentials`].
+    /// See [`super::Credentials`] and [`super::Provider::prove`].
     pub(super) proof: String,
-    pub(super) user: String,
+    pub(super) principal: Principal,
+    pub(super) method: Method,
 }
 
 /// The name under which the session of a key is stored.
@@ -37,24 +44,48 @@ pub(super) fn entry_name(key: &Key) -> String {
     format!("{NAME_PREFIX}{}", key.digest())
 }
 
+/// The principal of a user who has logged in with a password. If there is a built-in administrator, the console accepts
+/// no other password for that name.
+pub(super) fn password_user(name: &str) -> Principal {
+    Principal::user(name).vouched_by_node()
+}
+
 impl StoredSession {
     pub(super) fn encode(&self) -> String {
-        let Self { began_at, used_at, address, proof, user } = self;
-        format!("{began_at} {used_at} {address} {proof} {user}")
+        let Self { began_at, used_at, address, proof, principal, method } = self;
+        let (mark, user) = match method {
+            Method::Password => ("", principal.name().to_owned()),
+            Method::SingleSignOn => (OIDC_MARK, principal.encode()),
+        };
+        format!("{mark}{began_at} {used_at} {address} {proof} {user}")
     }
 
     /// Returns `None` if the session has expired or is malformed.
     pub(super) fn decode(text: &str, now: i64) -> Option<Self> {
+        let (method, text) = text
+            .strip_prefix(OIDC_MARK)
+            .map_or((Method::Password, text), |rest| (Method::SingleSignOn, rest));
         let mut fields = text.splitn(5, ' ');
         let session = Self {
             began_at: fields.next()?.parse().ok()?,
             used_at: fields.next()?.parse().ok()?,
             address: fields.next()?.parse().ok()?,
             proof: fields.next()?.to_owned(),
-            user: fields.next()?.to_owned(),
+            principal: match method {
+                Method::Password => password_user(fields.next()?),
+                Method::SingleSignOn => Principal::decode(fields.next()?).filter(|it| !it.is_built_in())?,
+            },
+            method,
         };
         (now.abs_diff(session.used_at) < IDLE_MS_MAX && now.abs_diff(session.began_at) < AGE_MS_MAX)
             .then_some(session)
+    }
+
+    /// How long the session lasts without further use, given its maximum age.
+    pub(super) fn remaining_ms(&self, now: i64, age_ms_max: u64) -> u64 {
+        age_ms_max
+            .saturating_sub(now.abs_diff(self.began_at))
+            .min(IDLE_MS_MAX.saturating_sub(now.abs_diff(self.used_at)))
     }
 
     /// The session with this use, if it is time to store that.
@@ -66,16 +97,24 @@ impl StoredSession {
     /// The changes that add this session, and remove those that have expired or are least recently used at a limit.
     pub(super) fn add_to(&self, entries: ConfigMap, key: &Key) -> Changes {
         let others = entries.into_iter().filter(|(name, _)| name.starts_with(NAME_PREFIX));
-        let mut others: Vec<_> =
-            others.map(|(name, text)| (name, Self::decode(&text, self.began_at))).collect();
-        others.sort_by_key(|(_, session)| Reverse(session.as_ref().map(|session| session.used_at)));
-        let mut changes = Changes::from([(entry_name(key), Some(self.encode()))]);
-        let (mut count, mut own_count) = (1, 1);
-        for (name, session) in others {
-            match session.map(|session| session.user == self.user) {
-                Some(is_own) if count < SESSIONS_MAX && (!is_own || own_count < SESSIONS_PER_USER_MAX) => {
+        let summary =
+            |it: Self| (it.used_at, it.method == self.method && it.principal.name() == self.principal.name());
+        let mut others: Vec<_> = others
+            .map(|(name, text)| {
+                (name.len() + text.len(), name, Self::decode(&text, self.began_at).map(summary))
+            })
+            .collect();
+        others.sort_by_key(|(.., session)| Reverse(*session));
+        let (name, text) = (entry_name(key), self.encode());
+        let (mut count, mut own_count, mut total_bytes) = (1, 1, name.len() + text.len());
+        let mut changes = Changes::from([(name, Some(text))]);
+        for (bytes, name, session) in others {
+            let fits = count < SESSIONS_MAX && total_bytes + bytes <= SESSIONS_BYTES_MAX;
+            match session {
+                Some((_, is_own)) if fits && (!is_own || own_count < SESSIONS_PER_USER_MAX) => {
                     count += 1;
                     own_count += usize::from(is_own);
+                    total_bytes += bytes;
                 }
                 Some(_) | None => drop(changes.insert(name, None)),
             }
@@ -86,6 +125,8 @@ impl StoredSession {
 
 #[cfg(test)]
 mod tests {
+    use chronik_security::Groups;
+
     use super::*;
 
     fn session(user: &str, at: i64) -> StoredSession {
@@ -94,7 +135,8 @@ mod tests {
             used_at: at,
             address: [127, 0, 0, 1].into(),
             proof: "00".to_owned(),
-            user: user.to_owned(),
+            principal: password_user(user),
+            method: Method::Password,
         }
     }
 
@@ -114,7 +156,10 @@ mod tests {
             entries.values().map(|text| StoredSession::decode(text, 0).unwrap().began_at).collect();
         left.sort_unstable();
         assert_eq!(left, [0, 92, 93, 94, 95, 96, 97, 98, 99]);
-        (0..300).for_each(|at| add(&mut entries, &at.to_string(), at));
+        entries.extend(
+            (0..SESSIONS_MAX).map(|it| (format!("{NAME_PREFIX}{it}"), session(&it.to_string(), 0).encode())),
+        );
+        add(&mut entries, "alice", 100);
         assert_eq!(entries.len(), SESSIONS_MAX);
         add(&mut entries, "alice", 4_000_000);
         assert_eq!(entries.len(), 1);
@@ -134,5 +179,34 @@ mod tests {
             }
         }
         assert_eq!((StoredSession::decode(&text, age), renewal_count), (None, 143));
+    }
+
+    fn signed_on(user: &str, group: &str, at: i64) -> StoredSession {
+        let principal = Principal::user(user).with_groups(Groups::new([group]));
+        StoredSession { principal, method: Method::SingleSignOn, ..session(user, at) }
+    }
+
+    #[test]
+    fn stored_form_keeps_the_method_and_the_groups() {
+        for session in [
+            session("admin", 0),
+            session("Member:1:a1:b", 0),
+            signed_on("admin", "", 0),
+            signed_on("a\nb", "c d", 0),
+        ] {
+            assert_eq!(StoredSession::decode(&session.encode(), 0), Some(session));
+        }
+        assert_eq!(session("admin", 1).encode(), "1 1 127.0.0.1 00 admin");
+        assert_eq!(StoredSession::decode("oidc 0 0 127.0.0.1 00 BuiltIn", 0), None);
+    }
+
+    #[test]
+    fn large_sessions_are_evicted_at_the_size_limit() {
+        let large = |at: i64| signed_on(&at.to_string(), &"g".repeat(1 << 20), at);
+        let entries = (0..4).map(|at| (format!("{NAME_PREFIX}{at}"), large(at).encode())).collect();
+        let changes = large(4).add_to(entries, &Key::generate().unwrap());
+        let removed: Vec<_> =
+            changes.into_iter().filter_map(|(name, text)| text.is_none().then_some(name)).collect();
+        assert_eq!(removed, ["console.session.0", "console.session.1"]);
     }
 }

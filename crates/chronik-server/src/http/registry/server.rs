@@ -22,9 +22,11 @@ use super::policy::Policy;
 use super::routes::Peer;
 use crate::http::connections::{Connections, Slot};
 use crate::http::transport::Transports;
-use crate::http::{ACCEPT_PAUSE_MS, HEADER_BYTES_MAX, HEADERS_MAX, HttpPort};
+use crate::http::{ACCEPT_PAUSE_MS, HEADERS_MAX, HttpPort};
 use crate::threads::{OnPanic, Worker};
 
+/// The maximum size of the request line and headers. A token with the largest groups claim has about 24 KiB.
+const HEADER_BYTES_MAX: usize = 32 * 1024;
 /// How long requests in flight may take to complete at shutdown.
 const DRAIN_MS_MAX: u64 = 3_000;
 

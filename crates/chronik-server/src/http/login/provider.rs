@@ -1,0 +1,353 @@
+//! The requests to the identity provider: OIDC's authorization code flow with PKCE (ADR 91).
+//!
+//! Nothing is cached. Each login fetches the provider's endpoints and keys, so a rotated key works at once.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use chronik_client::{Deadline, OAuthRequest, fetch_document};
+use chronik_net::Clock;
+use chronik_security::{Claims, Principal, Secret, TokenError, TokenKeys, TokenRules};
+use form_urlencoded::{Serializer, byte_serialize};
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use super::passwords::{LoginError, USER_BYTES_MAX};
+use crate::config::{OIDC_CALLBACK, OidcSettings, PROVIDER_CA, private_url};
+use crate::http::key::Key;
+
+/// The maximum number of requests in flight. Further logins fail at once, because waiting ones would occupy the
+/// connections that health checks need.
+const REQUESTS_MAX: usize = 16;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for all requests of one login. It leaves time to store the session within the HTTP port's timeout.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(22);
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+/// The maximum number of characters that are quoted from the provider.
+const QUOTED_CHARS_MAX: usize = 400;
+
+/// Why single sign-on has failed.
+#[derive(Debug)]
+pub(in crate::http) struct SignOnError {
+    /// The HTTP status.
+    pub(in crate::http) status: u16,
+    /// Sentences for the user and the log, without secrets.
+    pub(in crate::http) cause: String,
+}
+
+impl SignOnError {
+    /// The callback or its token is not acceptable.
+    pub(in crate::http) fn rejected(cause: impl Display) -> Self {
+        Self { status: 400, cause: format!("The login was rejected: {cause}.") }
+    }
+
+    /// The error with which the provider has returned the browser. Any client can send this text, so hiding the client
+    /// secret in it would confirm a guess.
+    pub(in crate::http) fn returned(error: &str, description: &str) -> Self {
+        let quoted = one_line(&format!("{error} {description}"));
+        if matches!(error, "server_error" | "temporarily_unavailable") {
+            Self::unavailable(format!("it returned '{quoted}'"))
+        } else {
+            Self::rejected(format!("the identity provider returned '{quoted}'"))
+        }
+    }
+
+    fn unavailable(cause: impl Display) -> Self {
+        Self { status: 502, cause: format!("The identity provider has failed: {cause}.") }
+    }
+}
+
+impl From<LoginError> for SignOnError {
+    fn from(error: LoginError) -> Self {
+        Self { status: error.status(), cause: error.to_string() }
+    }
+}
+
+impl From<TokenError> for SignOnError {
+    fn from(error: TokenError) -> Self {
+        Self::rejected(error)
+    }
+}
+
+/// The random key of one login, which only the browser stores. None of the values derived from it reveals another.
+#[derive(Clone)]
+pub(in crate::http) struct Attempt(pub(in crate::http) Key);
+
+impl Attempt {
+    pub(in crate::http) fn state(&self) -> String {
+        self.0.sign(&[b"state"])
+    }
+
+    fn nonce(&self) -> String {
+        self.0.sign(&[b"nonce"])
+    }
+
+    fn verifier(&self) -> String {
+        self.0.sign(&[b"verifier"])
+    }
+}
+
+/// The identity provider.
+#[derive(Debug)]
+pub(in crate::http) struct Provider {
+    pub(in crate::http) settings: OidcSettings,
+    requests: Arc<Semaphore>,
+}
+
+impl Provider {
+    pub(in crate::http) fn new(settings: OidcSettings) -> Self {
+        Self { settings, requests: Arc::new(Semaphore::new(REQUESTS_MAX)) }
+    }
+
+    /// Ties a session to the settings that determine its user and groups, so that it ends when they change.
+    pub(super) fn prove(&self, key: &Key) -> String {
+        let OidcSettings { issuer, client_id, rules, .. } = &self.settings;
+        let groups_claim = rules.groups_claim.as_ref().map(ToString::to_string).unwrap_or_default();
+        key.sign(&[issuer, client_id, &rules.subject_claim, &groups_claim].map(String::as_bytes))
+    }
+
+    /// The URL of the provider's login page.
+    pub(in crate::http) async fn authorization_url(
+        self: &Arc<Self>,
+        attempt: Attempt,
+    ) -> Result<String, SignOnError> {
+        self.run(move |exchange| exchange.authorization_url(&attempt)).await
+    }
+
+    /// Redeems a code, and returns the user with the groups. The tokens are discarded.
+    pub(in crate::http) async fn authenticate(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        code: String,
+        clock: Clock,
+    ) -> Result<Principal, SignOnError> {
+        self.run(move |exchange| exchange.authenticate(&attempt, &code, clock)).await
+    }
+
+    /// Makes the provider's text fit for a page and the log.
+    fn quote(&self, text: &str) -> String {
+        let secret = self.settings.client_secret.as_ref().map(Secret::expose);
+        one_line(
+            &secret
+                .map_or_else(|| text.to_owned(), |it| text.replace(it, "***").replace(&encoded(it), "***")),
+        )
+    }
+
+    /// Runs discovery and then `requests` on a blocking thread, which keeps its permit if the browser disconnects.
+    async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        requests: impl FnOnce(&Exchange<'_>) -> Result<T, SignOnError> + Send + 'static,
+    ) -> Result<T, SignOnError> {
+        let permit = Arc::clone(&self.requests).try_acquire_owned();
+        let permit = permit.map_err(|_| SignOnError::unavailable("too many logins are waiting for it"))?;
+        let provider = Arc::clone(self);
+        let running = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            requests(&Exchange::discover(&provider)?)
+        });
+        running.await.map_err(|_| LoginError::Failed)?
+    }
+}
+
+/// The blocking requests of one login.
+struct Exchange<'a> {
+    provider: &'a Provider,
+    deadline: Deadline,
+    /// The discovery document.
+    metadata: Claims,
+}
+
+impl<'a> Exchange<'a> {
+    fn discover(provider: &'a Provider) -> Result<Self, SignOnError> {
+        let mut exchange =
+            Self { provider, deadline: Deadline::after(LOGIN_TIMEOUT), metadata: Claims::new() };
+        let url = format!("{}/.well-known/openid-configuration", provider.settings.issuer);
+        exchange.metadata = serde_json::from_slice(&exchange.fetch(&url)?).unwrap_or_default();
+        let problem = match text(&exchange.metadata, "issuer") {
+            Some(issuer) if issuer.trim_end_matches('/') == provider.settings.issuer => return Ok(exchange),
+            Some(other) => format!("names the issuer '{}'", provider.quote(other)),
+            None => "is not a discovery document".to_owned(),
+        };
+        Err(SignOnError::unavailable(format!("{url} {problem}; check console.oidc.issuer.url")))
+    }
+
+    /// The URL of an endpoint. Only a provider on loopback may have one without TLS.
+    fn endpoint(&self, name: &str) -> Result<&str, SignOnError> {
+        let is_https = |url: &str| private_url(url).map(|url| url.scheme_str() == Some("https"));
+        let needs_tls = is_https(&self.provider.settings.issuer) != Some(false);
+        text(&self.metadata, name)
+            .filter(|url| is_https(url).is_some_and(|is_https| is_https || !needs_tls))
+            .ok_or_else(|| {
+                SignOnError::unavailable(format!("its discovery document has no https:// URL in {name}"))
+            })
+    }
+
+    fn redirect_url(&self) -> String {
+        format!("{}{OIDC_CALLBACK}", self.provider.settings.console_url)
+    }
+
+    fn authorization_url(&self, attempt: &Attempt) -> Result<String, SignOnError> {
+        let (endpoint, settings) = (self.endpoint("authorization_endpoint")?, &self.provider.settings);
+        let query = Serializer::new(String::new())
+            .append_pair("response_type", "code")
+            .append_pair("client_id", &settings.client_id)
+            .append_pair("redirect_uri", &self.redirect_url())
+            .append_pair("scope", &settings.scopes)
+            .append_pair("state", &attempt.state())
+            .append_pair("nonce", &attempt.nonce())
+            .append_pair(
+                "code_challenge",
+                &URL_SAFE_NO_PAD.encode(digest(&SHA256, attempt.verifier().as_bytes())),
+            )
+            .append_pair("code_challenge_method", "S256")
+            .finish();
+        Ok(format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' }))
+    }
+
+    fn authenticate(&self, attempt: &Attempt, code: &str, clock: Clock) -> Result<Principal, SignOnError> {
+        let (tokens, rules) = (self.redeem(attempt, code)?, &self.provider.settings.rules);
+        let token = |name: &str| {
+            text(&tokens, name)
+                .ok_or_else(|| SignOnError::unavailable(format!("its token_endpoint returned no {name}")))
+        };
+        let claims = self.validate(token("id_token")?, attempt, clock)?;
+        let (mut user, mut groups) = (rules.user(&claims), rules.groups(&claims)?);
+        let mut is_unverified = has_unverified_email(&claims);
+        if (user.is_none() || groups.is_none()) && text(&self.metadata, "userinfo_endpoint").is_some() {
+            let info =
+                self.call("userinfo_endpoint", Some(&format!("Bearer {}", token("access_token")?)), None)?;
+            if text(&info, "sub") != text(&claims, "sub") {
+                return Err(SignOnError::rejected("UserInfo describes another user than the ID token (sub)"));
+            }
+            is_unverified |= has_unverified_email(&info);
+            user = user.or_else(|| rules.user(&info));
+            if groups.is_none() {
+                groups = rules.groups(&info)?;
+            }
+        }
+        let claim = &rules.subject_claim;
+        if claim == "email" && is_unverified {
+            return Err(SignOnError::rejected(
+                "the provider has not verified your email address (email_verified)",
+            ));
+        }
+        let user = user.filter(|user| user.name().len() <= USER_BYTES_MAX).ok_or_else(|| {
+            SignOnError::rejected(format!(
+                "the claim '{claim}' has no valid user name; check console.oidc.user.claim and console.oidc.scopes"
+            ))
+        })?;
+        Ok(user.with_groups(groups.unwrap_or_default()))
+    }
+
+    fn redeem(&self, attempt: &Attempt, code: &str) -> Result<Claims, SignOnError> {
+        let OidcSettings { client_id, client_secret, .. } = &self.provider.settings;
+        let mut form = Serializer::new(String::new());
+        form.append_pair("grant_type", "authorization_code")
+            .append_pair("code", code)
+            .append_pair("redirect_uri", &self.redirect_url())
+            .append_pair("code_verifier", &attempt.verifier());
+        let methods = self.metadata.get("token_endpoint_auth_methods_supported").and_then(Value::as_array);
+        let offers = |method: &str| methods.is_some_and(|methods| methods.iter().any(|it| it == method));
+        let secret = client_secret.as_ref().map(Secret::expose);
+        let basic =
+            secret.filter(|_| offers("client_secret_basic") || !offers("client_secret_post")).map(|secret| {
+                format!("Basic {}", STANDARD.encode(format!("{}:{}", encoded(client_id), encoded(secret))))
+            });
+        if basic.is_none() {
+            form.append_pair("client_id", client_id)
+                .extend_pairs(secret.map(|secret| ("client_secret", secret)));
+        }
+        self.call("token_endpoint", basic.as_deref(), Some(&form.finish()))
+    }
+
+    /// Validates an ID token, and returns its claims.
+    fn validate(&self, token: &str, attempt: &Attempt, clock: Clock) -> Result<Claims, SignOnError> {
+        let settings = &self.provider.settings;
+        let keys = TokenKeys::parse(&self.fetch(self.endpoint("jwks_uri")?)?);
+        let keys =
+            keys.ok_or_else(|| SignOnError::unavailable("its jwks_uri has no supported signing key"))?;
+        let issuer = text(&self.metadata, "issuer").unwrap_or(&settings.issuer);
+        let rules = TokenRules { issuer: Some(issuer.to_owned()), ..settings.rules.clone() };
+        let (claims, _) = keys.valid_claims(token, &rules, clock.now().wall)?;
+        if text(&claims, "nonce") != Some(&attempt.nonce()) {
+            Err(SignOnError::rejected("the ID token belongs to another login (nonce)"))
+        } else if text(&claims, "azp").is_some_and(|party| party != settings.client_id) {
+            Err(SignOnError::rejected("the ID token was issued to another client (azp)"))
+        } else if text(&claims, "sub").is_none_or(str::is_empty) {
+            Err(SignOnError::rejected("the ID token has no subject (sub)"))
+        } else {
+            Ok(claims)
+        }
+    }
+
+    /// Fetches a public document.
+    fn fetch(&self, url: &str) -> Result<Vec<u8>, SignOnError> {
+        let roots = self.provider.settings.ca_path.as_deref();
+        let tls = |names: &[&str]| roots.filter(|_| names.contains(&"ssl.truststore.location"));
+        fetch_document(url, &tls, self.deadline.at_most(REQUEST_TIMEOUT)).map_err(|error| {
+            let url = self.provider.quote(url);
+            SignOnError::unavailable(format!(
+                "cannot read {url}: {error}; if the provider is running, check console.oidc.issuer.url and {PROVIDER_CA}"
+            ))
+        })
+    }
+
+    /// Sends credentials to an endpoint, and returns its JSON object.
+    fn call(
+        &self,
+        name: &str,
+        authorization: Option<&str>,
+        form: Option<&str>,
+    ) -> Result<Claims, SignOnError> {
+        let url = self.endpoint(name)?;
+        let (status, body) = OAuthRequest {
+            url,
+            authorization,
+            form,
+            response_bytes_max: RESPONSE_BYTES_MAX,
+            ca_setting: PROVIDER_CA,
+        }
+        .send(self.provider.settings.ca_path.as_deref(), self.deadline.at_most(REQUEST_TIMEOUT))
+        .map_err(|cause| SignOnError::unavailable(format!("cannot use its {name}: {cause}")))?;
+        let object: Claims = serde_json::from_slice(&body).map_err(|_| {
+            SignOnError::unavailable(format!("its {name} returned HTTP {status} without a JSON object"))
+        })?;
+        if status == 200 {
+            return Ok(object);
+        }
+        let [error, description] =
+            ["error", "error_description"].map(|name| text(&object, name).unwrap_or_default());
+        let quoted = self.provider.quote(&format!("{error} {description}"));
+        let returned = format!("its {name} returned HTTP {status} ({quoted})");
+        Err(match error {
+            "invalid_grant" => {
+                SignOnError::rejected(format!("the code has expired or was already used ({quoted})"))
+            }
+            "invalid_client" | "unauthorized_client" => SignOnError::unavailable(format!(
+                "{returned}; check console.oidc.client.id and console.oidc.client.secret"
+            )),
+            _ => SignOnError::unavailable(returned),
+        })
+    }
+}
+
+fn text<'a>(object: &'a Claims, name: &str) -> Option<&'a str> {
+    object.get(name)?.as_str()
+}
+
+fn one_line(text: &str) -> String {
+    text.trim().chars().take(QUOTED_CHARS_MAX).map(|it| if it.is_control() { ' ' } else { it }).collect()
+}
+
+fn encoded(text: &str) -> String {
+    byte_serialize(text.as_bytes()).collect()
+}
+
+/// Some providers send the flag as a string.
+fn has_unverified_email(claims: &Claims) -> bool {
+    claims.get("email_verified").is_some_and(|flag| flag.as_bool() == Some(false) || flag == "false")
+}
