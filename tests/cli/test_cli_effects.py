@@ -139,7 +139,7 @@ def test_apply_warns_of_topic_configs_without_an_effect(secured: Secured) -> Non
 
 
 @pytest.mark.chronik_only
-@pytest.mark.parametrize("name", [*NAMES_WITH_COLONS, "Group:x"])
+@pytest.mark.parametrize("name", NAMES_WITH_COLONS)
 def test_principal_with_a_colon_needs_its_type(secured: Secured, name: str) -> None:
     tool = secured.tool
 

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{Client, Deadline};
-use chronik_security::{Acl, Principal};
+use chronik_security::{Acl, Groups, Principal};
 
 use super::acl_input::check_match;
+use super::group_acls::group_acl_warning;
 use super::{AclBinding, list_acls};
 use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::error::AdminError;
@@ -57,11 +58,18 @@ pub(crate) fn review_acl(acl: &Acl, is_chronik: bool) -> Result<Vec<String>, Str
     let (principal, resource) = (&*acl.entry.principal, &*acl.pattern.name);
     let (kind, user) = principal.split_once(':').unwrap_or(("", principal));
     let mut warnings = Vec::new();
-    if kind != Principal::USER {
+    if is_chronik && kind.eq_ignore_ascii_case("group") {
+        if !principal.starts_with(Groups::PREFIX) {
+            return Err(format!("principal types are case-sensitive; use Group:{user}"));
+        }
+        if user == "*" {
+            return Err("Group:* is not a wildcard; name each group, or User:* for all users".to_owned());
+        }
+    } else if kind != Principal::USER {
         let cause = format!("the principal '{principal}' has the type '{kind}'");
         let remedy = format!("for a user of that name, write User:{principal}");
         if is_chronik {
-            return Err(format!("{cause}, but every client has the type User; {remedy}"));
+            return Err(format!("{cause}, but the only types are User and Group; {remedy}"));
         }
         warnings.push(format!("{cause}, which only a plug-in gives to a client; {remedy}"));
     }
@@ -93,6 +101,7 @@ pub fn review_new_acls(
 ) -> Result<Vec<String>, AdminError> {
     let (is_chronik, mut warnings) = (is_chronik(client, deadline)?, BTreeSet::new());
     let super_users = super_user_warnings(client, deadline);
+    warnings.extend(group_acl_warning(client, acls, deadline));
     for acl in acls {
         warnings.extend(super_users.get(&*acl.0.entry.principal).cloned());
         warnings.extend(review_acl(&acl.0, is_chronik).map_err(AdminError::Invalid)?);
@@ -123,7 +132,7 @@ mod tests {
 
     #[test]
     fn other_principal_types_fail_on_chronik_and_get_a_warning_on_kafka() {
-        for principal in ["system:serviceaccount:shop:api", "spiffe://example.org/shop", "Group:x"] {
+        for principal in ["system:serviceaccount:shop:api", "spiffe://example.org/shop"] {
             let (remedy, denied) =
                 (format!("User:{principal}"), acl(principal, "*", ResourceType::Topic, "t"));
             assert!(review_acl(&denied, true).unwrap_err().ends_with(&remedy));
@@ -168,5 +177,15 @@ mod tests {
             let warnings = review_acl(&acl(principal, "*", ResourceType::Group, group), true).unwrap();
             assert_eq!(warnings.len(), count, "{warnings:?}");
         }
+    }
+
+    #[test]
+    fn groups_need_an_exact_name_on_chronik_and_a_plug_in_on_kafka() {
+        let review =
+            |principal, is_chronik| review_acl(&acl(principal, "*", ResourceType::Topic, "t"), is_chronik);
+        assert_eq!(review("Group:/shop/a b", true), Ok(Vec::new()));
+        assert!(review("Group:*", true).unwrap_err().contains("User:*"));
+        assert!(review("group:a", true).unwrap_err().ends_with("Group:a"));
+        assert!(review("Group:a", false).unwrap().concat().contains("plug-in"));
     }
 }

@@ -3,6 +3,7 @@
 mod acl_input;
 mod acl_review;
 mod acls;
+mod group_acls;
 mod quota_input;
 mod quotas;
 mod users;
@@ -16,6 +17,7 @@ pub use acl_review::{ineffective_acls, review_new_acls};
 pub(crate) use acl_review::{review_acl, super_user_warnings};
 pub(crate) use acls::acl_probe;
 pub use acls::{AclBinding, CLUSTER_RESOURCE, create_acls, delete_acls, list_acls, validate_acl_change};
+pub(crate) use group_acls::{GROUPS_CLAIM, group_acl_warning};
 pub use quota_input::{check_new_quota, format_quota, parse_quota, quota_key};
 pub use quotas::{Quota, QuotaEntity, QuotaEntityType, alter_quotas, list_quotas};
 pub use users::{

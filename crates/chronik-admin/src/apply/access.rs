@@ -7,7 +7,9 @@ use chronik_client::{Client, Deadline};
 use chronik_security::{Permission, ResourceType};
 
 use super::{ApplyPlan, Declared, LineError, PlannedChange, Request};
-use crate::access::{AclBinding, format_quota, list_acls, list_quotas, review_acl, super_user_warnings};
+use crate::access::{
+    AclBinding, format_quota, group_acl_warning, list_acls, list_quotas, review_acl, super_user_warnings,
+};
 use crate::error::AdminError;
 use crate::probe::is_chronik;
 use crate::text::{counted, shell_quote};
@@ -69,6 +71,7 @@ pub(super) fn plan_acls(
     }
     let is_chronik = is_chronik(client, Deadline::after(timeout))?;
     let super_users = super_user_warnings(client, Deadline::after(timeout));
+    plan.warnings.extend(group_acl_warning(client, declared.acls.keys(), Deadline::after(timeout)));
     for (acl, line) in &declared.acls {
         plan.warnings.extend(super_users.get(&*acl.0.entry.principal).cloned());
         match review_acl(&acl.0, is_chronik) {

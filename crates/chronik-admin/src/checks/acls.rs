@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chronik_client::{Client, Deadline};
 
 use super::{Finding, Level};
-use crate::access::{AclBinding, list_acls, review_acl};
+use crate::access::{AclBinding, group_acl_warning, list_acls, review_acl};
 use crate::error::AdminError;
 use crate::links::{denied_topics, removal_command};
 use crate::probe::is_chronik;
@@ -34,6 +34,7 @@ pub(crate) fn check(
         Err(error) => return is_named.then(|| vec![Finding::warning(CHECK, error.to_string())]),
     };
     let mut findings = check_matches(&acls, is_chronik);
+    findings.extend(group_acl_warning(client, &acls, deadline).map(|it| Finding::warning(CHECK, it)));
     let denied = denied_topics(&acls, |topic| snapshot.layout.topics.contains_key(topic));
     if !denied.is_empty() {
         let sentence = format!(

@@ -1,10 +1,11 @@
-//! The `configs` check: finds dynamic broker settings that are stored, but have no effect.
+//! The `configs` check: finds dynamic broker settings that are stored, but have no effect, and access settings that
+//! differ among the nodes.
 
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
 
-use super::Finding;
+use super::{Finding, access_settings};
 use crate::configs::{BrokerSettings, Resource, Source, ignored_reason};
 use crate::probe::{Operations, is_chronik};
 use crate::text::shell_quote;
@@ -54,5 +55,5 @@ fn findings(settings: &BrokerSettings, is_chronik: bool) -> Vec<Finding> {
         let option = node.map(|node| format!(" --node {node}")).unwrap_or_default();
         Some(finding.advise(format!("chronik config unset {}{option}", shell_quote(name))))
     });
-    findings.take(FINDINGS_MAX).collect()
+    access_settings::check(settings).into_iter().chain(findings).take(FINDINGS_MAX).collect()
 }

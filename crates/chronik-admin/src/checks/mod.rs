@@ -1,5 +1,6 @@
 //! The health checks behind `status` and `doctor`. Each check detects one kind of problem and suggests a remedy.
 
+mod access_settings;
 pub(crate) mod acls;
 mod advertised;
 mod balance;

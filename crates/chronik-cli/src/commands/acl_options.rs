@@ -20,7 +20,7 @@ use crate::completion::{groups, topics, users};
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a command-line flag")]
 pub(crate) struct AclOptions {
-    /// Name a principal that is allowed, such as alice, User:alice or '*'. A name with a colon needs 'User:'.
+    /// Name a principal that is allowed, such as alice, Group:payments or '*'. A user name with a colon needs 'User:'.
     #[arg(long, value_name = "PRINCIPAL", value_parser = parse_principal, add = ArgValueCompleter::new(users))]
     allow_principal: Vec<String>,
     /// Name a principal that is denied.

@@ -1,0 +1,94 @@
+//! Part of the `configs` check: the settings of groups, the console's login and the audit log must agree on all nodes.
+
+use std::collections::BTreeMap;
+
+use super::Finding;
+use super::configs::CHECK;
+use crate::access::GROUPS_CLAIM;
+use crate::configs::{BrokerSettings, Config, Source};
+use crate::text::abbreviated_list;
+
+const CLIENT_SECRET: &str = "console.oidc.client.secret";
+
+/// Returns one finding for each setting that differs.
+pub(super) fn check(BrokerSettings(nodes): &BrokerSettings) -> Vec<Finding> {
+    let all = nodes.values().flatten();
+    // A node of an earlier release lists none of these, which matters only once another node has set one.
+    let given =
+        all.filter(|it| it.source != Source::Default).filter_map(compared).collect::<BTreeMap<_, _>>();
+    let findings = given.into_keys().filter_map(|name| {
+        let mut by_value: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        for (node, configs) in nodes {
+            let found = configs.iter().filter_map(compared).find(|(other, _)| *other == name);
+            by_value
+                .entry(found.map_or_else(|| "unset".to_owned(), |(_, value)| value))
+                .or_default()
+                .push(*node);
+        }
+        let described = |(value, ids): (&String, &Vec<i32>)| {
+            format!("{value} on node{} {}", if ids.len() == 1 { "" } else { "s" }, abbreviated_list(ids))
+        };
+        let values: Vec<String> = by_value.iter().map(described).collect();
+        (1 < values.len()).then(|| {
+            Finding::warning(CHECK, format!("{name} differs among the nodes: {}", values.join("; ")))
+                .advise("give every node the same setting, and restart those that change")
+        })
+    });
+    findings.collect()
+}
+
+/// The name and the value by which a setting is compared; `None` if it is unset or may differ.
+fn compared(config: &Config) -> Option<(&str, String)> {
+    let (name, value) = (config.name.as_str(), config.value.as_deref());
+    match name {
+        "audit.log" => value.map(|_| (name, "set".to_owned())),
+        CLIENT_SECRET => (config.source == Source::Static).then(|| (name, "set".to_owned())),
+        "console.oidc.client.secret.file" => value.map(|_| (CLIENT_SECRET, "set".to_owned())),
+        "console.oidc.issuer.url" => Some((name, format!("'{}'", value?.trim_end_matches('/')))),
+        _ if name.ends_with(GROUPS_CLAIM)
+            || name.starts_with("console.oidc.")
+            || name == "console.password.login" =>
+        {
+            Some((name, format!("'{}'", value?)))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sentences(nodes: [&[(&str, Option<&str>)]; 2]) -> Vec<String> {
+        let config = |(name, value): &(&str, Option<&str>)| Config {
+            name: (*name).to_owned(),
+            value: value.map(str::to_owned),
+            source: Source::Static,
+            is_read_only: true,
+            documentation: None,
+        };
+        let settings = (1..).zip(nodes.map(|configs| configs.iter().map(config).collect())).collect();
+        check(&BrokerSettings(settings)).into_iter().map(|finding| finding.sentence).collect()
+    }
+
+    #[test]
+    fn different_claims_and_a_missing_audit_log_are_reported() {
+        assert_eq!(
+            sentences([
+                &[(GROUPS_CLAIM, Some("a")), ("audit.log", Some("stdout"))],
+                &[(GROUPS_CLAIM, Some("b"))]
+            ]),
+            [
+                "audit.log differs among the nodes: set on node 1; unset on node 2",
+                "sasl.oauthbearer.groups.claim.name differs among the nodes: 'a' on node 1; 'b' on node 2"
+            ]
+        );
+    }
+
+    #[test]
+    fn paths_and_the_source_of_the_secret_may_differ() {
+        let one = [("audit.log", Some("/a")), (CLIENT_SECRET, None), ("node.id", Some("1"))];
+        let other = [("audit.log", Some("/b")), ("console.oidc.client.secret.file", Some("/c"))];
+        assert_eq!(sentences([&one, &other]), [""; 0]);
+    }
+}
