@@ -114,6 +114,9 @@ struct Arguments {
     /// Delay metadata writes and log syncs, and stall them for up to four seconds.
     #[arg(long)]
     slow_disks: bool,
+    /// Store and end console sessions, and take frequent metadata snapshots.
+    #[arg(long)]
+    sessions: bool,
     /// Continue after a violation, and print each failing seed.
     #[arg(long)]
     keep_going: bool,
@@ -210,6 +213,7 @@ impl Arguments {
                     old: self.old,
                     missing_files: self.missing_files,
                     slow_disks: self.slow_disks,
+                    sessions: self.sessions,
                     is_traced,
                     ..Default::default()
                 };

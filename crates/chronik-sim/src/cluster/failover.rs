@@ -56,6 +56,7 @@ pub(super) fn quiet() -> Plan {
         is_old: false,
         deletes_files: false,
         has_slow_disks: false,
+        has_sessions: false,
         node_count: 3,
         bootstrap_count: 3,
         removal: None,

@@ -48,6 +48,7 @@ mod quorum;
 mod registry;
 mod remote;
 mod removal;
+mod sessions;
 mod shares;
 mod slow_disks;
 mod watched_disk;
@@ -119,6 +120,8 @@ pub struct Options {
     pub missing_files: bool,
     /// Whether disks are slow, and sometimes stall.
     pub slow_disks: bool,
+    /// Whether to store and end console sessions, with frequent metadata snapshots.
+    pub sessions: bool,
     /// The bug to plant.
     pub bug: Option<PlantedBug>,
     /// If set, only violations of this rule are reported, and the history continues after any others.

@@ -286,7 +286,10 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let process_seed = start.seed.wrapping_mul(1_000_003)
         ^ (u64::try_from(incarnation.node).unwrap_or(0) << 32)
         ^ incarnation.number;
-    let raft = RaftConfig::new(node.id, voters, process_seed);
+    let mut raft = RaftConfig::new(node.id, voters, process_seed);
+    if plan.has_sessions {
+        (raft.snapshot_entries_max, raft.retained_entries_max) = (super::sessions::SNAPSHOT_ENTRIES, 10);
+    }
     let outbox = Outbox { incarnation, up: start.up.clone(), effects: effects.clone() };
     let opened = open_metadata(&disk, Path::new(DATA_DIR), raft, Box::new(outbox), now.monotonic);
     let OpenMetadata { mut driver, handle, replayed_to, lock } = opened.map_err(|error| describe(&error))?;

@@ -138,6 +138,8 @@ pub(super) struct Plan {
     pub(super) deletes_files: bool,
     /// Whether metadata writes and log syncs are slow, and sometimes stall.
     pub(super) has_slow_disks: bool,
+    /// Whether console sessions are stored and ended, with frequent metadata snapshots.
+    pub(super) has_sessions: bool,
     /// The number of nodes that bootstrap the cluster. The others join once the faults start.
     pub(super) bootstrap_count: usize,
     /// The node to decommission once the faults start.
@@ -243,6 +245,7 @@ impl Plan {
         // An automatic unclean election accepts the loss of records.
         plan.deletes_files = options.missing_files && !plan.is_lossy();
         plan.has_slow_disks = options.slow_disks;
+        plan.has_sessions = options.sessions;
         (plan, rng)
     }
 
@@ -340,6 +343,7 @@ impl Plan {
             is_old: false,
             deletes_files: false,
             has_slow_disks: false,
+            has_sessions: false,
             bootstrap_count: node_count,
             removal,
             changes_addresses: aside.chance(NEW_ADDRESSES_PERCENT),

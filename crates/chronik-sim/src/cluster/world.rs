@@ -301,6 +301,7 @@ impl World {
                 self.advance_disks();
                 self.draw_disk_stall();
                 self.advance_missing_files();
+                self.advance_sessions();
                 self.checkers.check_nodes(&self.nodes);
                 self.check_remote();
                 self.commit_positions();
