@@ -6,7 +6,7 @@ use chronik_client::{Client, Deadline};
 use chronik_security::{Acl, Groups, Principal};
 
 use super::acl_input::check_match;
-use super::group_acls::group_acl_warning;
+use super::group_acls::{group_acl_warning, names_group, why_no_groups};
 use super::{AclBinding, list_acls};
 use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::error::AdminError;
@@ -109,11 +109,18 @@ pub fn review_new_acls(
     Ok(warnings.into_iter().collect())
 }
 
-/// Returns the stored ACLs that match no request.
-pub fn ineffective_acls(client: &Client, deadline: Deadline) -> Result<Vec<AclBinding>, AdminError> {
+/// Returns the stored ACLs that match no request, and the warnings about those that cannot be checked.
+pub fn ineffective_acls(
+    client: &Client,
+    deadline: Deadline,
+) -> Result<(Vec<AclBinding>, Vec<String>), AdminError> {
     let (mut acls, is_chronik) = (list_acls(client, deadline)?, is_chronik(client, deadline)?);
-    acls.retain(|acl| review_acl(&acl.0, is_chronik).is_err());
-    Ok(acls)
+    let cause =
+        if is_chronik && acls.iter().any(names_group) { why_no_groups(client, deadline) } else { Ok(None) };
+    acls.retain(|acl| {
+        review_acl(&acl.0, is_chronik).is_err() || names_group(acl) && matches!(cause, Ok(Some(_)))
+    });
+    Ok((acls, cause.err().into_iter().collect()))
 }
 
 #[cfg(test)]

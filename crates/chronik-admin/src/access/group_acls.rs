@@ -12,32 +12,60 @@ use crate::upgrade::Versions;
 pub(crate) const GROUPS_CLAIM: &str = "sasl.oauthbearer.groups.claim.name";
 /// The first data format in which groups apply.
 const GROUPS_FORMAT: i16 = 12;
+const UNCHECKED: &str = "cannot check whether the ACLs for groups match any request";
 
-/// Returns a warning if one of these ACLs names a group, and no node can match it. Such an ACL is not an error, because
-/// it may be created before the groups are enabled.
+/// Returns a warning if one of these ACLs names a group, and no node is known to match it. Such an ACL is not an error,
+/// because it may be created before the groups are enabled.
 pub(crate) fn group_acl_warning<'a>(
     client: &Client,
     acls: impl IntoIterator<Item = &'a AclBinding>,
     deadline: Deadline,
 ) -> Option<String> {
-    let group =
-        acls.into_iter().map(|acl| &acl.0.entry.principal).find(|it| it.starts_with(Groups::PREFIX))?;
-    let versions =
-        Versions::fetch(client, client.nodes().into_iter().map(|node| node.id), deadline).ok()??;
-    let cause = if versions.data_format < GROUPS_FORMAT {
-        format!(
+    let group = &acls.into_iter().find(|acl| names_group(acl))?.0.entry.principal;
+    Some(match why_no_groups(client, deadline) {
+        Ok(cause) => format!("the ACLs for {group} and any other group match no request: {}", cause?),
+        Err(warning) => warning,
+    })
+}
+
+pub(super) fn names_group(acl: &AclBinding) -> bool {
+    acl.0.entry.principal.starts_with(Groups::PREFIX)
+}
+
+/// Returns the cause if no node can match a group. Fails with a warning if that cannot be checked.
+pub(super) fn why_no_groups(client: &Client, deadline: Deadline) -> Result<Option<String>, String> {
+    let versions = Versions::fetch(client, client.nodes().into_iter().map(|node| node.id), deadline);
+    let Some(versions) = versions.map_err(|error| format!("{UNCHECKED}: {error}"))? else { return Ok(None) };
+    if versions.data_format < GROUPS_FORMAT {
+        return Ok(Some(format!(
             "groups require data format {GROUPS_FORMAT}; upgrade all nodes and run 'chronik upgrade finalize'"
-        )
+        )));
+    }
+    // A denied request would be written to the audit log.
+    if !cluster_operations(client, deadline).unwrap_or_default().may_describe_configs() {
+        return Err(format!("{UNCHECKED}: that requires DESCRIBE_CONFIGS on the cluster"));
+    }
+    why_no_claim(&BrokerSettings::fetch(client, deadline), client.nodes().len())
+}
+
+fn why_no_claim(BrokerSettings(nodes): &BrokerSettings, node_count: usize) -> Result<Option<String>, String> {
+    if nodes.values().flatten().any(|it| it.name.ends_with(GROUPS_CLAIM) && it.value.is_some()) {
+        Ok(None)
+    } else if nodes.len() < node_count {
+        Err(format!("{UNCHECKED}: a node has not returned its settings; try again"))
     } else {
-        // A denied request would be written to the audit log.
-        let may_ask = cluster_operations(client, deadline).unwrap_or_default().may_describe_configs();
-        let BrokerSettings(nodes) = may_ask.then(|| BrokerSettings::fetch(client, deadline))?;
-        if nodes.is_empty()
-            || nodes.values().flatten().any(|it| it.name.ends_with(GROUPS_CLAIM) && it.value.is_some())
-        {
-            return None;
-        }
-        format!("no node reads groups from tokens; set {GROUPS_CLAIM} on every node")
-    };
-    Some(format!("the ACLs for {group} and any other group match no request: {cause}"))
+        Ok(Some(format!("no node reads groups from tokens; set {GROUPS_CLAIM} on every node")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn group_acls_are_ineffective_only_if_every_node_has_responded() {
+        let settings = BrokerSettings([(1, Vec::new())].into());
+        assert!(why_no_claim(&settings, 1).unwrap().unwrap().contains(GROUPS_CLAIM));
+        assert!(why_no_claim(&settings, 2).unwrap_err().starts_with(UNCHECKED));
+    }
 }

@@ -1,6 +1,6 @@
 //! Part of the `configs` check: the settings of groups, the console's login and the audit log must agree on all nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
 use super::configs::CHECK;
@@ -9,6 +9,9 @@ use crate::configs::{BrokerSettings, Config, Source};
 use crate::text::abbreviated_list;
 
 const CLIENT_SECRET: &str = "console.oidc.client.secret";
+const ISSUER_URL: &str = "console.oidc.issuer.url";
+const SUPER_USERS: &str = "super.users";
+const USER_CLAIM: &str = "sasl.oauthbearer.sub.claim.name";
 
 /// Returns one finding for each setting that differs.
 pub(super) fn check(BrokerSettings(nodes): &BrokerSettings) -> Vec<Finding> {
@@ -16,7 +19,9 @@ pub(super) fn check(BrokerSettings(nodes): &BrokerSettings) -> Vec<Finding> {
     // A node of an earlier release lists none of these, which matters only once another node has set one.
     let given =
         all.filter(|it| it.source != Source::Default).filter_map(compared).collect::<BTreeMap<_, _>>();
-    let findings = given.into_keys().filter_map(|name| {
+    let uses_provider = given.keys().any(|name| name.ends_with(GROUPS_CLAIM) || *name == ISSUER_URL);
+    let names = given.into_keys().filter(|name| uses_provider || ![SUPER_USERS, USER_CLAIM].contains(name));
+    let findings = names.filter_map(|name| {
         let mut by_value: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (node, configs) in nodes {
             let found = configs.iter().filter_map(compared).find(|(other, _)| *other == name);
@@ -44,9 +49,15 @@ fn compared(config: &Config) -> Option<(&str, String)> {
         "audit.log" => value.map(|_| (name, "set".to_owned())),
         CLIENT_SECRET => (config.source == Source::Static).then(|| (name, "set".to_owned())),
         "console.oidc.client.secret.file" => value.map(|_| (CLIENT_SECRET, "set".to_owned())),
-        "console.oidc.issuer.url" => Some((name, format!("'{}'", value?.trim_end_matches('/')))),
+        SUPER_USERS => {
+            let users: BTreeSet<&str> =
+                value?.split(';').map(str::trim).filter(|it| !it.is_empty()).collect();
+            Some((name, format!("'{}'", Vec::from_iter(users).join(";"))))
+        }
+        ISSUER_URL => Some((name, format!("'{}'", value?.trim_end_matches('/')))),
         _ if name.ends_with(GROUPS_CLAIM)
             || name.starts_with("console.oidc.")
+            || name == USER_CLAIM
             || name == "console.password.login" =>
         {
             Some((name, format!("'{}'", value?)))
@@ -90,5 +101,16 @@ mod tests {
         let one = [("audit.log", Some("/a")), (CLIENT_SECRET, None), ("node.id", Some("1"))];
         let other = [("audit.log", Some("/b")), ("console.oidc.client.secret.file", Some("/c"))];
         assert_eq!(sentences([&one, &other]), [""; 0]);
+    }
+
+    #[test]
+    fn user_claim_and_super_users_are_compared_only_with_groups_or_single_sign_on() {
+        for (name, users, count) in
+            [(GROUPS_CLAIM, "User:a", 2), (ISSUER_URL, "User:b; User:a;", 1), ("x", "User:a", 0)]
+        {
+            let one = [(name, Some("x")), (USER_CLAIM, Some("sub")), (SUPER_USERS, Some("User:a;User:b"))];
+            let other = [(name, Some("x")), (USER_CLAIM, Some("email")), (SUPER_USERS, Some(users))];
+            assert_eq!(sentences([&one, &other]).len(), count, "{name}");
+        }
     }
 }

@@ -102,7 +102,12 @@ fn candidates(
     options: &AclOptions,
     ineffective: bool,
 ) -> Result<Vec<AclBinding>, CliError> {
-    let acls = session.execute(if ineffective { ineffective_acls } else { list_acls })?;
+    let (acls, warnings) = if ineffective {
+        session.execute(ineffective_acls)?
+    } else {
+        (session.execute(list_acls)?, Vec::new())
+    };
+    warn(warnings);
     for user in options.principals().map(|principal| format!("User:{principal}")) {
         if acls.iter().any(|acl| *acl.0.entry.principal == user) {
             note(&format!("to select the ACLs of the user with that name, write {}", shell_quote(&user)));
