@@ -218,6 +218,11 @@ impl Connection {
         self.expects_token.store(is_bare, Ordering::Release);
     }
 
+    /// Whether the client's last token was valid except for its groups claim.
+    pub fn has_invalid_groups(&self) -> bool {
+        self.sasl.lock().has_invalid_groups
+    }
+
     /// Calls `access` with the SASL state locked.
     pub(crate) fn with_sasl_state<R>(&self, access: impl FnOnce(&mut SaslState) -> R) -> R {
         access(&mut self.sasl.lock())
@@ -227,7 +232,9 @@ impl Connection {
     pub(crate) fn start_session(&self, session: Session) {
         *self.principal.write() = Arc::clone(&session.principal);
         let authenticated_until = session.ends_at.map_or(NEVER_EXPIRES, |end| end.0);
-        self.with_sasl_state(|sasl| *sasl = SaslState { step: Step::Handshake, session: Some(session) });
+        self.with_sasl_state(|sasl| {
+            *sasl = SaslState { step: Step::Handshake, session: Some(session), has_invalid_groups: false }
+        });
         self.authenticated_until.store(authenticated_until, Ordering::Release);
     }
 

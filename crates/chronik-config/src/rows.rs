@@ -175,9 +175,10 @@ settings! {
         /// The access level of the web console. `read` shows everything, `metadata` hides record keys, values and
         /// headers, and `off` disables the console. `write` also allows changes to topics and groups: subject to ACLs
         /// if users authenticate, and otherwise through the link with a key in the startup message. If unset, it is
-        /// `read` if the cluster requires authentication or the port listens only on loopback, and passwords are
-        /// accepted only over TLS or loopback. If set, passwords are also accepted over plain HTTP.
-        "console" console: Option<ConsoleAccess> = "", shown "`read` with authentication or on loopback, otherwise `off`";
+        /// `read` with single sign-on, if a listener accepts a password alone, or if no listener offers SASL and the
+        /// port listens only on loopback. Passwords are accepted over plain HTTP from other hosts only if this is set,
+        /// or if `console.oidc.redirect.url` starts with `https://`.
+        "console" console: Option<ConsoleAccess> = "", shown "`read` with passwords, with single sign-on, or on loopback without SASL, otherwise `off`";
         /// A Kafka client properties file, with settings such as `security.protocol` and `ssl.keystore.location`. The
         /// console connects with it for users who do not log in: if the cluster authenticates clients only by
         /// certificate, and for programs that present `metrics.token`.

@@ -48,6 +48,12 @@ fn key_for<'a>(broker: &'a Broker, context: &RequestContext) -> Result<&'a Deleg
     broker.authenticator.delegation_tokens.key.as_ref().ok_or(ErrorCode::DelegationTokenAuthDisabled)
 }
 
+/// Whether the session has groups. If so, it must neither obtain nor extend a token, which would outlive the membership
+/// and escape the DENY ACLs of the groups.
+fn has_groups(context: &RequestContext) -> bool {
+    !context.connection.principal().groups().is_empty()
+}
+
 fn user(kind: &str, name: &str) -> Option<Principal> {
     (kind == Principal::USER && !name.is_empty()).then(|| Principal::user(name))
 }
@@ -148,8 +154,7 @@ fn new_token(
 ) -> Result<(DelegationToken, Vec<u8>), ErrorCode> {
     let key = key_for(broker, context)?;
     let requester = Principal::clone(&context.connection.principal());
-    // A token would outlive the membership, and escape the DENY ACLs of the groups.
-    if !requester.groups().is_empty() {
+    if has_groups(context) {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }
     let owner = if (kind, name) == (requester.kind(), requester.name()) {
@@ -234,6 +239,9 @@ impl Api for RenewDelegationToken {
             });
         };
         let key = match key_for(broker, &context) {
+            Ok(_) if has_groups(&context) => {
+                return respond(context, Err(ErrorCode::DelegationTokenRequestNotAllowed));
+            }
             Ok(key) => key.clone(),
             Err(error) => return respond(context, Err(error)),
         };
@@ -289,7 +297,7 @@ impl Api for ExpireDelegationToken {
         }
         let (principal, now, digest) =
             (context.connection.principal().without_groups(), context.now.wall, hmac_digest(&request.hmac));
-        let period_ms = request.expiry_time_period_ms;
+        let (period_ms, may_extend) = (request.expiry_time_period_ms, !has_groups(&context));
         let plan = move |image: &MetadataImage| {
             let token = image.delegation_token_by_hmac(&digest).ok_or(ErrorCode::DelegationTokenNotFound)?;
             if !token.is_managed_by(&principal) {
@@ -305,7 +313,8 @@ impl Api for ExpireDelegationToken {
             if token.is_expired(now) {
                 return Err(ErrorCode::DelegationTokenExpired);
             }
-            let expires_at = TimestampMs(now.get().saturating_add(period_ms)).min(token.renewable_until);
+            let latest = if may_extend { token.renewable_until } else { token.expires_at };
+            let expires_at = TimestampMs(now.get().saturating_add(period_ms)).min(latest);
             let command = SetDelegationToken::expiring_at(token, expires_at);
             Ok((command.into(), line("Changed the expiry time of", token), expires_at))
         };
@@ -384,7 +393,7 @@ fn describe(
             expiry_timestamp: token.expires_at.get(),
             max_timestamp: token.renewable_until.get(),
             token_id: token.id.clone(),
-            hmac: key.hmac(&token.id).into(),
+            hmac: if has_groups(context) { Vec::new() } else { key.hmac(&token.id) }.into(),
             renewers: token.renewers.iter().map(renewer).collect(),
         })
         .collect()

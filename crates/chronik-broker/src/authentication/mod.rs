@@ -292,6 +292,8 @@ impl Authenticator {
         attempt: &Attempt,
         outcome: Result<(Principal, TimestampMs), TokenError>,
     ) -> AuthOutcome {
+        let has_invalid_groups = matches!(outcome, Err(TokenError::Groups(_)));
+        attempt.connection.with_sasl_state(|sasl| sasl.has_invalid_groups = has_invalid_groups);
         match outcome {
             Ok((principal, ends_at)) => {
                 if !principal.groups().is_empty()

@@ -74,6 +74,8 @@ pub(crate) struct SaslState {
     pub(crate) step: Step,
     /// The current session. It is kept during re-authentication.
     pub(crate) session: Option<Session>,
+    /// Whether the last token was valid except for its groups claim.
+    pub(crate) has_invalid_groups: bool,
 }
 
 impl SaslState {

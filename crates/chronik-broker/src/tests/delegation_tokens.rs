@@ -323,12 +323,18 @@ fn snapshot_keeps_tokens_and_their_kind_of_admin_but_no_password() {
 }
 
 #[test]
-fn session_with_groups_creates_no_token_but_can_expire_an_earlier_one() {
+fn session_with_groups_neither_obtains_nor_extends_a_token_but_can_expire_an_earlier_one() {
     let mut fixture = enabled();
     let hmac = create(&fixture).unwrap().hmac;
     let member = Principal::user("al").with_groups(Groups::new(["ops"]));
     connect_with(&mut fixture, Access { certificate_principal: Some(member), ..Access::default() });
     assert_eq!(create(&fixture).unwrap_err(), ErrorCode::DelegationTokenRequestNotAllowed);
+    assert_eq!(renew(&fixture, &hmac, -1), Err(ErrorCode::DelegationTokenRequestNotAllowed));
+    assert_eq!(expire(&fixture, &hmac, 2 * DAY_MS), ErrorCode::None);
+    let listed: DescribeDelegationTokenResponse =
+        fixture.call(3, &DescribeDelegationTokenRequest { owners: None });
+    let token = &listed.tokens[0];
+    assert_eq!((token.hmac.len(), token.expiry_timestamp - token.issue_timestamp), (0, DAY_MS));
     let response: ExpireDelegationTokenResponse =
         fixture.call(2, &ExpireDelegationTokenRequest { hmac, expiry_time_period_ms: -1 });
     assert_eq!(response.error_code, 0);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chronik_metadata::{ACCESS_FORMAT, AddAcl, SetFormatVersion};
 use chronik_protocol::frame::encode_request;
 use chronik_protocol::messages::{DescribeQuorumRequest, FetchRequest, FetchResponse, ProduceResponse};
-use chronik_security::{Groups, Operation, Permission, Principal, Requester, Resource};
+use chronik_security::{Groups, Operation, Permission, Principal, Requester, Resource, TokenError};
 use chronik_types::{ErrorCode, TimestampMs};
 
 use super::authentication::{authenticate, connect, handshake, is_served};
@@ -104,5 +104,16 @@ fn forwarding_keeps_the_largest_claim_and_tells_admin_from_the_built_in_user() {
         let caller = fixture.broker.access_control.encode_caller(&principal, LOCAL.ip());
         encode_request(0, Some(&caller), &DescribeQuorumRequest::default(), 1).unwrap();
         assert_eq!(decode_caller(&caller), Some(Requester::new(principal, LOCAL.ip())));
+    }
+}
+
+#[test]
+fn connection_distinguishes_an_invalid_groups_claim_from_other_failures() {
+    for (error, expected) in [(TokenError::Groups(String::new()), true), (TokenError::UnknownKey, false)] {
+        let fixture = broker(ACCESS_FORMAT);
+        fixture.broker.set_token_check(None, Arc::new(move |_, _, checked| checked(Err(error.clone()))));
+        assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
+        authenticate(&fixture, b"n,,\x01auth=Bearer a\x01\x01");
+        assert_eq!(fixture.connection.has_invalid_groups(), expected);
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use chronik_broker::config::{Authorization, BrokerConfigEntry, ConfigType, PasswordLogin};
 use chronik_client::is_document_url;
-use chronik_security::{GroupsClaim, Mechanism, Secret, TokenRules};
+use chronik_security::{GroupsClaim, Mechanism, Principal, Secret, TokenRules, UserClaim};
 use hyper::Uri;
 
 use super::byte_order_mark::stripped;
@@ -36,6 +36,7 @@ const OIDC_SETTINGS: [&str; 6] = [
 
 /// The settings of single sign-on.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Default))]
 pub(crate) struct OidcSettings {
     /// Without a trailing slash.
     pub(crate) issuer: String,
@@ -90,11 +91,45 @@ impl Config {
 
     /// Rejects an invalid claim path, and incomplete or unsafe settings for single sign-on.
     pub(super) fn check_access(
-        &self,
+        &mut self,
         read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<(), ConfigError> {
         self.groups_claim()?;
-        self.oidc_settings(read).map(drop)
+        let Some(OidcSettings { rules: console, .. }) = self.oidc_settings(read)? else { return Ok(()) };
+        let (security, claim) = (self.security_config(), &console.subject_claim);
+        if security.authorization == Authorization::AuditOnly {
+            return Err(ConfigError::Unprotected(format!(
+                "{ISSUER_URL} is set, but security=transition does not enforce ACLs, so every user of the provider \
+                 could read all topics; enable single sign-on after the transition"
+            )));
+        }
+        for listener in self.listener_settings()? {
+            let (name, Some(rules)) = (listener.shown, listener.tokens.map(|it| it.rules)) else { continue };
+            if rules.groups_claim.is_some() && console.groups_claim.is_none() {
+                return Err(ConfigError::Unprotected(format!(
+                    "listener {name} reads groups from tokens, but single sign-on does not, so the console would \
+                     ignore their DENY ACLs; also set {GROUPS_CLAIM} without a listener prefix"
+                )));
+            }
+            let is_same = rules.strimzi.as_ref().map_or(rules.subject_claim == *claim, |strimzi| {
+                strimzi.user_claims.first() == UserClaim::parse(claim, "").as_ref()
+            });
+            if !is_same && self.console_oidc_user_claim.is_none() {
+                self.values.warn(format!(
+                    "Single sign-on reads the user from the claim '{claim}', but listener {name} does not, so one \
+                     person may have two principals; set console.oidc.user.claim"
+                ));
+            }
+        }
+        for user in [Principal::user(Principal::ADMIN), Principal::anonymous()] {
+            if security.super_users.contains(&user) {
+                self.values.warn(format!(
+                    "super.users has {user}, so the identity provider's user of that name is a super user in the \
+                     console; remove the entry, or reserve the name at the provider"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Whether only the built-in administrator may log in to the console with a password.
@@ -240,6 +275,7 @@ mod tests {
             ("https://id", "http://id", "loopback"),
             ("https://kafka", "http://localhost.kafka", "loopback"),
             ("https://id", "https://a:hunter2@id", "credentials"),
+            ("pencil", "pencil\nsecurity=transition", "does not enforce ACLs"),
             ("/callback", "", OIDC_CALLBACK),
             ("secret=hunter2", "secret.file=absent", "cannot be read"),
             ("pencil", "pencil\nsasl.oauthbearer.groups.claim.name=$.a[0]", "$.realm_access.roles"),
@@ -263,5 +299,24 @@ mod tests {
         assert_eq!(claims.collect::<Vec<_>>(), ["groups", "roles"].map(GroupsClaim::parse));
         let described: Vec<_> = config.listener_claim_entries().map(|it| (it.name, it.value)).collect();
         assert_eq!(described, [(own, Some("roles".to_owned()))]);
+    }
+
+    #[test]
+    fn claims_of_listeners_and_super_users_are_checked_against_single_sign_on() {
+        let warnings = |setting: &str| {
+            let config = read(&format!(
+                "{COMPLETE}listeners=A://:9092\nlistener.security.protocol.map=A:SASL_PLAINTEXT\n\
+                 sasl.enabled.mechanisms=SCRAM-SHA-512,OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url=file:/keys\n\
+                 sasl.oauthbearer.expected.audience=a\nsasl.oauthbearer.expected.issuer=i\n\
+                 listener.name.a.oauthbearer.sasl.oauthbearer.{setting}"
+            ));
+            config.map(|config| config.values.warnings().concat())
+        };
+        assert!(warnings("groups.claim.name=g").unwrap_err().contains("without a listener prefix"));
+        let risky = warnings("sub.claim.name=email\nsuper.users=User:admin;User:ANONYMOUS").unwrap();
+        let safe = warnings("sub.claim.name=email\nconsole.oidc.user.claim=sub").unwrap();
+        for part in ["two principals", "has User:admin", "has User:ANONYMOUS"] {
+            assert!(risky.contains(part) && !safe.contains(part), "{part}");
+        }
     }
 }

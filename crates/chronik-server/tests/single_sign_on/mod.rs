@@ -167,6 +167,10 @@ fn login_with_300_groups_keeps_the_page_and_a_small_cookie_until_the_logout() {
 #[test]
 fn bad_tokens_and_callbacks_get_a_page_with_the_cause() {
     with_node(&[], |browser| {
+        let metadata = browser.provider.responses.lock()[DISCOVERY].clone();
+        browser.provider.set(DISCOVERY, json!({ "issuer": "https://other.example" }));
+        assert_response(&browser.send("GET", "oidc/login", "", ""), 502, "console.oidc.issuer.url");
+        browser.provider.set(DISCOVERY, metadata);
         for claim in ["iss", "aud", "azp", "nonce", "exp"] {
             assert_response(&browser.sign_on(&json!({ claim: "other" })), 400, &format!("({claim})"));
         }
@@ -191,8 +195,6 @@ fn bad_tokens_and_callbacks_get_a_page_with_the_cause() {
             browser.provider.set("/token_endpoint", response);
             assert_response(&browser.finish(&begun), status, cause);
         }
-        browser.provider.set(DISCOVERY, json!({ "issuer": "https://other.example" }));
-        assert_response(&browser.finish(&begun), 502, "console.oidc.issuer.url");
         assert_response(
             &browser.send("GET", "oidc/login", "Sec-Fetch-Site: cross-site\r\n", ""),
             403,
@@ -239,19 +241,40 @@ fn hanging_provider_blocks_neither_sessions_nor_the_admin_password() {
         let login = browser.sign_on(&json!({}));
         browser.provider.responses.lock().clear();
         let begin = || browser.send("GET", "oidc/login", "", "");
+        let begun = begin();
         let log_in = |user: &str| {
             browser.send("POST", "login", "", &json!({ "user": user, "password": "pencil" }).to_string())
         };
         std::thread::scope(|scope| {
             for _ in 0..16 {
-                scope.spawn(|| assert_response(&begin(), 502, "Try again"));
+                scope.spawn(|| assert_response(&browser.finish(&begun), 502, "Try again"));
             }
             eventually("all requests are in flight", || browser.provider.held.lock().len() == 16);
-            assert_response(&begin(), 502, "too many logins");
+            assert_response(&begin(), 303, "authorization_endpoint");
+            assert_response(&browser.finish(&begun), 502, "too many logins");
             assert_eq!(browser.session(&login)["user"], "al");
             assert_eq!(browser.session(&log_in("admin"))["user"], "admin");
             assert_response(&log_in("al"), 403, "built-in");
             browser.provider.held.lock().clear();
         });
+    });
+}
+
+#[test]
+fn absent_groups_are_rejected_only_if_a_configured_scope_was_not_granted() {
+    with_node(&["--console-oidc-scopes=profile,teams"], |browser| {
+        browser.provider.set("/userinfo_endpoint", json!({ "sub": "al" }));
+        for (groups, scope, status, part) in [
+            (None, Some("openid teams2"), 400, "scope 'teams'"),
+            (None, Some("teams"), 303, CONSOLE),
+            (None, None, 303, CONSOLE),
+            (Some("a"), Some("openid"), 303, CONSOLE),
+        ] {
+            let begun = browser.begin("", &json!({ "groups": groups }));
+            let mut tokens = browser.provider.responses.lock()["/token_endpoint"].clone();
+            tokens["scope"] = json!(scope);
+            browser.provider.set("/token_endpoint", tokens);
+            assert_response(&browser.finish(&begun), status, part);
+        }
     });
 }

@@ -31,7 +31,7 @@ pub(super) use credentials::Credentials;
 pub(super) use events::LoginEvent;
 pub(super) use passwords::{LoginError, Passwords, Verified};
 pub(super) use provider::{Attempt, Provider, SignOnError};
-use sessions::{StoredSession, entry_name, password_user};
+use sessions::{AGE_MS_MAX, StoredSession, entry_name, password_user};
 use views::Views;
 
 /// The minimum time between two proposals that store the use of a session.
@@ -108,7 +108,10 @@ impl Logins {
     }
 
     pub(super) fn with_provider(self, provider: Option<Provider>) -> Self {
-        Self { provider: provider.map(Arc::new), ..self }
+        // Browsers use the redirect URL, so with https:// an unencrypted request comes from a proxy that terminates TLS.
+        let allows_clear_text =
+            self.allows_clear_text || provider.as_ref().is_some_and(|it| it.settings.is_https);
+        Self { provider: provider.map(Arc::new), allows_clear_text, ..self }
     }
 
     /// The reason passwords are not accepted over this connection, if any.
@@ -187,8 +190,19 @@ impl Logins {
         let now = self.clock.now().wall.get();
         let stored =
             StoredSession { began_at: now, used_at: now, address: caller.address, proof, principal, method };
-        // Until it is committed, the session is valid only on this node.
-        self.state.change(stored.add_to(self.state.entries(), key)).await;
+        let changes = stored.add_to(self.state.entries(), key, |method| self.age_ms_max(method));
+        if !self.state.change(changes).await {
+            tracing::warn!(
+                "Cannot commit the console session from {} in time, so it is valid only on this node until a retry \
+                 succeeds; check the metadata quorum",
+                caller.address
+            );
+        }
+    }
+
+    fn age_ms_max(&self, method: Method) -> u64 {
+        let provider = self.provider.as_ref().filter(|_| method == Method::SingleSignOn);
+        provider.map_or(AGE_MS_MAX, |it| it.settings.session_ms)
     }
 
     /// The newest valid session among those that a request's cookies name.
@@ -269,7 +283,7 @@ impl Logins {
             return None;
         }
         let mut renewed_at = self.renewed_at.lock();
-        if let Some(renewed) = stored.renewed(now.wall.get())
+        if let Some(renewed) = stored.renewed(now.wall.get(), self.age_ms_max(stored.method))
             && RENEWAL_GAP_MS <= now.monotonic.since_ms(*renewed_at)
         {
             *renewed_at = now.monotonic;
@@ -298,30 +312,36 @@ fn has_same_acls(image: &MetadataImage, session: &StoredSession, address: IpAddr
 mod tests {
     use chronik_client::Bootstrap;
     use chronik_console::{Access, ClusterTarget};
+    use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
     use super::*;
+    use crate::config::OidcSettings;
     use crate::http::site::StandaloneEnvironment;
     use crate::metrics::Telemetry;
+
+    const PROXY: Caller = Caller {
+        address: IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7)),
+        port: 9644,
+        is_encrypted: false,
+        is_node: false,
+    };
+
+    fn logins(allows_clear_text: bool) -> Logins {
+        let bootstrap = Bootstrap { addresses: Vec::new(), origin: String::new(), security: Arc::default() };
+        let root = Console::new(
+            ClusterTarget { bootstrap, node: None },
+            Access::Read,
+            Arc::new(StandaloneEnvironment(Clock::start())),
+        );
+        let state = SharedState::new(&Telemetry::new(Clock::start(), 1));
+        Logins::new(state, Clock::start(), Credentials::default(), root, None, allows_clear_text)
+    }
 
     #[test]
     fn passwords_need_tls_or_loopback_unless_the_operator_allows_clear_text() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let status = |address: &str, is_encrypted, allows_clear_text| {
-            let bootstrap =
-                Bootstrap { addresses: Vec::new(), origin: String::new(), security: Arc::default() };
-            let root = Console::new(
-                ClusterTarget { bootstrap, node: None },
-                Access::Read,
-                Arc::new(StandaloneEnvironment(Clock::start())),
-            );
-            let logins = Arc::new(Logins::new(
-                SharedState::new(&Telemetry::new(Clock::start(), 1)),
-                Clock::start(),
-                Credentials::default(),
-                root,
-                None,
-                allows_clear_text,
-            ));
+            let logins = logins(allows_clear_text);
             let caller =
                 Caller { address: address.parse().unwrap(), port: 9644, is_encrypted, is_node: false };
             let login = PlainLogin { user: "alice".to_owned(), password: "hers".into() };
@@ -332,5 +352,30 @@ mod tests {
         let taken =
             [status("::1", false, false), status("192.0.2.7", true, false), status("192.0.2.7", false, true)];
         assert_eq!(taken, [503; 3]);
+    }
+
+    #[test]
+    fn https_redirect_url_allows_passwords_through_a_proxy() {
+        for is_https in [false, true] {
+            let provider = Provider::new(OidcSettings { is_https, ..OidcSettings::default() });
+            assert_eq!(logins(false).with_provider(Some(provider)).obstacle(PROXY).is_none(), is_https);
+        }
+    }
+
+    #[tokio::test]
+    async fn uncommitted_session_logs_a_warning() {
+        struct Levels(Arc<Mutex<Vec<tracing::Level>>>);
+        impl<S: tracing::Subscriber> Layer<S> for Levels {
+            fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+                self.0.lock().push(*event.metadata().level());
+            }
+        }
+        let (logins, key, levels) =
+            (logins(false), Key::generate().unwrap(), Arc::new(Mutex::new(Vec::new())));
+        let _guard = tracing::subscriber::set_default(
+            tracing_subscriber::registry().with(Levels(Arc::clone(&levels))),
+        );
+        logins.store(&key, PROXY, Method::Password, password_user("al"), String::new()).await;
+        assert_eq!(*levels.lock(), [tracing::Level::WARN]);
     }
 }

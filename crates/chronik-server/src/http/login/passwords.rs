@@ -136,7 +136,7 @@ impl Passwords {
         }
         let (listener, presented) = (Some(Arc::clone(&self.listener)), Presented::Password(&login));
         let session = sasl::check(&node.broker, &self.clock, listener, presented, caller.address).await;
-        let session = session.map_err(|sasl::CheckFailed| LoginError::Busy)?;
+        let session = session.map_err(|sasl::CheckFailed| LoginError::Busy)?.ok();
         let principal = session.map(|session| Principal::clone(&session.principal()));
         let principal = principal.filter(|principal| principal.name() == login.user);
         if principal.is_some() || !is_counted {

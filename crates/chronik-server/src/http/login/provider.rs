@@ -1,6 +1,6 @@
 //! The requests to the identity provider: OIDC's authorization code flow with PKCE (ADR 91).
 //!
-//! Nothing is cached. Each login fetches the provider's endpoints and keys, so a rotated key works at once.
+//! Only discovery is cached. Each login fetches the provider's keys, so a rotated key works at once.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -13,16 +13,22 @@ use chronik_client::{Deadline, OAuthRequest, fetch_document};
 use chronik_net::Clock;
 use chronik_security::{Claims, Principal, Secret, TokenError, TokenKeys, TokenRules};
 use form_urlencoded::{Serializer, byte_serialize};
+use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::passwords::{LoginError, USER_BYTES_MAX};
 use crate::config::{OIDC_CALLBACK, OidcSettings, PROVIDER_CA, private_url};
 use crate::http::key::Key;
 
-/// The maximum number of requests in flight. Further logins fail at once, because waiting ones would occupy the
-/// connections that health checks need.
+/// The maximum number of requests in flight.
 const REQUESTS_MAX: usize = 16;
+/// The maximum number of logins that wait for a permit. More would occupy the connections that health checks need.
+const WAITING_MAX: usize = 32;
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
+const DISCOVERY_LIFETIME: Duration = Duration::from_mins(1);
+/// Providers often omit these from the granted scopes.
+const STANDARD_SCOPES: [&str; 4] = ["openid", "profile", "email", "offline_access"];
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for all requests of one login. It leaves time to store the session within the HTTP port's timeout.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(22);
@@ -96,11 +102,19 @@ impl Attempt {
 pub(in crate::http) struct Provider {
     pub(in crate::http) settings: OidcSettings,
     requests: Arc<Semaphore>,
+    waiting: Semaphore,
+    /// The last valid discovery document, and when it expires.
+    discovered: Mutex<Option<(Arc<Claims>, Deadline)>>,
 }
 
 impl Provider {
     pub(in crate::http) fn new(settings: OidcSettings) -> Self {
-        Self { settings, requests: Arc::new(Semaphore::new(REQUESTS_MAX)) }
+        Self {
+            settings,
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            waiting: Semaphore::new(WAITING_MAX),
+            discovered: Mutex::default(),
+        }
     }
 
     /// Ties a session to the settings that determine its user and groups, so that it ends when they change.
@@ -115,6 +129,9 @@ impl Provider {
         self: &Arc<Self>,
         attempt: Attempt,
     ) -> Result<String, SignOnError> {
+        if let Some(exchange) = Exchange::cached(self, Deadline::after(LOGIN_TIMEOUT)) {
+            return exchange.authorization_url(&attempt);
+        }
         self.run(move |exchange| exchange.authorization_url(&attempt)).await
     }
 
@@ -137,17 +154,23 @@ impl Provider {
         )
     }
 
+    async fn acquire_permit(&self) -> Option<OwnedSemaphorePermit> {
+        let _waiting = self.waiting.try_acquire().ok()?;
+        tokio::time::timeout(PERMIT_TIMEOUT, Arc::clone(&self.requests).acquire_owned()).await.ok()?.ok()
+    }
+
     /// Runs discovery and then `requests` on a blocking thread, which keeps its permit if the browser disconnects.
     async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         requests: impl FnOnce(&Exchange<'_>) -> Result<T, SignOnError> + Send + 'static,
     ) -> Result<T, SignOnError> {
-        let permit = Arc::clone(&self.requests).try_acquire_owned();
-        let permit = permit.map_err(|_| SignOnError::unavailable("too many logins are waiting for it"))?;
+        let deadline = Deadline::after(LOGIN_TIMEOUT);
+        let permit = self.acquire_permit().await;
+        let permit = permit.ok_or_else(|| SignOnError::unavailable("too many logins are waiting for it"))?;
         let provider = Arc::clone(self);
         let running = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            requests(&Exchange::discover(&provider)?)
+            requests(&Exchange::discover(&provider, deadline)?)
         });
         running.await.map_err(|_| LoginError::Failed)?
     }
@@ -158,17 +181,28 @@ struct Exchange<'a> {
     provider: &'a Provider,
     deadline: Deadline,
     /// The discovery document.
-    metadata: Claims,
+    metadata: Arc<Claims>,
 }
 
 impl<'a> Exchange<'a> {
-    fn discover(provider: &'a Provider) -> Result<Self, SignOnError> {
-        let mut exchange =
-            Self { provider, deadline: Deadline::after(LOGIN_TIMEOUT), metadata: Claims::new() };
+    fn cached(provider: &'a Provider, deadline: Deadline) -> Option<Self> {
+        let (metadata, expiry) = provider.discovered.lock().clone()?;
+        expiry.remaining().map(|_| Self { provider, deadline, metadata })
+    }
+
+    fn discover(provider: &'a Provider, deadline: Deadline) -> Result<Self, SignOnError> {
+        if let Some(exchange) = Self::cached(provider, deadline) {
+            return Ok(exchange);
+        }
+        let mut exchange = Self { provider, deadline, metadata: Arc::default() };
         let url = format!("{}/.well-known/openid-configuration", provider.settings.issuer);
-        exchange.metadata = serde_json::from_slice(&exchange.fetch(&url)?).unwrap_or_default();
+        exchange.metadata = Arc::new(serde_json::from_slice(&exchange.fetch(&url)?).unwrap_or_default());
         let problem = match text(&exchange.metadata, "issuer") {
-            Some(issuer) if issuer.trim_end_matches('/') == provider.settings.issuer => return Ok(exchange),
+            Some(issuer) if issuer.trim_end_matches('/') == provider.settings.issuer => {
+                *provider.discovered.lock() =
+                    Some((Arc::clone(&exchange.metadata), Deadline::after(DISCOVERY_LIFETIME)));
+                return Ok(exchange);
+            }
             Some(other) => format!("names the issuer '{}'", provider.quote(other)),
             None => "is not a discovery document".to_owned(),
         };
@@ -229,6 +263,14 @@ impl<'a> Exchange<'a> {
                 groups = rules.groups(&info)?;
             }
         }
+        // A user can remove a scope from the authorization URL, to escape the DENY ACLs of a group.
+        if groups.is_none()
+            && let Some(scope) = self.missing_scope(&tokens)
+        {
+            return Err(SignOnError::rejected(format!(
+                "the groups claim is absent, and the scope '{scope}' was not granted; grant it, or check console.oidc.scopes"
+            )));
+        }
         let claim = &rules.subject_claim;
         if claim == "email" && is_unverified {
             return Err(SignOnError::rejected(
@@ -241,6 +283,12 @@ impl<'a> Exchange<'a> {
             ))
         })?;
         Ok(user.with_groups(groups.unwrap_or_default()))
+    }
+
+    /// A configured scope that was not granted, if the token response lists the scopes.
+    fn missing_scope(&self, tokens: &Claims) -> Option<&str> {
+        let granted: Vec<&str> = text(tokens, "scope")?.split(' ').chain(STANDARD_SCOPES).collect();
+        self.provider.settings.scopes.split(' ').find(|scope| !granted.contains(scope))
     }
 
     fn redeem(&self, attempt: &Attempt, code: &str) -> Result<Claims, SignOnError> {
@@ -350,4 +398,29 @@ fn encoded(text: &str) -> String {
 /// Some providers send the flag as a string.
 fn has_unverified_email(claims: &Claims) -> bool {
     claims.get("email_verified").is_some_and(|flag| flag.as_bool() == Some(false) || flag == "false")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn login_waits_for_a_permit_unless_the_queue_is_full() {
+        let provider = Provider::new(OidcSettings::default());
+        let held = provider.requests.try_acquire_many(REQUESTS_MAX.try_into().unwrap()).unwrap();
+        let (permit, ()) = tokio::join!(provider.acquire_permit(), async move { drop(held) });
+        assert!(permit.is_some());
+        provider.waiting.forget_permits(WAITING_MAX);
+        assert!(provider.acquire_permit().await.is_none());
+    }
+
+    #[test]
+    fn cached_discovery_expires() {
+        let provider = Provider::new(OidcSettings::default());
+        let cached = [Duration::MAX, Duration::ZERO].map(Deadline::after).map(|expiry| {
+            *provider.discovered.lock() = Some((Arc::default(), expiry));
+            Exchange::cached(&provider, expiry).is_some()
+        });
+        assert_eq!(cached, [true, false]);
+    }
 }

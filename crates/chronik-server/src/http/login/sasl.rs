@@ -18,6 +18,12 @@ const CONNECTION: ConnectionId = ConnectionId(u64::MAX - 1);
 /// The broker could not check the credentials, which may be right.
 pub(in crate::http) struct CheckFailed;
 
+/// Why the broker has rejected the credentials.
+pub(in crate::http) enum Invalid {
+    Credentials,
+    GroupsClaim,
+}
+
 /// What a client presents.
 #[derive(Clone, Copy)]
 pub(in crate::http) enum Presented<'a> {
@@ -26,14 +32,14 @@ pub(in crate::http) enum Presented<'a> {
 }
 
 /// Authenticates on a listener. Returns the closed connection, which has the principal and the session's lifetime, or
-/// `None` if the credentials are wrong.
+/// why the credentials are invalid.
 pub(in crate::http) async fn check(
     broker: &Arc<Broker>,
     clock: &Clock,
     listener: Option<Arc<str>>,
     presented: Presented<'_>,
     from: IpAddr,
-) -> Result<Option<Arc<Connection>>, CheckFailed> {
+) -> Result<Result<Arc<Connection>, Invalid>, CheckFailed> {
     let (mechanism, message) = match presented {
         Presented::Password(login) => {
             (Mechanism::Plain, format!("\0{}\0{}", login.user, login.password.expose()))
@@ -59,5 +65,6 @@ pub(in crate::http) async fn check(
     }
     broker.connection_closed(&connection);
     let is_authenticated = connection.is_authenticated(clock.monotonic());
-    if is_checked { Ok(is_authenticated.then_some(connection)) } else { Err(CheckFailed) }
+    let invalid = if connection.has_invalid_groups() { Invalid::GroupsClaim } else { Invalid::Credentials };
+    if is_checked { Ok(is_authenticated.then_some(connection).ok_or(invalid)) } else { Err(CheckFailed) }
 }

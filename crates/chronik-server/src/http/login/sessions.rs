@@ -22,7 +22,7 @@ const SESSIONS_PER_USER_MAX: usize = 8;
 /// How long a session lasts without a request or an open page: an hour.
 const IDLE_MS_MAX: u64 = 3_600_000;
 /// The maximum age of a session: twelve hours.
-const AGE_MS_MAX: u64 = 43_200_000;
+pub(super) const AGE_MS_MAX: u64 = 43_200_000;
 /// How often the use of a session is stored: every five minutes.
 const RENEWAL_INTERVAL_MS: i64 = 300_000;
 
@@ -62,6 +62,16 @@ impl StoredSession {
 
     /// Returns `None` if the session has expired or is malformed.
     pub(super) fn decode(text: &str, now: i64) -> Option<Self> {
+        let (session, user) = Self::decode_head(text, now)?;
+        let principal = match session.method {
+            Method::Password => password_user(user),
+            Method::SingleSignOn => Principal::decode(user).filter(|it| !it.is_built_in())?,
+        };
+        Some(Self { principal, ..session })
+    }
+
+    /// Returns the session without its principal, and the text of that, which may have thousands of groups.
+    fn decode_head(text: &str, now: i64) -> Option<(Self, &str)> {
         let (method, text) = text
             .strip_prefix(OIDC_MARK)
             .map_or((Method::Password, text), |rest| (Method::SingleSignOn, rest));
@@ -71,14 +81,11 @@ impl StoredSession {
             used_at: fields.next()?.parse().ok()?,
             address: fields.next()?.parse().ok()?,
             proof: fields.next()?.to_owned(),
-            principal: match method {
-                Method::Password => password_user(fields.next()?),
-                Method::SingleSignOn => Principal::decode(fields.next()?).filter(|it| !it.is_built_in())?,
-            },
+            principal: Principal::anonymous(),
             method,
         };
         (now.abs_diff(session.used_at) < IDLE_MS_MAX && now.abs_diff(session.began_at) < AGE_MS_MAX)
-            .then_some(session)
+            .then_some((session, fields.next()?))
     }
 
     /// How long the session lasts without further use, given its maximum age.
@@ -88,22 +95,34 @@ impl StoredSession {
             .min(IDLE_MS_MAX.saturating_sub(now.abs_diff(self.used_at)))
     }
 
-    /// The session with this use, if it is time to store that.
-    pub(super) fn renewed(&self, now: i64) -> Option<Self> {
-        (RENEWAL_INTERVAL_MS <= now.saturating_sub(self.used_at))
+    /// The session with this use, if it is time to store that, and it would otherwise end before its maximum age.
+    pub(super) fn renewed(&self, now: i64, age_ms_max: u64) -> Option<Self> {
+        let can_extend = self.used_at.abs_diff(self.began_at) < age_ms_max.saturating_sub(IDLE_MS_MAX);
+        (can_extend && RENEWAL_INTERVAL_MS <= now.saturating_sub(self.used_at))
             .then(|| Self { used_at: now, ..self.clone() })
     }
 
     /// The changes that add this session, and remove those that have expired or are least recently used at a limit.
-    pub(super) fn add_to(&self, entries: ConfigMap, key: &Key) -> Changes {
+    pub(super) fn add_to(
+        &self,
+        entries: ConfigMap,
+        key: &Key,
+        age_ms_max: impl Fn(Method) -> u64,
+    ) -> Changes {
         let others = entries.into_iter().filter(|(name, _)| name.starts_with(NAME_PREFIX));
-        let summary =
-            |it: Self| (it.used_at, it.method == self.method && it.principal.name() == self.principal.name());
-        let mut others: Vec<_> = others
-            .map(|(name, text)| {
-                (name.len() + text.len(), name, Self::decode(&text, self.began_at).map(summary))
-            })
-            .collect();
+        // An encoded name has its length, so it is the prefix of no other user.
+        let own_prefix = self.principal.without_groups().encode();
+        let summary = |text: &str| {
+            let (other, user) = Self::decode_head(text, self.began_at)?;
+            let has_own_name = match other.method {
+                Method::Password => user == self.principal.name(),
+                Method::SingleSignOn => user.starts_with(&own_prefix),
+            };
+            (0 < other.remaining_ms(self.began_at, age_ms_max(other.method)))
+                .then_some((other.used_at, has_own_name && other.method == self.method))
+        };
+        let mut others: Vec<_> =
+            others.map(|(name, text)| (name.len() + text.len(), name, summary(&text))).collect();
         others.sort_by_key(|(.., session)| Reverse(*session));
         let (name, text) = (entry_name(key), self.encode());
         let (mut count, mut own_count, mut total_bytes) = (1, 1, name.len() + text.len());
@@ -141,7 +160,9 @@ mod tests {
     }
 
     fn add(entries: &mut ConfigMap, user: &str, at: i64) {
-        for (name, value) in session(user, at).add_to(entries.clone(), &Key::generate().unwrap()) {
+        for (name, value) in
+            session(user, at).add_to(entries.clone(), &Key::generate().unwrap(), |_| AGE_MS_MAX)
+        {
             entries.remove(&name);
             entries.extend(value.map(|value| (name, value)));
         }
@@ -173,12 +194,12 @@ mod tests {
         assert_eq!(StoredSession::decode(&text, idle), None);
         let mut renewal_count = 0;
         for now in (0..age).step_by(60_000) {
-            if let Some(renewed) = StoredSession::decode(&text, now).unwrap().renewed(now) {
+            if let Some(renewed) = StoredSession::decode(&text, now).unwrap().renewed(now, AGE_MS_MAX) {
                 text = renewed.encode();
                 renewal_count += 1;
             }
         }
-        assert_eq!((StoredSession::decode(&text, age), renewal_count), (None, 143));
+        assert_eq!((StoredSession::decode(&text, age), renewal_count), (None, 132));
     }
 
     fn signed_on(user: &str, group: &str, at: i64) -> StoredSession {
@@ -204,9 +225,22 @@ mod tests {
     fn large_sessions_are_evicted_at_the_size_limit() {
         let large = |at: i64| signed_on(&at.to_string(), &"g".repeat(1 << 20), at);
         let entries = (0..4).map(|at| (format!("{NAME_PREFIX}{at}"), large(at).encode())).collect();
-        let changes = large(4).add_to(entries, &Key::generate().unwrap());
+        let changes = large(4).add_to(entries, &Key::generate().unwrap(), |_| AGE_MS_MAX);
         let removed: Vec<_> =
             changes.into_iter().filter_map(|(name, text)| text.is_none().then_some(name)).collect();
         assert_eq!(removed, ["console.session.0", "console.session.1"]);
+    }
+
+    #[test]
+    fn single_sign_on_sessions_are_limited_per_user_and_end_at_their_maximum_age() {
+        let removed_count = |user: &str, age_ms_max: u64| {
+            let entries = (0..8).map(|at| (format!("{NAME_PREFIX}{at}"), signed_on("al", "a", at).encode()));
+            signed_on(user, "b", 10)
+                .add_to(entries.collect(), &Key::generate().unwrap(), |_| age_ms_max)
+                .len()
+                - 1
+        };
+        assert_eq!([removed_count("al", 99), removed_count("a", 99), removed_count("a", 8)], [1, 0, 3]);
+        assert_eq!(signed_on("al", "a", 0).renewed(RENEWAL_INTERVAL_MS, IDLE_MS_MAX), None);
     }
 }

@@ -223,8 +223,10 @@ impl Authentication {
         for listener in &client.accepted.token_listeners {
             let (presented, from) = (Presented::Token(token), client.caller.address);
             match sasl::check(&node.broker, &self.clock, listener.clone(), presented, from).await {
-                Ok(Some(session)) => return Ok(Grant::Token { session, checked_at: self.clock.monotonic() }),
-                Ok(None) => {}
+                Ok(Ok(session)) => return Ok(Grant::Token { session, checked_at: self.clock.monotonic() }),
+                Ok(Err(sasl::Invalid::Credentials)) => {}
+                // Another listener could accept the token without its groups, and so miss a DENY.
+                Ok(Err(sasl::Invalid::GroupsClaim)) => return Err(Rejection::WrongToken),
                 Err(sasl::CheckFailed) => rejection = Rejection::KeysUnavailable,
             }
         }

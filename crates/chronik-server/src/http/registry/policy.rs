@@ -100,7 +100,11 @@ impl Policy {
             LiveTls::open(REGISTRY_LISTENER.to_owned(), TlsSettings { trust_store, client_auth, ..tls })
         });
         let anonymous = Anonymous::of(config, listeners);
-        Ok((Self { anonymous, listeners: listeners.iter().map(policy_of).collect() }, tls.transpose()?))
+        // The first listener that accepts a token determines its groups.
+        let mut listeners: Vec<_> = listeners.iter().collect();
+        listeners
+            .sort_by_key(|it| it.tokens.as_ref().is_none_or(|tokens| tokens.rules.groups_claim.is_none()));
+        Ok((Self { anonymous, listeners: listeners.into_iter().map(policy_of).collect() }, tls.transpose()?))
     }
 
     /// The credentials that are valid on a connection.

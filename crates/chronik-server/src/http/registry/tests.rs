@@ -365,3 +365,18 @@ async fn credentials_need_tls_or_loopback_unless_the_operator_allows_clear_text(
         assert_eq!(rejection, (!is_allowed).then_some(Rejection::NeedsTls), "{caller:?} {variables:?}");
     }
 }
+
+#[test]
+fn listeners_with_a_groups_claim_check_a_token_first() {
+    let properties = "listeners=A://:9092,B://:9094\nlistener.security.protocol.map=A:SASL_PLAINTEXT,B:SASL_PLAINTEXT\n\
+        sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url=file:/keys\n\
+        sasl.oauthbearer.expected.audience=a\nsasl.oauthbearer.expected.issuer=i\n\
+        listener.name.b.oauthbearer.sasl.oauthbearer.groups.claim.name=g";
+    let loaded = config::load(["chronik-server".into(), "--properties=p".into()], [], |path| {
+        if path.ends_with("p") { Ok(properties.into()) } else { Err(std::io::ErrorKind::NotFound.into()) }
+    });
+    let Command::Run(config) = loaded.unwrap() else { panic!("there is no command") };
+    let listeners = config.listener_settings().unwrap();
+    let (policy, _) = Policy::of(&config, &listeners, &[]).unwrap();
+    assert_eq!(policy.listeners[0].name, listeners[1].name);
+}
