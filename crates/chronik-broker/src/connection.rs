@@ -34,6 +34,8 @@ pub struct ConnectionId(pub u64);
 impl ConnectionId {
     /// The id of connections that carry requests forwarded by other nodes. No client connection has it.
     pub const FORWARDED: Self = Self(u64::MAX);
+    /// The id of connections on which the HTTP ports check credentials.
+    pub const HTTP: Self = Self(u64::MAX - 1);
 }
 
 impl fmt::Display for ConnectionId {

@@ -1,5 +1,6 @@
 //! The context of one request, and the ways to complete it.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -10,6 +11,7 @@ use chronik_protocol::produce::ProduceRequest;
 use chronik_protocol::wire::{DecodeError, Reader};
 use chronik_types::{ErrorCode, Limit, LimitReached, Now};
 
+use crate::audit::Requester;
 use crate::connection::Connection;
 use crate::reply::{Reply, Responder, Response};
 use crate::stats::ThreadRequestCounters;
@@ -33,6 +35,29 @@ pub enum Quota {
     },
 }
 
+type ResponseHook = Box<dyn FnOnce(&dyn Any) + Send>;
+
+/// A callback that runs exactly once: with the response, or with `()` if there is none.
+pub(crate) struct OnResponse(Option<ResponseHook>);
+
+impl OnResponse {
+    pub(crate) fn new(hook: ResponseHook) -> Self {
+        Self(Some(hook))
+    }
+
+    fn run(&mut self, response: &dyn Any) {
+        if let Some(hook) = self.0.take() {
+            hook(response);
+        }
+    }
+}
+
+impl Drop for OnResponse {
+    fn drop(&mut self) {
+        self.run(&());
+    }
+}
+
 /// A request's header, connection and responder.
 ///
 /// Responding consumes the context. Dropping it closes the connection, so that a client never waits for a response that
@@ -48,6 +73,10 @@ pub(crate) struct RequestContext {
     /// `max.request.memory.bytes`.
     memory_limit: Arc<Limit>,
     pub(crate) counters: Arc<ThreadRequestCounters>,
+    /// Logs the events of an administrative request.
+    pub(crate) audit: Option<OnResponse>,
+    /// Whether the console fetches only to count records, which no user sees.
+    pub(crate) is_sampling: bool,
     responder: Responder,
 }
 
@@ -63,7 +92,28 @@ impl RequestContext {
         counters: Arc<ThreadRequestCounters>,
         responder: Responder,
     ) -> Self {
-        Self { now, connection, header, frame_bytes, quota, memory_limit, counters, responder }
+        Self {
+            now,
+            connection,
+            header,
+            frame_bytes,
+            quota,
+            memory_limit,
+            counters,
+            audit: None,
+            is_sampling: false,
+            responder,
+        }
+    }
+
+    /// The client, for the log.
+    pub(crate) fn requester(&self) -> Requester {
+        Requester::new(self.connection.principal(), self.connection.peer, &self.header)
+    }
+
+    /// The connection whose end cancels the parked request. An audited request waits for its outcome (AUDIT-1).
+    pub(crate) fn cancelled_by(&self) -> Option<Arc<Connection>> {
+        self.audit.is_none().then(|| Arc::clone(&self.connection))
     }
 
     /// The version of the request.
@@ -168,7 +218,10 @@ impl RequestContext {
         self.counters.count_errors(M::API_KEY, |count| response.visit_error_codes(self.version(), count));
     }
 
-    fn reply_as_is<M: Message>(self, response: &M) {
+    fn reply_as_is<M: Message>(mut self, response: &M) {
+        if let Some(audit) = &mut self.audit {
+            audit.run(response);
+        }
         self.count_errors_in(response);
         match frame::encode_response_frame(&self.header, response, self.version()) {
             Ok(bytes) => self.send(Response::from(bytes)),

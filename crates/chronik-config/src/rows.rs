@@ -836,6 +836,9 @@ settings! {
         "log" (LogFilter) = "info";
         /// The log format: `text` (Kafka's layout) or `json` (one object per line).
         "log.format" log_format: LogFormat = "text";
+        /// The file for the audit log, or `stdout`. Each line is an OCSF event in JSON: a login, an administrative
+        /// change, a denial or a user's first access to a topic. The file's directory must exist.
+        "audit.log" audit_log: Option<PathBuf> = "";
     }
     "Log directories" {
         /// The log directories that receive no new replicas, or `*` for all of them. A broker whose directories are all

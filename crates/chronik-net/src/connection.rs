@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use chronik_broker::{Access, Connection, ConnectionId, ConnectionTask, RecentLines, Reply};
+use chronik_broker::{Access, Connection, ConnectionId, ConnectionTask, LoginOutcome, RecentLines, Reply};
 use chronik_security::Principal;
 use chronik_types::MonotonicMs;
 use tokio::net::TcpStream;
@@ -135,7 +135,16 @@ pub(crate) async fn run(
         Ok(admitted) => {
             run_admitted(shared, registration, permit, origin, admitted, Some((queued, begun_at))).await;
         }
-        Err(reason) => log_end(&shared, &registration, &origin.connection(registration.id()), &reason),
+        Err(reason) => {
+            let connection = origin.connection(registration.id());
+            if reason.rejects_certificate() {
+                shared.service.certificate_checked(
+                    &connection,
+                    LoginOutcome::Failed { user: None, cause: &reason.to_string() },
+                );
+            }
+            log_end(&shared, &registration, &connection, &reason);
+        }
     }
 }
 
@@ -156,6 +165,12 @@ pub(crate) async fn run_admitted(
     let time_limit = Duration::from_millis(shared.limits.authentication_ms_max);
     let access = Access { is_controller_listener: origin.security.is_controller, ..access };
     let connection = Arc::new(origin.connection(registration.id()).with_access(access));
+    // A console's user has logged in on the HTTP port.
+    if let Access { certificate_principal: Some(principal), console_user_address: None, .. } =
+        &connection.access
+    {
+        shared.service.certificate_checked(&connection, LoginOutcome::LoggedIn(principal));
+    }
     let mut task = Task::new(shared, registration, permit, stream, connection);
     if task.connection.access.node.is_some() {
         task.peer = Peer::Node;

@@ -180,6 +180,12 @@ impl ListenerSecurity {
 }
 
 impl CloseReason {
+    /// Whether the client's certificate is missing, invalid or names no user.
+    pub(crate) fn rejects_certificate(&self) -> bool {
+        matches!(self, Self::UnknownSubject(_) | Self::CostlyRule(_) | Self::UnreadableSubject)
+            || matches!(self, Self::Handshake(error) if chronik_tls::rejects_certificate(error))
+    }
+
     /// Classifies a failed TLS handshake.
     fn of_handshake(error: io::Error) -> Self {
         let is_cancelled = matches!(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use chronik_broker::{Connection, Connections, Responder};
+use chronik_broker::{Connection, Connections, LoginOutcome, Responder};
 use chronik_types::{MonotonicMs, Now};
 
 /// Handles requests. The listener calls it from many threads at once.
@@ -48,6 +48,9 @@ pub trait Service: Send + Sync + 'static {
     fn spent(&self, now: Now, connection: &Connection, time: Duration) {
         let _: (Now, &Connection, Duration) = (now, connection, time);
     }
+
+    /// Reports that a client's certificate is accepted or rejected.
+    fn certificate_checked(&self, _connection: &Connection, _outcome: LoginOutcome<'_>) {}
 
     /// Reports that a connection has closed, so that its parked requests can be dropped. Called once per connection,
     /// after [`Connection::mark_closed`].

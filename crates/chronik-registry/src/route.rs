@@ -281,6 +281,70 @@ impl Operation {
         }
     }
 
+    /// The method and the route, for the audit log.
+    pub fn route(&self) -> &'static str {
+        let scoped = |name: &str, route: &'static str| {
+            if name.is_empty() { route.trim_end_matches("/{subject}") } else { route }
+        };
+        match &self.route {
+            Route::Root => "GET /",
+            Route::ClusterId => "GET /v1/metadata/id",
+            Route::ServerVersion => "GET /v1/metadata/version",
+            Route::Types => "GET /schemas/types",
+            Route::Associations => "GET /associations",
+            Route::Contexts => "GET /contexts",
+            Route::DeleteContext(_) => "DELETE /contexts/{context}",
+            Route::Subjects => "GET /subjects",
+            Route::Lookup(_) => "POST /subjects/{subject}",
+            Route::DeleteSubject(_) => "DELETE /subjects/{subject}",
+            Route::Versions(_) => "GET /subjects/{subject}/versions",
+            Route::Register(_) => "POST /subjects/{subject}/versions",
+            Route::Version(..) => "GET /subjects/{subject}/versions/{version}",
+            Route::VersionText(..) => "GET /subjects/{subject}/versions/{version}/schema",
+            Route::ReferencedBy(..) => "GET /subjects/{subject}/versions/{version}/referencedby",
+            Route::DeleteVersion(..) => "DELETE /subjects/{subject}/versions/{version}",
+            Route::Metadata(_) => "GET /subjects/{subject}/metadata",
+            Route::Schemas => "GET /schemas",
+            Route::Schema(SchemaId::Guid(_)) => "GET /schemas/guids/{guid}",
+            Route::Schema(_) => "GET /schemas/ids/{id}",
+            Route::SchemaText(_) => "GET /schemas/ids/{id}/schema",
+            Route::SchemaSubjects(_) => "GET /schemas/ids/{id}/subjects",
+            Route::SchemaVersions(_) => "GET /schemas/ids/{id}/versions",
+            Route::GuidIds(_) => "GET /schemas/guids/{guid}/ids",
+            Route::Compatibility(_, None) => "POST /compatibility/subjects/{subject}/versions",
+            Route::Compatibility(..) => "POST /compatibility/subjects/{subject}/versions/{version}",
+            Route::Config(name) => scoped(name, "GET /config/{subject}"),
+            Route::SetConfig(name) => scoped(name, "PUT /config/{subject}"),
+            Route::DeleteConfig(name) => scoped(name, "DELETE /config/{subject}"),
+            Route::Mode(name) => scoped(name, "GET /mode/{subject}"),
+            Route::SetMode(name) => scoped(name, "PUT /mode/{subject}"),
+            Route::DeleteMode(name) => scoped(name, "DELETE /mode/{subject}"),
+        }
+    }
+
+    /// The type and the name of the resource that the operation changes, if it is a change.
+    pub fn changed_resource(&self) -> Option<(&'static str, &str)> {
+        if let Route::DeleteContext(name) = &self.route {
+            return Some(("context", name));
+        }
+        let (Route::Register(name)
+        | Route::DeleteSubject(name)
+        | Route::DeleteVersion(name, _)
+        | Route::SetConfig(name)
+        | Route::DeleteConfig(name)
+        | Route::SetMode(name)
+        | Route::DeleteMode(name)) = &self.route
+        else {
+            return None;
+        };
+        Some(if name.is_empty() { ("context", DEFAULT_CONTEXT) } else { ("subject", name) })
+    }
+
+    /// Whether a deletion is permanent.
+    pub fn is_permanent(&self) -> bool {
+        self.query.flag("permanent")
+    }
+
     /// The parameter `subjectPrefix`, or else `default`. It selects every context if it starts with `:*:`.
     pub(crate) fn subject_prefix(&self, default: &str) -> Name {
         let prefix = self.query.get("subjectPrefix").unwrap_or(default);

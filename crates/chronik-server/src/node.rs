@@ -13,8 +13,8 @@ use chronik_broker::node::{
     open_metadata_with_timeouts,
 };
 use chronik_broker::{
-    Broker, Connection, Connections, ControllerChannel, NoPeerClient, PeerClient, Recovered, Recovery,
-    Responder, is_from_node, waits_for_earlier,
+    Broker, Connection, Connections, ControllerChannel, Login, LoginOutcome, NoPeerClient, PeerClient,
+    Recovered, Recovery, Responder, is_from_node, waits_for_earlier,
 };
 use chronik_disk::Disk;
 use chronik_identity::{Process, is_same_cluster_id};
@@ -104,6 +104,10 @@ impl Service for BrokerService {
         self.broker.spend_time(now.monotonic, connection, time.as_secs_f64());
     }
 
+    fn certificate_checked(&self, connection: &Connection, outcome: LoginOutcome<'_>) {
+        self.broker.cluster.record_login(connection, Login::CERTIFICATE, outcome);
+    }
+
     fn connection_closed(&self, _now: Now, connection: &Arc<Connection>) {
         self.broker.connection_closed(connection);
     }
@@ -185,6 +189,9 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         wake: wake_callback(Arc::clone(&wakers), channels.clone()),
     }));
     let broker = Arc::clone(&node.broker);
+    if let Some(log) = env.telemetry.audit_log() {
+        broker.cluster.set_audit_log(Arc::clone(log));
+    }
     broker.links.set_connector(Arc::new(LinkConnector::new(config.link_oauthbearer_allowed_urls.clone())));
     let job_pools = set_job_pools(&broker, config.memory().total);
     broker.set_tls_reload(listeners.reload_tls());

@@ -33,7 +33,7 @@ use crate::os::signals::{self, Stop};
 use crate::os::{allocator, foreign_data, metadata_dir, permissions, supervisor, system};
 use crate::peers::NodeSecurity;
 use crate::remote_storage::{self, RemoteStartError};
-use crate::threads::{OnFailure, OnPanic, Worker};
+use crate::threads::{AuditWriter, OnFailure, OnPanic, Worker};
 use crate::{logging, peers, quorum};
 
 /// How long requests in flight may take to complete at shutdown. Kafka clients' fetches wait for half a second by
@@ -368,6 +368,15 @@ fn start_and_wait(
 
     let (on_failure, on_panic) = failure_handlers(stop_sender);
     let telemetry = Telemetry::new(clock, threads);
+    // It writes the stop event when this function returns.
+    let audit = config
+        .audit_log
+        .as_deref()
+        .map(|path| AuditWriter::start(path, config.node_id, clock))
+        .transpose()?;
+    if let Some(audit) = &audit {
+        telemetry.set_audit_log(Arc::clone(&audit.log));
+    }
     let host = Host::new(&data_dir, &sockets, &config.listener_settings()?, memory);
     if let Some(token) = config.token_for_metrics() {
         telemetry.set_token(token);

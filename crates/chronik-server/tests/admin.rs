@@ -1,6 +1,8 @@
 //! Runs the admin operations of the CLI and the console against the server binary.
 #![expect(clippy::unwrap_used, reason = "a test's helpers fail the test")]
 
+mod console_audit;
+
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
@@ -34,11 +36,16 @@ fn deadline() -> Deadline {
 }
 
 fn start() -> (Node, Client) {
+    start_with(&[])
+}
+
+fn start_with(variables: &[(&str, &str)]) -> (Node, Client) {
     let directory = tempfile::tempdir().unwrap();
     let process = Command::new(env!("CARGO_BIN_EXE_chronik-server"))
         .env_clear()
         .envs([("CHRONIK_BIND", "127.0.0.1"), ("CHRONIK_KAFKA_PORT", "0"), ("CHRONIK_HTTP_PORT", "0")])
         .env("CHRONIK_DATA_DIR", directory.path())
+        .envs(variables.iter().copied())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();

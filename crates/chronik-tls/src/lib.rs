@@ -22,6 +22,6 @@ pub use choices::{CHOICES, Choices};
 pub use error::{Problem, StoreError};
 pub use identity::{Identities, KeyStore};
 pub use provider::{cipher_suite, provider, version};
-pub use rejection::explain;
+pub use rejection::{explain, rejects_certificate};
 pub use source::{Content, Source};
 pub use verifier::{TrustStore, Verifier};

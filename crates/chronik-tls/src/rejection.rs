@@ -102,6 +102,12 @@ pub fn explain(error: &io::Error) -> String {
     }
 }
 
+/// Whether a handshake has failed because the peer's certificate is missing or invalid.
+pub fn rejects_certificate(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
+    matches!(cause, Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented))
+}
+
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other errors have no known remedy")]
 fn explain_certificate(cause: &CertificateError) -> String {
     match cause {

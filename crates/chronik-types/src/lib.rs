@@ -18,3 +18,6 @@ pub use ids::{
 pub use limit::{Limit, LimitKind, LimitReached, Usage};
 pub use time::{MonotonicMs, Now, TimestampMs};
 pub use topic::{DiskId, TOPIC_NAME_BYTES_MAX, TopicId, TopicNameError, TopicPartition, validate_topic_name};
+
+/// The rack id of fetches that only count records. From a node's console, they are no data access in the audit log.
+pub const COUNTING_RACK: &str = "chronik-count";

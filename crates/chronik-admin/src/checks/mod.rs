@@ -3,6 +3,7 @@
 mod access_settings;
 pub(crate) mod acls;
 mod advertised;
+mod audit;
 mod balance;
 mod client_limits;
 mod clusters;
@@ -178,8 +179,14 @@ pub(crate) fn run_http_checks(
     let scrapes =
         responses.iter().filter_map(|(node, response)| Some((*node, response.as_ref().ok()?.body.as_str())));
     let scrapes: Vec<(i32, &str)> = scrapes.collect();
-    for check in [client_limits::check, data::check, data::check_lost, disks::check_recreated, exposed::check]
-    {
+    for check in [
+        audit::check,
+        client_limits::check,
+        data::check,
+        data::check_lost,
+        disks::check_recreated,
+        exposed::check,
+    ] {
         findings.extend(check(&scrapes));
     }
     (findings, responses.into_values().find_map(Result::err))

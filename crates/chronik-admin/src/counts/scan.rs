@@ -216,6 +216,7 @@ impl Scanner<'_> {
                 max_bytes: i32::try_from(BUDGET_BYTES).unwrap_or(i32::MAX),
                 isolation_level: 1,
                 session_epoch: -1,
+                rack_id: chronik_types::COUNTING_RACK.to_owned(),
                 topics: topics.collect(),
                 ..FetchRequest::default()
             };

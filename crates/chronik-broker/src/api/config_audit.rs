@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chronik_metadata::SetConfig;
 
-use super::requester::Requester;
+use crate::audit::Logger;
 use crate::broker::Broker;
 use crate::config::{LogLevel, resource_type};
 use crate::context::RequestContext;
@@ -24,7 +24,7 @@ pub(super) struct ConfigAudit {
 impl ConfigAudit {
     /// Creates the audit log for a request.
     pub(super) fn of(context: &RequestContext) -> Arc<Self> {
-        Arc::new(Self::new(Requester::of(context).to_string()))
+        Arc::new(Self::new(context.requester().to_string()))
     }
 
     fn new(requester: String) -> Self {
@@ -48,7 +48,7 @@ impl ConfigAudit {
 
     fn log(&self, what: &str) {
         if let Some(line) = self.line(what) {
-            tracing::info!(target: "audit::configs", "{line}");
+            Logger::Configs.log(&line);
         }
     }
 
@@ -68,7 +68,7 @@ impl ConfigAudit {
 impl Drop for ConfigAudit {
     fn drop(&mut self) {
         if let Some(line) = self.last_line() {
-            tracing::info!(target: "audit::configs", "{line}");
+            Logger::Configs.log(&line);
         }
     }
 }

@@ -17,12 +17,12 @@ use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, NodeId};
 
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
+use crate::audit::Logger;
 use crate::authorization::rejection;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
-use super::requester::Requester;
 
 /// The result for one topic: an error, or the position of its proposal if it has one.
 struct PendingResult {
@@ -133,7 +133,7 @@ fn create(
         });
         pending.push(PendingResult { name: topic.name.clone(), planned });
     }
-    let requester = Requester::of(&context);
+    let requester = context.requester();
     let outcomes = Outcomes::new(
         broker,
         context,
@@ -148,7 +148,7 @@ fn create(
             batch,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    tracing::info!(target: "audit::topics", "{grown} for {requester}");
+                    requester.log(Logger::Topics, &grown);
                 }
                 let outcome = outcome.map(|_| ()).map_err(|error| ApiError::from(&error));
                 outcomes.set(position, outcome);

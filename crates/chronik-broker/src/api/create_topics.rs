@@ -19,13 +19,13 @@ use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
 
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
+use crate::audit::Logger;
 use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::config::{TOPIC_CONFIGS, TopicOverrides};
 use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
-use super::requester::Requester;
 
 /// The first version that returns the partition count, replication factor and configs.
 const DETAILS_FROM: i16 = 5;
@@ -208,7 +208,7 @@ fn create(
         PendingResult { result: failed(name, error), proposal: None }
     }));
     drop(permissions);
-    let requester = Requester::of(&context);
+    let requester = context.requester();
     let outcomes = Outcomes::new(
         broker,
         context,
@@ -223,7 +223,7 @@ fn create(
             batch,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    tracing::info!(target: "audit::topics", "{created} for {requester}");
+                    requester.log(Logger::Topics, &created);
                 }
                 let outcome = outcome.map(|_| ()).map_err(|error| ApiError::from(&error));
                 outcomes.set(position, outcome);

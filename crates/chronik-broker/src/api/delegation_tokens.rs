@@ -198,8 +198,9 @@ fn after(now: TimestampMs, requested_ms: i64, max_ms: i64) -> TimestampMs {
 fn check_cluster(broker: &Broker, image: &MetadataImage) -> Result<(), ErrorCode> {
     let (cluster, limit) = (&broker.cluster, &broker.authenticator.delegation_tokens.limit);
     let now = cluster.clock.now().monotonic;
-    let refuse =
-        |cause: &str| cluster.audit.log(now, &format!("Refused to create a delegation token: {cause}"));
+    let refuse = |cause: &str| {
+        cluster.audit.lines.warn(now, &format!("Refused to create a delegation token: {cause}"))
+    };
     if image.format_version() < PARITY_FORMAT {
         refuse(&format!("tokens require metadata format {PARITY_FORMAT}. {FINALIZE_ADVICE}"));
         return Err(ErrorCode::UnsupportedVersion);

@@ -16,7 +16,6 @@ use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, Offset};
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
-use crate::api::requester::Requester;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -56,7 +55,7 @@ impl Api for DeleteRecords {
         let allowed: BTreeSet<String> =
             request.topics.iter().filter(|topic| may_delete(topic)).map(|topic| topic.name.clone()).collect();
         let topics = request.topics;
-        let requester: Arc<str> = Requester::of(&context).to_string().into();
+        let requester: Arc<str> = context.requester().to_string().into();
         let outcomes = Outcomes::new(
             broker,
             context,

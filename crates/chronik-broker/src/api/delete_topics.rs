@@ -15,12 +15,12 @@ use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, TopicId};
 
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
+use crate::audit::Logger;
 use crate::authorization::Permissions;
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
-use super::requester::Requester;
 
 /// The first version that accepts topic ids.
 const TOPIC_IDS_FROM: i16 = 6;
@@ -162,7 +162,7 @@ fn delete(
     });
     let deletions: Vec<(TopicId, String)> =
         targets.iter().map(|target| (target.topic_id, target.name.clone())).collect();
-    let client = Requester::of(&context);
+    let client = context.requester();
     // Early enough for the response to arrive in time.
     let deadline = context.now.monotonic.plus_ms(u64::try_from(timeout_ms).unwrap_or(0) * 4 / 5);
     let outcomes = Outcomes::new(
@@ -184,7 +184,7 @@ fn delete(
             deadline,
             Box::new(move |outcome| {
                 if outcome.is_ok() {
-                    tracing::info!(target: "audit::topics", "Deleted topic '{name}' for {client}");
+                    client.log(Logger::Topics, &format!("Deleted topic '{name}'"));
                 }
                 let outcome = outcome.map_err(|error| ApiError::from(&error));
                 outcomes.set(position, outcome);
@@ -232,7 +232,13 @@ fn resolve(
     for name in names.once {
         match image.topic(&name) {
             // Do not reveal whether a topic exists to a client that may not describe it.
-            _ if !permit.is_visible(&name) => responses.push(rejected(Some(name), TopicId::ZERO, DENIED)),
+            _ if !permit.is_visible(&name) => {
+                // Either call logs the denial.
+                if permit.may_delete(&name) {
+                    permit.permissions.deny(Operation::Describe, AclResource::topic(&name));
+                }
+                responses.push(rejected(Some(name), TopicId::ZERO, DENIED));
+            }
             Some(_) if !permit.may_delete(&name) => {
                 responses.push(rejected(Some(name), TopicId::ZERO, DENIED));
             }

@@ -64,7 +64,7 @@ pub(super) trait Api {
             Some(response) => context.reply(&response),
             None => context.close_too_large(reached),
         };
-        if let Some((context, request)) = context.decode_or(&body, reject) {
+        if let Some((mut context, request)) = context.decode_or(&body, reject) {
             // The decoded request owns its data, so release the frame now.
             drop(body);
             if let Some(RequiredAcl { operation, resource: Resource::Cluster }) = Self::REQUIRED_ACL
@@ -80,6 +80,7 @@ pub(super) trait Api {
                 }
                 return;
             }
+            context.audit = super::audited::begin(broker, &context, &request);
             Self::handle(broker, context, request);
         }
     }
@@ -94,6 +95,9 @@ pub(crate) struct ApiEntry {
     /// Sends a sample request of the given version, and decodes the response.
     #[cfg(test)]
     pub(crate) send_sample: fn(&crate::tests::Fixture, i16),
+    /// Sends a sample request in the newest version, without waiting for the response.
+    #[cfg(test)]
+    pub(crate) post_sample: fn(&crate::tests::Fixture),
 }
 
 impl ApiEntry {
@@ -111,6 +115,8 @@ impl ApiEntry {
             },
             runs_concurrently: A::RUNS_CONCURRENTLY,
             run: A::run,
+            #[cfg(test)]
+            post_sample: |fixture| drop(fixture.send(A::VERSIONS.1, &A::sample())),
             #[cfg(test)]
             send_sample: |fixture, version| {
                 let _: A::Response = fixture.call(version, &A::sample());

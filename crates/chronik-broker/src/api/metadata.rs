@@ -86,6 +86,7 @@ impl Api for Metadata {
                 broker.controller.auto_create_topics(
                     missing,
                     CreationTrigger::Lookup,
+                    Some(context.requester()),
                     Box::new(move |failures| {
                         let failure = |name: &str| {
                             failures.iter().find(|(failed, _)| failed == name).map(|(_, error)| *error)

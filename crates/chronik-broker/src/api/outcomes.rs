@@ -58,8 +58,8 @@ impl<T: Send + 'static> Outcomes<T> {
         count: usize,
         finish: Finish<T>,
     ) -> Self {
-        let connection = Arc::clone(&context.connection);
-        Self::held_by(Some(&connection), broker, context, count, finish)
+        let connection = context.cancelled_by();
+        Self::held_by(connection.as_ref(), broker, context, count, finish)
     }
 
     /// Like [`Self::new`], but the request survives a client disconnect, and counts as in flight until it finishes.

@@ -7,12 +7,12 @@ use chronik_controller::ApiError;
 use chronik_metadata::{MetadataImage, ProposeError};
 use chronik_types::ErrorCode;
 
+use crate::audit::Logger;
 use crate::broker::Broker;
 use crate::cluster::Planned;
 use crate::context::RequestContext;
 
 use super::outcomes::Outcomes;
-use super::requester::Requester;
 
 /// The timeout in milliseconds. These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
@@ -31,7 +31,7 @@ pub(super) fn run<T: Send + 'static>(
             || Err(ApiError::new(ErrorCode::RequestTimedOut, "The change was not applied in time."));
         respond(context, outcomes.pop().flatten().unwrap_or_else(timed_out));
     };
-    let requester = Requester::of(&context);
+    let requester = context.requester();
     let outcomes = Outcomes::new(broker, context, 1, Box::new(respond));
     let pending = outcomes.clone();
     let cluster = Arc::clone(&broker.cluster);
@@ -39,7 +39,7 @@ pub(super) fn run<T: Send + 'static>(
         Ok(image) => {
             let done = move |outcome: Result<T, ProposeError>| {
                 for line in outcome.iter().flat_map(audited) {
-                    tracing::info!(target: "audit", "{line} for {requester}");
+                    requester.log(Logger::Security, &line);
                 }
                 pending.set(0, outcome.map_err(|error| ApiError::from(&error)));
             };

@@ -207,7 +207,12 @@ fn validate(
     }
     drop(topic_permissions);
     if !missing.is_empty() && broker.cluster.config.auto_create_topics_enable {
-        broker.controller.auto_create_topics(missing, CreationTrigger::Produce, Box::new(|_| ()));
+        broker.controller.auto_create_topics(
+            missing,
+            CreationTrigger::Produce,
+            Some(context.requester()),
+            Box::new(|_| ()),
+        );
     }
     Validated { accepted, slots, topics }
 }

@@ -8,6 +8,7 @@ use chronik_security::Mechanism;
 use chronik_types::ErrorCode;
 
 use crate::api::entry::Api;
+use crate::audit::LoginOutcome;
 use crate::authentication::Authenticator;
 use crate::broker::Broker;
 use crate::connection::Step;
@@ -22,7 +23,7 @@ impl Api for SaslHandshake {
 
     const VERSIONS: (i16, i16) = (0, 1);
 
-    fn handle(_broker: &Arc<Broker>, context: RequestContext, request: SaslHandshakeRequest) {
+    fn handle(broker: &Arc<Broker>, context: RequestContext, request: SaslHandshakeRequest) {
         let connection = Arc::clone(&context.connection);
         if !Authenticator::may_begin(&connection, context.now.monotonic) {
             let error_code = ErrorCode::IllegalSaslState.code();
@@ -32,7 +33,13 @@ impl Api for SaslHandshake {
         let offered = &connection.access.mechanisms;
         let mechanisms: Vec<String> = offered.iter().map(ToString::to_string).collect();
         let wanted = request.mechanism.parse().ok().filter(|wanted: &Mechanism| offered.contains(wanted));
+        let refuse = |cause| {
+            // An unknown name is the client's text, which may be anything.
+            let protocol = request.mechanism.parse().map_or("SASL", Mechanism::name);
+            broker.cluster.record_login(&connection, protocol, LoginOutcome::Failed { user: None, cause });
+        };
         let Some(mechanism) = wanted else {
+            refuse("the listener does not offer this mechanism");
             let error_code = ErrorCode::UnsupportedSaslMechanism.code();
             let remedy = if mechanisms.is_empty() {
                 "this listener does not use SASL, so set its security.protocol to PLAINTEXT or SSL".to_owned()
@@ -55,6 +62,9 @@ impl Api for SaslHandshake {
                 None => Step::First(mechanism),
             };
         });
+        if connection.with_sasl_state(|sasl| matches!(sasl.step, Step::Refused(_))) {
+            refuse("re-authentication cannot change the mechanism");
+        }
         connection.expect_token(context.version() == 0);
         context.reply(&SaslHandshakeResponse { mechanisms, ..Default::default() });
     }

@@ -27,12 +27,10 @@ impl Api for SchemaRegistry {
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: SchemaRegistryRequest) {
         let SchemaRegistryRequest { method, target, body, caller, topic } = request;
         let request = Request { method, target, body };
+        let connection = &context.connection;
+        let client =
+            RegistryCaller { principal: (*connection.principal()).clone(), address: connection.peer.ip() };
         let Some(caller) = caller else {
-            let connection = &context.connection;
-            let caller = RegistryCaller {
-                principal: (*connection.principal()).clone(),
-                address: connection.peer.ip(),
-            };
             let respond = move |Response { status, body }| {
                 context.reply(&SchemaRegistryResponse {
                     status: status.cast_signed(),
@@ -40,7 +38,7 @@ impl Api for SchemaRegistry {
                     ..Default::default()
                 });
             };
-            return broker.registry.handle(request, caller, Box::new(respond));
+            return broker.registry.handle(request, client, Box::new(respond));
         };
         // Only a node may speak for another principal.
         let permissions = broker.access_control.permissions(&context);
@@ -51,7 +49,20 @@ impl Api for SchemaRegistry {
             return context.reply(&SchemaRegistryResponse { error_code, body, ..Default::default() });
         };
         let caller = RegistryCaller { principal: original.principal().clone(), address: original.host() };
-        let respond = move |response| context.reply(&response);
+        // The forwarding node logs a change. A client that acts as a node must not avoid that.
+        let is_audited = broker.cluster.audit.is_on() && !super::audited::is_between_nodes(&context);
+        let audited = is_audited
+            .then(|| chronik_registry::Operation::parse(&request).ok())
+            .flatten()
+            .map(|it| (Arc::clone(&broker.registry), it));
+        let respond = move |response: SchemaRegistryResponse| {
+            if let Some((registry, operation)) = audited.filter(|_| response.status != 0) {
+                let outcome =
+                    Response { status: response.status.unsigned_abs(), body: response.body.clone() };
+                registry.audit(&client, &operation, &outcome, true);
+            }
+            context.reply(&response);
+        };
         broker.registry.handle_forwarded((request, caller), &topic.unwrap_or_default(), respond);
     }
 }

@@ -8,15 +8,17 @@ use std::sync::Arc;
 use chronik_controller::{ApiError, NewTopic, PARTITIONS_PER_REQUEST_MAX, Placer};
 use chronik_coordinator::InternalTopic;
 use chronik_metadata::{Command, CommandError, MetadataImage, ProposeError};
+use chronik_security::{Operation, Resource};
+use chronik_types::ErrorCode;
 use parking_lot::Mutex;
 
+use crate::audit::{Logger, Requester};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::streams::MissingTopics;
 use crate::quotas::Mutations;
 
 use super::metadata::may_create_topic;
-use super::requester::Requester;
 
 /// Starts creating a group's missing topics, unless an attempt is in flight. Fails, with a sentence for the member's
 /// status, unless the member may create all of them.
@@ -29,6 +31,7 @@ pub(super) fn create_missing(
     let missing = broker.groups.missing_internal_topics(now, group_id);
     let permissions = broker.access_control.permissions(context);
     if let Some(topic) = missing.topics.iter().find(|topic| !may_create_topic(&permissions, &topic.name)) {
+        permissions.deny(Operation::Create, Resource::topic(&topic.name));
         return Err(format!(
             "The member is not authorized to CREATE the topic {}. Add that ACL, or create the topics.",
             topic.name
@@ -36,7 +39,7 @@ pub(super) fn create_missing(
     }
     drop(permissions);
     if missing.begin_creation(now) {
-        let (mutations, requester) = (broker.quotas.unmuted_mutations(context), Requester::of(context));
+        let (mutations, requester) = (broker.quotas.unmuted_mutations(context), context.requester());
         let attempt = Attempt { broker: Arc::clone(broker), missing, error: Mutex::default() };
         broker.cluster.with_fresh_image(move |image| {
             let image =
@@ -94,15 +97,18 @@ impl Attempt {
     fn propose(self: Arc<Self>, proposals: Vec<Proposal>, requester: &Requester) {
         for Proposal { name, partition_count, replication_factor, commands } in proposals {
             let (attempt, requester) = (Arc::clone(&self), requester.clone());
-            let done = Box::new(move |outcome| match outcome {
-                Ok(_) => tracing::info!(
-                    target: "audit::topics",
-                    "Created topic '{name}' with {partition_count} partitions and replication factor \
+            let done = Box::new(move |outcome: Result<_, ProposeError>| {
+                let error = outcome.as_ref().err().map_or(ErrorCode::None, ProposeError::error_code);
+                attempt.broker.cluster.report_auto_creation(Some(&requester), &name, error);
+                match outcome {
+                    Ok(_) => Logger::Topics.log(&format!(
+                        "Created topic '{name}' with {partition_count} partitions and replication factor \
                      {replication_factor} for {requester}, a member of streams group {:?}",
-                    attempt.missing.group_id
-                ),
-                Err(ProposeError::Refused { error: CommandError::TopicExists { .. }, .. }) => {}
-                Err(error) => attempt.fail(failure(&name, &ApiError::from(&error))),
+                        attempt.missing.group_id
+                    )),
+                    Err(ProposeError::Refused { error: CommandError::TopicExists { .. }, .. }) => {}
+                    Err(error) => attempt.fail(failure(&name, &ApiError::from(&error))),
+                }
             });
             self.broker.controller.propose_new_partitions(commands, done);
         }

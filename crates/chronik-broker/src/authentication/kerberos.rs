@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chronik_security::{AuthenticationFailure, Principal};
 
-use super::{Attempt, AuthCallback, AuthOutcome, Authenticator, LOGGED_CHARS_MAX};
+use super::{Attempt, AuthCallback, AuthOutcome, Authenticator};
 use crate::audit::sanitize;
 use crate::connection::{KerberosExchange, KerberosStep, Step};
 
@@ -54,4 +54,4 @@ impl Authenticator {
 }
 
 /// The library's messages contain the names in a ticket.
-const CAUSE_CHARS_MAX: usize = 6 * LOGGED_CHARS_MAX;
+const CAUSE_CHARS_MAX: usize = 384;

@@ -21,7 +21,7 @@ use chronik_security::{
 use chronik_types::{MonotonicMs, Now, TimestampMs};
 use parking_lot::Mutex;
 
-use crate::audit::sanitize;
+use crate::audit::LoginOutcome;
 use crate::cluster::Cluster;
 use crate::connection::{Connection, Session, Step};
 
@@ -30,8 +30,6 @@ pub use kerberos::KerberosAcceptor;
 use passwords::Found;
 pub(crate) use passwords::Passwords;
 
-/// The maximum number of characters logged of an unverified user name.
-const LOGGED_CHARS_MAX: usize = 64;
 /// The challenge for a rejected token. The client replies with one byte, and then gets the failure.
 const TOKEN_REJECTED: &[u8] = br#"{"status":"invalid_token"}"#;
 
@@ -303,7 +301,7 @@ impl Authenticator {
                         "The groups in tokens are ignored, also by DENY ACLs, until the cluster uses data format \
                          {ACCESS_FORMAT}. {FINALIZE_ADVICE}"
                     );
-                    self.cluster.audit.log(attempt.now.monotonic, &line);
+                    self.cluster.audit.lines.warn(attempt.now.monotonic, &line);
                 }
                 self.start_session(attempt, principal, Some(ends_at), Vec::new())
             }
@@ -355,11 +353,10 @@ impl Authenticator {
         let lifetime_ms = reauth_ms.into_iter().chain(token_ms).min();
         let began_at = attempt.now.monotonic;
         self.count(attempt.mechanism, true);
-        tracing::debug!(
-            target: "audit",
-            "{principal} authenticated with {} from {}",
-            attempt.mechanism,
-            attempt.connection.peer
+        self.cluster.report_login(
+            &attempt.connection,
+            attempt.mechanism.name(),
+            LoginOutcome::LoggedIn(&principal),
         );
         attempt.connection.start_session(Session {
             mechanism: attempt.mechanism,
@@ -385,17 +382,8 @@ impl Authenticator {
 
     fn record_failure(&self, attempt: &Attempt, user: Option<&str>, failure: impl std::fmt::Display) {
         self.count(attempt.mechanism, false);
-        let claimed =
-            user.map(|user| format!(" as '{}'", sanitize(user, LOGGED_CHARS_MAX))).unwrap_or_default();
-        let address = attempt.connection.peer.ip();
-        let listener = attempt.connection.listener.as_deref().unwrap_or("PLAINTEXT");
-        self.cluster.audit.log(
-            attempt.now.monotonic,
-            &format!(
-                "Failed authentication{claimed} with {} from {address} on {listener}: {failure}",
-                attempt.mechanism
-            ),
-        );
+        let outcome = LoginOutcome::Failed { user, cause: &failure.to_string() };
+        self.cluster.report_login(&attempt.connection, attempt.mechanism.name(), outcome);
     }
 
     fn count(&self, mechanism: Mechanism, succeeded: bool) {

@@ -27,7 +27,7 @@ impl AccessControl {
             return format!("{} {}", host.to_canonical(), principal.encode());
         }
         let user = principal.without_groups();
-        encode_for_release_4(&user, host, self.authorizer.is_super_user(&user))
+        encode_for_release_4(&user, host, self.cluster.authorizer.is_super_user(&user))
     }
 }
 

@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_metadata::{ACCESS_FORMAT, MetadataImage};
 use chronik_protocol::api::ApiKey;
-use chronik_security::{Authorizer, Operation, Principal, Requester, Resource, ResourceType};
-use chronik_types::{ErrorCode, MonotonicMs, NodeId};
+use chronik_security::{Operation, Principal, Requester, Resource, ResourceType};
+use chronik_types::{ErrorCode, NodeId};
 
-use crate::audit::sanitize;
+use crate::audit::Event;
 use crate::cluster::Cluster;
 use crate::config::Authorization;
 use crate::connection::{Connection, ConnectionId};
@@ -63,8 +63,6 @@ pub(crate) const NODE_APIS: [ApiKey; 18] = [
 ];
 /// An upper bound on the operation codes.
 const OPERATION_CODES: usize = 16;
-/// The maximum number of characters logged of a name.
-const LOGGED_CHARS_MAX: usize = 249;
 
 /// The number of ACL denials, by operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,7 +77,6 @@ pub struct DenialCounts {
 pub(crate) struct AccessControl {
     cluster: Arc<Cluster>,
     mode: Authorization,
-    authorizer: Authorizer,
     denied: [AtomicU64; OPERATION_CODES],
     would_deny: [AtomicU64; OPERATION_CODES],
 }
@@ -90,10 +87,6 @@ impl AccessControl {
         let security = &cluster.config.security;
         Self {
             mode: security.authorization,
-            authorizer: Authorizer::new(
-                security.super_users.iter().cloned(),
-                cluster.config.allow_everyone_if_no_acl_found,
-            ),
             cluster: Arc::clone(cluster),
             denied: Default::default(),
             would_deny: Default::default(),
@@ -145,12 +138,12 @@ impl AccessControl {
             } else {
                 Requester::new(requester.principal().without_groups(), requester.host())
             };
-        Permissions(Some(Checked { access_control: self, image, original_requester, api_key }))
+        Permissions(Some(Checked { access_control: self, image, original_requester, api_key, route: None }))
     }
 
     /// Returns the client's permissions for `operation` on topics, backed by its connection's cache.
     pub(crate) fn topics(&self, context: &RequestContext, operation: Operation) -> TopicPermissions<'_> {
-        TopicPermissions::new(self, &context.connection, context.api_key(), operation)
+        TopicPermissions::new(self, context, operation)
     }
 
     /// Returns whether the peer is a cluster node and `api_key` is not an inter-node API.
@@ -199,9 +192,15 @@ struct Checked<'a> {
     image: Arc<MetadataImage>,
     original_requester: Requester,
     api_key: ApiKey,
+    route: Option<&'static str>,
 }
 
 impl Permissions<'_> {
+    /// Names the HTTP method and route in the events of denials.
+    pub(crate) fn with_route(self, route: &'static str) -> Self {
+        Self(self.0.map(|checked| Checked { route: Some(route), ..checked }))
+    }
+
     /// Returns whether no ACLs apply.
     pub(crate) fn is_unrestricted(&self) -> bool {
         self.0.is_none()
@@ -216,7 +215,7 @@ impl Permissions<'_> {
     /// allow the request.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(Checked { access_control, image, original_requester, .. }) = &self.0 else { return true };
-        access_control.authorizer.allows(image.acls(), original_requester, operation, resource)
+        access_control.cluster.authorizer.allows(image.acls(), original_requester, operation, resource)
     }
 
     /// Returns whether to include a resource in a listing. Omissions are not recorded as denials.
@@ -227,7 +226,12 @@ impl Permissions<'_> {
     /// Returns whether the ACLs allow the operation on any resource of this type.
     pub(crate) fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
         let Some(Checked { access_control, image, original_requester, .. }) = &self.0 else { return true };
-        access_control.authorizer.allows_any(image.acls(), original_requester, operation, resource_type)
+        access_control.cluster.authorizer.allows_any(
+            image.acls(),
+            original_requester,
+            operation,
+            resource_type,
+        )
     }
 
     /// Returns the operations in `all` that the client may perform, as a bit set indexed by operation code (KIP-430).
@@ -242,23 +246,22 @@ impl Permissions<'_> {
 
     /// Counts and logs a denial. Returns whether the operation may proceed anyway, as in audit-only mode.
     pub(crate) fn deny(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let Some(Checked { access_control, original_requester, api_key, .. }) = &self.0 else { return true };
+        let Some(Checked { access_control, original_requester, api_key, route, .. }) = &self.0 else {
+            return true;
+        };
         let passes = self.is_audit_only();
         let counts = if passes { &access_control.would_deny } else { &access_control.denied };
         if let Some(count) = counts.get(index_of(operation)) {
             count.fetch_add(1, Ordering::Relaxed);
         }
-        let now: MonotonicMs = access_control.cluster.clock.now().monotonic;
-        let verdict = if passes { "would be denied" } else { "is denied" };
-        let (principal, host) = (
-            sanitize(&original_requester.principal().to_string(), LOGGED_CHARS_MAX),
-            original_requester.host(),
-        );
-        let (operation, kind, name) =
-            (operation.name(), resource.resource_type.name(), sanitize(resource.name, LOGGED_CHARS_MAX));
-        let line =
-            format!("{principal} at {host} {verdict} {operation} on {kind} '{name}' ({api_key} request)");
-        access_control.cluster.audit.log(now, &line);
+        access_control.cluster.report(&Event::Denial {
+            actor: (original_requester.principal(), original_requester.host()),
+            api_key: *api_key,
+            route: *route,
+            operation,
+            resource,
+            error: (!passes).then(|| rejection(resource.resource_type).0),
+        });
         passes
     }
 

@@ -1,16 +1,18 @@
 //! Topic authorization for Produce and Fetch. Each connection caches its authorized topics until any ACL changes, so
-//! the usual check is one set lookup without a shared lock.
+//! the usual check is one set lookup without a shared lock. A miss is also the event of a data access.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 
 use chronik_metadata::TopicImage;
 use chronik_protocol::api::ApiKey;
 use chronik_security::{Operation, Resource};
-use chronik_types::TopicId;
+use chronik_types::{MonotonicMs, TopicId};
 
 use super::{AccessControl, Permissions};
+use crate::audit::{Event, REPEAT_MS};
 use crate::connection::{AuthorizedTopics, Connection};
+use crate::context::RequestContext;
 
 /// The maximum number of cached topics per connection, at about 20 bytes each. Further topics are authorized on every
 /// request.
@@ -27,20 +29,27 @@ pub(crate) struct TopicPermissions<'a> {
     /// Created on the first cache miss.
     permissions: OnceCell<Permissions<'a>>,
     newly_authorized: RefCell<Vec<TopicId>>,
+    /// Whether the user gets or sends records.
+    is_access: bool,
+    now: MonotonicMs,
+    /// When one of the newly authorized topics needs its next event.
+    expires_at: Cell<MonotonicMs>,
 }
 
 impl<'a> TopicPermissions<'a> {
     pub(super) fn new(
         access_control: &'a AccessControl,
-        connection: &Arc<Connection>,
-        api_key: ApiKey,
+        context: &RequestContext,
         operation: Operation,
     ) -> Self {
+        let (connection, api_key, now) = (&context.connection, context.api_key(), context.now.monotonic);
         let cached = (!access_control.is_off() && connection.access.node.is_none()).then(|| {
             let acls_changed_at = access_control.cluster.metadata.image().acls_changed_at();
             let principal = connection.principal();
             let cached = connection.authorized_topics().filter(|cached| {
-                cached.acls_changed_at == acls_changed_at && Arc::ptr_eq(&cached.principal, &principal)
+                cached.acls_changed_at == acls_changed_at
+                    && Arc::ptr_eq(&cached.principal, &principal)
+                    && now < cached.expires_at
             });
             cached.unwrap_or_else(|| Arc::new(AuthorizedTopics::new(acls_changed_at, principal)))
         });
@@ -52,6 +61,9 @@ impl<'a> TopicPermissions<'a> {
             cached,
             permissions: OnceCell::new(),
             newly_authorized: RefCell::default(),
+            is_access: api_key != ApiKey::ShareAcknowledge && !context.is_sampling,
+            now,
+            expires_at: Cell::new(MonotonicMs(u64::MAX)),
         }
     }
 
@@ -62,11 +74,34 @@ impl<'a> TopicPermissions<'a> {
             return true;
         }
         let resource = Resource::topic(&topic.name);
-        if self.permissions().allows(self.operation, resource) {
-            self.newly_authorized.borrow_mut().push(topic.id);
-            return true;
+        let is_allowed = self.permissions().allows(self.operation, resource);
+        if !is_allowed && !self.permissions().deny(self.operation, resource) {
+            return false;
         }
-        self.permissions().deny(self.operation, resource)
+        // A topic that is cached without an event would hide a later access.
+        if self.audit(&topic.name) && is_allowed {
+            self.newly_authorized.borrow_mut().push(topic.id);
+        }
+        true
+    }
+
+    /// Logs a data access. Returns false if the audit log needs an event that this request does not cause.
+    pub(crate) fn audit(&self, topic: &str) -> bool {
+        let (cluster, Self { api_key, operation, .. }) = (&self.access_control.cluster, self);
+        let Some(cached) = self.cached.as_ref().filter(|_| cluster.audit.is_on()) else { return true };
+        let event = Event::Access {
+            actor: (&cached.principal, self.connection.peer.ip()),
+            api_key: *api_key,
+            operation: *operation,
+            topic,
+        };
+        if self.is_access
+            && let Some(next_at) = cluster.report(&event)
+        {
+            // Topics that are due at different times clear the cache at most once a minute.
+            self.expires_at.set(self.expires_at.get().min(next_at.max(self.now.plus_ms(REPEAT_MS))));
+        }
+        self.is_access
     }
 
     /// Like [`Self::authorize`], for the name of a topic that does not exist.
@@ -94,6 +129,7 @@ impl Drop for TopicPermissions<'_> {
         let newly_authorized = self.newly_authorized.take();
         let Some(cached) = self.cached.take().filter(|_| !newly_authorized.is_empty()) else { return };
         let mut cached = (*cached).clone();
+        cached.expires_at = cached.expires_at.min(self.expires_at.get());
         let topics = cached.topics_mut(self.operation);
         if topics.len().saturating_add(newly_authorized.len()) <= CACHED_MAX {
             topics.extend(newly_authorized);

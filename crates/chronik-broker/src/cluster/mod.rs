@@ -1,6 +1,7 @@
 //! This broker's view of its cluster: the metadata, the effective configs, its own identity and its quorum lease. It
 //! also proposes metadata changes. All other components depend on this one.
 
+mod auditing;
 mod channel;
 mod endpoints;
 mod futures;
@@ -16,6 +17,7 @@ use chronik_disk::DiskState;
 use chronik_log::LogConfig;
 use chronik_metadata::{ConfigResource, MetadataImage, MetadataLog, PartitionImage, Roles, TopicImage};
 use chronik_replication::INELIGIBLE_EPOCH;
+use chronik_security::Authorizer;
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now};
 
 use crate::audit::Audit;
@@ -50,6 +52,7 @@ pub struct Cluster {
     pub(crate) clock: SharedClock,
     pub(crate) timers: Timers,
     pub(crate) audit: Audit,
+    pub(crate) authorizer: Authorizer,
     pub(crate) random: Random,
     /// A random id that distinguishes this process from the node's earlier incarnations.
     pub(crate) incarnation: u128,
@@ -77,6 +80,10 @@ impl Cluster {
             controller_channel: OnceLock::new(),
             connections: OnceLock::new(),
             audit: Audit::default(),
+            authorizer: Authorizer::new(
+                config.security.super_users.iter().cloned(),
+                config.allow_everyone_if_no_acl_found,
+            ),
             timers: Timers::default(),
             next_parked_id: AtomicU64::new(1),
             is_stopping: AtomicBool::new(false),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_security::{Operation, Principal};
-use chronik_types::{LogIndex, TopicId};
+use chronik_types::{LogIndex, MonotonicMs, TopicId};
 
 /// The topics that a client was authorized to read or write, valid until any ACL changes.
 #[derive(Clone, Debug)]
@@ -13,6 +13,8 @@ pub(crate) struct AuthorizedTopics {
     pub(crate) acls_changed_at: LogIndex,
     /// The authorized principal.
     pub(crate) principal: Arc<Principal>,
+    /// When the audit log needs the next access to one of the topics.
+    pub(crate) expires_at: MonotonicMs,
     readable: BTreeSet<TopicId>,
     writable: BTreeSet<TopicId>,
 }
@@ -20,7 +22,13 @@ pub(crate) struct AuthorizedTopics {
 impl AuthorizedTopics {
     /// Creates an empty cache.
     pub(crate) fn new(acls_changed_at: LogIndex, principal: Arc<Principal>) -> Self {
-        Self { acls_changed_at, principal, readable: BTreeSet::new(), writable: BTreeSet::new() }
+        Self {
+            acls_changed_at,
+            principal,
+            expires_at: MonotonicMs(u64::MAX),
+            readable: BTreeSet::new(),
+            writable: BTreeSet::new(),
+        }
     }
 
     /// Returns the readable topics for `Operation::Read`, and the writable topics otherwise.

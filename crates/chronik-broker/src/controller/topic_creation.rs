@@ -15,6 +15,7 @@ use chronik_types::log_event::PROGRESS;
 use parking_lot::Mutex;
 
 use super::Controller;
+use crate::audit::Requester;
 
 /// The configs that the schema registry gives the topic that it creates or adopts.
 pub(crate) const MANAGED_SCHEMA_TOPIC_CONFIGS: [(&str, &str); 5] = [
@@ -181,7 +182,7 @@ impl Controller {
             return;
         }
         let names = std::iter::once(name.to_owned()).collect();
-        self.auto_create_topics(names, CreationTrigger::Lookup, Box::new(move |_| then()));
+        self.auto_create_topics(names, CreationTrigger::Lookup, None, Box::new(move |_| then()));
     }
 
     /// Creates missing topics with the broker's defaults, and calls `done` with the failures. A topic that another
@@ -190,6 +191,7 @@ impl Controller {
         self: &Arc<Self>,
         mut names: BTreeSet<String>,
         trigger: CreationTrigger,
+        requester: Option<Requester>,
         done: AutoCreated,
     ) {
         let controller = Arc::clone(self);
@@ -200,7 +202,7 @@ impl Controller {
                     let now = controller.cluster.clock.now().monotonic;
                     names.retain(|name| !controller.partitions.deleted_topics.may_include(&image, name, now));
                 }
-                controller.auto_create_in(&image, names, done);
+                controller.auto_create_in(&image, names, requester.as_ref(), done);
             }
             Err(error) => {
                 tracing::debug!("Cannot auto-create topics: {error}");
@@ -213,6 +215,7 @@ impl Controller {
         self: &Arc<Self>,
         image: &MetadataImage,
         mut names: BTreeSet<String>,
+        requester: Option<&Requester>,
         done: AutoCreated,
     ) {
         // Another request may have created a topic first.
@@ -256,6 +259,7 @@ impl Controller {
                     if is_schema_topic {
                         tracing::warn!("Cannot create the schema registry's topic {name}: {}", error.message);
                     }
+                    self.cluster.report_auto_creation(requester, &name, error.code);
                     let failure = (error.code != ErrorCode::TopicAlreadyExists).then_some((name, error.code));
                     finish_one(&progress, failure);
                     continue;
@@ -264,10 +268,14 @@ impl Controller {
             let (partition_count, replication_factor) =
                 (planned.replicas.len(), planned.replication_factor());
             let progress = Arc::clone(&progress);
+            let (cluster, requester) = (Arc::downgrade(&self.cluster), requester.cloned());
             self.propose_new_partitions(
                 planned.commands,
                 Box::new(move |outcome| {
-                    let failure = match outcome {
+                    if let Some(cluster) = cluster.upgrade() {
+let error = outcome.as_ref().err().map_or(ErrorCode::None, ProposeError::error_code);
+cluster.report_auto_creation(requester.as_ref(), &name, error); }
+let failure = match outcome {
                         Ok(_) => {
                             tracing::info!(
                                 "Successfully auto-created topic '{name}' with {partition_count} partitions and \

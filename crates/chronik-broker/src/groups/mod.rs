@@ -301,9 +301,9 @@ impl Groups {
     ) {
         let shard = self.shard_of(context.now, group_id);
         let caller = coordinator_context(&self.partitions.cluster, &context);
-        let (now, connection) = (context.now, Arc::clone(&context.connection));
+        let (now, connection) = (context.now, context.cancelled_by());
         let respond: ResponseCallback<Response> = Box::new(move |response| reply::send(context, response));
-        shard.submit_as(now, origin, caller.request_id, Some(&connection), respond, |coordinator| {
+        shard.submit_as(now, origin, caller.request_id, connection.as_ref(), respond, |coordinator| {
             // Read the clock again, because the request may have waited for a shard that was blocked on disk IO.
             run(coordinator, self.partitions.cluster.clock.now(), &caller)
         });

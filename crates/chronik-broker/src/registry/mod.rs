@@ -7,6 +7,7 @@
 //!
 //! The tasks run on one disk thread at a time, and give parsing and comparison to workers.
 
+mod auditing;
 mod follower;
 mod forward;
 mod leader;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use chronik_log::CleanupPolicy;
 use chronik_metadata::{Command, ConfigResource, SCHEMA_REGISTRY_MANAGED, SetConfig};
 use chronik_registry::{Permissions as _, Request, Response, State};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::requests::codes;
 use super::topic::{Located, TopicOwner};
 use super::writer::audit;
 use super::{Registry, RegistryCaller, Unavailable, WAIT_MS_MAX};
+use crate::audit::{Activity, Resources};
 use crate::controller::MANAGED_SCHEMA_TOPIC_CONFIGS;
 
 /// A route that Confluent's API does not have.
@@ -34,6 +35,14 @@ impl OwnRoute {
         }
     }
 
+    const fn route(self) -> &'static str {
+        match self {
+            Self::Status | Self::AuthorizedStatus => "GET /chronik/status",
+            Self::Adopt => "POST /chronik/adopt",
+            Self::Release => "POST /chronik/release",
+        }
+    }
+
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Status | Self::AuthorizedStatus => "status",
@@ -44,12 +53,20 @@ impl OwnRoute {
 }
 
 impl Registry {
+    pub(super) fn audit_own(&self, route: OwnRoute, caller: &RegistryCaller, response: &Response) {
+        if !route.route().starts_with("GET") {
+            let topic =
+                Resources::one("topic", self.locate(&self.cluster.metadata.image()).name, Value::Null);
+            self.report(caller, (route.route(), Activity::Update), &topic, response, true);
+        }
+    }
+
     pub(super) async fn run_own(
         self: &Arc<Self>,
         route: OwnRoute,
         caller: &RegistryCaller,
     ) -> Result<Response, Response> {
-        if route != OwnRoute::Status && !self.permissions(caller).authorize_cluster() {
+        if route != OwnRoute::Status && !self.permissions(caller, route.route()).authorize_cluster() {
             let text = "To adopt or release the registry's topic, or to import schemas, a user needs ALTER_CONFIGS on the \
                         cluster.";
             return Err(Response::error(codes::DENIED, text));

@@ -15,12 +15,12 @@ use crate::authorization::Permissions;
 pub(super) struct SubjectPermissions<'a>(Permissions<'a>);
 
 impl Registry {
-    pub(super) fn permissions(&self, caller: &RegistryCaller) -> SubjectPermissions<'_> {
-        SubjectPermissions(self.access_control.permissions_for(
-            &caller.principal,
-            caller.address,
-            ApiKey::SchemaRegistry,
-        ))
+    pub(super) fn permissions(&self, caller: &RegistryCaller, route: &'static str) -> SubjectPermissions<'_> {
+        SubjectPermissions(
+            self.access_control
+                .permissions_for(&caller.principal, caller.address, ApiKey::SchemaRegistry)
+                .with_route(route),
+        )
     }
 }
 

@@ -90,7 +90,9 @@ impl Registry {
                     Ok(_counted) => Box::pin(registry.run_own(route, &caller)).await,
                     Err(response) => Err(response),
                 };
-                respond(route.name(), result.unwrap_or_else(|response| response));
+                let response = result.unwrap_or_else(|response| response);
+                registry.audit_own(route, &caller, &response);
+                respond(route.name(), response);
             });
         }
         let call = match self.route(request, caller) {
@@ -98,13 +100,17 @@ impl Registry {
             Err(response) => return respond(NO_ROUTE, response),
         };
         let route = call.operation.name();
-        let found = self.with_environment(&self.state(), &call.caller, &Writer::Remote, |environment| {
+        let found = self.with_environment(&self.state(), &call, &Writer::Remote, |environment| {
             call.operation.respond_at_once(environment)
         });
         match (found, counted) {
             (Some(response), _) | (None, Err(response)) => respond(route, response),
             (None, Ok(counted)) => self.executor.spawn(async move {
-                let result = Box::pin(registry.run(&Arc::new(call))).await;
+                let call = Arc::new(call);
+                let result = Box::pin(registry.run(&call)).await;
+                if let Err(refusal) = &result {
+                    registry.audit(&call.caller, &call.operation, refusal, false);
+                }
                 drop(counted);
                 respond(route, result.unwrap_or_else(|response| response));
             }),
@@ -130,7 +136,7 @@ impl Registry {
         Ok(Counted { registry: Arc::clone(self), size_bytes })
     }
 
-    /// Runs a request on current contents, and then on the writer if it changes them.
+    /// Runs a request on current contents, and then on the writer if it changes them. An error is a refusal before that.
     async fn run(self: &Arc<Self>, call: &Arc<Call>) -> Result<Response, Response> {
         if let Some(response) = self.respond_locally(call, self.follower.is_current()).await {
             return Ok(response);
@@ -141,8 +147,14 @@ impl Registry {
         };
         let obstacle = self.locate(&self.cluster.metadata.image()).write_obstacle();
         match self.execute(call, snapshot.state, obstacle.map_or(Writer::Remote, Writer::ReadOnly)).await? {
-            Outcome::Respond(response) => Ok(response),
-            Outcome::NeedsWriter | Outcome::Write { .. } => self.change(call).await,
+            // Producers register known schemas all the time, which changes nothing.
+            Outcome::Respond(response) if response.status < 400 => Ok(response),
+            Outcome::Respond(refusal) => Err(refusal),
+            Outcome::NeedsWriter | Outcome::Write { .. } => {
+                let response = self.change(call).await.unwrap_or_else(|response| response);
+                self.audit(&call.caller, &call.operation, &response, true);
+                Ok(response)
+            }
         }
     }
 
@@ -153,7 +165,7 @@ impl Registry {
         }
         let (registry, call) = (Arc::clone(self), Arc::clone(call));
         let job = move || {
-            registry.with_environment(&registry.state(), &call.caller, &Writer::Remote, |environment| {
+            registry.with_environment(&registry.state(), &call, &Writer::Remote, |environment| {
                 call.operation.respond_locally(environment, can_catch_up)
             })
         };
@@ -176,9 +188,8 @@ impl Registry {
                     "The schema registry is overloaded; try again later.",
                 ));
             }
-            Ok(registry.with_environment(&state, &call.caller, &writer, |environment| {
-                call.operation.execute(environment)
-            }))
+            Ok(registry
+                .with_environment(&state, &call, &writer, |environment| call.operation.execute(environment)))
         };
         self.on_worker(is_get, job).await.unwrap_or_else(|| {
             Err(Response::error(
@@ -191,7 +202,7 @@ impl Registry {
     fn with_environment<T>(
         &self,
         state: &State,
-        caller: &RegistryCaller,
+        call: &Call,
         writer: &Writer,
         run: impl FnOnce(&Environment<'_>) -> T,
     ) -> T {
@@ -206,7 +217,7 @@ impl Registry {
         run(&Environment {
             state,
             cache: &self.cache,
-            permissions: &self.permissions(caller),
+            permissions: &self.permissions(&call.caller, call.operation.route()),
             writer,
             check_size: &check_size,
             has_release_4_node: image

@@ -16,7 +16,7 @@ use super::forward::Attempt;
 use super::requests::{Call, codes};
 use super::topic::{PARTITION, TopicOwner};
 use super::{Registry, RegistryCaller, Unavailable, WAIT_MS_MAX};
-use crate::audit::sanitize;
+use crate::audit::{Logger, sanitize};
 use crate::cluster::callback;
 use crate::partition::Partition;
 
@@ -35,7 +35,7 @@ struct LogEnd {
 /// Logs a change of the registry.
 pub(super) fn audit(summary: &str, caller: &RegistryCaller) {
     let principal = sanitize(&caller.principal.to_string(), PRINCIPAL_CHARS_MAX);
-    tracing::info!(target: "audit::schemas", "{summary} for {principal} at {}", caller.address.to_canonical());
+    Logger::Schemas.log(&format!("{summary} for {principal} at {}", caller.address.to_canonical()));
 }
 
 impl Registry {

@@ -155,7 +155,7 @@ pub(super) fn fetched(response: &FetchResponse) -> (ErrorCode, bool) {
 }
 
 /// Calls every API that requires an ACL, and returns the error codes.
-fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
+pub(super) fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     let mut errors = Vec::new();
     macro_rules! call {
         ($api:ident, $version:literal, $request:expr, $response:ident: $response_type:ty => $code:expr) => {

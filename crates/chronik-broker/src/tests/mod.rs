@@ -3,6 +3,7 @@
 
 mod admin_timeouts;
 mod api_table;
+mod audit;
 mod authentication;
 mod authorization;
 mod balance;
@@ -503,7 +504,7 @@ impl Fixture {
     }
 
     /// Sends a request. The reply arrives in the returned slot, immediately or later.
-    fn send<Q: Message>(&self, version: i16, request: &Q) -> Pending {
+    pub(crate) fn send<Q: Message>(&self, version: i16, request: &Q) -> Pending {
         let frame = encode_request(77, Some("tests"), request, version).unwrap();
         self.send_frame(&frame.slice(FRAME_LENGTH_BYTES..))
     }

@@ -59,6 +59,11 @@ impl Operation {
     /// Runs the operation on a current state. It may parse and compare schemas, within their limits.
     pub fn execute(&self, environment: &Environment<'_>) -> Outcome {
         let outcome = Call::new(self, environment).execute();
+        debug_assert!(
+            !matches!(outcome, Ok(Outcome::Write { .. })) || self.changed_resource().is_some(),
+            "AUDIT-1: {} writes, but has no audit event",
+            self.route()
+        );
         outcome.unwrap_or_else(|error| error.response().map_or(Outcome::NeedsWriter, Outcome::Respond))
     }
 }

@@ -9,6 +9,7 @@ use axum::Extension;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use chronik_broker::{Login, LoginOutcome};
 use chronik_console::{Console, ConsoleResponse};
 use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
@@ -16,7 +17,7 @@ use hyper::{Method, StatusCode};
 use serde_json::json;
 
 use super::key::Key;
-use super::login::{Logins, Session};
+use super::login::{Logins, Session, audit};
 use super::response::{method_not_allowed, respond_json};
 use super::site::Site;
 use super::transport::Caller;
@@ -66,6 +67,7 @@ pub(super) async fn admit(
     let is_trusted = caller.is_node
         || site.telemetry.as_ref().is_none_or(|telemetry| anonymous::is_trusted(telemetry, &request.headers));
     if logins.is_none() && !is_trusted {
+        audit_wrong_token(&site, &request, caller);
         if public != Some(Public::Status) {
             return anonymous::rejection();
         }
@@ -90,6 +92,14 @@ pub(super) async fn admit(
         }
     }
     next.run(Request::from_parts(request, body)).await
+}
+
+/// A request without credentials is no attempt to log in.
+fn audit_wrong_token(site: &Site, request: &Parts, caller: Caller) {
+    if let Some(telemetry) = site.telemetry.as_ref().filter(|_| request.headers.contains_key(AUTHORIZATION)) {
+        let outcome = LoginOutcome::Failed { user: None, cause: "the metrics token is wrong" };
+        audit(telemetry, "metrics", Login::BEARER, caller.address, outcome);
+    }
 }
 
 fn public(request: &Parts, is_api: bool) -> Option<Public> {
@@ -135,7 +145,10 @@ async fn authenticate_program(
         };
     }
     let login =
-        request.headers.get(AUTHORIZATION).and_then(anonymous::parse_basic_login).ok_or_else(rejection)?;
+        request.headers.get(AUTHORIZATION).and_then(anonymous::parse_basic_login).ok_or_else(|| {
+            audit_wrong_token(site, request, caller);
+            rejection()
+        })?;
     logins.log_in(caller, login, false).await.map(Some)
 }
 

@@ -29,7 +29,7 @@ pub(super) type Changes = BTreeMap<String, Option<String>>;
 /// A small map of strings.
 #[derive(Debug)]
 pub(super) struct SharedState {
-    telemetry: Arc<Telemetry>,
+    pub(super) telemetry: Arc<Telemetry>,
     /// The uncommitted changes: at most one for each entry, besides those made during the current attempt.
     pending: Mutex<Changes>,
     changed: Notify,

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
+use chronik_broker::LoginOutcome;
 use chronik_console::ConsoleResponse;
 use hyper::http::request::Parts;
 
 use super::console::{redirect, respond};
 use super::key::{Key, cookies};
-use super::login::{Attempt, LoginError, LoginEvent, Logins, Method, Provider, SignOnError};
+use super::login::{Attempt, LoginError, Logins, Method, Provider, SignOnError};
 use super::routes::{Routes, get};
 use super::site::Site;
 use super::transport::Caller;
@@ -114,7 +115,7 @@ impl SignOn {
 
     /// Reports a failure, and shows its cause. The page never redirects by itself, so there can be no loop.
     fn fail(&self, caller: Caller, SignOnError { status, cause }: &SignOnError, page: &str) -> Response {
-        self.logins.report(caller, Method::SingleSignOn, LoginEvent::Failed { user: None, cause });
+        self.logins.report(caller, Method::SingleSignOn, LoginOutcome::Failed { user: None, cause });
         let (cause, query, page) = (escaped(cause), encoded(page), escaped(page));
         let body = format!(
             r#"<!doctype html>

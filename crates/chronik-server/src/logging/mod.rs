@@ -30,7 +30,7 @@ use crate::config::{LogFilter, LogFormat};
 pub(crate) use escape::for_text_line;
 pub use events::RecentEvents;
 pub use loggers::ProcessLoggers;
-pub(crate) use output::write_to;
+pub(crate) use output::{try_write_to, write_to};
 
 use events::EventRecorder;
 use output::LogOutput;
@@ -50,7 +50,8 @@ pub fn recent_events() -> &'static Arc<RecentEvents> {
 /// Sets up logging for the whole process, and returns the handle that changes levels. Only the first call has an
 /// effect.
 pub fn start(filter: &LogFilter, format: LogFormat, clock: Clock) -> io::Result<ProcessLoggers> {
-    let sink = Box::new(|bytes: &[u8]| write_to(io::stdout(), bytes));
+    // The lock keeps the audit log's lines apart from these.
+    let sink = Box::new(|bytes: &[u8]| write_to(io::stdout().lock(), bytes));
     let notice = Box::new(move |count| dropped_line(format, clock.now().wall, count));
     // A test in the same process may have set it already.
     drop(OUTPUT.set(LogOutput::start(sink, notice)?));

@@ -121,15 +121,21 @@ fn write_all_lines(shared: &Shared, mut sink: Sink, notice: &Notice) {
 /// Writes to standard output or standard error. Errors are ignored, so the process keeps running if the reader has
 /// exited (`chronik-server | head -1`).
 pub(crate) fn write_to(output: impl AsFd, mut bytes: &[u8]) {
+    drop(try_write_to(output, &mut bytes));
+}
+
+/// Writes all bytes. After an error, `bytes` are those that are not written.
+pub(crate) fn try_write_to(output: impl AsFd, bytes: &mut &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         match rustix::io::write(&output, bytes) {
-            Ok(written) => bytes = bytes.get(written..).unwrap_or_default(),
+            Ok(written) => *bytes = bytes.get(written..).unwrap_or_default(),
             Err(Errno::INTR) => {}
             // Another process that shares the terminal or pipe may have made it non-blocking.
             Err(Errno::AGAIN) => std::thread::park_timeout(FULL_PAUSE),
-            Err(_) => return,
+            Err(error) => return Err(error.into()),
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]

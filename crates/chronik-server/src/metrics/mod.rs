@@ -34,7 +34,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use chronik_broker::DenialCounts;
+use chronik_broker::{AuditLog, DenialCounts};
 use chronik_disk::DiskState;
 use chronik_net::tls::LiveTls;
 use chronik_net::{Clock, Gauges, RequestStats};
@@ -72,6 +72,7 @@ pub struct Telemetry {
     sockets: OnceLock<Gauges>,
     certificates: OnceLock<Vec<Arc<LiveTls>>>,
     token: OnceLock<Secret>,
+    audit_log: OnceLock<Arc<AuditLog>>,
     registry_port: OnceLock<Arc<RegistryPortStats>>,
     remote_bounds: Arc<RemoteBounds>,
 }
@@ -99,6 +100,7 @@ impl Telemetry {
             sockets: OnceLock::new(),
             certificates: OnceLock::new(),
             token: OnceLock::new(),
+            audit_log: OnceLock::new(),
             registry_port: OnceLock::new(),
             remote_bounds: Arc::default(),
         })
@@ -130,6 +132,16 @@ impl Telemetry {
     /// Registers the counters of the schema registry's port. Later calls are ignored.
     pub(crate) fn set_registry_port(&self, stats: Arc<RegistryPortStats>) {
         self.registry_port.get_or_init(|| stats);
+    }
+
+    /// Registers the audit log, before the node starts. Later calls are ignored.
+    pub fn set_audit_log(&self, log: Arc<AuditLog>) {
+        self.audit_log.get_or_init(|| log);
+    }
+
+    /// The audit log, if `audit.log` is set.
+    pub(crate) fn audit_log(&self) -> Option<&Arc<AuditLog>> {
+        self.audit_log.get()
     }
 
     /// Requires this token for everything but the health status. Later calls are ignored.
@@ -216,6 +228,14 @@ impl Collector for NodeCollector {
             telemetry.sockets.get(),
             telemetry.certificates.get().map_or(&[], Vec::as_slice),
         )?;
+        if let Some((written, dropped)) = telemetry.audit_log().map(|log| log.counts()) {
+            into.counter("chronik_audit_events", "Events written to the audit log.", written)?;
+            into.counter(
+                "chronik_audit_events_dropped",
+                "Audit events lost to a failed or slow output.",
+                dropped,
+            )?;
+        }
         if let Some(port) = telemetry.registry_port.get() {
             schema_registry::collect_port(&mut into, port)?;
         }

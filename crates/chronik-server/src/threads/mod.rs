@@ -1,5 +1,6 @@
 //! The background threads: one per task of the node, the sync pool, the log cleaner's, and the metadata log's.
 
+mod audit;
 mod cleaner;
 mod directory_watch;
 mod disk_health;
@@ -12,6 +13,7 @@ mod sync_pool;
 mod token_keys;
 mod worker;
 
+pub(crate) use audit::AuditWriter;
 pub use cleaner::start_cleaner;
 pub(crate) use directory_watch::start_directory_watch;
 pub(crate) use disk_health::{DiskWatch, monitor_disk, start_disk_watch};

@@ -18,8 +18,11 @@ use chronik_metadata::MetadataImage;
 use chronik_protocol::fetch::TOPIC_ID_VERSION;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_replication::INELIGIBLE_EPOCH;
-use chronik_types::{BrokerEpoch, ErrorCode, LogIndex, MonotonicMs, NodeId, Offset, PartitionIndex, TopicId};
+use chronik_types::{
+    BrokerEpoch, COUNTING_RACK, ErrorCode, LogIndex, MonotonicMs, NodeId, Offset, PartitionIndex, TopicId,
+};
 
+use crate::api::audited::is_between_nodes;
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::api::repeats::may_repeat;
 use crate::broker::Broker;
@@ -95,6 +98,17 @@ impl FetchPlan {
         }
     }
 
+    /// Logs the reads of a client that fetches as a follower, and so needs no ACL on the topics.
+    fn audit_follower(&self, broker: &Broker, context: &RequestContext) {
+        let (permissions, image) =
+            (broker.access_control.topics(context, Operation::Read), broker.cluster.metadata.image());
+        for topic in
+            self.targets.iter().filter_map(|it| image.topic_by_id(it.partition.as_ref().ok()?.topic_id))
+        {
+            permissions.audit(&topic.name);
+        }
+    }
+
     /// Authorizes the fetch again if ACLs changed while it was parked.
     fn reauthorize(&mut self, broker: &Broker, context: &RequestContext) {
         let acls_changed_at = broker.cluster.metadata.image().acls_changed_at();
@@ -140,7 +154,9 @@ impl Api for Fetch {
     const QUOTA: Quota = Quota::Fetch;
 
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
-        let Some((context, request)) = context.decode::<FetchRequest>(&body) else { return };
+        let Some((mut context, request)) = context.decode::<FetchRequest>(&body) else { return };
+        context.is_sampling =
+            context.connection.access.console_user_address.is_some() && request.rack_id == COUNTING_RACK;
         drop(body);
         let version = context.version();
         let max_bytes = request.max_bytes.min(broker.cluster.config.fetch_max_bytes);
@@ -211,6 +227,9 @@ impl Api for Fetch {
             wanted.into_iter().map(|(key, fetch)| target(broker, &image, key, fetch, by_id)).collect();
         let mut plan =
             FetchPlan { limits, session, session_epoch: request.session_epoch, targets, acls_changed_at };
+        if plan.limits.replica.is_some() && broker.cluster.audit.is_on() && !is_between_nodes(&context) {
+            plan.audit_follower(broker, &context);
+        }
         if is_unauthorized_follower {
             plan.deny_all();
         } else if plan.limits.replica.is_none() {

@@ -19,7 +19,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
-use crate::api::requester::Requester;
+use crate::audit::Logger;
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::context::RequestContext;
@@ -117,7 +117,7 @@ impl Api for AlterLink {
         })
     }
 
-    fn handle(broker: &Arc<Broker>, context: RequestContext, request: AlterLinkRequestV1) {
+    fn handle(broker: &Arc<Broker>, mut context: RequestContext, request: AlterLinkRequestV1) {
         let refusal = |error: ErrorCode, text| AlterLinkResponseV1 {
             error_code: error.code(),
             error_message: Some(text),
@@ -134,18 +134,24 @@ impl Api for AlterLink {
         let Some(in_flight) = InFlight::count(&broker.links) else {
             return context.reply(&refusal(ErrorCode::ThrottlingQuotaExceeded, too_many_requests()));
         };
-        let (broker, requester) = (Arc::clone(broker), Requester::of(&context));
+        let (broker, requester) = (Arc::clone(broker), context.requester());
         Arc::clone(&broker.links.executor).spawn(async move {
             let _in_flight = in_flight;
             let ((verb, past), name) = (action.verbs(), &request.name);
-            let caller = Caller { connection: Arc::clone(&context.connection), received_at: context.now.monotonic };
+            let caller =
+                Caller { connection: Arc::clone(&context.connection), received_at: context.now.monotonic };
             let change = Box::pin(alter(&broker, action, &request, &caller));
             // A promotion cancels itself, because it must release its mirrors.
             let result = if action == Action::Promote { change.await } else { caller.awaiting(change).await };
+            if matches!(result, Err(LinkError::Abandoned)) {
+                // Its last step may still take effect, so the event has no outcome.
+                context.audit = None;
+            }
             context.reply(&match result {
                 Ok(Changed { topics, warnings, .. }) => {
                     if !request.validate_only {
-                        tracing::info!(target: "audit::topics", "{past} link '{name}' ({} topics) for {requester}", topics.len());
+                        requester
+                            .log(Logger::Topics, &format!("{past} link '{name}' ({} topics)", topics.len()));
                     }
                     AlterLinkResponseV1 { topics, warnings, ..Default::default() }
                 }

@@ -1,49 +1,39 @@
-//! Reports the console's logins and logouts. Each of them passes through [`Logins::report`].
+//! Reports the logins and logouts of the HTTP ports.
 
-use chronik_security::Principal;
+use std::net::IpAddr;
+
+use chronik_broker::{Login, LoginOutcome};
 
 use super::{Logins, Method};
+use crate::config::CONSOLE_LISTENER;
 use crate::http::transport::Caller;
+use crate::metrics::Telemetry;
 
-/// The outcome of a login or a logout.
-#[derive(Clone, Copy)]
-pub(in crate::http) enum LoginEvent<'a> {
-    LoggedIn(&'a Principal),
-    /// The user name is unverified, and unknown for single sign-on. The cause has no secret.
-    Failed {
-        user: Option<&'a str>,
-        cause: &'a str,
-    },
-    LoggedOut(&'a Principal),
+/// Writes an event to the audit log, if there is one.
+pub(in crate::http) fn audit(
+    telemetry: &Telemetry,
+    service: &str,
+    protocol: &str,
+    address: IpAddr,
+    outcome: LoginOutcome<'_>,
+) {
+    if let Some(log) = telemetry.audit_log() {
+        let login = Login { service, protocol, peer: (address, 0).into(), outcome };
+        log.record_login(telemetry.clock().now(), login, &|principal| {
+            telemetry.node().map(|node| node.broker.cluster.named_groups(principal)).unwrap_or_default()
+        });
+    }
 }
 
 impl Logins {
-    pub(in crate::http) fn report(
-        &self,
-        Caller { address, .. }: Caller,
-        method: Method,
-        event: LoginEvent<'_>,
-    ) {
-        match event {
-            LoginEvent::LoggedIn(user) => {
-                tracing::debug!(target: "audit", "{user} logged in to the console from {address}")
-            }
-            LoginEvent::LoggedOut(user) => {
-                tracing::debug!(target: "audit", "{user} logged out of the console from {address}")
-            }
-            // The broker has already warned about a wrong password.
-            LoginEvent::Failed { user, cause } if method == Method::Password => {
-                let user = user.unwrap_or_default();
-                tracing::debug!(target: "audit", "Failed login to the console as {user:?} from {address}: {cause}");
-            }
-            LoginEvent::Failed { cause, .. } => {
-                let line = format!(
-                    "Failed authentication with single sign-on from {address} on the console: {cause}"
-                );
-                if let Some(suffix) = self.failure_lines.suffix(self.clock.monotonic(), &line) {
-                    tracing::warn!(target: "audit", "{line}{suffix}");
-                }
-            }
+    /// Logs a login to the console or a logout, as text and as an event.
+    pub(in crate::http) fn report(&self, caller: Caller, method: Method, outcome: LoginOutcome<'_>) {
+        let protocol = if method == Method::Password { Login::PASSWORD } else { Login::OPEN_ID };
+        let login = Login { service: CONSOLE_LISTENER, protocol, peer: (caller.address, 0).into(), outcome };
+        login.log_text(self.clock.monotonic(), &self.failure_lines);
+        // `Passwords` writes the event of a rejected password.
+        if method != Method::Password || !matches!(outcome, LoginOutcome::Failed { .. }) {
+            audit(&self.state.telemetry, CONSOLE_LISTENER, protocol, caller.address, outcome);
         }
     }
 }

@@ -12,7 +12,7 @@ mod views;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use chronik_broker::RecentLines;
+use chronik_broker::{LoginOutcome, RecentLines};
 use chronik_client::{Security, Visitor};
 use chronik_console::{Console, ConsoleResponse};
 use chronik_metadata::{ACCESS_FORMAT, FINALIZE_ADVICE, MetadataImage};
@@ -28,7 +28,7 @@ use super::shared_state::{Changes, SharedState};
 use super::transport::Caller;
 use crate::config::CONSOLE_LISTENER;
 pub(super) use credentials::Credentials;
-pub(super) use events::LoginEvent;
+pub(super) use events::audit;
 pub(super) use passwords::{LoginError, Passwords, Verified};
 pub(super) use provider::{Attempt, Provider, SignOnError};
 use sessions::{AGE_MS_MAX, StoredSession, entry_name, password_user};
@@ -141,18 +141,18 @@ impl Logins {
     ) -> Result<Session, ConsoleResponse> {
         let (key, user) = (Key::generate().ok_or(LoginError::Failed)?, login.user.clone());
         let checked = match self.obstacle(caller) {
-            Some(obstacle) => Err(obstacle),
+            Some(obstacle) => Err(self.passwords.reject(caller, &user, obstacle)),
             None => self.passwords.check(caller, login, &key, false).await,
         };
         let Verified { proof, .. } = checked.inspect_err(|error| {
             self.report(
                 caller,
                 Method::Password,
-                LoginEvent::Failed { user: Some(&user), cause: &error.to_string() },
+                LoginOutcome::Failed { user: Some(&user), cause: &error.to_string() },
             );
         })?;
         let principal = password_user(&user);
-        self.report(caller, Method::Password, LoginEvent::LoggedIn(&principal));
+        self.report(caller, Method::Password, LoginOutcome::LoggedIn(&principal));
         if is_stored {
             self.store(&key, caller, Method::Password, principal.clone(), proof.clone()).await;
         }
@@ -181,7 +181,7 @@ impl Logins {
         principal: Principal,
     ) -> Result<Key, LoginError> {
         let key = Key::generate().ok_or(LoginError::Failed)?;
-        self.report(caller, Method::SingleSignOn, LoginEvent::LoggedIn(&principal));
+        self.report(caller, Method::SingleSignOn, LoginOutcome::LoggedIn(&principal));
         self.store(&key, caller, Method::SingleSignOn, principal, provider.prove(&key)).await;
         Ok(key)
     }
@@ -249,7 +249,7 @@ impl Logins {
             let Some(text) = self.state.get(&name) else { continue };
             if let Some(StoredSession { principal, address, method, .. }) = StoredSession::decode(&text, now)
             {
-                self.report(caller, method, LoginEvent::LoggedOut(&principal));
+                self.report(caller, method, LoginOutcome::LoggedOut(&principal));
                 self.views.lock().remove(&Visitor { principal, address });
             }
             changes.insert(name, None);

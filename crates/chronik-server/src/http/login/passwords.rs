@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chronik_broker::{Login, LoginOutcome};
 use chronik_client::Visitor;
 use chronik_net::Clock;
 use chronik_security::{PlainLogin, Principal};
@@ -105,10 +106,10 @@ impl Passwords {
         is_counted: bool,
     ) -> Result<Verified, LoginError> {
         if USER_BYTES_MAX < login.user.len() {
-            return Err(LoginError::LongName);
+            return Err(self.reject(caller, &login.user, LoginError::LongName));
         }
         if !self.credentials.admits(&login.user) {
-            return Err(LoginError::AdminOnly);
+            return Err(self.reject(caller, &login.user, LoginError::AdminOnly));
         }
         self.state.catch_up().await;
         // If the password changes during the check, the proof must become invalid.
@@ -142,13 +143,25 @@ impl Passwords {
         if principal.is_some() || !is_counted {
             self.record(caller, &login.user, principal.is_some());
         }
-        principal.ok_or(LoginError::Wrong)
+        principal.ok_or_else(|| self.reject(caller, &login.user, LoginError::Wrong))
+    }
+
+    /// Writes the audit event of a failed login.
+    pub(super) fn reject(&self, caller: Caller, user: &str, error: LoginError) -> LoginError {
+        // The rest is advice, which differs between repeats.
+        let text = error.to_string();
+        let outcome =
+            LoginOutcome::Failed { user: Some(user), cause: text.split('.').next().unwrap_or_default() };
+        super::audit(&self.state.telemetry, &self.listener, Login::PASSWORD, caller.address, outcome);
+        error
     }
 
     /// Fails while a user must wait after failed attempts from the caller's address.
     pub(in crate::http) fn check_backoff(&self, caller: Caller, user: &str) -> Result<(), LoginError> {
         let wait_ms = self.failures.lock().wait_ms(&claimed(caller, user), self.clock.monotonic());
-        wait_ms.map_or(Ok(()), |wait_ms| Err(LoginError::Throttled { wait_s: wait_ms.div_ceil(1_000) }))
+        wait_ms.map_or(Ok(()), |wait_ms| {
+            Err(self.reject(caller, user, LoginError::Throttled { wait_s: wait_ms.div_ceil(1_000) }))
+        })
     }
 
     /// Records the result of an attempt.

@@ -1,5 +1,5 @@
 //! Checks an HTTP client's password or token by running SASL against the broker. So the same credentials are valid as
-//! on a listener, and a failure is delayed, counted and audited like any other.
+//! on a listener, and a failure is delayed, counted and logged like any other.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -11,9 +11,6 @@ use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use chronik_security::{Mechanism, PlainLogin};
 use tokio::sync::oneshot;
-
-/// A connection id that no client has.
-const CONNECTION: ConnectionId = ConnectionId(u64::MAX - 1);
 
 /// The broker could not check the credentials, which may be right.
 pub(in crate::http) struct CheckFailed;
@@ -49,7 +46,7 @@ pub(in crate::http) async fn check(
     let peer = SocketAddr::new(from, 0);
     let access = Access { mechanisms: [mechanism].into(), is_encrypted: true, ..Access::default() };
     let connection =
-        Arc::new(Connection::new(CONNECTION, peer, peer).by_listener(listener).with_access(access));
+        Arc::new(Connection::new(ConnectionId::HTTP, peer, peer).by_listener(listener).with_access(access));
     let frames = [
         encode_request(0, None, &SaslHandshakeRequest { mechanism: mechanism.name().to_owned() }, 1),
         encode_request(1, None, &SaslAuthenticateRequest { auth_bytes: message.into_bytes().into() }, 1),

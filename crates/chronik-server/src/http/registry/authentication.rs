@@ -4,9 +4,9 @@
 //! for a minute on its connection.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
-use chronik_broker::Connection;
+use chronik_broker::{Connection, Login, LoginOutcome};
 use chronik_net::Clock;
 use chronik_security::{PlainLogin, Principal};
 use chronik_types::MonotonicMs;
@@ -18,7 +18,7 @@ use crate::config::{Config, ListenerSettings, REGISTRY_LISTENER};
 use crate::http::anonymous::{by_scheme, parse_basic_login};
 use crate::http::key::Key;
 use crate::http::login::sasl::{self, Presented};
-use crate::http::login::{Credentials, LoginError, Passwords, Verified};
+use crate::http::login::{Credentials, LoginError, Passwords, Verified, audit};
 use crate::http::shared_state::SharedState;
 use crate::http::transport::Caller;
 use crate::metrics::Telemetry;
@@ -69,6 +69,15 @@ enum Grant {
     Token { session: Arc<Connection>, checked_at: MonotonicMs },
 }
 
+impl Grant {
+    fn principal(&self) -> Principal {
+        match self {
+            Self::Password(verified) => verified.principal.clone(),
+            Self::Token { session, .. } => Principal::clone(&session.principal()),
+        }
+    }
+}
+
 /// The authentication state of one connection.
 #[derive(Debug)]
 pub(super) struct Client {
@@ -76,11 +85,13 @@ pub(super) struct Client {
     pub(super) accepted: Accepted,
     /// The `Authorization` header of the previous request, if it was valid.
     previous: Mutex<Option<(Box<[u8]>, Grant)>>,
+    /// Writes the audit event of the certificate.
+    certificate_used: Once,
 }
 
 impl Client {
     pub(super) fn new(caller: Caller, accepted: Accepted) -> Self {
-        Self { caller, accepted, previous: Mutex::default() }
+        Self { caller, accepted, previous: Mutex::default(), certificate_used: Once::new() }
     }
 
     /// The principal of a request without an accepted kind of `Authorization` header.
@@ -146,7 +157,15 @@ impl Authentication {
         client: &Client,
         header: Option<&HeaderValue>,
     ) -> Result<Principal, Rejection> {
-        let without_header = || client.principal(self.needs_tls(client));
+        let without_header = || {
+            if let Some(mapped) = &client.accepted.certificate {
+                let outcome = mapped
+                    .as_ref()
+                    .map_or_else(|cause| LoginOutcome::Failed { user: None, cause }, LoginOutcome::LoggedIn);
+                client.certificate_used.call_once(|| self.audit(client, Login::CERTIFICATE, outcome));
+            }
+            client.principal(self.needs_tls(client))
+        };
         let Some(header) = header else { return without_header() };
         let previous = client.previous.lock().take();
         let previous = previous.filter(|(text, grant)| **text == *header.as_bytes() && self.is_valid(grant));
@@ -156,12 +175,13 @@ impl Authentication {
             let Some(grant) = self.check(client, header).await? else { return without_header() };
             (header.as_bytes().into(), grant)
         };
-        let principal = match &grant {
-            Grant::Password(verified) => verified.principal.clone(),
-            Grant::Token { session, .. } => Principal::clone(&session.principal()),
-        };
+        let principal = grant.principal();
         *client.previous.lock() = Some((text, grant));
         Ok(principal)
+    }
+
+    fn audit(&self, client: &Client, protocol: &str, outcome: LoginOutcome<'_>) {
+        audit(&self.state.telemetry, REGISTRY_LISTENER, protocol, client.caller.address, outcome);
     }
 
     fn needs_tls(&self, client: &Client) -> bool {
@@ -187,12 +207,23 @@ impl Authentication {
         let login =
             parse_basic_login(header).filter(|login| client.accepted.passwords && !login.user.is_empty());
         let token = by_scheme(header, "bearer").filter(|_| !client.accepted.token_listeners.is_empty());
-        match (login, token) {
-            (None, None) => Ok(None),
-            _ if self.needs_tls(client) => Err(Rejection::ClearText),
-            (Some(login), _) => Ok(Some(Grant::Password(self.check_password(client.caller, login).await?))),
-            (None, Some(token)) => self.check_token(client, token).await.map(Some),
-        }
+        let protocol = if login.is_some() { Login::PASSWORD } else { Login::BEARER };
+        let grant = match (login, token) {
+            (None, None) => return Ok(None),
+            (login, _) if self.needs_tls(client) => {
+                let user = login.as_ref().map(|login| login.user.as_str());
+                self.audit(
+                    client,
+                    protocol,
+                    LoginOutcome::Failed { user, cause: "the connection is not encrypted" },
+                );
+                return Err(Rejection::ClearText);
+            }
+            (Some(login), _) => Grant::Password(self.check_password(client.caller, login).await?),
+            (None, Some(token)) => self.check_token(client, token).await?,
+        };
+        self.audit(client, protocol, LoginOutcome::LoggedIn(&grant.principal()));
+        Ok(Some(grant))
     }
 
     async fn check_password(&self, caller: Caller, login: PlainLogin) -> Result<Arc<Verified>, LoginError> {
@@ -229,6 +260,13 @@ impl Authentication {
                 Ok(Err(sasl::Invalid::GroupsClaim)) => return Err(Rejection::WrongToken),
                 Err(sasl::CheckFailed) => rejection = Rejection::KeysUnavailable,
             }
+        }
+        if rejection == Rejection::WrongToken {
+            self.audit(
+                client,
+                Login::BEARER,
+                LoginOutcome::Failed { user: None, cause: "the token is invalid or has expired" },
+            );
         }
         Err(rejection)
     }

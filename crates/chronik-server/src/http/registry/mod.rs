@@ -98,7 +98,7 @@ impl RegistryPort {
             router: api.into_router(),
             transports: Transports { tls, console_keys: None },
             policy,
-            clock,
+            telemetry: Arc::clone(telemetry),
         };
         Ok((server.start(self.0, on_panic)?, url))
     }

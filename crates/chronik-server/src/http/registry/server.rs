@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use chronik_net::Clock;
+use chronik_broker::{Login, LoginOutcome};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -20,9 +20,12 @@ use tower_service::Service as _;
 use super::authentication::Client;
 use super::policy::Policy;
 use super::routes::Peer;
+use crate::config::REGISTRY_LISTENER;
 use crate::http::connections::{Connections, Slot};
+use crate::http::login::audit;
 use crate::http::transport::Transports;
 use crate::http::{ACCEPT_PAUSE_MS, HEADERS_MAX, HttpPort};
+use crate::metrics::Telemetry;
 use crate::threads::{OnPanic, Worker};
 
 /// The maximum size of the request line and headers. A token with the largest groups claim has about 24 KiB.
@@ -39,7 +42,7 @@ pub(super) struct Server {
     pub(super) router: Router,
     pub(super) transports: Transports,
     pub(super) policy: Policy,
-    pub(super) clock: Clock,
+    pub(super) telemetry: Arc<Telemetry>,
 }
 
 impl Server {
@@ -54,7 +57,7 @@ impl Server {
         let body = move || {
             runtime.block_on(async move {
                 if let Some(tls) = server.transports.tls.clone() {
-                    tokio::spawn(tls.follow(server.clock));
+                    tokio::spawn(tls.follow(*server.telemetry.clock()));
                 }
                 let stopping = watch::Sender::new(());
                 let start = |socket| tokio::spawn(Arc::clone(&server).accept(socket, stopping.subscribe()));
@@ -108,10 +111,16 @@ impl Server {
         slot: &Arc<Slot>,
         mut stopping: Stopping,
     ) -> io::Result<()> {
-        let (stream, caller) = tokio::select! {
-            accepted = Box::pin(self.transports.accept(stream, address)) => accepted?,
+        let accepted = tokio::select! {
+            accepted = Box::pin(self.transports.accept(stream, address)) => accepted,
             _ = stopping.changed() => return Ok(()),
         };
+        let (stream, caller) = accepted.inspect_err(|error| {
+            if chronik_tls::rejects_certificate(error) {
+                let outcome = LoginOutcome::Failed { user: None, cause: &chronik_tls::explain(error) };
+                audit(&self.telemetry, REGISTRY_LISTENER, Login::CERTIFICATE, address.ip(), outcome);
+            }
+        })?;
         let client = Client::new(caller, self.policy.accepted(&stream, caller));
         let (peer, router) = (Arc::new(Peer { client, slot: Arc::clone(slot) }), self.router.clone());
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {

@@ -68,7 +68,7 @@ fn serve(connections_max: usize, policy: Policy) -> Port {
         router: api.into_router(),
         transports: Transports::default(),
         policy,
-        clock,
+        telemetry: Telemetry::new(clock, 1),
     };
     let address = port.addresses()[0];
     let worker = server.start(port, Arc::new(|name, text| panic!("{name}: {text}"))).unwrap();

@@ -1,4 +1,4 @@
-//! Rate-limited audit logging of failed authentications and denied requests, under the log target `audit`.
+//! Limits the repeats of text lines, such as those about failed authentications and denied requests.
 //!
 //! Identical lines are logged at most once a minute. A client that sends a wrong password 50 times a second causes one
 //! line at 0:00, and another at 1:00 that ends with "(repeated 2999 more times)".
@@ -8,18 +8,10 @@ use std::collections::BTreeMap;
 use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
 
-/// The name of a log event about single partitions, which the event list shows only on request. It is used like the names
-/// in [`chronik_types::log_event`].
-pub const DETAIL_EVENT: &str = "detail";
+use super::REPEAT_MS;
 
-/// How long identical lines are suppressed, in milliseconds.
-const REPEAT_MS: u64 = 60_000;
-/// The maximum number of distinct lines in that period, so that a client cannot flood the log with invented names.
+/// The maximum number of distinct lines in a minute, so that a client cannot flood the log with invented names.
 const LINES_MAX: usize = 1_000;
-
-/// The recently logged audit lines.
-#[derive(Debug, Default)]
-pub(crate) struct Audit(RecentLines);
 
 /// Lets identical log lines pass once a minute.
 #[derive(Debug, Default)]
@@ -33,16 +25,14 @@ struct RecentLine {
     suppressed_count: u64,
 }
 
-impl Audit {
-    /// Logs a line, unless it was logged within the last minute.
-    pub(crate) fn log(&self, now: MonotonicMs, line: &str) {
-        if let Some(suffix) = self.0.suffix(now, line) {
+impl RecentLines {
+    /// Logs a line under the `audit` logger, unless it was logged within the last minute.
+    pub(crate) fn warn(&self, now: MonotonicMs, line: &str) {
+        if let Some(suffix) = self.suffix(now, line) {
             tracing::warn!(target: "audit", "{line}{suffix}");
         }
     }
-}
 
-impl RecentLines {
     /// Counts a line. Returns the text to log after it, or `None` if it is suppressed.
     pub fn suffix(&self, now: MonotonicMs, line: &str) -> Option<String> {
         let count = self.admit(now, line)?;
@@ -67,11 +57,6 @@ impl RecentLines {
         recent.insert(line.to_owned(), RecentLine { at: now, suppressed_count: 0 });
         Some(suppressed_count)
     }
-}
-
-/// Truncates client-supplied text and replaces its control characters.
-pub(crate) fn sanitize(text: &str, chars_max: usize) -> String {
-    text.chars().take(chars_max).map(|char| if char.is_control() { '?' } else { char }).collect()
 }
 
 #[cfg(test)]

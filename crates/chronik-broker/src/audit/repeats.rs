@@ -1,0 +1,79 @@
+//! Remembers recent events, and counts their repeats.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use chronik_types::MonotonicMs;
+
+/// The maximum size of a table. Beyond it, the oldest periods end early, so no event is lost.
+const TABLE_BYTES_MAX: usize = 8 << 20;
+/// The size of an entry without its text.
+const ENTRY_BYTES: usize = 160;
+
+/// The repeats of an event within one period.
+#[derive(Debug)]
+pub(super) struct Period {
+    ends_at: MonotonicMs,
+    pub(super) count: u64,
+    /// The latest repeat.
+    pub(super) objects: Vec<String>,
+}
+
+/// A table of events whose periods have the same length.
+#[derive(Debug, Default)]
+pub(super) struct Repeats {
+    periods: BTreeMap<Arc<str>, Period>,
+    oldest_first: VecDeque<Arc<str>>,
+    size_bytes: usize,
+}
+
+impl Repeats {
+    /// Counts a repeat, and returns the end of its period. For a new event, it begins a period and returns `None`.
+    pub(super) fn count(
+        &mut self,
+        key: &str,
+        objects: &[String],
+        ends_at: MonotonicMs,
+    ) -> Option<MonotonicMs> {
+        if let Some(period) = self.periods.get_mut(key) {
+            self.size_bytes = self.size_bytes + text_bytes(objects) - text_bytes(&period.objects);
+            period.count = period.count.saturating_add(1);
+            objects.clone_into(&mut period.objects);
+            return Some(period.ends_at);
+        }
+        let key = Arc::<str>::from(key);
+        self.size_bytes += ENTRY_BYTES + key.len();
+        self.oldest_first.push_back(Arc::clone(&key));
+        self.periods.insert(key, Period { ends_at, count: 0, objects: Vec::new() });
+        None
+    }
+
+    /// Removes the oldest period, if it has ended or the table is full.
+    pub(super) fn pop(&mut self, now: MonotonicMs) -> Option<Period> {
+        if now < self.periods.get(self.oldest_first.front()?)?.ends_at && self.size_bytes < TABLE_BYTES_MAX {
+            return None;
+        }
+        let (key, period) = self.periods.remove_entry(&self.oldest_first.pop_front()?)?;
+        self.size_bytes -= ENTRY_BYTES + key.len() + text_bytes(&period.objects);
+        Some(period)
+    }
+}
+
+fn text_bytes(objects: &[String]) -> usize {
+    objects.iter().map(String::len).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_table_ends_its_oldest_period_with_the_count() {
+        let (mut table, end) = (Repeats::default(), MonotonicMs(9));
+        assert_eq!([(); 3].map(|()| table.count("a", &[], end)), [None, Some(end), Some(end)]);
+        assert!(table.pop(MonotonicMs(0)).is_none());
+        table.count(&"b".repeat(TABLE_BYTES_MAX), &[], end);
+        assert_eq!([(); 3].map(|()| table.pop(MonotonicMs(0)).map(|it| it.count)), [Some(2), Some(0), None]);
+        assert_eq!(table.size_bytes, 0);
+    }
+}

@@ -1,0 +1,70 @@
+//! Reports audit events, with the time and the user's groups.
+
+use std::sync::Arc;
+
+use chronik_security::Principal;
+use chronik_types::{ErrorCode, MonotonicMs};
+use serde_json::Value;
+
+use super::Cluster;
+use crate::audit::{Activity, AuditLog, Event, Login, LoginOutcome, Requester, Resources};
+use crate::connection::{Connection, ConnectionId};
+
+impl Cluster {
+    /// Enables the audit log. Call it before the first request.
+    pub fn set_audit_log(&self, log: Arc<AuditLog>) {
+        self.audit.events.get_or_init(|| log);
+    }
+
+    /// Those of a principal's groups that an ACL or `super.users` names.
+    pub fn named_groups(&self, principal: &Principal) -> Vec<String> {
+        let image = self.metadata.image();
+        self.authorizer.named_groups(image.acls(), principal).into_iter().map(str::to_owned).collect()
+    }
+
+    /// Logs an event. Returns until when its repeats are held back, if they are.
+    pub(crate) fn report(&self, event: &Event<'_>) -> Option<MonotonicMs> {
+        self.audit.report(self.clock.now(), event, &|principal| self.named_groups(principal))
+    }
+
+    /// Logs the result of a SASL exchange.
+    pub(crate) fn report_login(&self, connection: &Connection, protocol: &str, outcome: LoginOutcome<'_>) {
+        login(connection, protocol, outcome).log_text(self.clock.now().monotonic, &self.audit.lines);
+        self.record_login(connection, protocol, outcome);
+    }
+
+    /// Writes the event of an authentication on a listener, without a text line.
+    pub fn record_login(&self, connection: &Connection, protocol: &str, outcome: LoginOutcome<'_>) {
+        // An HTTP port writes its own event, because one login there may try several listeners.
+        if let Some(log) = self.audit.events.get().filter(|_| connection.id != ConnectionId::HTTP) {
+            log.record_login(self.clock.now(), login(connection, protocol, outcome), &|it| {
+                self.named_groups(it)
+            });
+        }
+    }
+
+    /// Logs the creation of a topic as a side effect of a request.
+    pub(crate) fn report_auto_creation(&self, requester: Option<&Requester>, topic: &str, error: ErrorCode) {
+        if let Some(requester) =
+            requester.filter(|_| self.audit.is_on() && error != ErrorCode::TopicAlreadyExists)
+        {
+            self.report(&Event::Change {
+                actor: requester.actor(),
+                api: requester.api_key.name(),
+                activity: Activity::Create,
+                status: error.into(),
+                resources: &Resources::one("topic", topic, Value::Null),
+                is_counted: !error.is_none(),
+            });
+        }
+    }
+}
+
+fn login<'a>(connection: &'a Connection, protocol: &'a str, outcome: LoginOutcome<'a>) -> Login<'a> {
+    Login {
+        service: connection.listener.as_deref().unwrap_or("PLAINTEXT"),
+        protocol,
+        peer: connection.peer,
+        outcome,
+    }
+}
