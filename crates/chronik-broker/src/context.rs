@@ -18,6 +18,9 @@ use crate::stats::ThreadRequestCounters;
 
 /// Processing a Produce request takes about this multiple of its decoded lists of topics and partitions.
 const PRODUCE_COST_FACTOR: usize = 8;
+/// The maximum number of audited requests that may outlive their connections. A further one ends with its connection,
+/// and its outcome is then unknown.
+const DETACHED_MAX: usize = 256;
 
 /// The quotas that an API counts toward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,16 +40,24 @@ pub enum Quota {
 
 type ResponseHook = Box<dyn FnOnce(&dyn Any) + Send>;
 
-/// A callback that runs exactly once: with the response, or with `()` if there is none.
-pub(crate) struct OnResponse(Option<ResponseHook>);
+/// A callback that runs exactly once: with the response, with the [`ErrorCode`] of a request that has changed nothing, or
+/// with `()` if there is no response.
+pub(crate) struct OnResponse {
+    hook: Option<ResponseHook>,
+    /// Counts the request among those that may outlive their connections.
+    detached: Option<Arc<()>>,
+}
 
 impl OnResponse {
-    pub(crate) fn new(hook: ResponseHook) -> Self {
-        Self(Some(hook))
+    pub(crate) fn new(detached: &Arc<()>, hook: ResponseHook) -> Self {
+        Self {
+            hook: Some(hook),
+            detached: (Arc::strong_count(detached) <= DETACHED_MAX).then(|| Arc::clone(detached)),
+        }
     }
 
     fn run(&mut self, response: &dyn Any) {
-        if let Some(hook) = self.0.take() {
+        if let Some(hook) = self.hook.take() {
             hook(response);
         }
     }
@@ -113,7 +124,14 @@ impl RequestContext {
 
     /// The connection whose end cancels the parked request. An audited request waits for its outcome (AUDIT-1).
     pub(crate) fn cancelled_by(&self) -> Option<Arc<Connection>> {
-        self.audit.is_none().then(|| Arc::clone(&self.connection))
+        self.audit.as_ref().is_none_or(|it| it.detached.is_none()).then(|| Arc::clone(&self.connection))
+    }
+
+    /// Logs an audited request as a failure, because it ends before it has changed anything.
+    pub(crate) fn audit_failure(&mut self, error: ErrorCode) {
+        if let Some(audit) = &mut self.audit {
+            audit.run(&error);
+        }
     }
 
     /// The version of the request.
@@ -186,7 +204,8 @@ impl RequestContext {
     }
 
     /// Closes the connection of a request that exceeds the memory limit.
-    pub(crate) fn close_too_large(self, reached: LimitReached) {
+    pub(crate) fn close_too_large(mut self, reached: LimitReached) {
+        self.audit_failure(reached.error_code());
         let reason = format!("its {} request is too large: {reached}", self.api_key());
         self.close_because(reason);
     }

@@ -149,10 +149,17 @@ impl Removal {
     ) -> Result<i16, AdminError> {
         let (group_id, member_id, member_epoch) = (self.group.clone(), member.id.clone(), LEAVE_EPOCH);
         let instance_id = member.instance_id.clone();
+        // The audit log recognizes this text. A heartbeat has no reason, but a leaving member's rack id is unused.
+        let reason = Some("an operator removed the member".to_owned());
         Ok(match self.kind.as_str() {
             SHARE => {
-                let request =
-                    ShareGroupHeartbeatRequest { group_id, member_id, member_epoch, ..Default::default() };
+                let request = ShareGroupHeartbeatRequest {
+                    group_id,
+                    member_id,
+                    member_epoch,
+                    rack_id: reason,
+                    ..Default::default()
+                };
                 client.node(node, &request, deadline)?.error_code
             }
             STREAMS => {
@@ -161,12 +168,12 @@ impl Removal {
                     member_id,
                     member_epoch,
                     instance_id,
+                    rack_id: reason,
                     ..Default::default()
                 };
                 client.node(node, &request, deadline)?.error_code
             }
             _ => {
-                let reason = Some("an operator removed the member".to_owned());
                 let members = vec![MemberIdentity { member_id, group_instance_id: instance_id, reason }];
                 let request = LeaveGroupRequest { group_id, members, ..Default::default() };
                 let response = client.node(node, &request, deadline)?;

@@ -70,7 +70,8 @@ impl Api for CreatePartitions {
 }
 
 /// Responds to a request that timed out before any proposal started.
-fn time_out(context: RequestContext, request: CreatePartitionsRequest) {
+fn time_out(mut context: RequestContext, request: CreatePartitionsRequest) {
+    context.audit_failure(ErrorCode::RequestTimedOut);
     let results = request
         .topics
         .into_iter()

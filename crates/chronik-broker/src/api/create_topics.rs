@@ -281,7 +281,8 @@ fn to_new_topic(topic: &CreatableTopic) -> NewTopic {
 }
 
 /// Responds to a request that timed out before any proposal started.
-fn time_out(context: RequestContext, request: &CreateTopicsRequest, reply: Reply) {
+fn time_out(mut context: RequestContext, request: &CreateTopicsRequest, reply: Reply) {
+    context.audit_failure(ErrorCode::RequestTimedOut);
     let topics = request.topics.iter().map(|topic| timed_out(&topic.name)).collect();
     reply(context, topics);
 }

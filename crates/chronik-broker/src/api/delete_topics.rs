@@ -122,7 +122,8 @@ impl Api for DeleteTopics {
 }
 
 /// Responds to a request that timed out before any proposal started.
-fn time_out(context: RequestContext, requested: Vec<RequestedTopic>) {
+fn time_out(mut context: RequestContext, requested: Vec<RequestedTopic>) {
+    context.audit_failure(ErrorCode::RequestTimedOut);
     let responses = requested
         .into_iter()
         .map(|topic| DeletableTopicResult {

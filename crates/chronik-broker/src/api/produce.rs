@@ -206,7 +206,7 @@ fn validate(
         topics.push(ProduceTopicResponse { topic: topic.topic, partitions });
     }
     drop(topic_permissions);
-    if !missing.is_empty() && broker.cluster.config.auto_create_topics_enable {
+    if !missing.is_empty() {
         broker.controller.auto_create_topics(
             missing,
             CreationTrigger::Produce,
@@ -225,13 +225,15 @@ fn may_auto_create(
     topic_permissions: &TopicPermissions<'_>,
     name: &str,
 ) -> bool {
-    image.topic(name).is_none()
+    broker.cluster.config.auto_create_topics_enable
+        && image.topic(name).is_none()
         && validate_topic_name(name).is_ok()
         && allows(image, name, TopicOperation::AutoCreate)
-        && topic_permissions
-            .permissions_if_enabled()
-            .is_none_or(|permissions| may_create_topic(permissions, name))
         && !broker.partitions.deleted_topics.may_include(image, name, context.now.monotonic)
+        && topic_permissions.permissions_if_enabled().is_none_or(|permissions| {
+            may_create_topic(permissions, name)
+                || permissions.deny(Operation::Create, chronik_security::Resource::topic(name))
+        })
 }
 
 /// Appends the accepted batches, and calls [`respond`] once all of them have an outcome or the request has

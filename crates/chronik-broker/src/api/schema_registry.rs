@@ -9,6 +9,7 @@ use chronik_protocol::messages::{
 use chronik_registry::{Request, Response};
 use chronik_types::ErrorCode;
 
+use crate::api::audited::is_between_nodes;
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::authorization::decode_caller;
 use crate::broker::Broker;
@@ -50,16 +51,26 @@ impl Api for SchemaRegistry {
         };
         let caller = RegistryCaller { principal: original.principal().clone(), address: original.host() };
         // The forwarding node logs a change. A client that acts as a node must not avoid that.
-        let is_audited = broker.cluster.audit.is_on() && !super::audited::is_between_nodes(&context);
+        let is_audited = broker.cluster.audit.is_on() && !is_between_nodes(broker, &context);
         let audited = is_audited
             .then(|| chronik_registry::Operation::parse(&request).ok())
             .flatten()
-            .map(|it| (Arc::clone(&broker.registry), it));
+            .map(|it| (Arc::clone(broker), it, request.target.clone()));
         let respond = move |response: SchemaRegistryResponse| {
-            if let Some((registry, operation)) = audited.filter(|_| response.status != 0) {
+            if let Some((broker, operation, target)) = audited.filter(|_| response.status != 0) {
                 let outcome =
                     Response { status: response.status.unsigned_abs(), body: response.body.clone() };
-                registry.audit(&client, &operation, &outcome, true);
+                broker.registry.audit(&client, &operation, &outcome, true);
+                // The event of the denial names only the claimed caller.
+                if outcome.status == 403 {
+                    let path = target.split('?').next().unwrap_or_default();
+                    broker.cluster.report_route(
+                        (&client.principal, client.address),
+                        operation.route(),
+                        path,
+                        403,
+                    );
+                }
             }
             context.reply(&response);
         };
@@ -83,6 +94,11 @@ impl Api for SchemaRegistryFetch {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: SchemaRegistryFetchRequest) {
+        if !is_between_nodes(broker, &context)
+            && let Some(topic) = broker.cluster.metadata.image().topic_by_id(request.topic_id)
+        {
+            broker.access_control.topics(&context, Operation::Read).audit(topic);
+        }
         context.reply(&broker.registry.serve_fetch(&request));
     }
 }

@@ -7,7 +7,7 @@ use chronik_security::{Operation, Principal, Resource};
 use chronik_types::{ErrorCode, MonotonicMs};
 use serde_json::{Value, json};
 
-use super::resources::{Resources, to_json};
+use super::resources::{Resources, TEXT_BYTES_MAX, to_json};
 use super::{NamedGroups, RecentLines, sanitize};
 
 /// The maximum number of characters in a text line of a name, and of an unverified user name.
@@ -19,11 +19,13 @@ const API_ACTIVITY: u32 = 6003;
 /// The id of a value that OCSF does not list.
 pub(super) const OTHER: u32 = 99;
 
-/// The errors after which a change may still happen: timeouts, and a controller that has lost its role or stopped.
-const UNDECIDED: [ErrorCode; 4] = [
+/// The errors after which a change may still happen: timeouts, and a node that has lost its role or stopped.
+const UNDECIDED: [ErrorCode; 6] = [
     ErrorCode::RequestTimedOut,
     ErrorCode::CoordinatorNotAvailable,
     ErrorCode::NotController,
+    ErrorCode::NotCoordinator,
+    ErrorCode::NotLeaderOrFollower,
     ErrorCode::UnknownServerError,
 ];
 
@@ -237,9 +239,23 @@ impl Event<'_> {
 
     /// The text that an event shares with its repeats; `None` if each one is written.
     pub(super) fn repeat_key(&self) -> Option<String> {
-        let who = |(principal, address): Actor<'_>| format!("{:?} {address}", principal.name());
+        let who = |(principal, address): Actor<'_>| {
+            format!("{:?} {} {address}", principal.name(), principal.is_built_in())
+        };
         Some(match *self {
-            Self::Login(login) => to_json(login.attributes(&|_| Vec::new())),
+            Self::Login(Login { service, protocol, peer, outcome }) => {
+                let outcome = match outcome {
+                    LoginOutcome::LoggedIn(user) => format!("in {}", who((user, peer.ip()))),
+                    LoginOutcome::LoggedOut(user) => format!("out {}", who((user, peer.ip()))),
+                    LoginOutcome::Failed { user, cause } => {
+                        // The cause of a rejected certificate can differ with each attempt.
+                        let cause = (protocol != Login::CERTIFICATE).then_some(cause);
+                        let texts = [user, cause].map(|text| text.map(|it| sanitize(it, TEXT_BYTES_MAX)));
+                        format!("{texts:?} {}", peer.ip())
+                    }
+                };
+                format!("{service} {protocol} {outcome}")
+            }
             Self::Denial { actor, api_key, route, operation, resource, error } => {
                 format!("{} {} {api_key} {route:?} {operation:?} {resource:?}", error?.name(), who(actor))
             }

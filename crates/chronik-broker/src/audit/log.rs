@@ -12,7 +12,8 @@ use super::repeats::{Period, Repeats};
 use super::resources::extend;
 use super::{NamedGroups, REPEAT_MS};
 
-/// The capacity of the queue. Only changes may use its second half.
+/// The capacity of the queue. Changes with an unknown outcome may fill three quarters, successful ones all of it, and
+/// other events half.
 const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of events that one call writes, so that its caller can sync and reopen the file in time.
 const DRAINED_MAX: usize = 1_000;
@@ -33,7 +34,8 @@ pub struct AuditLog {
 
 #[derive(Debug, Default)]
 struct State {
-    queue: VecDeque<String>,
+    /// Each line, with the number of events that it stands for.
+    queue: VecDeque<(String, u64)>,
     queued_bytes: usize,
     repeats: Repeats,
     accesses: Repeats,
@@ -44,18 +46,18 @@ struct State {
 }
 
 impl State {
-    fn push(&mut self, now: Now, object: &str, bytes_max: usize) {
+    fn push(&mut self, now: Now, object: &str, weight: u64, bytes_max: usize) {
         let event = with_time(now, object);
         if self.queued_bytes + event.len() <= bytes_max {
             self.queued_bytes += event.len();
-            self.queue.push_back(event);
+            self.queue.push_back((event, weight));
         } else {
-            self.dropped_count += 1;
+            self.dropped_count += weight;
         }
     }
 
-    fn pop(&mut self) -> Option<String> {
-        self.queue.pop_front().inspect(|event| self.queued_bytes -= event.len())
+    fn pop(&mut self) -> Option<(String, u64)> {
+        self.queue.pop_front().inspect(|(event, _)| self.queued_bytes -= event.len())
     }
 
     /// Queues the counts of the periods that end by `until`.
@@ -63,7 +65,7 @@ impl State {
         while self.accesses.pop(until).is_some() {}
         while let Some(Period { count, objects, .. }) = self.repeats.pop(until) {
             for object in objects {
-                self.push(now, &extend(&object, &format!("\"count\":{count}")), QUEUED_BYTES_MAX / 2);
+                self.push(now, &extend(&object, &format!("\"count\":{count}")), count, QUEUED_BYTES_MAX / 2);
             }
         }
     }
@@ -73,7 +75,7 @@ impl AuditLog {
     /// Creates a log with the start event. The receiver gets a message when there are events to drain.
     pub fn start(node: NodeId, now: Now) -> (Self, Receiver<()>) {
         let ((wake, woken), mut state) = (sync_channel(1), State::default());
-        state.push(now, &lifecycle(START).to_string(), usize::MAX);
+        state.push(now, &lifecycle(START).to_string(), 1, usize::MAX);
         (Self { node, state: Mutex::new(state), wake }, woken)
     }
 
@@ -81,7 +83,7 @@ impl AuditLog {
     pub fn stop(&self, now: Now) {
         let mut state = self.state.lock();
         state.end_periods(now, MonotonicMs(u64::MAX));
-        state.push(now, &lifecycle(STOP).to_string(), usize::MAX);
+        state.push(now, &lifecycle(STOP).to_string(), 1, usize::MAX);
     }
 
     /// Wakes the thread that drains the queue.
@@ -95,31 +97,37 @@ impl AuditLog {
         self.record(now, &Event::Login(login), groups);
     }
 
-    /// Queues an event, or counts it as a repeat. Returns the end of its period, if it has one.
-    pub(super) fn record(&self, now: Now, event: &Event<'_>, groups: NamedGroups<'_>) -> Option<MonotonicMs> {
-        // The repeats of a data access are never written, so they are not rendered.
-        let is_access = matches!(event, Event::Access { .. });
-        let rendered = (!is_access).then(|| event.render(groups));
-        let ends_at = now.monotonic.plus_ms(if is_access { ACCESS_MS } else { REPEAT_MS });
-        let key = event.repeat_key();
+    /// Queues an event, or counts it as a repeat.
+    pub(super) fn record(&self, now: Now, event: &Event<'_>, groups: NamedGroups<'_>) {
+        let (key, is_access) = (event.repeat_key(), matches!(event, Event::Access { .. }));
         if let Some(key) = &key {
-            let state = &mut *self.state.lock();
+            let mut state = self.state.lock();
             state.end_periods(now, now.monotonic);
-            let table = if is_access { &mut state.accesses } else { &mut state.repeats };
-            if let Some(ends_at) = table.count(key, rendered.as_deref().unwrap_or_default(), ends_at) {
-                return Some(ends_at);
+            // The repeats of a data access are never written, and only a change's summary needs the newest data.
+            let is_repeat = if is_access {
+                state.accesses.count(key, &[], now.monotonic.plus_ms(ACCESS_MS))
+            } else {
+                !matches!(event, Event::Change { .. }) && state.repeats.count_if_rendered(key)
+            };
+            if is_repeat {
+                return;
             }
         }
-        let is_change = matches!(event, Event::Change { status: Status::Success | Status::Unknown(_), .. });
-        for object in rendered.unwrap_or_else(|| event.render(groups)) {
-            self.state.lock().push(
-                now,
-                &object,
-                if is_change { QUEUED_BYTES_MAX } else { QUEUED_BYTES_MAX / 2 },
-            );
+        let (objects, ends_at) = (event.render(groups), now.monotonic.plus_ms(REPEAT_MS));
+        if !is_access && key.is_some_and(|key| self.state.lock().repeats.count(&key, &objects, ends_at)) {
+            return;
+        }
+        let bytes_max = match event {
+            Event::Change { status: Status::Success, .. } => QUEUED_BYTES_MAX,
+            Event::Change { status: Status::Unknown(_), .. } => QUEUED_BYTES_MAX / 4 * 3,
+            Event::Change { .. } | Event::Login(_) | Event::Denial { .. } | Event::Access { .. } => {
+                QUEUED_BYTES_MAX / 2
+            }
+        };
+        for object in objects {
+            self.state.lock().push(now, &object, 1, bytes_max);
             self.wake();
         }
-        key.map(|_| ends_at)
     }
 
     /// Passes queued lines to `write`, which may block, and returns whether it has written the whole line. Returns whether
@@ -142,11 +150,14 @@ impl AuditLog {
                 (state.pop(), state.dropped_count - state.reported_count)
             };
             if 0 < count && std::mem::take(&mut report_drops) && write(&with_time(now, &dropped(count))) {
-                self.state.lock().reported_count += count;
+                let mut state = self.state.lock();
+                state.reported_count += count;
+                // A dropped data access must not hide its repeats.
+                state.accesses = Repeats::default();
             }
-            let Some(event) = event else { return true };
+            let Some((event, weight)) = event else { return true };
             if !write(&event) {
-                self.count_dropped(1);
+                self.count_dropped(weight);
             }
         }
         false

@@ -10,7 +10,7 @@ mod resources;
 use std::sync::{Arc, OnceLock};
 
 use chronik_security::Principal;
-use chronik_types::{MonotonicMs, Now};
+use chronik_types::Now;
 
 pub(crate) use event::{Activity, Event, Status};
 pub use event::{Login, LoginOutcome};
@@ -34,6 +34,8 @@ type NamedGroups<'a> = &'a dyn Fn(&Principal) -> Vec<String>;
 pub(crate) struct Audit {
     pub(crate) lines: RecentLines,
     pub(crate) events: OnceLock<Arc<AuditLog>>,
+    /// Each request that may outlive its connection holds a reference.
+    pub(crate) detached: Arc<()>,
 }
 
 impl Audit {
@@ -42,10 +44,12 @@ impl Audit {
         self.events.get().is_some()
     }
 
-    /// Writes an event's text and its JSON. Returns until when its repeats are held back, if they are.
-    pub(crate) fn report(&self, now: Now, event: &Event<'_>, groups: NamedGroups<'_>) -> Option<MonotonicMs> {
+    /// Writes an event's text and its JSON.
+    pub(crate) fn report(&self, now: Now, event: &Event<'_>, groups: NamedGroups<'_>) {
         event.log_text(now.monotonic, &self.lines);
-        self.events.get()?.record(now, event, groups)
+        if let Some(log) = self.events.get() {
+            log.record(now, event, groups);
+        }
     }
 }
 

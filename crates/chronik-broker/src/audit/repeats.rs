@@ -15,7 +15,7 @@ const ENTRY_BYTES: usize = 160;
 pub(super) struct Period {
     ends_at: MonotonicMs,
     pub(super) count: u64,
-    /// The latest repeat.
+    /// The repeat that the summary shows.
     pub(super) objects: Vec<String>,
 }
 
@@ -28,24 +28,28 @@ pub(super) struct Repeats {
 }
 
 impl Repeats {
-    /// Counts a repeat, and returns the end of its period. For a new event, it begins a period and returns `None`.
-    pub(super) fn count(
-        &mut self,
-        key: &str,
-        objects: &[String],
-        ends_at: MonotonicMs,
-    ) -> Option<MonotonicMs> {
+    /// Counts a repeat if its period already has the text of one. Returns whether it has.
+    pub(super) fn count_if_rendered(&mut self, key: &str) -> bool {
+        let Some(period) = self.periods.get_mut(key).filter(|it| !it.objects.is_empty()) else {
+            return false;
+        };
+        period.count = period.count.saturating_add(1);
+        true
+    }
+
+    /// Counts a repeat. For a new event, it begins a period and returns false.
+    pub(super) fn count(&mut self, key: &str, objects: &[String], ends_at: MonotonicMs) -> bool {
         if let Some(period) = self.periods.get_mut(key) {
             self.size_bytes = self.size_bytes + text_bytes(objects) - text_bytes(&period.objects);
             period.count = period.count.saturating_add(1);
             objects.clone_into(&mut period.objects);
-            return Some(period.ends_at);
+            return true;
         }
         let key = Arc::<str>::from(key);
         self.size_bytes += ENTRY_BYTES + key.len();
         self.oldest_first.push_back(Arc::clone(&key));
         self.periods.insert(key, Period { ends_at, count: 0, objects: Vec::new() });
-        None
+        false
     }
 
     /// Removes the oldest period, if it has ended or the table is full.
@@ -70,7 +74,7 @@ mod tests {
     #[test]
     fn full_table_ends_its_oldest_period_with_the_count() {
         let (mut table, end) = (Repeats::default(), MonotonicMs(9));
-        assert_eq!([(); 3].map(|()| table.count("a", &[], end)), [None, Some(end), Some(end)]);
+        assert_eq!([(); 3].map(|()| table.count("a", &[], end)), [false, true, true]);
         assert!(table.pop(MonotonicMs(0)).is_none());
         table.count(&"b".repeat(TABLE_BYTES_MAX), &[], end);
         assert_eq!([(); 3].map(|()| table.pop(MonotonicMs(0)).map(|it| it.count)), [Some(2), Some(0), None]);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 /// The maximum length of a string. A longer one ends with `…`.
-const TEXT_BYTES_MAX: usize = 1_024;
+pub(super) const TEXT_BYTES_MAX: usize = 1_024;
 /// The maximum size of a resource's data. A resource with more is listed several times, each with a part.
 const DATA_BYTES_MAX: usize = 16 << 10;
 /// The maximum size of a line's resources. Further ones continue in another event.

@@ -254,13 +254,18 @@ impl Permissions<'_> {
         if let Some(count) = counts.get(index_of(operation)) {
             count.fetch_add(1, Ordering::Relaxed);
         }
+        let error = if operation == Operation::CreateTokens {
+            ErrorCode::DelegationTokenAuthorizationFailed
+        } else {
+            rejection(resource.resource_type).0
+        };
         access_control.cluster.report(&Event::Denial {
             actor: (original_requester.principal(), original_requester.host()),
             api_key: *api_key,
             route: *route,
             operation,
             resource,
-            error: (!passes).then(|| rejection(resource.resource_type).0),
+            error: (!passes).then_some(error),
         });
         passes
     }

@@ -1,13 +1,14 @@
 //! Topic authorization for Produce and Fetch. Each connection caches its authorized topics until any ACL changes, so
 //! the usual check is one set lookup without a shared lock. A miss is also the event of a data access.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_metadata::TopicImage;
 use chronik_protocol::api::ApiKey;
 use chronik_security::{Operation, Resource};
-use chronik_types::{MonotonicMs, TopicId};
+use chronik_types::TopicId;
 
 use super::{AccessControl, Permissions};
 use crate::audit::{Event, REPEAT_MS};
@@ -31,9 +32,8 @@ pub(crate) struct TopicPermissions<'a> {
     newly_authorized: RefCell<Vec<TopicId>>,
     /// Whether the user gets or sends records.
     is_access: bool,
-    now: MonotonicMs,
-    /// When one of the newly authorized topics needs its next event.
-    expires_at: Cell<MonotonicMs>,
+    /// The uncached topics that this request has passed to the audit log.
+    audited: RefCell<BTreeSet<TopicId>>,
 }
 
 impl<'a> TopicPermissions<'a> {
@@ -51,7 +51,13 @@ impl<'a> TopicPermissions<'a> {
                     && Arc::ptr_eq(&cached.principal, &principal)
                     && now < cached.expires_at
             });
-            cached.unwrap_or_else(|| Arc::new(AuthorizedTopics::new(acls_changed_at, principal)))
+            cached.unwrap_or_else(|| {
+                let mut empty = AuthorizedTopics::new(acls_changed_at, principal);
+                if access_control.cluster.audit.is_on() {
+                    empty.expires_at = now.plus_ms(REPEAT_MS);
+                }
+                Arc::new(empty)
+            })
         });
         Self {
             access_control,
@@ -62,8 +68,7 @@ impl<'a> TopicPermissions<'a> {
             permissions: OnceCell::new(),
             newly_authorized: RefCell::default(),
             is_access: api_key != ApiKey::ShareAcknowledge && !context.is_sampling,
-            now,
-            expires_at: Cell::new(MonotonicMs(u64::MAX)),
+            audited: RefCell::default(),
         }
     }
 
@@ -79,27 +84,24 @@ impl<'a> TopicPermissions<'a> {
             return false;
         }
         // A topic that is cached without an event would hide a later access.
-        if self.audit(&topic.name) && is_allowed {
+        if self.audit(topic) && is_allowed {
             self.newly_authorized.borrow_mut().push(topic.id);
         }
         true
     }
 
     /// Logs a data access. Returns false if the audit log needs an event that this request does not cause.
-    pub(crate) fn audit(&self, topic: &str) -> bool {
+    pub(crate) fn audit(&self, topic: &TopicImage) -> bool {
         let (cluster, Self { api_key, operation, .. }) = (&self.access_control.cluster, self);
         let Some(cached) = self.cached.as_ref().filter(|_| cluster.audit.is_on()) else { return true };
         let event = Event::Access {
             actor: (&cached.principal, self.connection.peer.ip()),
             api_key: *api_key,
             operation: *operation,
-            topic,
+            topic: &topic.name,
         };
-        if self.is_access
-            && let Some(next_at) = cluster.report(&event)
-        {
-            // Topics that are due at different times clear the cache at most once a minute.
-            self.expires_at.set(self.expires_at.get().min(next_at.max(self.now.plus_ms(REPEAT_MS))));
+        if self.is_access && self.audited.borrow_mut().insert(topic.id) {
+            cluster.report(&event);
         }
         self.is_access
     }
@@ -129,7 +131,6 @@ impl Drop for TopicPermissions<'_> {
         let newly_authorized = self.newly_authorized.take();
         let Some(cached) = self.cached.take().filter(|_| !newly_authorized.is_empty()) else { return };
         let mut cached = (*cached).clone();
-        cached.expires_at = cached.expires_at.min(self.expires_at.get());
         let topics = cached.topics_mut(self.operation);
         if topics.len().saturating_add(newly_authorized.len()) <= CACHED_MAX {
             topics.extend(newly_authorized);

@@ -1,13 +1,14 @@
 //! Reports audit events, with the time and the user's groups.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use chronik_security::Principal;
-use chronik_types::{ErrorCode, MonotonicMs};
-use serde_json::Value;
+use chronik_types::ErrorCode;
+use serde_json::{Value, json};
 
 use super::Cluster;
-use crate::audit::{Activity, AuditLog, Event, Login, LoginOutcome, Requester, Resources};
+use crate::audit::{Activity, AuditLog, Event, Login, LoginOutcome, Requester, Resources, Status};
 use crate::connection::{Connection, ConnectionId};
 
 impl Cluster {
@@ -22,9 +23,9 @@ impl Cluster {
         self.authorizer.named_groups(image.acls(), principal).into_iter().map(str::to_owned).collect()
     }
 
-    /// Logs an event. Returns until when its repeats are held back, if they are.
-    pub(crate) fn report(&self, event: &Event<'_>) -> Option<MonotonicMs> {
-        self.audit.report(self.clock.now(), event, &|principal| self.named_groups(principal))
+    /// Logs an event.
+    pub(crate) fn report(&self, event: &Event<'_>) {
+        self.audit.report(self.clock.now(), event, &|principal| self.named_groups(principal));
     }
 
     /// Logs the result of a SASL exchange.
@@ -43,6 +44,26 @@ impl Cluster {
         }
     }
 
+    /// Logs an HTTP request for which no other event names the client. `api` is the method and the route, and `code` is
+    /// the HTTP status.
+    pub fn report_route(&self, actor: (&Principal, IpAddr), api: &str, path: &str, code: u16) {
+        let text = code.to_string();
+        let status = match code {
+            ..400 => Status::Success,
+            500.. => Status::Unknown(&text),
+            _ => Status::Failure(&text),
+        };
+        let is_read = api.starts_with("GET") || api.starts_with("HEAD");
+        self.report(&Event::Change {
+            actor,
+            api,
+            activity: if is_read { Activity::Read } else { Activity::Update },
+            status,
+            resources: &Resources::one("path", path, Value::Null),
+            is_counted: matches!(status, Status::Failure(_)),
+        });
+    }
+
     /// Logs the creation of a topic as a side effect of a request.
     pub(crate) fn report_auto_creation(&self, requester: Option<&Requester>, topic: &str, error: ErrorCode) {
         if let Some(requester) =
@@ -53,7 +74,7 @@ impl Cluster {
                 api: requester.api_key.name(),
                 activity: Activity::Create,
                 status: error.into(),
-                resources: &Resources::one("topic", topic, Value::Null),
+                resources: &Resources::one("topic", topic, json!({ "auto_created": true })),
                 is_counted: !error.is_none(),
             });
         }

@@ -13,7 +13,7 @@ pub(crate) struct AuthorizedTopics {
     pub(crate) acls_changed_at: LogIndex,
     /// The authorized principal.
     pub(crate) principal: Arc<Principal>,
-    /// When the audit log needs the next access to one of the topics.
+    /// When the audit log must see the accesses again, because an event may be due or have been dropped.
     pub(crate) expires_at: MonotonicMs,
     readable: BTreeSet<TopicId>,
     writable: BTreeSet<TopicId>,

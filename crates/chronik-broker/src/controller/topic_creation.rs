@@ -273,9 +273,10 @@ impl Controller {
                 planned.commands,
                 Box::new(move |outcome| {
                     if let Some(cluster) = cluster.upgrade() {
-let error = outcome.as_ref().err().map_or(ErrorCode::None, ProposeError::error_code);
-cluster.report_auto_creation(requester.as_ref(), &name, error); }
-let failure = match outcome {
+                        let error = outcome.as_ref().err().map_or(ErrorCode::None, ProposeError::error_code);
+                        cluster.report_auto_creation(requester.as_ref(), &name, error);
+                    }
+                    let failure = match outcome {
                         Ok(_) => {
                             tracing::info!(
                                 "Successfully auto-created topic '{name}' with {partition_count} partitions and \

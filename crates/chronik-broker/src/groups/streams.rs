@@ -29,7 +29,7 @@ impl Groups {
         respond: impl FnOnce(RequestContext, StreamsGroupHeartbeatResponseV1) + Send + 'static,
     ) {
         let cluster = &self.partitions.cluster;
-        let (now, connection) = (context.now, Arc::clone(&context.connection));
+        let (now, connection) = (context.now, context.cancelled_by());
         let caller = coordinator_context(cluster, &context);
         let respond = Box::new(move |response| {
             if let Response::StreamsGroupHeartbeat(response) = response {
@@ -39,7 +39,7 @@ impl Groups {
             }
         });
         let shard = self.shard_of(now, &request.group_id);
-        shard.submit(now, caller.request_id, Some(&connection), respond, |coordinator| {
+        shard.submit(now, caller.request_id, connection.as_ref(), respond, |coordinator| {
             // Read the clock again, because the request may have waited for a shard that was blocked on disk IO.
             coordinator.streams_group_heartbeat(cluster.clock.now(), &caller, request)
         });

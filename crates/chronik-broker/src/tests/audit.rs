@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chronik_metadata::{ACCESS_FORMAT, AddAcl, SetFormatVersion};
+use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages as m;
 use chronik_security::{Groups, Operation, Principal, Resource};
 use chronik_types::COUNTING_RACK;
@@ -13,7 +14,7 @@ use super::authorization::{acl, call_every_api, change, connect_as, connect_with
 use super::{Fixture, LOCAL, NODE};
 use crate::api::audited::AUDITED;
 use crate::api::{APIS, OWN_APIS};
-use crate::audit::{AuditLog, LoginOutcome};
+use crate::audit::{Activity, AuditLog, Event, LoginOutcome, Resources, Status};
 use crate::clock::Clock as _;
 use crate::config::{Authorization, BrokerConfig};
 use crate::connection::Access;
@@ -23,8 +24,8 @@ const READ_ONLY: &str = "Fetch OffsetFetch OffsetForLeaderEpoch ApiVersions Sasl
     GetTelemetrySubscriptions PushTelemetry ReadShareGroupState ReadShareGroupStateSummary SchemaRegistryFetch";
 /// The ordinary work of producers and consumers, and the APIs that log their changes themselves.
 const NOT_ADMINISTRATIVE: &str = "Produce Metadata FindCoordinator JoinGroup SyncGroup Heartbeat InitProducerId \
-    AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit ConsumerGroupHeartbeat ShareGroupHeartbeat ShareFetch \
-    ShareAcknowledge StreamsGroupHeartbeat StreamsGroupTopologyDescriptionUpdate SchemaRegistry";
+    AddPartitionsToTxn AddOffsetsToTxn EndTxn ConsumerGroupHeartbeat ShareFetch \
+    ShareAcknowledge StreamsGroupTopologyDescriptionUpdate SchemaRegistry";
 
 fn audited(fixture: Fixture) -> Fixture {
     fixture.broker.cluster.set_audit_log(Arc::new(AuditLog::start(NODE, fixture.clock.now()).0));
@@ -108,6 +109,12 @@ fn every_api_has_an_event_or_is_exempt() {
     send_one!(fixture, 3, DeleteAclsRequest.filters);
     send_one!(fixture, 0, AlterShareGroupOffsetsRequest.topics.partitions);
     send_one!(fixture, 0, DeleteShareGroupOffsetsRequest.topics);
+    let (member_epoch, rack_id) = (-1, Some("an operator removed the member".to_owned()));
+    fixture.send(
+        1,
+        &m::ShareGroupHeartbeatRequest { member_epoch, rack_id: rack_id.clone(), ..Default::default() },
+    );
+    fixture.send(0, &m::StreamsGroupHeartbeatRequestV1 { member_epoch, rack_id, ..Default::default() });
     events.extend(take(&fixture));
     for entry in APIS
         .iter()
@@ -319,4 +326,92 @@ fn registry_changes_have_their_route_and_a_known_schema_has_no_event() {
         assert!(has_responded, "{line}");
         assert_events(&fixture, wanted.as_slice());
     }
+}
+
+#[test]
+fn flood_of_unknown_outcomes_leaves_room_for_successes() {
+    let (fixture, eve) = (enforced(), Principal::user("eve"));
+    let resources = &Resources::one("topic", &"t".repeat(1_000), Value::Null);
+    let report = |status| {
+        fixture.broker.cluster.report(&Event::Change {
+            actor: (&eve, LOCAL.ip()),
+            api: "DeleteTopics",
+            activity: Activity::Delete,
+            status,
+            resources,
+            is_counted: false,
+        });
+    };
+    (0..8_000).for_each(|_| report(Status::Unknown("REQUEST_TIMED_OUT")));
+    (0..9).for_each(|_| report(Status::Success));
+    let events = take(&fixture);
+    assert_eq!(events[0]["activity_name"], "Events dropped");
+    assert_eq!(events.iter().filter(|it| it["status_id"] == 1).count(), 9);
+}
+
+#[test]
+fn timeout_before_any_change_is_a_failure() {
+    let fixture = enforced();
+    let topic_names = vec!["orders".to_owned()];
+    fixture.send(5, &m::DeleteTopicsRequest { topic_names, timeout_ms: 0, ..Default::default() });
+    assert_events(&fixture, &[("DeleteTopics", 2, "orders")]);
+}
+
+/// Fails to write the queued events, and returns the number that the log then reports as dropped.
+fn lose_events(fixture: &Fixture) -> Value {
+    fixture.broker.cluster.audit.events.get().unwrap().drain(fixture.clock.now(), &mut |_| false);
+    take_one(fixture)["count"].take()
+}
+
+#[test]
+fn dropped_data_access_is_logged_again_within_a_minute() {
+    let fixture = enforced();
+    fixture.send(9, &produce(1));
+    assert_eq!(lose_events(&fixture), 1);
+    fixture.advance(60_000);
+    fixture.send(9, &produce(1));
+    assert_events(&fixture, &[("Produce", 1, "orders")]);
+}
+
+#[test]
+fn dropped_summary_counts_all_its_repeats() {
+    let mut fixture = enforced();
+    connect_as(&mut fixture, "eve");
+    (0..5).for_each(|_| delete(&fixture, &["orders"]));
+    fixture.advance(60_000);
+    assert_eq!(lose_events(&fixture), 5);
+}
+
+#[test]
+fn registry_fetch_is_a_data_access_unless_a_node_sends_it() {
+    let mut fixture = enforced();
+    let topic_id = fixture.image().topic("orders").unwrap().id;
+    let request = m::SchemaRegistryFetchRequest { topic_id, ..Default::default() };
+    fixture.send(0, &request);
+    connect_with(&mut fixture, Access { node: Some(NODE), ..Access::default() });
+    fixture.send(0, &request);
+    assert_events(&fixture, &[("SchemaRegistryFetch", 1, "orders")]);
+}
+
+#[test]
+fn transactional_commit_has_an_event_only_from_outside_the_group() {
+    let (fixture, mut request) = (enforced(), m::TxnOffsetCommitRequestV6::default());
+    request.topics.resize_with(1, Default::default);
+    request.topics[0].partitions.resize_with(1, Default::default);
+    for (generation, wanted) in [(1, None), (-1, Some(("TxnOffsetCommit", 2, ""))), (-1, None)] {
+        request.generation_id_or_member_epoch = generation;
+        fixture.send(3, &request);
+        assert_events(&fixture, wanted.as_slice());
+    }
+}
+
+#[test]
+fn client_id_of_a_node_hides_nothing_outside_a_cluster() {
+    let mut fixture = audited(secured(Authorization::AuditOnly));
+    connect_with(&mut fixture, Access::default());
+    let topic_id = fixture.image().topic("orders").unwrap().id;
+    let request = m::SchemaRegistryFetchRequest { topic_id, ..Default::default() };
+    let frame = encode_request(77, Some(crate::peer::CLIENT_ID), &request, 0).unwrap();
+    fixture.send_frame(&frame.slice(FRAME_LENGTH_BYTES..));
+    assert_events(&fixture, &[("SchemaRegistryFetch", 1, "orders")]);
 }

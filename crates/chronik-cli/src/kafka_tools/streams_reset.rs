@@ -97,7 +97,7 @@ fn remove_members(call: &mut Call, cluster: &Cluster, flags: &Flags, id: &str) -
     let members = group.members.iter().map(|it| MemberIdentity {
         member_id: it.id.clone(),
         group_instance_id: it.instance_id.clone(),
-        reason: None,
+        reason: Some("an operator removed the member".to_owned()),
     });
     let request = LeaveGroupRequest {
         group_id: id.to_owned(),

@@ -17,7 +17,7 @@ use hyper::{Method, StatusCode};
 use serde_json::json;
 
 use super::key::Key;
-use super::login::{Logins, Session, audit};
+use super::login::{Logins, Session, audit, audit_route};
 use super::response::{method_not_allowed, respond_json};
 use super::site::Site;
 use super::transport::Caller;
@@ -79,6 +79,9 @@ pub(super) async fn admit(
     let is_callback = is_for_login && request.uri.path() == OIDC_CALLBACK;
     let is_guarded = is_api && !is_callback || site.guards_all_routes && public.is_none();
     if is_guarded && let Some(rejection) = site.guard.rejection(console::origin(&request, caller)) {
+        if request.method == Method::POST {
+            audit_route(&site, &request, caller, 403);
+        }
         return respond_json(StatusCode::FORBIDDEN, &json!({ "error": rejection }));
     }
     if let Some(logins) = logins.filter(|_| public.is_none()) {
@@ -141,6 +144,7 @@ async fn authenticate_program(
         return if site.has_client_config || Console::is_report(console_request) {
             Ok(None)
         } else {
+            audit_route(site, request, caller, 401);
             Err(rejection())
         };
     }

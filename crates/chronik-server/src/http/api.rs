@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::console::{self, NO_CONSOLE, respond};
 use super::key::Key;
-use super::login::Session;
+use super::login::{Session, audit_route};
 use super::response::respond_json;
 use super::routes::{Routes, get};
 use super::site::Site;
@@ -91,9 +91,13 @@ impl Api {
 
     async fn change(&self, caller: Caller, request: Parts, body: Body) -> Handled {
         let console = self.console(&request);
+        let refuse = |response: ConsoleResponse| {
+            audit_route(&self.site, &request, caller, response.status);
+            Rejection(response)
+        };
         if !console.is_writable() {
             let reason = "This console is read-only. Set CHRONIK_CONSOLE=write to allow changes.";
-            return Err(ConsoleResponse::error(405, reason).into());
+            return Err(refuse(ConsoleResponse::error(405, reason)));
         }
         if !self.is_identified(&request, caller) {
             let how = if self.site.logins.is_some() {
@@ -101,12 +105,21 @@ impl Api {
             } else {
                 "open the console with the link that the node prints at startup"
             };
-            return Err(ConsoleResponse::error(403, &format!("To change something, {how}.")).into());
+            return Err(refuse(ConsoleResponse::error(403, &format!("To change something, {how}."))));
         }
         let user = request.extensions.get::<Session>().map(|session| session.visitor.principal.to_string());
         let requester = format!("{} at {}", user.as_deref().unwrap_or("An anonymous user"), caller.address);
-        let body = read_body(&request, body, CHANGE_BYTES_MAX).await?;
-        Ok(console::change(console, requester, request.uri.path().to_owned(), body).await)
+        let body = read_body(&request, body, CHANGE_BYTES_MAX).await.map_err(refuse)?;
+        let (site, path) = (Arc::clone(&self.site), request.uri.path().to_owned());
+        // The broker's events have the user's name and address only if the console acts as the user.
+        let acts_as_user = user.is_some() && site.transports.console_keys.is_some();
+        let is_dry_run = path == "/api/v1/schemas/check" || path.ends_with("/records/replay/plan");
+        let audit = move |status| {
+            if !acts_as_user && !is_dry_run {
+                audit_route(&site, &request, caller, status);
+            }
+        };
+        Ok(console::change(console, requester, path, body, audit).await)
     }
 }
 

@@ -66,9 +66,16 @@ pub(super) fn redirect(location: &str, cookies: &[String]) -> Response {
 }
 
 /// Applies a change on a blocking thread, and logs it.
-pub(super) async fn change(console: Arc<Console>, requester: String, path: String, body: Bytes) -> Response {
+pub(super) async fn change(
+    console: Arc<Console>,
+    requester: String,
+    path: String,
+    body: Bytes,
+    on_status: impl FnOnce(u16) + Send + 'static,
+) -> Response {
     let changing = move || {
         let reply = console.change(&path, &body);
+        on_status(reply.status);
         let outcome = String::from_utf8_lossy(&reply.body);
         // INFO lines become events, which an unauthorized user must not be able to push out of the event list.
         if matches!(reply.status, 200 | ConsoleResponse::PARTLY_APPLIED) {

@@ -29,9 +29,10 @@ const HIDDEN: &str = "[hidden]";
 /// The maximum number of partitions in one entry of `resources`.
 const PARTITIONS_MAX: usize = 256;
 /// These errors already have the event of a denial, whose repeats are counted.
-const DENIALS: [ErrorCode; 4] = [
+const DENIALS: [ErrorCode; 5] = [
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
+    ErrorCode::TransactionalIdAuthorizationFailed,
     ErrorCode::ClusterAuthorizationFailed,
     ErrorCode::DelegationTokenAuthorizationFailed,
 ];
@@ -47,46 +48,52 @@ pub(crate) struct Audited {
     begin: fn(&dyn Any) -> Option<Describe>,
 }
 
-/// Whether a request is traffic between nodes. Without authentication, only the client id tells.
-pub(super) fn is_between_nodes(context: &RequestContext) -> bool {
+/// Whether a request is traffic between nodes. If a cluster admits unauthenticated nodes, only the client id tells.
+pub(super) fn is_between_nodes(broker: &Broker, context: &RequestContext) -> bool {
     NODE_APIS.contains(&context.api_key())
         && (context.connection.access.node.is_some()
             || context.header.client_id.as_deref() == Some(CLIENT_ID)
+                && broker.cluster.is_in_cluster()
+                && broker.cluster.config.security.secured_flag != Some(true)
                 && *context.connection.principal() == Principal::anonymous())
 }
 
 /// Returns the callback that logs a request's events, if it has any.
 pub(super) fn begin(broker: &Broker, context: &RequestContext, request: &dyn Any) -> Option<OnResponse> {
-    if !broker.cluster.audit.is_on() || is_between_nodes(context) {
+    if !broker.cluster.audit.is_on() || is_between_nodes(broker, context) {
         return None;
     }
     let api_key = context.api_key();
     let audited = AUDITED.iter().find(|it| it.key == api_key.key())?;
     let (describe, activity, requester) = ((audited.begin)(request)?, audited.activity, context.requester());
     let (cluster, image) = (Arc::downgrade(&broker.cluster), broker.cluster.metadata.image());
-    Some(OnResponse::new(Box::new(move |response| {
-        let Some(cluster) = cluster.upgrade() else { return };
-        let images = [image, cluster.metadata.image()];
-        let mut changes = Changes {
-            cluster: &cluster,
-            images,
-            activity,
-            error: 0,
-            group: None,
-            by_status: BTreeMap::new(),
-        };
-        describe(response, &mut changes);
-        for (&status, resources) in &changes.by_status {
-            cluster.report(&Event::Change {
-                actor: requester.actor(),
-                api: api_key.name(),
-                activity: changes.activity,
-                status,
-                resources,
-                is_counted: api_key == ApiKey::OffsetCommit,
-            });
-        }
-    })))
+    Some(OnResponse::new(
+        &broker.cluster.audit.detached,
+        Box::new(move |response| {
+            let Some(cluster) = cluster.upgrade() else { return };
+            let images = [image, cluster.metadata.image()];
+            let failure = response.downcast_ref::<ErrorCode>();
+            let mut changes = Changes {
+                cluster: &cluster,
+                images,
+                activity,
+                error: 0,
+                group: None,
+                by_status: BTreeMap::new(),
+            };
+            describe(if failure.is_some() { &() } else { response }, &mut changes);
+            for (&status, resources) in &changes.by_status {
+                cluster.report(&Event::Change {
+                    actor: requester.actor(),
+                    api: api_key.name(),
+                    activity: changes.activity,
+                    status: failure.map_or(status, |error| Status::Failure(error.name())),
+                    resources,
+                    is_counted: matches!(api_key, ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit),
+                });
+            }
+        }),
+    ))
 }
 
 /// The resources of one request, by outcome.

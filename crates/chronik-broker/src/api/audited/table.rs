@@ -88,14 +88,30 @@ macro_rules! entity {
     }};
 }
 
+/// Adds the offsets of a commit.
+macro_rules! commit {
+    ($request:ident, $response:ident, $changes:ident) => {{
+        $changes.group = Some($request.group_id);
+        let codes = codes!(it in &$response.topics => $changes.topic_name(&it.name, it.topic_id), partitions);
+        for topic in &$request.topics {
+            let name = $changes.topic_name(&topic.name, topic.topic_id);
+            let mut all = topic.partitions.iter().map(|it| (it.partition_index, json!({ "offset": it.committed_offset })));
+            partitions($changes, &name, &codes, &mut all);
+        }
+    }};
+}
+
 /// The APIs that make administrative changes. A test fails for an API that is neither here nor exempt.
 pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
     Create: CreateTopicsRequest, CreateTopicsResponse, unless request.validate_only => {
         let codes = codes!(it in &response.topics => it.name, 0);
+        let created = response.topics.iter().filter(|it| 0 < it.num_partitions);
+        let created: BTreeMap<_, _> = created.map(|it| (&it.name, (it.num_partitions, it.replication_factor))).collect();
         for it in &request.topics {
+            let (count, factor) = created.get(&it.name).copied().unwrap_or((it.num_partitions, it.replication_factor));
             let configs: Value = it.configs.iter().map(|it| changes.config(TOPIC, &it.name, it.value.as_deref())).collect();
             let (count, factor) = match &it.assignments[..] {
-                [] => (json!(it.num_partitions), json!(it.replication_factor)),
+                [] => (json!(count), json!(factor)),
                 all @ [first, ..] => (json!(all.len()), json!(first.broker_ids.len())),
             };
             let data = json!({ "partition_count": count, "replication_factor": factor, "configs": configs });
@@ -164,15 +180,10 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
         }
     };
 
-    Update: OffsetCommitRequest, OffsetCommitResponse, unless 0 <= request.generation_id_or_member_epoch => {
-        changes.group = Some(request.group_id);
-        let codes = codes!(it in &response.topics => changes.topic_name(&it.name, it.topic_id), partitions);
-        for topic in &request.topics {
-            let name = changes.topic_name(&topic.name, topic.topic_id);
-            let mut all = topic.partitions.iter().map(|it| (it.partition_index, json!({ "offset": it.committed_offset })));
-            partitions(changes, &name, &codes, &mut all);
-        }
-    };
+    Update: OffsetCommitRequest, OffsetCommitResponse, unless 0 <= request.generation_id_or_member_epoch =>
+        commit!(request, response, changes);
+    Update: TxnOffsetCommitRequestV6, TxnOffsetCommitResponseV6, unless 0 <= request.generation_id_or_member_epoch =>
+        commit!(request, response, changes);
     Delete: OffsetDeleteRequest, OffsetDeleteResponse => {
         changes.group = Some(request.group_id);
         changes.fail(response.error_code);
@@ -194,6 +205,16 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
             let name = it.group_instance_id.as_ref().unwrap_or(&it.member_id);
             changes.add("member", name, response.members.get(at).map(|it| it.error_code), Value::Null);
         }
+    };
+    Delete: ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    unless !is_removal_by_heartbeat(request.member_epoch, request.rack_id.as_deref()) => {
+        changes.group = Some(request.group_id);
+        changes.add("member", &request.member_id, Some(response.error_code), Value::Null);
+    };
+    Delete: StreamsGroupHeartbeatRequestV1, StreamsGroupHeartbeatResponseV1,
+    unless !is_removal_by_heartbeat(request.member_epoch, request.rack_id.as_deref()) => {
+        changes.group = Some(request.group_id);
+        changes.add("member", &request.member_id, Some(response.error_code), Value::Null);
     };
     Update: AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse => {
         changes.group = Some(request.group_id);
@@ -334,6 +355,11 @@ fn is_removal(request: &m::LeaveGroupRequest) -> bool {
             .members
             .iter()
             .any(|it| it.member_id.is_empty() || it.reason.as_ref().is_some_and(is_by_admin))
+}
+
+/// A heartbeat has no reason, so Chronik's tools send it as the rack id of the leaving member.
+fn is_removal_by_heartbeat(member_epoch: i32, rack_id: Option<&str>) -> bool {
+    member_epoch < 0 && rack_id == Some("an operator removed the member")
 }
 
 fn partitions(

@@ -105,7 +105,7 @@ impl FetchPlan {
         for topic in
             self.targets.iter().filter_map(|it| image.topic_by_id(it.partition.as_ref().ok()?.topic_id))
         {
-            permissions.audit(&topic.name);
+            permissions.audit(topic);
         }
     }
 
@@ -227,7 +227,10 @@ impl Api for Fetch {
             wanted.into_iter().map(|(key, fetch)| target(broker, &image, key, fetch, by_id)).collect();
         let mut plan =
             FetchPlan { limits, session, session_epoch: request.session_epoch, targets, acls_changed_at };
-        if plan.limits.replica.is_some() && broker.cluster.audit.is_on() && !is_between_nodes(&context) {
+        if plan.limits.replica.is_some()
+            && broker.cluster.audit.is_on()
+            && !is_between_nodes(broker, &context)
+        {
             plan.audit_follower(broker, &context);
         }
         if is_unauthorized_follower {

@@ -26,7 +26,7 @@ impl Rack {
     pub(super) fn of(broker: &Broker, connection: &Connection, request: &FetchRequest) -> Self {
         let name = request.rack_id.as_str();
         if name.is_empty()
-            || name == chronik_types::COUNTING_RACK
+            || name == chronik_types::COUNTING_RACK && connection.access.console_user_address.is_some()
             || replica_of(request).is_some()
             || !broker.cluster.config.selects_replica_by_rack()
         {

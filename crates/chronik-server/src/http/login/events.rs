@@ -1,11 +1,14 @@
-//! Reports the logins and logouts of the HTTP ports.
+//! Reports the logins and logouts of the HTTP ports, and the console's requests that no other event attributes.
 
 use std::net::IpAddr;
 
 use chronik_broker::{Login, LoginOutcome};
+use chronik_security::Principal;
+use hyper::http::request::Parts;
 
-use super::{Logins, Method};
+use super::{Logins, Method, Session};
 use crate::config::CONSOLE_LISTENER;
+use crate::http::site::Site;
 use crate::http::transport::Caller;
 use crate::metrics::Telemetry;
 
@@ -23,6 +26,24 @@ pub(in crate::http) fn audit(
             telemetry.node().map(|node| node.broker.cluster.named_groups(principal)).unwrap_or_default()
         });
     }
+}
+
+/// Writes the event of a request to the console, given its HTTP status.
+pub(in crate::http) fn audit_route(site: &Site, request: &Parts, caller: Caller, status: u16) {
+    let Some(node) = site.telemetry.as_ref().and_then(|telemetry| telemetry.node()) else { return };
+    let path = request.uri.path();
+    let mut segments: Vec<&str> = path.split('/').collect();
+    match &mut segments[..] {
+        [_, _, _, "topics", name, ..] => *name = "{topic}",
+        [_, _, _, "groups", name, ..] => *name = "{group}",
+        _ => {}
+    }
+    let api = format!("{} {}", request.method, segments.join("/"));
+    let user = request
+        .extensions
+        .get::<Session>()
+        .map_or_else(Principal::anonymous, |it| it.visitor.principal.clone());
+    node.broker.cluster.report_route((&user, caller.address), &api, path, status);
 }
 
 impl Logins {
