@@ -24,6 +24,23 @@ auth:
   # Set this while you change `enabled` on a running cluster (docs/kubernetes.md#change-security). Clients without
   # credentials are then accepted.
   transition: false
+  # The token claim with a user's groups, for ACLs such as Group:payments (docs/authorization.md#groups).
+  groupsClaim: ""
+
+# Login to the console through an OpenID Connect provider (docs/single-sign-on.md). It requires auth.enabled. The other
+# console.oidc settings go under `config`.
+singleSignOn:
+  # For example, https://id.example.com/realms/main.
+  issuerUrl: ""
+  clientId: ""
+  # The console's address in a browser, followed by /api/v1/oidc/callback.
+  redirectUrl: ""
+  # A Secret with the key client-secret. A public client has none.
+  existingSecret: ""
+
+audit:
+  # Write the audit log to the pods' output (docs/audit-log.md). For a file, set audit.log under `config` instead.
+  enabled: false
 
 # Resources that `chronik apply` creates or updates after each installation and upgrade (docs/apply.md). Removing an
 # entry deletes nothing.

@@ -20,10 +20,14 @@ pytestmark = [
     pytest.mark.no_server,
 ]
 
+SIGN_ON = (
+    "singleSignOn.issuerUrl=https://id.example/main,singleSignOn.clientId=chronik,"
+    "singleSignOn.redirectUrl=https://kafka.example/ui/api/v1/oidc/callback"
+)
 EVERYTHING = (
     "tls.existingSecret=certificate,external.enabled=true,rack.enabled=true,serviceMonitor.enabled=true,"
     "prometheusRule.enabled=true,remoteStorage.url=s3://bucket,remoteStorage.existingSecret=keys,"
-    "schemaRegistry.enabled=true"
+    f"schemaRegistry.enabled=true,audit.enabled=true,auth.groupsClaim=$.a.b,{SIGN_ON},singleSignOn.existingSecret=oidc"
 )
 
 
@@ -131,6 +135,13 @@ def test_alerts_are_those_of_the_manual_limited_to_the_release(tmp_path: Path) -
         ("auth.enabled=false,provisioning.acls[0].principal=a,provisioning.acls[0].operations=all", "not be enforced"),
         ("schemaRegistry.enabled=true,schemaRegistry.port=9644", "the nodes already use"),
         ("config.schema.registry.port=8081", "config sets schema.registry.port"),
+        ("singleSignOn.existingSecret=oidc", "singleSignOn.issuerUrl must"),
+        (f"{SIGN_ON},singleSignOn.issuerUrl=http://id.example", "singleSignOn.issuerUrl must"),
+        (f"{SIGN_ON},singleSignOn.redirectUrl=https://kafka.example", "singleSignOn.redirectUrl must"),
+        (f"{SIGN_ON},singleSignOn.clientId=", "set singleSignOn.clientId"),
+        (f"{SIGN_ON},auth.enabled=false", "set auth.enabled=true"),
+        ("config.console.oidc.client.secret=secret", "config sets console.oidc.client.secret"),
+        ("audit.enabled=true,config.audit.log=/a", "config sets audit.log"),
         ("prometheusRule.enabled=true", "serviceMonitor.enabled=true"),
     ],
 )
@@ -206,11 +217,29 @@ def test_schema_registry_without_tls_accepts_passwords_with_a_warning(
     assert ("send their passwords unencrypted" in result.stdout) == bool(clear_text)
 
 
+def test_single_sign_on_reads_its_secret_from_a_volume(tmp_path: Path) -> None:
+    objects = render(tmp_path, "--set", EVERYTHING)
+    assert tomllib.loads(objects["ConfigMap/chronik"]["data"]["chronik.toml"]) == {
+        "audit.log": "stdout",
+        "console.oidc.client.id": "chronik",
+        "console.oidc.client.secret.file": "/etc/chronik/oidc/client-secret",
+        "console.oidc.issuer.url": "https://id.example/main",
+        "console.oidc.redirect.url": "https://kafka.example/ui/api/v1/oidc/callback",
+        "min.insync.replicas": "2",
+        "sasl.oauthbearer.groups.claim.name": "$.a.b",
+    }
+    pod = objects["StatefulSet/chronik"]["spec"]["template"]["spec"]
+    assert {"name": "oidc", "mountPath": "/etc/chronik/oidc", "readOnly": True} in pod["containers"][0]["volumeMounts"]
+    assert {"name": "oidc", "secret": {"secretName": "oidc", "defaultMode": 0o440}} in pod["volumes"]
+    assert "/etc/chronik/oidc" not in json.dumps(render(tmp_path, "--set", SIGN_ON))
+
+
 def test_values_of_an_earlier_chart_still_render(tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` does not add the new chart's defaults."""
     added = (
         "remoteStorage serviceAccount auth.transition provisioning service networkPolicy persistence.enabled "
-        "updateStrategy extraInitContainers extraContainers commonLabels commonAnnotations schemaRegistry"
+        "updateStrategy extraInitContainers extraContainers commonLabels commonAnnotations schemaRegistry "
+        "singleSignOn audit auth.groupsClaim"
     )
     earlier = render(tmp_path, "--set", ",".join(f"{name}=null" for name in added.split()))
     assert earlier["StatefulSet/chronik"] == render(tmp_path)["StatefulSet/chronik"]

@@ -96,6 +96,7 @@ def cluster(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
             node.settings |= {"CHRONIK_HTTP_PORT": str(port), "CHRONIK_HTTP_BIND": "127.0.0.1"}
             node.settings["CHRONIK_REMOTE_STORAGE_URL"] = bucket.as_uri()
             node.settings["CHRONIK_SCHEMA_REGISTRY_PORT"] = str(free_port())
+            node.settings["CHRONIK_AUDIT_LOG"] = "stdout"
         cluster.start()
         with RegistryPort(cluster.nodes[0]) as registry:
             eventually("a schema is registered", lambda: registry.register("orders-value").status == 200)

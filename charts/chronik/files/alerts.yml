@@ -258,6 +258,12 @@ groups:
         annotations:
           summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} cannot be reloaded"
           runbook: docs/troubleshooting.md#certificates
+      - alert: AuditEventsDropped
+        expr: increase(chronik_audit_events_dropped_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped events from its audit log"
+          runbook: docs/troubleshooting.md#audit
       - alert: MetricsOmitted
         expr: max by (job, kind) (chronik_metrics_omitted) > 0
         for: 1h

@@ -121,10 +121,16 @@ metadata:
 {{- $_ := set $settings "schema.registry.allow.clear.text" "true" -}}
 {{- end -}}
 {{- end -}}
-{{- $managed := `^((node|broker)\.id|data\.dir|log\.dirs?|bind|advertise|(kafka|raft|http|schema\.registry)\.port|http\.bind|(advertised\.|external\.)?listeners|process\.roles|controller\.quorum\.(voters|bootstrap\.servers)|cluster\.(enabled|peers|join)|(cluster\.secret|admin\.password|metrics\.token)(\.file)?|tls\.(cert|key))$` -}}
+{{- range $name, $value := include "chronik.accessSettings" . | fromYaml -}}
+{{- if hasKey $settings $name -}}
+{{- fail (printf "config sets %s, and so does singleSignOn, audit or auth.groupsClaim; remove one of them" $name) -}}
+{{- end -}}
+{{- $_ := set $settings $name $value -}}
+{{- end -}}
+{{- $managed := `^((node|broker)\.id|data\.dir|log\.dirs?|bind|advertise|(kafka|raft|http|schema\.registry)\.port|http\.bind|(advertised\.|external\.)?listeners|process\.roles|controller\.quorum\.(voters|bootstrap\.servers)|cluster\.(enabled|peers|join)|(cluster\.secret|admin\.password|metrics\.token)(\.file)?|console\.oidc\.client\.secret|tls\.(cert|key))$` -}}
 {{- range $name, $value := $settings }}
 {{- if regexMatch $managed $name }}
-{{- fail (printf "config sets %s, which the chart manages; remove it, and use the values auth, tls, external or schemaRegistry if they apply" $name) }}
+{{- fail (printf "config sets %s, which the chart manages; remove it, and use the values auth, singleSignOn, tls, external or schemaRegistry if they apply" $name) }}
 {{- end }}
 {{ toJson $name }} = {{ toJson $value }}
 {{- end }}

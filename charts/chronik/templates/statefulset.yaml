@@ -123,6 +123,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/chronik}
             {{- include "chronik.volumeMounts" . | nindent 12 }}
+            {{- if (.Values.singleSignOn).existingSecret }}
+            - {name: oidc, mountPath: /etc/chronik/oidc, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
         {{- with .Values.extraContainers }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
@@ -136,6 +139,10 @@ spec:
             sources:
               - serviceAccountToken: {path: token, expirationSeconds: 600}
               - configMap: {name: kube-root-ca.crt}
+        {{- end }}
+        {{- with (.Values.singleSignOn).existingSecret }}
+        - name: oidc
+          secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   {{- if include "chronik.isPersistent" . }}
