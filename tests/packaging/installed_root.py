@@ -37,6 +37,7 @@ FUNCTIONS = """
 start_service() {
     setting() { sed -n "s/^$2=//p" "$1"; }
     install -d -o "$(setting $1 User)" -m "$(setting $1 StateDirectoryMode)" "/var/lib/$(setting $1 StateDirectory)"
+    install -d -o "$(setting $1 User)" -m "$(setting $1 LogsDirectoryMode)" "/var/log/$(setting $1 LogsDirectory)"
     env -i -C "$(setting $1 WorkingDirectory)" /usr/bin/setpriv --reuid "$(setting $1 User)" \\
         --regid "$(setting $1 Group)" --clear-groups --no-new-privs $(setting $1 ExecStart) >&2 &
     service=$!

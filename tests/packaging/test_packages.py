@@ -63,13 +63,20 @@ def test_deb_serves_a_client_and_keeps_its_data_and_settings(packages: Path, tmp
         test -z "$(ss -Hltn | grep -vF -e 127.0.0.1: -e '[::1]:')"
         stop_service
         echo 'num.partitions = 7' >>/etc/chronik/chronik.toml
+        sed -i 's/^#audit/audit/' /etc/chronik/chronik.toml
         dpkg --install /packages/*.deb
         start_service $unit
         test "$(kcat -b localhost:9092 -C -t orders -e)" = hello
         chronik config get num.partitions | grep -w 7
+        logrotate --force /etc/logrotate.d/chronik
+        until grep CreateTopics /var/log/chronik/audit.json; do
+            chronik topic create "t$((++n))"
+            ((SECONDS < 600))
+        done
         stop_service
         dpkg --purge chronik
-        test ! -e /usr/bin/chronik -a ! -e /etc/chronik
+        test ! -e /usr/bin/chronik -a ! -e /etc/chronik -a ! -e /etc/logrotate.d/chronik
+        test -s /var/log/chronik/audit.json.1
         ls /var/lib/chronik
     """
     assert "orders-0" in run_in_new_root(tmp_path, packages, script)

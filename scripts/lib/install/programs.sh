@@ -174,4 +174,5 @@ install_packaging_tools() {
     # The tests run these in an overlay of the root file system, with the system's PATH.
     install_system_wide iproute2 ip
     install_system_wide kcat kcat
+    install_system_wide logrotate logrotate
 }
