@@ -6,6 +6,8 @@ cases, by group:
   node        small latency produce-100 produce-1k consume-1 consume-8 fsync
   cluster     replicated idle topics failover (three Chronik nodes)
   tls         tls-produce tls-consume (Chronik with and without TLS)
+  access      access-small access-latency access-produce-1k access-consume-1 (a secured node with and without the
+              audit log, single sign-on and 300 groups in each token)
   conditions  cold-backlog cold-backlog-200 cold-append slow-writes crash (one node on a cloud disk; needs root)
               stall-follower stall-controller stall-all (three nodes whose metadata disks stall; needs root)
               acks window new-replica (three distant nodes)
@@ -36,6 +38,7 @@ from functools import partial
 from pathlib import Path
 
 import cloud_disk
+import compare_access
 import compare_cluster
 import compare_disk
 import compare_docs
@@ -45,7 +48,7 @@ import compare_pairs
 import compare_traffic
 import compare_zones
 from compare_chart import chart
-from compare_node import TLS_WORKLOADS, WORKLOADS
+from compare_node import ACCESS_WORKLOADS, TLS_WORKLOADS, WORKLOADS
 from compare_report import Results, report
 from compare_tools import Options, Runner, Samples
 from compare_traffic import TRAFFIC
@@ -57,6 +60,7 @@ GROUPS = {
     "traffic": list(TRAFFIC),
     "node": list(WORKLOADS),
     "tls": list(TLS_WORKLOADS),
+    "access": list(ACCESS_WORKLOADS),
     "cluster": list(compare_cluster.CASES),
     "conditions": [*compare_disk.CASES, *compare_zones.CASES],
     "operations": ["start", "acls", *compare_operations.CASES],
@@ -74,6 +78,7 @@ SETUPS: list[tuple[list[str], Callable[[Options, dict[str, Path], list[str]], St
     *(([case for case, it in TRAFFIC.items() if it.nodes == nodes], compare_traffic.started) for nodes in (1, 3)),
     ([*WORKLOADS, "memory"], compare_node.started),
     (GROUPS["tls"], compare_node.started_with_tls),
+    (GROUPS["access"], compare_access.started),
     (list(compare_disk.CASES), compare_disk.started),
     (list(compare_zones.CASES), compare_zones.started),
     (GROUPS["cluster"], lambda options, *_: contextlib.nullcontext(lambda it: compare_cluster.CASES[it](options))),
@@ -140,7 +145,7 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
     # Kafka's jars include the Java client.
     if runs_kafka or has_traffic:
         needs.append("kafka")
-    if has_traffic or {*TLS_WORKLOADS, "acls"}.intersection(arguments.cases):
+    if has_traffic or {*TLS_WORKLOADS, *ACCESS_WORKLOADS, "acls"}.intersection(arguments.cases):
         needs.append("openssl")
     if ON_CLOUD_DISKS.intersection(arguments.cases):
         needs.append("cloud-disk")

@@ -63,6 +63,8 @@ WORKLOADS = {
     "fsync": Workload("produce", 1000, 300, "-clients 4 -window 1000 -spread", "-partitions 100 -fsync", 2000),
 }
 TLS_WORKLOADS = {"tls-produce": WORKLOADS["produce-1k"], "tls-consume": WORKLOADS["consume-1"]}
+# Authorization costs the same for each request, so small requests show it best. `latency` has the small fetches.
+ACCESS_WORKLOADS = {f"access-{case}": WORKLOADS[case] for case in ("small", "latency", "produce-1k", "consume-1")}
 
 
 class ProductionKafka(Kafka):

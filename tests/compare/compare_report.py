@@ -15,6 +15,8 @@ from compare_traffic import TRAFFIC
 NOT_MEASURED = "Not measured."
 # Producing 1 KB records also meets its target within this multiple of the bare copy.
 COPY_TARGET = 1.2
+# The CPU time with groups, single sign-on and the audit log, as a multiple of that without them.
+ACCESS_TARGET = 1.02
 # A smaller lead than this counts as level.
 LEVEL_MARGIN = 1.1
 
@@ -388,6 +390,17 @@ def builds_table(results: Results) -> str:
     return table(["Load", "CPU time, Chronik ÷ Other", "Standard error, %"], lines)
 
 
+def access_table(results: Results) -> str:
+    """Format the CPU time with and without groups, single sign-on and the audit log. The ratio pairs each round."""
+    lines = []
+    for case, label in LABELS.items():
+        off, on = (values(results, f"access-{case}", "cpu_us_record", it) for it in ("chronik", "access"))
+        if ratios := [one / other for one, other in zip(on, off, strict=True)]:
+            lines.append([label, *map(spread, (off, on, ratios)), verdict(statistics.median(ratios) <= ACCESS_TARGET)])
+    head = ["CPU µs/record", "Secured", "With groups, single sign-on and audit log", "Ratio", f"≤ {ACCESS_TARGET}"]
+    return table(head, lines)
+
+
 def runs(results: Results) -> str:
     """Describe the runs that the results come from."""
     cases: dict[str, list[str]] = {}
@@ -401,5 +414,5 @@ def runs(results: Results) -> str:
 def report(results: Results) -> str:
     """Format everything that was measured."""
     sections = (runs, traffic_table, node_table, conditions_table, level_or_ahead, cluster_table, tls_table)
-    parts = [section(results) for section in (*sections, operations_table, builds_table)]
+    parts = [section(results) for section in (*sections, access_table, operations_table, builds_table)]
     return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

@@ -130,10 +130,11 @@ def authenticate(connection: wire.Connection, user: str, password: str) -> int:
     return code or connection.request(SASL_AUTHENTICATE, 1, sized(f"\0{user}\0{password}".encode())).i16()
 
 
-def create_acl(connection: wire.Connection, user: str, topic: str) -> int:
-    """Allow a user all operations on a topic with CreateAcls v1. Return the error code."""
+def create_acl(connection: wire.Connection, name: str, topic: str, kind: str = "User") -> int:
+    """Allow a principal all operations on a topic with CreateAcls v1. Return the error code."""
     of_topic, literal, everything, allow = wire.i8(2), wire.i8(3), wire.i8(2), wire.i8(3)
-    acl = of_topic + wire.string(topic) + literal + wire.string(f"User:{user}") + wire.string("*") + everything + allow
+    principal = wire.string(f"{kind}:{name}")
+    acl = of_topic + wire.string(topic) + literal + principal + wire.string("*") + everything + allow
     reader = connection.request(CREATE_ACLS, 1, wire.array(acl))
     reader.i32(), reader.i32()
     return reader.i16()

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
 )
 
 // loadTimeout only catches hangs.
@@ -58,7 +59,8 @@ func latencyResult(milliseconds []float64, began time.Time) loadResult {
 }
 
 // runLoad is the load generator of scripts/compare. It keeps franz-go's defaults, including acks=all and idempotence,
-// except for compression, which would only load the client. If KAFKA_CA is set, it uses TLS.
+// except for compression, which would only load the client. If KAFKA_CA is set, it uses TLS. If KAFKA_TOKEN is set, it
+// authenticates with OAUTHBEARER.
 func runLoad(arguments []string) error {
 	var l load
 	actions := map[string]func(context.Context, *kadm.Client) (loadResult, error){
@@ -114,6 +116,9 @@ func (l *load) connect(options ...kgo.Opt) (*kgo.Client, error) {
 	encryption, err := tlsOfEnvironment()
 	if err != nil {
 		return nil, err
+	}
+	if token := os.Getenv("KAFKA_TOKEN"); token != "" {
+		options = append(options, kgo.SASL(oauth.Auth{Token: token}.AsMechanism()))
 	}
 	if l.spread {
 		options = append(options, kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
