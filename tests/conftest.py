@@ -30,6 +30,7 @@ FIXTURE_NEEDS = {
     "kafka_libs": pytest.mark.needs("kafka"),
     "old_binary": pytest.mark.needs("old-binary"),
     "optional_old_binary": pytest.mark.needs(long=["old-binary"]),
+    "real_site": pytest.mark.needs("oidc-provider"),
     "release_2_binary": pytest.mark.needs("release-2"),
     "release_3_binary": pytest.mark.needs("release-3"),
 }

@@ -23,7 +23,7 @@ FEATURES = """
     classic-groups consumer-protocol share-groups dead-letters streams-groups transactions
     tiered-storage restore links import
     tls sasl oauthbearer acls quotas registry-port registry-security
-    kerberos strimzi-oauth delegation-tokens client-telemetry
+    kerberos strimzi-oauth delegation-tokens client-telemetry audit-log group-acls single-sign-on
     controller-listener topic-policy
     registry-cluster registry-adoption schema-validation managed-schema-topic readable-records
     kafka-settings cli apply console monitoring chart image-scripts cluster-script dev
