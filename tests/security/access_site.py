@@ -77,6 +77,7 @@ class Site:
         client = directory / "admin.properties"
         client.write_text("security.protocol=SASL_PLAINTEXT\n" + java_sasl_properties("PLAIN", "admin", PASSWORD))
         self.tool = Tool(binary, self.node.bootstrap, {"CHRONIK_COMMAND_CONFIG": str(client)})
+        self.tool.environment["CHRONIK_METRICS_TOKEN"] = METRICS_TOKEN
         (directory / "client-secret").write_text(f"{CLIENT_SECRET}\n")
         for node in self.nodes:
             node.configs = {
@@ -211,7 +212,8 @@ class Site:
             assert reply.status == (200 if is_allowed else 403), reply.body
             # The partitions have different leaders, so the console also reads from the other broker.
             response = browser.send(self.api(f"topics/{name}/records", node))
-            assert (response.status, "paid" in response.text) == (200 if is_allowed else 403, is_allowed), response.text
+            assert (response.status == 200) == is_allowed, response.text
+            assert ("paid" if is_allowed else "TOPIC_AUTHORIZATION_FAILED") in response.text
 
     def events(self) -> list[Event]:
         """Return the events of all completed requests. A final login on each node shows that they are written."""

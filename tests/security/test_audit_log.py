@@ -157,6 +157,7 @@ def overflow(site: Site) -> None:
             return metric(site.node, DROPPED) > 0
 
         eventually("events are dropped", has_dropped)
+    assert "audit events" in site.tool.text("doctor", "limits", "--strict", code=10)
     site.expect_access(person("dora", "operators"), site.topic(), True)
 
 

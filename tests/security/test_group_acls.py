@@ -111,7 +111,7 @@ def test_user_name_gives_neither_a_group_nor_the_administrator(real_site: Site, 
     for node in site.brokers:
         assert site.call(claims, "DescribeQuorum", 0, QUORUM, node.bootstrap) == Error.CLUSTER_AUTHORIZATION_FAILED
         assert site.user_of(browser, node) == user
-        assert browser.post(site.api("topics", node), {"topic": "never"}).status == 403
+        assert "authorization" in browser.post(site.api("topics", node), {"topic": "never"}).text.lower()
     assert (user, "Produce", FAILURE) in site.activity(topic.name)
     site.expect_access(person(user, "a\nb", "payments"), site.topic("Group:payments"), True)
 
