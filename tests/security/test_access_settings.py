@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -41,14 +42,11 @@ def test_wrong_setting_stops_the_start_with_one_line(
 ) -> None:
     site = Site(binary, tmp_path)
     site.node.configs[name] = value.format(directory=tmp_path, port=site.provider.port)
-    site.node.spawn()
-    try:
-        assert site.node.process is not None and site.node.process.wait(60) > 0
-    finally:
-        site.node.kill()
-    output = site.node.log_path.read_text()
-    assert len(output.splitlines()) == 1 and cause in output, output
-    assert not any(secret in output for secret in SECRETS)
+    done = subprocess.run(
+        [binary], env=site.node.environment(), capture_output=True, text=True, timeout=60, check=False
+    )
+    assert done.returncode > 0 and len(done.stderr.splitlines()) == 1 and cause in done.stderr, done.stderr
+    assert not any(secret in done.stdout + done.stderr for secret in SECRETS)
 
 
 def test_node_with_other_settings_is_reported_and_accepts_no_foreign_session(real_site: Site) -> None:

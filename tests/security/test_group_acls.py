@@ -9,16 +9,18 @@ from access_site import GROUPS_CLAIM, Site
 from audit_events import AUTHENTICATION, FAILURE
 from brokers import Error
 from identity_providers import CLIENT_SECRET, Claims, person
-from sasl_client import is_accepted, log_in
+from sasl_client import Rejected, is_accepted, log_in
 from token_clients import consume_with_java, produce_with_librdkafka
 from web_client import WebClient
 
 import wire
+from cluster import retried
+from data import topic_name
 from security import await_line
 
 pytestmark = [pytest.mark.suite("access"), pytest.mark.full, pytest.mark.needs("openssl"), pytest.mark.chronik_only]
 
-DELEGATION_TOKEN_REQUEST_NOT_ALLOWED = 64
+ILLEGAL_SASL_STATE, DELEGATION_TOKEN_REQUEST_NOT_ALLOWED = 34, 64
 QUORUM = {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]}
 
 
@@ -46,8 +48,8 @@ def test_groups_apply_through_brokers_and_the_dedicated_controller(real_site: Si
         for groups, code in [(["platform"], 0), (["platform", "interns"], denied), (["operators", "interns"], 0)]:
             claims = person("bob", *groups)
             assert site.call(claims, "DescribeQuorum", 0, QUORUM, node.bootstrap) == code
-            topic = {"Name": "-".join([*groups, str(node.port)]), "NumPartitions": 1, "ReplicationFactor": 1}
-            created = site.call(claims, "CreateTopics", 7, {"Topics": [topic]}, node.bootstrap)
+            with site.connect(claims, node.bootstrap) as channel:
+                created = wire.create_topic(channel.connection, topic_name("created"))
             assert created == (code and Error.TOPIC_AUTHORIZATION_FAILED)
 
 
@@ -120,7 +122,12 @@ def test_next_token_changes_the_groups_of_an_open_connection(mock_site: Site) ->
     topic = mock_site.topic("Group:payments").name
     with mock_site.connect(person("frank", "payments")) as channel:
         assert wire.fetch(channel.connection, topic)[0] == 0
-        log_in(channel.connection, "OAUTHBEARER", "", mock_site.provider.token(person("frank")))
+        token = mock_site.provider.token(person("frank"))
+        # The node refuses to re-authenticate a session that has just begun.
+        retried(
+            lambda: log_in(channel.connection, "OAUTHBEARER", "", token),
+            lambda error: isinstance(error, Rejected) and error.args == (ILLEGAL_SASL_STATE,),
+        )
         assert wire.fetch(channel.connection, topic)[0] == Error.TOPIC_AUTHORIZATION_FAILED
 
 

@@ -90,11 +90,12 @@ def test_sessions_and_the_password_outlast_the_provider_and_its_keys(real_site: 
     callback = site.begin_login(waiting, person("oscar"))
     site.provider.close()
     try:
-        for url in (callback, site.api("oidc/login")):
-            expect_error_page(waiting.send(url), 502, "The identity provider has failed")
+        expect_error_page(waiting.send(callback), 502, "The identity provider has failed")
         assert is_accepted(site.node.bootstrap, "OAUTHBEARER", "", token)
         site.brokers[1].restart({})
         site.await_brokers()
+        # This node has no cached discovery document.
+        expect_error_page(waiting.send(site.api("oidc/login", site.brokers[1])), 502, "console.oidc.issuer.url")
         assert admin.post(site.api("login"), {"user": "admin", "password": PASSWORD}).status == 200
         assert {it.send(site.api("acls", node)).status for it in (browser, admin) for node in site.brokers} == {200}
     finally:
