@@ -140,12 +140,15 @@ class Site:
                 assert [it for it in (*SECRETS, "panicked") if it in text] == []
 
     def await_brokers(self) -> None:
-        """Wait until all brokers are unfenced."""
+        """Wait until all brokers are unfenced, and their HTTP ports serve too."""
 
         def counts() -> set[int]:
             return {len(self.admin.call("DescribeCluster", 0, {}, it)["Brokers"]) for it in self.brokers}
 
         eventually("the brokers are unfenced", lambda: counts() == {len(self.brokers)})
+        eventually(
+            "they are ready", lambda: all(WebClient().send(f"{it.url}/health/ready").json() for it in self.brokers)
+        )
 
     def catch_up(self) -> None:
         """Wait until the brokers have applied all changes, as DescribeClientQuotas does."""
