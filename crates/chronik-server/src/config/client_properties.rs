@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use chronik_security::{Mechanism, ScramMechanism};
 use chronik_tls::{KeyStore, Source};
 
 use super::load::ConfigError;
@@ -12,6 +13,12 @@ impl Config {
     pub(super) fn client_properties(&self) -> Result<String, ConfigError> {
         self.check_secured()?;
         let main = self.listener_settings()?.into_iter().next();
+        let offers =
+            |it: &Mechanism| main.as_ref().is_some_and(|main| main.mechanisms.encrypted.contains(it));
+        let with_password = |it: &Mechanism| matches!(it, Mechanism::Scram(_) | Mechanism::Plain);
+        let mechanism = Mechanism::ALL.into_iter().filter(with_password).find(offers);
+        let mechanism = mechanism.unwrap_or(Mechanism::Scram(ScramMechanism::Sha512));
+        let module = if mechanism == Mechanism::Plain { "plain.Plain" } else { "scram.Scram" };
         let tls = main.and_then(|main| main.tls);
         let password = self.admin_user_password();
         let protocol = match (tls.is_some(), password.is_some()) {
@@ -28,7 +35,7 @@ impl Config {
             write_all(
                 &mut text,
                 format_args!(
-                    "sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+                    "sasl.mechanism={mechanism}\nsasl.jaas.config=org.apache.kafka.common.security.{module}LoginModule required \
                      username=\"admin\" password=\"{quoted}\";\n"
                 ),
             );

@@ -956,6 +956,10 @@ fn client_properties_contain_protocol_credentials_and_truststore() {
         other => panic!("{other:?}"),
     };
     assert_eq!(print(&[]), "security.protocol=PLAINTEXT\n");
+    for (mechanism, module) in [("SCRAM-SHA-256", "ScramLoginModule"), ("PLAIN", "PlainLoginModule")] {
+        let text = print(&[("CHRONIK_ADMIN_PASSWORD", "a"), ("CHRONIK_SASL_ENABLED_MECHANISMS", mechanism)]);
+        assert!(text.contains(&format!("sasl.mechanism={mechanism}\n")) && text.contains(module), "{text}");
+    }
     let text = print(&[
         ("CHRONIK_ADMIN_PASSWORD", "a\"b\\c"),
         ("CHRONIK_TLS_CERT", "/c"),
