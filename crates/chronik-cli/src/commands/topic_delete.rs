@@ -37,6 +37,12 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let mut snapshot = session.execute(Snapshot::take_uncounted)?;
+    let unlisted: Vec<_> =
+        arguments.topics.iter().filter(|name| !snapshot.layout.topics.contains_key(name.as_str())).collect();
+    if !unlisted.is_empty() {
+        // A list omits the topics that the user may not describe. Only a request by name logs the denial.
+        session.execute(|client, deadline| Layout::fetch(client, unlisted.iter().copied(), deadline)).ok();
+    }
     let mut names = existing(&snapshot.layout, &arguments.topics, arguments.if_exists)?;
     let mut selected: BTreeSet<String> = names.iter().cloned().collect();
     for pattern in &arguments.patterns {
