@@ -19,7 +19,7 @@ pub(crate) const OIDC_CALLBACK: &str = "/api/v1/oidc/callback";
 /// The setting with the CAs of the provider's certificate.
 pub(crate) const PROVIDER_CA: &str = "sasl.oauthbearer.jwks.ca";
 
-const GROUPS_CLAIM: &str = "sasl.oauthbearer.groups.claim.name";
+pub(super) const GROUPS_CLAIM: &str = "sasl.oauthbearer.groups.claim.name";
 const ISSUER_URL: &str = "console.oidc.issuer.url";
 const CLIENT_ID: &str = "console.oidc.client.id";
 const CLIENT_SECRET: &str = "console.oidc.client.secret";
@@ -318,5 +318,25 @@ mod tests {
         for part in ["two principals", "has User:admin", "has User:ANONYMOUS"] {
             assert!(risky.contains(part) && !safe.contains(part), "{part}");
         }
+    }
+
+    #[test]
+    fn kafka_variables_set_the_groups_claim() {
+        let variables = [
+            ("LISTENERS", "A://:9092,B://:9094"),
+            ("LISTENER_SECURITY_PROTOCOL_MAP", "A:SASL_PLAINTEXT,B:SASL_PLAINTEXT"),
+            ("SASL_ENABLED_MECHANISMS", "OAUTHBEARER"),
+            ("SASL_OAUTHBEARER_JWKS_ENDPOINT_URL", "file:/keys"),
+            ("SASL_OAUTHBEARER_EXPECTED_AUDIENCE", "a"),
+            ("SASL_OAUTHBEARER_EXPECTED_ISSUER", "i"),
+            ("SASL_OAUTHBEARER_GROUPS_CLAIM_NAME", "groups"),
+            ("LISTENER_NAME_B_OAUTHBEARER_SASL_OAUTHBEARER_GROUPS_CLAIM_NAME", "roles"),
+        ]
+        .map(|(name, value)| (format!("KAFKA_{name}").into(), value.into()));
+        let loaded = load(["chronik-server".into()], variables, |_| Err(io::ErrorKind::NotFound.into()));
+        let Command::Run(config) = loaded.unwrap() else { panic!("there is a command") };
+        let claims =
+            config.listener_settings().unwrap().into_iter().map(|it| it.tokens.unwrap().rules.groups_claim);
+        assert_eq!(claims.collect::<Vec<_>>(), ["groups", "roles"].map(GroupsClaim::parse));
     }
 }

@@ -7,6 +7,7 @@ use chronik_client::{FileReader, is_provider_setting, parse_properties};
 
 use super::kafka::KafkaSettings;
 use super::{Environment, Setting, bitnami, wurstmeister};
+use crate::config::access::GROUPS_CLAIM;
 use crate::config::encoding;
 use crate::config::load::{ConfigError, Origin, Values};
 
@@ -80,6 +81,8 @@ pub(super) fn read_into(
         let is_kafkas = is_kafka_broker_config(&name)
             || is_provider_setting(&name)
             || AUTHORIZER_SETTINGS.contains(&name.as_str())
+            // Kafka lacks this setting, but ignoring it would disable the DENY ACLs of groups.
+            || name.ends_with(GROUPS_CLAIM)
             || name == "zookeeper.connect";
         if !are_active(environment) {
             if is_kafkas {
