@@ -199,7 +199,7 @@ fn check_cluster(broker: &Broker, image: &MetadataImage) -> Result<(), ErrorCode
     let (cluster, limit) = (&broker.cluster, &broker.authenticator.delegation_tokens.limit);
     let now = cluster.clock.now().monotonic;
     let refuse = |cause: &str| {
-        cluster.audit.lines.warn(now, &format!("Refused to create a delegation token: {cause}"))
+        cluster.audit.lines.warn(now, &format!("Refused to create a delegation token: {cause}"));
     };
     if image.format_version() < PARITY_FORMAT {
         refuse(&format!("tokens require metadata format {PARITY_FORMAT}. {FINALIZE_ADVICE}"));

@@ -72,9 +72,9 @@ impl Key {
 
     /// The keys that a request's cookies claim, under the name of any port: the nodes behind a proxy may have several.
     pub(super) fn in_cookies(headers: &HeaderMap, caller: Caller) -> Vec<Self> {
-        let keys = cookies(headers, COOKIE_NAME).filter_map(|(suffix, key)| {
-            (suffix.ends_with("-tls") == caller.is_encrypted).then(|| Self::claimed(key))
-        });
+        let keys = cookies(headers, COOKIE_NAME)
+            .filter(|(suffix, _)| suffix.ends_with("-tls") == caller.is_encrypted)
+            .map(|(_, key)| Self::claimed(key));
         keys.take(COOKIES_MAX).collect()
     }
 }

@@ -73,6 +73,7 @@ fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test reads the audit log")]
 fn every_sample_has_an_event_with_the_user_and_no_secret() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let (_node, client) = start_with(&[

@@ -241,20 +241,20 @@ fn hanging_provider_blocks_neither_sessions_nor_the_admin_password() {
         let login = browser.sign_on(&json!({}));
         browser.provider.responses.lock().clear();
         let begin = || browser.send("GET", "oidc/login", "", "");
-        let begun = begin();
-        let log_in = |user: &str| {
+        let pending = begin();
+        let with_password = |user: &str| {
             browser.send("POST", "login", "", &json!({ "user": user, "password": "pencil" }).to_string())
         };
         std::thread::scope(|scope| {
             for _ in 0..16 {
-                scope.spawn(|| assert_response(&browser.finish(&begun), 502, "Try again"));
+                scope.spawn(|| assert_response(&browser.finish(&pending), 502, "Try again"));
             }
             eventually("all requests are in flight", || browser.provider.held.lock().len() == 16);
             assert_response(&begin(), 303, "authorization_endpoint");
-            assert_response(&browser.finish(&begun), 502, "too many logins");
+            assert_response(&browser.finish(&pending), 502, "too many logins");
             assert_eq!(browser.session(&login)["user"], "al");
-            assert_eq!(browser.session(&log_in("admin"))["user"], "admin");
-            assert_response(&log_in("al"), 403, "built-in");
+            assert_eq!(browser.session(&with_password("admin"))["user"], "admin");
+            assert_response(&with_password("al"), 403, "built-in");
             browser.provider.held.lock().clear();
         });
     });

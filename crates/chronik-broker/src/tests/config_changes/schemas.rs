@@ -28,8 +28,8 @@ fn propose(fixture: &Fixture, command: Command) {
 }
 
 fn fixture(configs: &[(&str, &str)]) -> Fixture {
-    let mut config = BrokerConfig::default();
-    config.schema_registry_port = Some(0);
+    let settings = chronik_config::Settings { schema_registry_port: Some(0), ..Default::default() };
+    let config = BrokerConfig { settings: settings.into(), ..BrokerConfig::default() };
     let fixture = Fixture::with_config(config);
     propose(&fixture, SetFormatVersion::new(SCHEMA_REGISTRY_FORMAT).into());
     fixture.create_topic("a", 1, configs);

@@ -158,6 +158,7 @@ fn every_honoured_config_reaches_the_components() {
 }
 
 /// The Rust code below a path, without tests and without the rows.
+#[expect(clippy::disallowed_methods, reason = "the test reads the workspace's sources")]
 fn code_in(path: &std::path::Path) -> String {
     let name = path.file_name().unwrap().to_string_lossy();
     if name.contains("tests") || name == "rows.rs" {
