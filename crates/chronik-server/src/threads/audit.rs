@@ -17,6 +17,8 @@ use crate::logging::try_write_to;
 
 /// The value of `audit.log` for standard output.
 const STDOUT: &str = "stdout";
+/// Values that are not meant as the name of a file.
+const NOT_FILES: [&str; 6] = ["stderr", "off", "on", "true", "false", "none"];
 /// The longest time until the thread checks the path, the repeats and the need for a sync.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum time between syncs. With the poll interval, an event is synced within a second.
@@ -36,6 +38,13 @@ pub(crate) struct AuditWriter {
 impl AuditWriter {
     /// Opens the output, and writes the start event.
     pub(crate) fn start(path: &Path, node: NodeId, clock: Clock) -> Result<Self, String> {
+        if NOT_FILES.iter().any(|word| path.as_os_str().eq_ignore_ascii_case(word)) {
+            return Err(format!(
+                "audit.log (CHRONIK_AUDIT_LOG) is '{}', and should be a file's path or {STDOUT}; to disable the audit \
+                 log, leave it unset",
+                path.display()
+            ));
+        }
         let mut output = Output { path: path.to_owned(), ..Output::default() };
         output.open().map_err(|error| {
             format!(
@@ -109,7 +118,8 @@ impl Output {
     }
 
     fn is_stdout(&self) -> bool {
-        self.path.as_os_str() == STDOUT
+        let path = self.path.as_os_str();
+        path.eq_ignore_ascii_case(STDOUT) || path == "-" || path == "/dev/stdout"
     }
 
     /// Whether the path still names the open file.
@@ -173,6 +183,7 @@ impl Output {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the tests read and rotate real files")]
 mod tests {
     use std::fs;
 
@@ -253,5 +264,17 @@ mod tests {
         let error =
             AuditWriter::start(&directory.path().join("a/b"), NodeId(1), Clock::start()).err().unwrap();
         assert!(error.contains("a/b: No such file") && error.contains("audit.log"), "{error}");
+    }
+
+    #[test]
+    fn keywords_are_not_file_names() {
+        let is_stdout = |path: &str| Output { path: path.into(), ..Output::default() }.is_stdout();
+        assert!(
+            ["stdout", "STDOUT", "-", "/dev/stdout"].into_iter().all(is_stdout) && !is_stdout("./stdout")
+        );
+        for word in ["stderr", "OFF", "on", "True", "false", "none"] {
+            let error = AuditWriter::start(Path::new(word), NodeId(1), Clock::start()).err().unwrap();
+            assert!(error.contains("leave it unset") && !Path::new(word).exists(), "{error}");
+        }
     }
 }
