@@ -38,7 +38,7 @@ pub enum Quota {
     },
 }
 
-type ResponseHook = Box<dyn FnOnce(&dyn Any) + Send>;
+pub(crate) type ResponseHook = Box<dyn FnOnce(&dyn Any) + Send>;
 
 /// A callback that runs exactly once: with the response, with the [`ErrorCode`] of a request that has changed nothing, or
 /// with `()` if there is no response.
@@ -56,7 +56,12 @@ impl OnResponse {
         }
     }
 
-    fn run(&mut self, response: &dyn Any) {
+    /// A callback that does not let its request outlive the connection.
+    pub(crate) fn attached(hook: ResponseHook) -> Self {
+        Self { hook: Some(hook), detached: None }
+    }
+
+    pub(crate) fn run(&mut self, response: &dyn Any) {
         if let Some(hook) = self.hook.take() {
             hook(response);
         }

@@ -9,6 +9,7 @@ use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use chronik_security::{Resource as AclResource, ResourceType};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId};
 
+use crate::api::audited;
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
@@ -27,14 +28,21 @@ impl Api for InitProducerId {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Write, resource: Resource::TransactionalId });
 
-    fn handle(broker: &Arc<Broker>, context: RequestContext, request: InitProducerIdRequest) {
+    fn handle(broker: &Arc<Broker>, mut context: RequestContext, request: InitProducerIdRequest) {
         let permissions = broker.access_control.permissions(&context);
         if let Some(id) = request.transactional_id.as_deref() {
             if !permissions.authorize(Operation::Write, AclResource::transactional_id(id)) {
                 respond(context, Err(ErrorCode::TransactionalIdAuthorizationFailed));
                 return;
             }
+            let ongoing = audited::begin_abort(broker, &mut context, id);
             broker.transactions.run(context, id, |coordinator, now, caller| {
+                if let Some(ongoing) = ongoing {
+                    let found = coordinator.describe_transaction(id);
+                    if found.transaction_state == "Ongoing" {
+                        ongoing.get_or_init(|| found.producer_id);
+                    }
+                }
                 coordinator.init_producer_id(now, caller, &request)
             });
             return;

@@ -14,6 +14,7 @@ const LIST_BYTES_MAX: usize = 32 << 10;
 /// The resources of an event. They are rendered at once, because a request can have very many.
 #[derive(Debug, Default)]
 pub(crate) struct Resources {
+    /// The resources and their partitions, without other data.
     pub(super) names: BTreeSet<String>,
     /// The group whose offsets change. Every line begins with it.
     group: Option<String>,
@@ -36,12 +37,14 @@ impl Resources {
     /// Adds a resource. `data` is an object or null.
     pub(crate) fn push(&mut self, kind: &str, name: &str, data: Value) {
         let resource = to_json(json!({ "type": kind.to_ascii_lowercase(), "name": name }));
+        let partitions = data["partitions"].as_array().into_iter().flatten();
+        let partitions: BTreeSet<_> = partitions.filter_map(|it| it["partition"].as_i64()).collect();
+        self.names.insert(format!("{resource}{partitions:?}"));
         if data.is_null() {
-            self.rendered.push(resource.clone());
+            self.rendered.push(resource);
         } else {
             self.push_parts(&resource, truncate(data));
         }
-        self.names.insert(resource);
     }
 
     /// Halves the largest member of `data` until the parts fit.

@@ -30,7 +30,7 @@ impl Cluster {
 
     /// Logs the result of a SASL exchange.
     pub(crate) fn report_login(&self, connection: &Connection, protocol: &str, outcome: LoginOutcome<'_>) {
-        login(connection, protocol, outcome).log_text(self.clock.now().monotonic, &self.audit.lines);
+        self.login(connection, protocol, outcome).log_text(self.clock.now().monotonic, &self.audit.lines);
         self.record_login(connection, protocol, outcome);
     }
 
@@ -38,7 +38,7 @@ impl Cluster {
     pub fn record_login(&self, connection: &Connection, protocol: &str, outcome: LoginOutcome<'_>) {
         // An HTTP port writes its own event, because one login there may try several listeners.
         if let Some(log) = self.audit.events.get().filter(|_| connection.id != ConnectionId::HTTP) {
-            log.record_login(self.clock.now(), login(connection, protocol, outcome), &|it| {
+            log.record_login(self.clock.now(), self.login(connection, protocol, outcome), &|it| {
                 self.named_groups(it)
             });
         }
@@ -79,13 +79,18 @@ impl Cluster {
             });
         }
     }
-}
 
-fn login<'a>(connection: &'a Connection, protocol: &'a str, outcome: LoginOutcome<'a>) -> Login<'a> {
-    Login {
-        service: connection.listener.as_deref().unwrap_or("PLAINTEXT"),
-        protocol,
-        peer: connection.peer,
-        outcome,
+    fn login<'a>(
+        &'a self,
+        connection: &'a Connection,
+        protocol: &'a str,
+        outcome: LoginOutcome<'a>,
+    ) -> Login<'a> {
+        Login {
+            service: connection.listener.as_deref().unwrap_or(&self.config.main_listener),
+            protocol,
+            peer: connection.peer,
+            outcome,
+        }
     }
 }

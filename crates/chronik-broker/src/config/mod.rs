@@ -91,6 +91,8 @@ pub struct BrokerConfig {
     pub fetch_session_bytes_max: u64,
     /// The memory for records in unsent consumer responses, in bytes. Beyond it, responses use file regions.
     pub response_record_bytes_max: u64,
+    /// The configured name of the main listener.
+    pub main_listener: String,
     /// The name of the controller listener.
     pub controller_listener: String,
     /// The memory for parsed schemas, in bytes.
@@ -154,6 +156,7 @@ impl Default for BrokerConfig {
             initial_format: FORMAT_VERSION_MAX,
             fetch_session_bytes_max: 80_000_000,
             response_record_bytes_max: 256 << 20,
+            main_listener: "PLAINTEXT".to_owned(),
             controller_listener: "CONTROLLER".to_owned(),
             schema_cache_bytes_max: 16 << 20,
             parked_batch_bytes_max: 256 << 20,

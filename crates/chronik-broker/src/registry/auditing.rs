@@ -7,7 +7,20 @@ use super::{Registry, RegistryCaller};
 use crate::audit::{Activity, Event, Resources, Status};
 
 /// The members of a response that an event shows. A schema, and its metadata and rules, may contain secrets.
-const SHOWN: [&str; 5] = ["id", "version", "compatibility", "normalize", "mode"];
+const SHOWN: [&str; 12] = [
+    "id",
+    "version",
+    "compatibility",
+    "normalize",
+    "mode",
+    "alias",
+    "aliasForDeks",
+    "compatibilityPolicy",
+    "compatibilityGroup",
+    "validateFields",
+    "validateNewSchemas",
+    "validateRules",
+];
 
 impl Registry {
     /// Logs an operation if it is a change. `was_attempted` is whether it may have reached the writer.

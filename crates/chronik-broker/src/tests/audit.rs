@@ -27,7 +27,7 @@ const NOT_ADMINISTRATIVE: &str = "Produce Metadata FindCoordinator JoinGroup Syn
     AddPartitionsToTxn AddOffsetsToTxn EndTxn ConsumerGroupHeartbeat ShareFetch \
     ShareAcknowledge StreamsGroupTopologyDescriptionUpdate SchemaRegistry";
 
-fn audited(fixture: Fixture) -> Fixture {
+pub(super) fn audited(fixture: Fixture) -> Fixture {
     fixture.broker.cluster.set_audit_log(Arc::new(AuditLog::start(NODE, fixture.clock.now()).0));
     assert_eq!(take_one(&fixture)["type_uid"], 600_203);
     fixture
@@ -37,7 +37,7 @@ fn enforced() -> Fixture {
     audited(secured(Authorization::Enforced))
 }
 
-fn take(fixture: &Fixture) -> Vec<Value> {
+pub(super) fn take(fixture: &Fixture) -> Vec<Value> {
     let mut events = Vec::new();
     let mut write = |line: &str| {
         assert!(!line.contains("hunter2") && line.lines().count() == 1, "{line}");
@@ -102,6 +102,7 @@ fn every_api_has_an_event_or_is_exempt() {
     let mut events = take(&fixture);
     let fixture = enforced();
     call_every_api(&fixture);
+    send_probes(&fixture, true);
     send_one!(fixture, 4, LeaveGroupRequest.members);
     send_one!(fixture, 0, OffsetDeleteRequest.topics.partitions);
     send_one!(fixture, 0, AlterPartitionReassignmentsRequest.topics.partitions);
@@ -150,13 +151,14 @@ fn event_has_the_named_groups_and_one_outcome() {
         &mut fixture,
         Access { certificate_principal: Some(alice), console_user_address, ..Access::default() },
     );
+    let topic_id = fixture.image().topic("orders").unwrap().id.to_string();
     delete(&fixture, &["orders", "a\nb"]);
     let [deleted, unknown] = <[Value; 2]>::try_from(take(&fixture)).unwrap();
     let wanted = json!({
         "class_uid": 6003, "category_uid": 6, "activity_id": 4, "type_uid": 600_304, "time": fixture.clock.now().wall.get(),
         "severity_id": 1, "status_id": 1, "src_endpoint": { "ip": "10.0.0.7" }, "api": { "operation": "DeleteTopics" },
         "actor": { "user": { "name": "alice", "groups": [{ "name": "payments" }] } },
-        "resources": [{ "type": "topic", "name": "orders" }],
+        "resources": [{ "type": "topic", "name": "orders", "data": { "topic_id": topic_id } }],
         "metadata": {
             "version": "1.8.0", "sequence": 2, "log_provider": "node 1",
             "product": { "name": "Chronik", "vendor_name": "Chronik" },
@@ -299,8 +301,8 @@ fn flood_of_failed_logins_leaves_room_for_changes() {
 
 #[test]
 fn registry_changes_have_their_route_and_a_known_schema_has_no_event() {
-    let mut config = BrokerConfig::default();
-    config.schema_registry_port = Some(0);
+    let settings = chronik_config::Settings { schema_registry_port: Some(0), ..Default::default() };
+    let config = BrokerConfig { settings: settings.into(), ..BrokerConfig::default() };
     let fixture = audited(Fixture::with_config(config));
     change(&fixture, vec![SetFormatVersion::new(ACCESS_FORMAT).into()]);
     let schema = r#"{"schema":"\"int\""}"#;
@@ -414,4 +416,68 @@ fn client_id_of_a_node_hides_nothing_outside_a_cluster() {
     let frame = encode_request(77, Some(crate::peer::CLIENT_ID), &request, 0).unwrap();
     fixture.send_frame(&frame.slice(FRAME_LENGTH_BYTES..));
     assert_events(&fixture, &[("SchemaRegistryFetch", 1, "orders")]);
+}
+
+/// Sends the requests with which dry runs check permissions. With `is_mixed`, each also has another item.
+fn send_probes(fixture: &Fixture, is_mixed: bool) {
+    fn items<T: Default>(is_mixed: bool, set: impl Fn(&mut T, i8)) -> Vec<T> {
+        let item = |index| {
+            let mut item = T::default();
+            set(&mut item, index);
+            item
+        };
+        (0..=i8::from(is_mixed)).map(item).collect()
+    }
+    let creations = items::<m::create_acls_request::AclCreation>(is_mixed, |it, at| {
+        it.resource_name.extend((at == 1).then_some('a'))
+    });
+    fixture.send(3, &m::CreateAclsRequest { creations });
+    let deletions =
+        items::<m::alter_user_scram_credentials_request::ScramCredentialDeletion>(is_mixed, |it, at| {
+            it.mechanism = at
+        });
+    fixture.send(0, &m::AlterUserScramCredentialsRequest { deletions, ..Default::default() });
+    let topics = items::<m::delete_records_request::DeleteRecordsTopic>(is_mixed, |it, at| {
+        it.partitions.resize_with(1, Default::default);
+        it.partitions[0].offset = (at - 2).into();
+    });
+    fixture.send(2, &m::DeleteRecordsRequest { topics, timeout_ms: 1_000 });
+    let topics = items::<m::alter_partition_reassignments_request::ReassignableTopic>(is_mixed, |it, at| {
+        it.partitions.resize_with(1, Default::default);
+        it.partitions[0].replicas = Some(vec![1, (at - 1).into()]);
+    });
+    fixture.send(0, &m::AlterPartitionReassignmentsRequest { topics, ..Default::default() });
+    let topics = items::<m::elect_leaders_request::TopicPartitions>(is_mixed, |it, at| {
+        it.partitions.push((at - 1).into())
+    });
+    fixture.send(2, &m::ElectLeadersRequest { topic_partitions: Some(topics), ..Default::default() });
+    let markers = items::<m::write_txn_markers_request::WritableTxnMarker>(is_mixed, |it, at| {
+        it.topics.resize_with(1, Default::default);
+        it.topics[0].partition_indexes.push((at - 1).into());
+    });
+    fixture.send(1, &m::WriteTxnMarkersRequest { markers });
+}
+
+#[test]
+fn request_with_only_probes_has_no_event() {
+    let fixture = enforced();
+    send_probes(&fixture, false);
+    assert_events(&fixture, &[]);
+    send_probes(&fixture, true);
+    let mut events = take(&fixture);
+    events.dedup_by_key(|it| it["api"].clone());
+    assert_eq!(events.len(), 6, "{events:?}");
+}
+
+#[test]
+fn commits_of_different_partitions_are_not_repeats() {
+    let (fixture, mut request) = (enforced(), m::OffsetCommitRequest::default());
+    request.topics.resize_with(1, Default::default);
+    request.topics[0].partitions.resize_with(1, Default::default);
+    for (index, offset, event_count) in [(0, 5, 1), (1, 5, 1), (2, 5, 1), (1, 6, 0)] {
+        let partition = &mut request.topics[0].partitions[0];
+        (partition.partition_index, partition.committed_offset) = (index, offset);
+        fixture.send(8, &request);
+        assert_eq!(take(&fixture).len(), event_count, "partition {index}");
+    }
 }

@@ -25,6 +25,7 @@ use chronik_protocol::records::BatchOptions;
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
+use super::audit::{audited, take};
 use super::leadership::{apply, idempotent_options};
 use super::transactions::{batch, outcomes, produce};
 use super::{Fixture, code, connection, take_response, without_deadlock};
@@ -511,4 +512,21 @@ fn a_broker_aborts_a_transaction_that_its_coordinators_do_not_know() {
         offsets(&fixture, 0)
     };
     assert_eq!([after_minutes(16), after_minutes(3)], [(0, 1), (2, 2)]);
+}
+
+#[test]
+fn init_producer_id_has_an_audit_event_only_if_it_aborts() {
+    let fixture = fixture();
+    begin(&fixture);
+    let fixture = audited(fixture);
+    let producer = begin(&fixture);
+    assert_eq!(add(&fixture, producer, &[0]), [NONE]);
+    // A dry run sends an invalid timeout.
+    fixture.send(4, &InitProducerIdRequest { transactional_id: Some(ID.to_owned()), ..Default::default() });
+    assert!(take(&fixture).is_empty());
+    begin(&fixture);
+    let [event] = <[_; 1]>::try_from(take(&fixture)).unwrap();
+    assert_eq!(event["status_id"], 1);
+    assert_eq!(event["resources"][0]["name"], ID);
+    assert_eq!(event["resources"][0]["data"]["producer_id"], producer.0);
 }

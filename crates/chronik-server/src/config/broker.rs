@@ -73,6 +73,10 @@ impl Config {
             },
             fetch_session_bytes_max: self.memory().fetch_sessions,
             response_record_bytes_max: self.memory().response_records,
+            main_listener: self
+                .values
+                .listener_definition(None)
+                .map_or_else(|| MAIN_LISTENER.to_owned(), |main| main.name),
             controller_listener: self.values.listeners().controller_name(),
             schema_cache_bytes_max: usize::try_from(self.memory().parsed_schemas).unwrap_or(usize::MAX),
             parked_batch_bytes_max: match self.queued_max_request_bytes {

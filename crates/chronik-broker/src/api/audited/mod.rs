@@ -5,21 +5,22 @@ mod table;
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use chronik_metadata::MetadataImage;
 use chronik_protocol::api::ApiKey;
+use chronik_protocol::messages::{InitProducerIdResponse, Message};
 use chronik_remote::undelete::UNDELETE_CONFIG;
 use chronik_security::{Principal, hmac_digest};
 use chronik_types::{ErrorCode, TopicId};
 use serde_json::{Value, json};
 
-use crate::audit::{Activity, Event, Resources, Status};
+use crate::audit::{Activity, Event, Requester, Resources, Status};
 use crate::authorization::NODE_APIS;
 use crate::broker::Broker;
 use crate::cluster::Cluster;
 use crate::config::{GROUP_CONFIGS, SUBSCRIPTION_CONFIGS, TopicConfigDef, resource_type};
-use crate::context::{OnResponse, RequestContext};
+use crate::context::{OnResponse, RequestContext, ResponseHook};
 use crate::peer::CLIENT_ID;
 
 pub(crate) use table::AUDITED;
@@ -63,37 +64,77 @@ pub(super) fn begin(broker: &Broker, context: &RequestContext, request: &dyn Any
     if !broker.cluster.audit.is_on() || is_between_nodes(broker, context) {
         return None;
     }
-    let api_key = context.api_key();
-    let audited = AUDITED.iter().find(|it| it.key == api_key.key())?;
-    let (describe, activity, requester) = ((audited.begin)(request)?, audited.activity, context.requester());
-    let (cluster, image) = (Arc::downgrade(&broker.cluster), broker.cluster.metadata.image());
+    let audited = AUDITED.iter().find(|it| it.key == context.api_key().key())?;
+    let describe = (audited.begin)(request)?;
     Some(OnResponse::new(
         &broker.cluster.audit.detached,
-        Box::new(move |response| {
-            let Some(cluster) = cluster.upgrade() else { return };
-            let images = [image, cluster.metadata.image()];
-            let failure = response.downcast_ref::<ErrorCode>();
-            let mut changes = Changes {
-                cluster: &cluster,
-                images,
-                activity,
-                error: 0,
-                group: None,
-                by_status: BTreeMap::new(),
-            };
-            describe(if failure.is_some() { &() } else { response }, &mut changes);
-            for (&status, resources) in &changes.by_status {
-                cluster.report(&Event::Change {
-                    actor: requester.actor(),
-                    api: api_key.name(),
-                    activity: changes.activity,
-                    status: failure.map_or(status, |error| Status::Failure(error.name())),
-                    resources,
-                    is_counted: matches!(api_key, ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit),
-                });
-            }
-        }),
+        hook(broker, context.requester(), audited.activity, describe),
     ))
+}
+
+/// Like [`begin`], for a step of another request that has the same effect as `request`.
+pub(super) fn begin_step<M: Message + 'static>(
+    broker: &Broker,
+    requester: &Requester,
+    request: &M,
+) -> Option<OnResponse> {
+    let audited = AUDITED.iter().find(|it| it.key == M::API_KEY).filter(|_| broker.cluster.audit.is_on())?;
+    Some(OnResponse::attached(hook(broker, requester.clone(), audited.activity, (audited.begin)(request)?)))
+}
+
+/// Audits an `InitProducerId`. It has an event only if the returned cell gets the producer id of an ongoing transaction.
+pub(super) fn begin_abort(
+    broker: &Broker,
+    context: &mut RequestContext,
+    id: &str,
+) -> Option<Arc<OnceLock<i64>>> {
+    let ongoing = broker.cluster.audit.is_on().then(|| Arc::new(OnceLock::new()))?;
+    let (id, producer_id) = (id.to_owned(), Arc::clone(&ongoing));
+    let describe: Describe = Box::new(move |response, changes| {
+        // After `CONCURRENT_TRANSACTIONS` the abort may be under way.
+        let error = response
+            .downcast_ref::<InitProducerIdResponse>()
+            .and_then(|it| ErrorCode::from_code(it.error_code))
+            .filter(|error| *error != ErrorCode::ConcurrentTransactions)
+            .unwrap_or(ErrorCode::RequestTimedOut);
+        if let Some(producer_id) = producer_id.get()
+            && !matches!(Status::from(error), Status::Failure(_))
+        {
+            let data = json!({ "producer_id": producer_id, "is_commit": false });
+            changes.add("transactional_id", &id, Some(error.code()), data);
+        }
+    });
+    context.audit = Some(OnResponse::attached(hook(broker, context.requester(), Activity::Update, describe)));
+    Some(ongoing)
+}
+
+fn hook(broker: &Broker, requester: Requester, activity: Activity, describe: Describe) -> ResponseHook {
+    let api_key = requester.api_key;
+    let (cluster, image) = (Arc::downgrade(&broker.cluster), broker.cluster.metadata.image());
+    Box::new(move |response| {
+        let Some(cluster) = cluster.upgrade() else { return };
+        let images = [image, cluster.metadata.image()];
+        let failure = response.downcast_ref::<ErrorCode>();
+        let mut changes = Changes {
+            cluster: &cluster,
+            images,
+            activity,
+            error: 0,
+            group: None,
+            by_status: BTreeMap::new(),
+        };
+        describe(if failure.is_some() { &() } else { response }, &mut changes);
+        for (&status, resources) in &changes.by_status {
+            cluster.report(&Event::Change {
+                actor: requester.actor(),
+                api: api_key.name(),
+                activity: changes.activity,
+                status: failure.map_or(status, |error| Status::Failure(error.name())),
+                resources,
+                is_counted: matches!(api_key, ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit),
+            });
+        }
+    })
 }
 
 /// The resources of one request, by outcome.

@@ -102,6 +102,9 @@ macro_rules! commit {
 }
 
 /// The APIs that make administrative changes. A test fails for an API that is neither here nor exempt.
+///
+/// If an API cannot validate, a dry run checks the permission with items that are always invalid. A request with only
+/// such items is no change.
 pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
     Create: CreateTopicsRequest, CreateTopicsResponse, unless request.validate_only => {
         let codes = codes!(it in &response.topics => it.name, 0);
@@ -125,7 +128,9 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
             topics.extend(request.topic_names.iter().map(|name| (Some(name), TopicId::ZERO, 0)));
         }
         for (name, id, code) in topics {
-            changes.add("topic", &changes.topic_name(name.map_or("", String::as_str), id), Some(code), Value::Null);
+            let name = changes.topic_name(name.map_or("", String::as_str), id);
+            let id = if id == TopicId::ZERO { changes.images[0].topic(&name).map(|it| it.id) } else { Some(id) };
+            changes.add("topic", &name, Some(code), id.map(|id| json!({ "topic_id": id.to_string() })).into());
         }
     };
     Create: UndeleteTopicRequest, UndeleteTopicResponse, unless request.validate_only => {
@@ -138,14 +143,16 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
             changes.add("topic", &it.name, codes.get(&it.name, 0), json!({ "partition_count": it.count }));
         }
     };
-    Delete: DeleteRecordsRequest, DeleteRecordsResponse => {
+    Delete: DeleteRecordsRequest, DeleteRecordsResponse,
+    unless request.topics.iter().flat_map(|it| &it.partitions).all(|it| it.offset == -2) => {
         let codes = codes!(it in &response.topics => it.name, partitions);
         for topic in &request.topics {
             let mut all = topic.partitions.iter().map(|it| (it.partition_index, json!({ "offset": it.offset })));
             partitions(changes, &topic.name, &codes, &mut all);
         }
     };
-    Update: WriteTxnMarkersRequest, WriteTxnMarkersResponse => {
+    Update: WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    unless request.markers.iter().flat_map(|it| &it.topics).all(|it| it.partition_indexes == [-1]) => {
         for (at, marker) in request.markers.iter().enumerate() {
             let codes = codes!(it in response.markers.get(at).into_iter().flat_map(|it| &it.topics) => it.name, partitions);
             let data = json!({ "producer_id": marker.producer_id, "is_commit": marker.transaction_result });
@@ -237,7 +244,8 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
     Update: WriteShareGroupStateRequest, WriteShareGroupStateResponse => share_state(changes, &request.group_id, response);
     Delete: DeleteShareGroupStateRequest, DeleteShareGroupStateResponse => share_state(changes, &request.group_id, response);
 
-    Create: CreateAclsRequest, CreateAclsResponse => {
+    Create: CreateAclsRequest, CreateAclsResponse,
+    unless request.creations.iter().all(|it| it.resource_name.is_empty() && it.principal.is_empty()) => {
         for (at, it) in request.creations.iter().enumerate() {
             let codes = [it.resource_type, it.resource_pattern_type, it.operation, it.permission_type];
             acl(changes, codes, [&it.resource_name, &it.principal, &it.host], response.results.get(at).map(|it| it.error_code));
@@ -256,7 +264,8 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
             }
         }
     };
-    Update: AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse => {
+    Update: AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    unless request.upsertions.is_empty() && request.deletions.iter().all(|it| it.mechanism == 0) => {
         let codes = codes!(it in &response.results => it.user, 0);
         let deleted = request.deletions.iter().map(|it| (&it.name, it.mechanism, "delete"));
         for (name, mechanism, action) in deleted.chain(request.upsertions.iter().map(|it| (&it.name, it.mechanism, "set"))) {
@@ -283,7 +292,8 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
     Delete: ExpireDelegationTokenRequest, ExpireDelegationTokenResponse =>
         changes.add_token(&request.hmac, response.error_code, response.expiry_timestamp_ms);
 
-    Update: AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse => {
+    Update: AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    unless request.topics.iter().flat_map(|it| &it.partitions).all(|it| matches!(it.replicas.as_deref(), Some([.., -1]))) => {
         changes.fail(response.error_code);
         let codes = codes!(it in &response.responses => it.name, partitions);
         for topic in &request.topics {
@@ -300,7 +310,8 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
             }
         }
     };
-    Update: ElectLeadersRequest, ElectLeadersResponse => {
+    Update: ElectLeadersRequest, ElectLeadersResponse,
+    unless matches!(request.topic_partitions.as_deref(), Some([it]) if it.partitions == [-1]) => {
         changes.fail(response.error_code);
         let data = json!({ "election": word(&["preferred", "unclean"], request.election_type) });
         for topic in &response.replica_election_results {

@@ -1,17 +1,21 @@
 //! Copies the ACLs and quotas of a source, once.
 
+use std::any::Any;
 use std::collections::BTreeSet;
 
+use chronik_link::LinkError;
 use chronik_metadata::{AddAcl, Command, MetadataImage, SetClientQuota};
 use chronik_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use chronik_protocol::messages::create_acls_request::AclCreation;
 use chronik_protocol::messages::{
-    AlterLinkRequestV1, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterLinkRequestV1, CreateAclsRequest,
+    CreateAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 use chronik_types::ErrorCode;
 
-use crate::api::{alter_client_quotas, create_acls};
+use crate::api::{alter_client_quotas, audited, create_acls};
+use crate::audit::Requester;
 use crate::broker::Broker;
 use crate::link::{Source, View, describe_error, is_promotion_acl};
 
@@ -20,14 +24,50 @@ const ANY: i8 = 1;
 /// The maximum number of users that a warning names.
 const USERS_MAX: usize = 100;
 
-/// Returns the commands that add what is requested, and the warnings.
+/// The commands that add ACLs and quotas, and the equivalent requests for the audit log.
+#[derive(Default)]
+pub(super) struct Copied {
+    commands: Vec<Command>,
+    acls: CreateAclsRequest,
+    quotas: AlterClientQuotasRequest,
+}
+
+impl Copied {
+    /// Proposes the commands in one batch with the link's.
+    pub(super) async fn propose(
+        mut self,
+        broker: &Broker,
+        requester: &Requester,
+        link: Command,
+    ) -> Result<(), LinkError> {
+        let audits = [
+            audited::begin_step(broker, requester, &self.acls),
+            audited::begin_step(broker, requester, &self.quotas),
+        ];
+        self.commands.push(link);
+        let result = broker.cluster.propose(self.commands).await.map_err(LinkError::from);
+        let successes: [&dyn Any; 2] =
+            [&CreateAclsResponse::default(), &AlterClientQuotasResponse::default()];
+        for (audit, success) in audits.into_iter().zip(successes) {
+            match (audit, &result) {
+                // A dropped callback logs an unknown outcome.
+                (None, _) | (_, Err(LinkError::OutcomeUnknown(_))) => {}
+                (Some(mut audit), Ok(())) => audit.run(success),
+                (Some(mut audit), Err(error)) => audit.run(&error.error_code()),
+            }
+        }
+        result
+    }
+}
+
+/// Returns what the request adds, and the warnings.
 pub(super) async fn copy(
     broker: &Broker,
     source: &Source,
     view: &View,
     request: &AlterLinkRequestV1,
-) -> Result<(Vec<Command>, Vec<String>), String> {
-    let (image, mut commands, mut warnings) = (broker.cluster.metadata.image(), Vec::new(), Vec::new());
+) -> Result<(Copied, Vec<String>), String> {
+    let (image, mut copied, mut warnings) = (broker.cluster.metadata.image(), Copied::default(), Vec::new());
     if request.copies_acls {
         for creation in acls(source, view, &mut warnings).await? {
             let is_promoted = image
@@ -35,12 +75,15 @@ pub(super) async fn copy(
                 .is_some_and(|mirror| is_promotion_acl(mirror, &creation));
             match create_acls::wanted(&creation) {
                 Ok(acl) if image.acls().contains(&acl) || is_promoted => {}
-                Ok(acl) => commands.push(AddAcl::new(&acl).into()),
+                Ok(acl) => {
+                    copied.commands.push(AddAcl::new(&acl).into());
+                    copied.acls.creations.push(creation);
+                }
                 Err(error) => warnings
                     .push(format!("An ACL of '{}' is not copied: {}", creation.resource_name, error.message)),
             }
         }
-        if broker.access_control.is_off() && !commands.is_empty() {
+        if broker.access_control.is_off() && !copied.commands.is_empty() {
             warnings.push(
                 "The ACLs are stored, but have no effect until authorization is enabled here".to_owned(),
             );
@@ -50,14 +93,19 @@ pub(super) async fn copy(
     if request.copies_quotas {
         for entry in quotas(source, view).await? {
             match alter_client_quotas::read(&entry, &image) {
-                Ok((entity, values)) => commands.extend(
-                    values.into_iter().map(|(key, value)| SetClientQuota::new(&entity, key, value).into()),
-                ),
+                Ok((entity, values)) => {
+                    copied.commands.extend(
+                        values
+                            .into_iter()
+                            .map(|(key, value)| SetClientQuota::new(&entity, key, value).into()),
+                    );
+                    copied.quotas.entries.push(entry);
+                }
                 Err(error) => warnings.push(format!("A quota is not copied: {}", error.message)),
             }
         }
     }
-    Ok((commands, warnings))
+    Ok((copied, warnings))
 }
 
 async fn acls(source: &Source, view: &View, warnings: &mut Vec<String>) -> Result<Vec<AclCreation>, String> {

@@ -19,7 +19,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
-use crate::audit::Logger;
+use crate::audit::{Logger, Requester};
 use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::context::RequestContext;
@@ -140,7 +140,7 @@ impl Api for AlterLink {
             let ((verb, past), name) = (action.verbs(), &request.name);
             let caller =
                 Caller { connection: Arc::clone(&context.connection), received_at: context.now.monotonic };
-            let change = Box::pin(alter(&broker, action, &request, &caller));
+            let change = Box::pin(alter(&broker, action, &request, &caller, &requester));
             // A promotion cancels itself, because it must release its mirrors.
             let result = if action == Action::Promote { change.await } else { caller.awaiting(change).await };
             if matches!(result, Err(LinkError::Abandoned)) {
@@ -166,6 +166,7 @@ async fn alter(
     action: Action,
     request: &AlterLinkRequestV1,
     caller: &Caller,
+    requester: &Requester,
 ) -> Result<Changed, LinkError> {
     let links = &broker.links;
     if links
@@ -179,7 +180,9 @@ async fn alter(
         return Err(LinkError::Upgrading);
     }
     match action {
-        Action::Create | Action::Alter => settings::set(broker, request, action == Action::Create).await,
+        Action::Create | Action::Alter => {
+            settings::set(broker, requester, request, action == Action::Create).await
+        }
         Action::Promote if request.denies_writes && request.is_failover => Err(LinkError::DenyInFailover),
         Action::Promote => {
             let promotion = Promotion {

@@ -13,6 +13,7 @@ use chronik_protocol::messages::AlterLinkRequestV1;
 use futures_util::future::join;
 
 use super::access;
+use crate::audit::Requester;
 use crate::broker::Broker;
 use crate::config::BrokerValues;
 use crate::config::mirrored::check_link_configs;
@@ -118,6 +119,7 @@ async fn check_source(
 
 pub(super) async fn set(
     broker: &Broker,
+    requester: &Requester,
     request: &AlterLinkRequestV1,
     is_new: bool,
 ) -> Result<Changed, LinkError> {
@@ -138,10 +140,10 @@ pub(super) async fn set(
         )));
     }
     link.source_cluster_id.clone_from(&view.cluster_id);
-    let mut commands: Vec<Command> = Vec::new();
+    let mut copied = access::Copied::default();
     if request.copies_acls || request.copies_quotas {
         let warnings;
-        (commands, warnings) =
+        (copied, warnings) =
             access::copy(broker, &trial.source, &view, request).await.map_err(LinkError::Settings)?;
         link.access_warnings = bounded(warnings);
     }
@@ -161,8 +163,8 @@ pub(super) async fn set(
         let floor = (random() >> (u64::BITS - high) | 1 << low).cast_signed();
         let expected_revision = std::mem::replace(&mut link.revision, random().max(1));
         let producer_id_floor = if image.producer_id_floor() == 0 { floor } else { 0 };
-        commands.push(SetLink { link: link.clone(), expected_revision, producer_id_floor }.into());
-        broker.cluster.propose(commands).await?;
+        let command = Command::from(SetLink { link: link.clone(), expected_revision, producer_id_floor });
+        copied.propose(broker, requester, command).await?;
         // The controller repeats this if it fails.
         let (session, mut findings) = (links.session(&link.name)?, Findings::default());
         let refresh =

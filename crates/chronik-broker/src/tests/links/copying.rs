@@ -17,8 +17,8 @@ use chronik_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use chronik_protocol::messages::{
-    ApiVersionsResponse, FetchRequest, FetchResponse, ListMirrorsRequest, ListMirrorsResponse, Message,
-    MetadataResponse,
+    AlterLinkRequestV1, ApiVersionsResponse, DescribeAclsResponse, DescribeClientQuotasResponse,
+    FetchRequest, FetchResponse, ListMirrorsRequest, ListMirrorsResponse, Message, MetadataResponse,
 };
 use chronik_protocol::records::patch_append;
 use chronik_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 
 use crate::config::BrokerConfig;
 use crate::node::Task;
+use crate::tests::audit::{audited, take};
 use crate::tests::fetchers::decode_fetch;
 use crate::tests::initial_sync::record_at;
 use crate::tests::leadership::apply;
@@ -91,9 +92,41 @@ impl SourceClient for MockSource {
         match i16::from_be_bytes(*frame[FRAME_LENGTH_BYTES..].first_chunk().unwrap()) {
             FetchRequest::API_KEY => self.fetches.lock().push((decode_fetch(&frame), done)),
             MetadataResponse::API_KEY => respond(done, &self.metadata(), VERSION),
+            DescribeAclsResponse::API_KEY => {
+                let mut response = DescribeAclsResponse::default();
+                response.resources.resize_with(1, Default::default);
+                let it = &mut response.resources[0];
+                (it.resource_type, it.pattern_type, it.resource_name) = (2, 3, "orders".into());
+                it.acls.resize_with(1, Default::default);
+                let it = &mut it.acls[0];
+                (it.principal, it.host, it.operation, it.permission_type) =
+                    ("User:al".into(), "*".into(), 3, 3);
+                respond(done, &response, 1);
+            }
+            DescribeClientQuotasResponse::API_KEY => {
+                let mut it =
+                    chronik_protocol::messages::describe_client_quotas_response::EntryData::default();
+                it.entity.resize_with(1, Default::default);
+                it.values.resize_with(1, Default::default);
+                (it.entity[0].entity_type, it.entity[0].entity_name) = ("user".into(), Some("al".into()));
+                (it.values[0].key, it.values[0].value) = ("producer_byte_rate".into(), 1_024.0);
+                respond(
+                    done,
+                    &DescribeClientQuotasResponse { entries: Some(vec![it]), ..Default::default() },
+                    1,
+                );
+            }
             _ => {
-                let supported = |api_key| ApiVersion { api_key, min_version: VERSION, max_version: VERSION };
-                let api_keys = [FetchRequest::API_KEY, MetadataResponse::API_KEY].map(supported).into();
+                let supported =
+                    |(api_key, version)| ApiVersion { api_key, min_version: version, max_version: version };
+                let api_keys = [
+                    (FetchRequest::API_KEY, VERSION),
+                    (MetadataResponse::API_KEY, VERSION),
+                    (DescribeAclsResponse::API_KEY, 1),
+                    (DescribeClientQuotasResponse::API_KEY, 1),
+                ]
+                .map(supported)
+                .into();
                 respond(done, &ApiVersionsResponse { api_keys, ..Default::default() }, 0);
             }
         }
@@ -283,4 +316,27 @@ fn mirrors_are_listed_in_both_forms() {
     let mirrors = fixture.call::<_, ListMirrorsResponse>(0, &ListMirrorsRequest {}).mirrors;
     assert_eq!(mirrors.iter().map(|it| (&*it.topic, &*it.link)).collect::<Vec<_>>(), [(TOPIC, "old")]);
     assert_eq!(released::describe(&fixture, 120, &[]).unwrap(), ["mirror=old"]);
+}
+
+#[test]
+fn copied_acls_and_quotas_have_audit_events_except_in_a_dry_run() {
+    let mut setup = Setup::new(1, 1);
+    setup.fixture = audited(setup.fixture);
+    for (validate_only, wanted) in [(true, &[][..]), (false, &["orders", "user=al"])] {
+        let request = AlterLinkRequestV1 {
+            name: "old".to_owned(),
+            action: 1,
+            sources: Some(vec!["source:1".to_owned()]),
+            copies_acls: true,
+            copies_quotas: true,
+            validate_only,
+            ..Default::default()
+        };
+        setup.fixture.send(1, &request);
+        setup.pass(1_000);
+        let events = take(&setup.fixture);
+        let copied = events.iter().filter(|it| it["status_id"] == 1 && it["resources"][0]["type"] != "link");
+        let names: Vec<_> = copied.filter_map(|it| it["resources"][0]["name"].as_str()).collect();
+        assert_eq!(names, wanted, "{events:?}");
+    }
 }
