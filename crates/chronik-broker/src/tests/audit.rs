@@ -151,14 +151,13 @@ fn event_has_the_named_groups_and_one_outcome() {
         &mut fixture,
         Access { certificate_principal: Some(alice), console_user_address, ..Access::default() },
     );
-    let topic_id = fixture.image().topic("orders").unwrap().id.to_string();
     delete(&fixture, &["orders", "a\nb"]);
     let [deleted, unknown] = <[Value; 2]>::try_from(take(&fixture)).unwrap();
     let wanted = json!({
         "class_uid": 6003, "category_uid": 6, "activity_id": 4, "type_uid": 600_304, "time": fixture.clock.now().wall.get(),
         "severity_id": 1, "status_id": 1, "src_endpoint": { "ip": "10.0.0.7" }, "api": { "operation": "DeleteTopics" },
         "actor": { "user": { "name": "alice", "groups": [{ "name": "payments" }] } },
-        "resources": [{ "type": "topic", "name": "orders", "data": { "topic_id": topic_id } }],
+        "resources": [{ "type": "topic", "name": "orders" }],
         "metadata": {
             "version": "1.8.0", "sequence": 2, "log_provider": "node 1",
             "product": { "name": "Chronik", "vendor_name": "Chronik" },

@@ -128,13 +128,12 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
             topics.extend(request.topic_names.iter().map(|name| (Some(name), TopicId::ZERO, 0)));
         }
         for (name, id, code) in topics {
-            let name = changes.topic_name(name.map_or("", String::as_str), id);
-            let id = if id == TopicId::ZERO { changes.images[0].topic(&name).map(|it| it.id) } else { Some(id) };
-            changes.add("topic", &name, Some(code), id.map(|id| json!({ "topic_id": id.to_string() })).into());
+            changes.add("topic", &changes.topic_name(name.map_or("", String::as_str), id), Some(code), Value::Null);
         }
     };
     Create: UndeleteTopicRequest, UndeleteTopicResponse, unless request.validate_only => {
-        let data = json!({ "deleted_topic_id": request.deleted_topic_id.to_string() });
+        let name = changes.images[0].deleted_topic(request.deleted_topic_id).map(|it| &it.name);
+        let data = json!({ "deleted_topic_id": request.deleted_topic_id.to_string(), "deleted_name": name });
         changes.add("topic", &request.name, Some(response.error_code), data);
     };
     Update: CreatePartitionsRequest, CreatePartitionsResponse, unless request.validate_only => {
