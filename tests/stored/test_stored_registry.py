@@ -40,7 +40,10 @@ def test_stored_schemas_settings_and_ids_are_kept(binary: Path, tmp_path: Path, 
                 if "metadata" in version:
                     version["guid"] = port.get(f"/schemas/ids/{version['id']}").body["guid"]
             expect("the responses", {path: port.get(path).body for path in stored}, stored)
-            eventually("the next id is assigned", lambda: port.register("new").body.get("id") == NEXT_ID)
+            eventually("the next id is assigned", lambda: port.register("new").body.get("id"))
+            next_id = port.register("new").body["id"]
+            # After format 11, a node recognizes the unpacked directory as a copy, and skips ids.
+            assert next_id == NEXT_ID if archive.parent.name == "format-11" else next_id >= NEXT_ID + 100_000
             batch = wire.batch(b"unframed").encode()
             eventually("the topic validates", lambda: wire.produce(connection, TOPIC, batch, 8)[0] == INVALID_RECORD)
     finally:
