@@ -88,7 +88,8 @@ def test_unreadable_claim_fails_only_its_own_login(mock_site: Site, claims: Clai
     response = browser.send(site.begin_login(browser, claims))
     assert response.status == 400 and cause in response.text
     assert (site.user_of(browser), site.user_of(other)) == (None, "dave")
-    assert any((it["class_uid"], it.get("status_id")) == (AUTHENTICATION, FAILURE) for it in site.events())
+    failed = [it for it in site.events() if (it["class_uid"], it.get("status_id")) == (AUTHENTICATION, FAILURE)]
+    assert {it["service"]["name"] for it in failed} > {"console", "schema registry"}
 
 
 def test_nested_claim_keeps_paths_and_commas_in_names(binary: Path, tmp_path: Path) -> None:

@@ -124,6 +124,8 @@ pub(super) struct Authentication {
     clock: Clock,
     passwords: Arc<Passwords>,
     allows_clear_text: bool,
+    /// Whether a listener reads groups from tokens.
+    reads_groups: bool,
     /// The key of the digests and proofs, which lasts only for this process.
     key: Key,
     /// The digest of each user's verified password.
@@ -144,6 +146,10 @@ impl Authentication {
             state,
             clock,
             allows_clear_text: config.registry_allows_clear_text(),
+            reads_groups: listeners
+                .iter()
+                .filter_map(|it| it.tokens.as_ref())
+                .any(|it| it.rules.groups_claim.is_some()),
             key: Key::generate()
                 .ok_or("cannot start the schema registry: the system's random source has failed")?,
             verified: Mutex::default(),
@@ -257,7 +263,8 @@ impl Authentication {
                 Ok(Ok(session)) => return Ok(Grant::Token { session, checked_at: self.clock.monotonic() }),
                 Ok(Err(sasl::Invalid::Credentials)) => {}
                 // Another listener could accept the token without its groups, and so miss a DENY.
-                Ok(Err(sasl::Invalid::GroupsClaim)) => return Err(Rejection::WrongToken),
+                Ok(Err(sasl::Invalid::GroupsClaim)) => break,
+                Err(sasl::CheckFailed) if self.reads_groups => return Err(Rejection::KeysUnavailable),
                 Err(sasl::CheckFailed) => rejection = Rejection::KeysUnavailable,
             }
         }
