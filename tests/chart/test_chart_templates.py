@@ -139,6 +139,7 @@ def test_alerts_are_those_of_the_manual_limited_to_the_release(tmp_path: Path) -
         (f"{SIGN_ON},singleSignOn.issuerUrl=http://id.example", "singleSignOn.issuerUrl must"),
         (f"{SIGN_ON},singleSignOn.redirectUrl=https://kafka.example", "singleSignOn.redirectUrl must"),
         (f"{SIGN_ON},singleSignOn.clientId=", "set singleSignOn.clientId"),
+        (f"{SIGN_ON},auth.transition=true", "singleSignOn needs enforced ACLs"),
         (f"{SIGN_ON},auth.enabled=false", "set auth.enabled=true"),
         ("config.console.oidc.client.secret=secret", "config sets console.oidc.client.secret"),
         ("audit.enabled=true,config.audit.log=/a", "config sets audit.log"),

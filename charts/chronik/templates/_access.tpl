@@ -6,6 +6,9 @@
 {{- fail "singleSignOn and auth.groupsClaim need ACLs; set auth.enabled=true" }}
 {{- end }}
 {{- if $hasSignOn }}
+{{- if .Values.auth.transition }}
+{{- fail "singleSignOn needs enforced ACLs; remove it while auth.transition=true" }}
+{{- end }}
 {{- /* The schema's error would repeat a secret in the URL. */}}
 {{- $url := `^(https://[^/@?#;\s]+|http://(localhost|127\.0\.0\.1)(:\d+)?)(/[^?#;\s]*)?` }}
 {{- range $name, $ending := dict "issuerUrl" "" "redirectUrl" "/api/v1/oidc/callback" }}
