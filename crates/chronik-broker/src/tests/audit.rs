@@ -428,12 +428,12 @@ fn send_probes(fixture: &Fixture, is_mixed: bool) {
         (0..=i8::from(is_mixed)).map(item).collect()
     }
     let creations = items::<m::create_acls_request::AclCreation>(is_mixed, |it, at| {
-        it.resource_name.extend((at == 1).then_some('a'))
+        it.resource_name.extend((at == 1).then_some('a'));
     });
     fixture.send(3, &m::CreateAclsRequest { creations });
     let deletions =
         items::<m::alter_user_scram_credentials_request::ScramCredentialDeletion>(is_mixed, |it, at| {
-            it.mechanism = at
+            it.mechanism = at;
         });
     fixture.send(0, &m::AlterUserScramCredentialsRequest { deletions, ..Default::default() });
     let topics = items::<m::delete_records_request::DeleteRecordsTopic>(is_mixed, |it, at| {
@@ -447,7 +447,7 @@ fn send_probes(fixture: &Fixture, is_mixed: bool) {
     });
     fixture.send(0, &m::AlterPartitionReassignmentsRequest { topics, ..Default::default() });
     let topics = items::<m::elect_leaders_request::TopicPartitions>(is_mixed, |it, at| {
-        it.partitions.push((at - 1).into())
+        it.partitions.push((at - 1).into());
     });
     fixture.send(2, &m::ElectLeadersRequest { topic_partitions: Some(topics), ..Default::default() });
     let markers = items::<m::write_txn_markers_request::WritableTxnMarker>(is_mixed, |it, at| {
