@@ -75,7 +75,8 @@ class Proxy:
     def _serve(self, client: socket.socket) -> None:
         with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", self.target_port)) as server:
             with self._lock:
-                if not self._is_reachable:
+                # The target may have changed while this connection was being opened.
+                if not self._is_reachable or server.getpeername()[1] != self.target_port:
                     return
                 self._sockets |= {client, server}
             # The API keys and versions of the requests in flight.
