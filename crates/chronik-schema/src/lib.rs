@@ -17,6 +17,7 @@ pub mod limits;
 mod protobuf;
 mod schema;
 mod text;
+mod value;
 
 pub use avro::text::without_comments;
 pub use comparison::{Comparison, Difference, Policy};
@@ -25,3 +26,4 @@ pub use frame::{Frame, Guid, KEY_HEADER, NotFramed, SchemaId, VALUE_HEADER};
 pub use limits::{Budget, BudgetExceeded};
 pub use protobuf::naming::Message;
 pub use schema::{Format, Import, Schema, Strictness};
+pub use value::Value;

@@ -1,0 +1,28 @@
+//! Iceberg tables of topics, without IO.
+//!
+//! One [`Writer`] per table reads the topic's checkpointed objects from the bucket, and commits rows and offsets together
+//! with one create-only PUT. It also does all maintenance, so commits have no conflicts to resolve (ADR 93).
+
+pub mod append;
+mod change;
+mod columns;
+mod config;
+mod context;
+pub mod data;
+mod error;
+pub mod format;
+pub mod merge;
+pub mod rows;
+pub mod source;
+pub mod upsert;
+pub mod versions;
+mod writer;
+
+pub use change::{Attempt, Change, ColumnMetrics, Content, Entry, TableFile};
+pub use chronik_schema::Value;
+pub use columns::{Columns, Field, Type, field_id};
+pub use config::{Config, Layout, Mode, Partitioning};
+pub use context::{Context, Host, Place, Schemas, TABLES, Topic};
+pub use error::TableError;
+pub use source::{Gap, Position, Progress};
+pub use writer::{Publication, Step, Summary, Writer};

@@ -1,0 +1,12 @@
+//! The tests of tables, on a bucket in memory.
+
+#![allow(clippy::unwrap_used, reason = "a failed assumption fails the test")]
+
+mod appends;
+mod commits;
+mod files;
+mod formats;
+mod maintenance;
+mod rows;
+mod upserts;
+mod world;
