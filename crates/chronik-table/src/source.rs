@@ -1,35 +1,147 @@
 //! How far a table has read its topic.
-#![allow(warnings, clippy::all, clippy::pedantic, reason = "skeleton")]
-use crate::*;
+
+use chronik_metadata::RemoteHead;
+use chronik_remote::restore::LEADER_EPOCH_MARGIN;
 use serde::{Deserialize, Serialize};
 
+use crate::context::{Context, Topic};
+use crate::error::TableError;
+
+/// Above this number of gaps, a new one is joined with the last one of its partition.
+const GAPS_MAX: usize = 64;
+
+/// How far a table has read one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position { pub next_offset: i64, pub last_epoch: i32 }
+pub struct Position {
+    /// The log start offset when the table began. It can change until the first record is read.
+    pub first_offset: i64,
+    /// The offset after the last record that was read, or 0.
+    pub read_offset: i64,
+    /// The leader epoch of that record.
+    pub last_epoch: i32,
+    /// Where reading continues. It exceeds `read_offset` after a gap.
+    pub next_offset: i64,
+}
 
-/// Offsets that the topic deleted before the table read them.
+impl Position {
+    /// The number of offsets that are checkpointed or deleted, but not read.
+    pub(crate) fn lag(self, head: &RemoteHead) -> u64 {
+        let end_offset = head.checkpointed_end_offset.max(head.start_offset);
+        u64::try_from(end_offset.saturating_sub(self.next_offset)).unwrap_or(0)
+    }
+
+    pub(crate) fn advance(&mut self, offset: i64, epoch: i32) {
+        (self.read_offset, self.next_offset, self.last_epoch) = (offset, offset, epoch);
+    }
+
+    /// Whether the last record that was read is lost, or a record from after a restore has its offset. Other differences
+    /// of the epoch prove nothing, because compaction moves the starts of epochs.
+    fn has_diverged(self, head: &RemoteHead) -> bool {
+        let epochs = head.contents.as_ref().map_or(&[][..], |contents| &contents.epochs);
+        let found = epochs.iter().rfind(|it| it.start_offset < self.read_offset).or(epochs.first());
+        let is_rewritten =
+            found.is_some_and(|it| LEADER_EPOCH_MARGIN <= it.epoch.saturating_sub(self.last_epoch));
+        head.start_offset < self.read_offset && (head.end_offset() < self.read_offset || is_rewritten)
+    }
+}
+
+/// Offsets that the topic deleted before the table read them, or whose batch is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gap { pub partition: i32, pub start_offset: i64, pub end_offset: i64 }
+pub struct Gap {
+    /// The partition.
+    pub partition: i32,
+    /// The first offset.
+    pub start_offset: i64,
+    /// The offset after the last one.
+    pub end_offset: i64,
+}
 
-/// Stored as JSON in the table property `chronik.progress`. It will get private fields too.
+/// What a version of a table has of its topic. It is stored as JSON in the table property `chronik.progress`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// By partition. A missing one is at offset 0.
     pub positions: Vec<Position>,
-    /// Bounded: above a limit, gaps of one partition are joined.
+    /// The gaps. If there are many, some are joined, and then also cover offsets that have rows.
     pub gaps: Vec<Gap>,
-    /// The exact number of offsets in gaps.
+    /// The number of offsets that were skipped.
     pub skipped_count: u64,
     /// The number of rows that were written with a `kafka_error`.
     pub invalid_count: u64,
-    /// Whether an upsert table has lagged beyond `delete.retention.ms`.
+    /// Whether compaction has removed records that an upsert table had not read within `delete.retention.ms`.
     pub may_lack_tombstones: bool,
+    /// The generation and the topic id for which the positions are verified.
+    pub source: String,
+    /// When the table began, in milliseconds since the epoch.
+    pub began_ms: i64,
+    /// When it last had no lag.
+    pub caught_up_ms: i64,
 }
+
 impl Progress {
     /// For a new or rebuilt table.
-    pub fn start(topic: &Topic) -> Self { todo!() }
+    pub fn start(topic: &Topic) -> Self {
+        let at = |offset| Position { first_offset: offset, next_offset: offset, ..Position::default() };
+        let positions = topic.heads.iter().map(|head| at(head.start_offset)).collect();
+        Self { positions, source: source_of(topic), ..Self::default() }
+    }
+
     /// The checkpointed offsets that are not read yet. If it is 0, there is nothing to append.
-    pub fn lag(&self, topic: &Topic) -> u64 { todo!() }
+    pub fn lag(&self, topic: &Topic) -> u64 {
+        let positions = self.positions.iter().copied().chain(std::iter::repeat(Position::default()));
+        positions.zip(&topic.heads).map(|(position, head)| position.lag(head)).fold(0, u64::saturating_add)
+    }
+
     /// Fails with `Paused` if the topic no longer has the records that the table has read, as after a restore to a time.
-    /// Call it before every commit. It makes requests only if the topic's id or generation has changed, and records those.
-    pub async fn verify(&mut self, context: &Context, topic: &Topic) -> Result<(), TableError> { todo!() }
+    /// Call it before every commit.
+    #[expect(clippy::unused_async, reason = "the interface")]
+    pub async fn verify(&mut self, context: &Context, topic: &Topic) -> Result<(), TableError> {
+        if self.began_ms == 0 {
+            self.began_ms = context.host.now().wall.get();
+            self.caught_up_ms = self.began_ms;
+        }
+        let (source, none) = (source_of(topic), RemoteHead::default());
+        if self.source == source {
+            return Ok(());
+        }
+        let heads = || topic.heads.iter().map(|head| &**head).chain(std::iter::repeat(&none));
+        if let Some(partition) =
+            self.positions.iter().zip(heads()).position(|(it, head)| it.has_diverged(head))
+        {
+            return Err(TableError::Paused(format!(
+                "the table has records of partition {partition} that the restored topic does not have; copy the rows that \
+                 you need, and run `chronik table rebuild`"
+            )));
+        }
+        // A log start offset takes effect before a checkpoint has it, so a restore can bring skipped offsets back.
+        for ((partition, position), head) in (0..).zip(&mut self.positions).zip(heads()) {
+            position.next_offset = position.next_offset.min(head.start_offset).max(position.read_offset);
+            position.first_offset = position.first_offset.min(position.next_offset);
+            for gap in self.gaps.iter_mut().filter(|gap| gap.partition == partition) {
+                let end_offset = gap.end_offset.min(position.next_offset).max(gap.start_offset);
+                self.skipped_count = self.skipped_count.saturating_sub(gap.end_offset.abs_diff(end_offset));
+                gap.end_offset = end_offset;
+            }
+        }
+        self.gaps.retain(|gap| gap.start_offset < gap.end_offset);
+        self.source = source;
+        Ok(())
+    }
+
+    /// Records a gap from the position of a partition to `end_offset`, if that is ahead.
+    pub(crate) fn skip(&mut self, partition: i32, position: &mut Position, end_offset: i64) {
+        let (start_offset, is_full) = (position.next_offset, GAPS_MAX <= self.gaps.len());
+        if end_offset <= start_offset {
+            return;
+        }
+        position.next_offset = end_offset;
+        self.skipped_count = self.skipped_count.saturating_add(end_offset.abs_diff(start_offset));
+        match self.gaps.iter_mut().rfind(|gap| gap.partition == partition) {
+            Some(last) if is_full || last.end_offset == start_offset => last.end_offset = end_offset,
+            Some(_) | None => self.gaps.push(Gap { partition, start_offset, end_offset }),
+        }
+    }
+}
+
+fn source_of(topic: &Topic) -> String {
+    format!("{}-{:032x}", topic.generation, topic.id.0)
 }

@@ -8,7 +8,7 @@ mod source;
 mod time;
 mod warnings;
 
-pub use plan::{Place, has_user_topics, next_batch, settings_batches};
+pub use plan::{LEADER_EPOCH_MARGIN, Place, has_user_topics, next_batch, settings_batches};
 pub(crate) use plan::{is_restored_config, next_leader_epoch};
 pub use request::{Request, check_agreement, is_pending};
 pub use source::{Source, SourceError, check_cluster_id};

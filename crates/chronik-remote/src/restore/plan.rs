@@ -16,7 +16,7 @@ use super::{POSITION_TOPICS, Source, is_internal_topic};
 use crate::flush;
 
 /// Exceeds the elections that a partition can have had after the last checkpoint.
-const LEADER_EPOCH_MARGIN: i32 = 10_000;
+pub const LEADER_EPOCH_MARGIN: i32 = 10_000;
 /// Exceeds the producer ids that a cluster can have allocated after the last checkpoint.
 const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
 /// The number of restores whose log end offsets a partition remembers.
