@@ -203,7 +203,11 @@ impl Partition {
             self.settle_hole(now, &summary)?;
             return Ok(if self.log.hole().is_some() { BACKOFF_MS } else { 0 });
         }
-        match follower::next_step(&LogView(&self.log), response.fetched_from, &summary) {
+        let mut step = follower::next_step(&LogView(&self.log), response.fetched_from, &summary);
+        if step == Step::Append && self.has_unverified_tail(&response) {
+            step = Step::StartAt(response.log_start_offset);
+        }
+        match step {
             Step::Wait { delay_ms } => Ok(delay_ms),
             Step::Append if self.skip_tiered_records(now, response.high_watermark)? => Ok(0),
             Step::Append if self.may_lack_marker(response.log_start_offset, &response.records) => {
@@ -261,6 +265,21 @@ impl Partition {
                 Ok(0)
             }
         }
+    }
+
+    /// Whether this log ends at the leader's start, with records that may never have been committed.
+    ///
+    /// The leader forgets the epochs of deleted and evicted records, and then reports that they all end at its start. If
+    /// this replica kept such records, it would later acknowledge their retries as duplicates.
+    fn has_unverified_tail(&self, response: &LeaderResponse) -> bool {
+        let end = self.log.log_end_offset();
+        let next_epoch = || {
+            BatchHeader::parse(&response.records)
+                .map_or(response.leader_epoch, |it| it.partition_leader_epoch)
+        };
+        end == response.log_start_offset
+            && self.high_watermark() < end
+            && self.log.last_record_epoch().is_some_and(|last| last < next_epoch())
     }
 
     /// Empties the log, and begins an initial sync at an offset.

@@ -117,3 +117,27 @@ fn follower_does_not_give_an_uploaded_transaction_the_outcome_of_a_later_marker(
         assert_eq!(partition.log().open_transactions().len(), 0);
     }
 }
+
+/// The leader cannot compare the epoch of offset 5, because it has evicted or deleted its own record there.
+#[test]
+fn follower_forgets_uncommitted_records_that_end_at_its_leaders_start() {
+    for is_tiered in [true, false] {
+        for (high_watermark, next_epoch, is_kept) in [(5, 2, false), (5, 1, true), (6, 2, true)] {
+            let setup = follower();
+            set_head(&setup, 0, is_tiered);
+            let (fixture, partition) = (&setup.fixture, setup.fixture.partition("shared", 0));
+            let (producer_id, producer_epoch) = (ProducerId(7), ProducerEpoch(0));
+            let options =
+                BatchOptions { producer_id, producer_epoch, base_sequence: 0, ..BatchOptions::default() };
+            let records = as_stored(crate::tests::leadership::batch(options).into(), 5, 1);
+            apply_response(fixture, LeaderResponse { records, ..empty_response(1, 5, high_watermark) });
+            elect_leader(fixture, 3);
+            let records = as_stored(batch("value"), 6, next_epoch);
+            apply_response(
+                fixture,
+                LeaderResponse { records, log_start_offset: Offset(6), ..empty_response(2, 6, 7) },
+            );
+            assert_eq!(!partition.log().idle_producers(Offset(6)).is_empty(), is_kept);
+        }
+    }
+}
