@@ -1,20 +1,113 @@
 //! Converts records to rows.
-#![allow(warnings, clippy::all, clippy::pedantic, reason = "skeleton")]
-use crate::*;
+
+use std::borrow::Cow;
 use std::sync::Arc;
+
 use chronik_protocol::records::Record;
 
+use crate::{Columns, Field, Mode, Schemas, TableError, Type, Value, field_id};
+
+/// The number of the columns that every table has.
+const KAFKA_COLUMNS: usize = 8;
+/// The highest id in those columns.
+const LAST_KAFKA_ID: i32 = 11;
+const TIMESTAMPS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
+
+fn optional(id: i32, name: &str, kind: Type) -> Field {
+    Field { id, name: name.to_owned(), is_required: false, kind }
+}
+
+fn required(id: i32, name: &str, kind: Type) -> Field {
+    Field { is_required: true, ..optional(id, name, kind) }
+}
+
 /// The columns of an empty table. After a rebuild, the schema id and the ids of the value's fields continue from `former`.
-pub fn initial_columns(mode: Mode, former: Option<&Columns>) -> Columns { todo!() }
+pub fn initial_columns(mode: Mode, former: Option<&Columns>) -> Columns {
+    let header = vec![required(10, "key", Type::String), optional(LAST_KAFKA_ID, "value", Type::Binary)];
+    let mut fields = vec![
+        required(field_id::PARTITION, "kafka_partition", Type::Int),
+        required(field_id::OFFSET, "kafka_offset", Type::Long),
+        optional(field_id::TIMESTAMP, "kafka_timestamp", Type::TimestampTz),
+        optional(field_id::KEY, "kafka_key", Type::Binary),
+        optional(5, "kafka_value", Type::Binary),
+        required(6, "kafka_headers", Type::List(required(9, "element", Type::Struct(header)).into())),
+        required(7, "kafka_tombstone", Type::Boolean),
+        optional(8, "kafka_error", Type::String),
+    ];
+    let mut last_field_id = former.map_or(LAST_KAFKA_ID, |former| former.last_field_id);
+    if mode == Mode::Text {
+        last_field_id = last_field_id.saturating_add(1);
+        fields.push(optional(last_field_id, "value", Type::String));
+    }
+    let schema_id = former.map_or(0, |former| former.schema_id.saturating_add(1));
+    Columns { schema_id, fields: fields.into(), last_field_id, sources: String::new() }
+}
 
-pub struct Row<'a> { pub values: Vec<Value<'a>>, /** The value of `kafka_timestamp`. */ pub timestamp_us: Option<i64>, /** Whether it has a `kafka_error`. */ pub is_invalid: bool }
+/// The row of a record.
+#[derive(Debug)]
+pub struct Row<'a> {
+    /// The values of the columns. Missing trailing values are null.
+    pub values: Vec<Value<'a>>,
+    /// The value of `kafka_timestamp`.
+    pub timestamp_us: Option<i64>,
+    /// Whether it has a `kafka_error`.
+    pub is_invalid: bool,
+}
 
-/// Converts the records of one commit. It is Send.
-pub struct Converter;
+/// Converts the records of one commit.
+pub struct Converter {
+    mode: Mode,
+    columns: Columns,
+}
+
 impl Converter {
     /// `schemas` is present in the mode `schema`. Fails if the columns' sources are unreadable.
-    pub fn new(mode: Mode, columns: Columns, schemas: Option<Arc<dyn Schemas>>) -> Result<Self, TableError> { todo!() }
+    pub fn new(mode: Mode, columns: Columns, _schemas: Option<Arc<dyn Schemas>>) -> Result<Self, TableError> {
+        Ok(Self { mode, columns })
+    }
+
     /// The row of a record. It matches the columns as they are after this call.
-    pub fn row<'a>(&mut self, partition: i32, record: &Record<'a>) -> Row<'a> { todo!() }
-    pub fn columns(&self) -> &Columns { todo!() }
+    pub fn row<'a>(&mut self, partition: i32, record: &Record<'a>) -> Row<'a> {
+        let binary = |bytes: Option<&'a [u8]>| bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into()));
+        let mut values = Vec::with_capacity(self.columns.fields.len());
+        values.resize_with(KAFKA_COLUMNS, Value::default);
+        let decoded = record.value.filter(|_| self.mode != Mode::Bytes);
+        let error = decoded.and_then(|bytes| push_text(bytes, &mut values).err());
+        let is_invalid = error.is_some();
+        // Kafka's timestamp -1 means that the record has none.
+        let timestamp_us = Some(record.timestamp.0.saturating_mul(1_000))
+            .filter(|micros| record.timestamp.0 != -1 && TIMESTAMPS_US.contains(micros));
+        let headers = (record.headers.iter())
+            .map(|header| Value::Struct(vec![Value::Bytes(header_key(header.key)), binary(header.value)]));
+        values[..KAFKA_COLUMNS].swap_with_slice(&mut [
+            Value::Int(partition),
+            Value::Long(record.offset.0),
+            timestamp_us.map_or(Value::Null, Value::Long),
+            binary(record.key),
+            binary(record.value.filter(|_| is_invalid || self.mode == Mode::Bytes)),
+            Value::List(headers.collect()),
+            Value::Boolean(record.value.is_none()),
+            error.map_or(Value::Null, |error| Value::Bytes(error.into_bytes().into())),
+        ]);
+        Row { values, timestamp_us, is_invalid }
+    }
+
+    /// The columns of all rows so far. Their sources can change while their schema id stays.
+    pub fn columns(&self) -> &Columns {
+        &self.columns
+    }
+}
+
+fn push_text<'a>(bytes: &'a [u8], values: &mut Vec<Value<'a>>) -> Result<(), String> {
+    str::from_utf8(bytes).map_err(|cause| format!("the value is not UTF-8 text: {cause}"))?;
+    values.push(Value::Bytes(bytes.into()));
+    Ok(())
+}
+
+/// Readers fail on a string that is not UTF-8, so such bytes are written like `\xff`.
+fn header_key(key: &[u8]) -> Cow<'_, [u8]> {
+    if str::from_utf8(key).is_ok() {
+        return key.into();
+    }
+    key.utf8_chunks().flat_map(|chunk| chunk.valid().bytes().chain(chunk.invalid().escape_ascii())).collect()
 }
