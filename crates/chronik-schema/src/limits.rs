@@ -14,6 +14,16 @@ pub const REFERENCES_MAX: usize = 1_000;
 pub const REFERENCE_BYTES_MAX: usize = 16 << 20;
 /// The size of a payload as JSON text, in bytes.
 pub const OUTPUT_BYTES_MAX: usize = 64 << 20;
+/// The memory of a payload as a [`Value`](crate::Value), without the bytes that it borrows.
+pub const VALUE_BYTES_MAX: usize = 32 << 20;
+/// The times that a value can have, in microseconds: the years 1 to 9999. Many readers fail on others.
+pub const TIMESTAMPS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
+/// The fields and element types of a [`Shape`](crate::Shape), at all levels.
+pub const SHAPE_TYPES_MAX: usize = 3_000;
+/// The nesting of a shape. A level takes three in a table's metadata, which must stay readable as JSON.
+pub const SHAPE_DEPTH_MAX: usize = 24;
+/// The memory of the names in a shape, in bytes.
+pub const SHAPE_NAME_BYTES_MAX: usize = 256 << 10;
 /// The steps of one comparison of a reader's schema with a writer's.
 const COMPARISON_STEPS_MAX: u64 = 5_000_000;
 /// The steps that any payload may take.

@@ -62,10 +62,10 @@ pub enum Strictness {
 
 /// A parsed schema, with everything that it refers to.
 #[derive(Debug)]
-pub struct Schema(Parsed);
+pub struct Schema(pub(crate) Parsed);
 
 #[derive(Debug)]
-enum Parsed {
+pub(crate) enum Parsed {
     Avro(Box<AvroSchema>),
     Json(Box<JsonSchema>),
     Protobuf(Box<ProtobufSchema>),

@@ -7,7 +7,7 @@ pub(super) const DIGITS_MAX: usize = 289;
 const CHUNK: u64 = 1_000_000_000_000_000;
 
 /// An integer, which is a decimal multiplied by ten to the power of its scale.
-pub(super) struct Unscaled {
+pub(crate) struct Unscaled {
     is_negative: bool,
     /// Without leading zeros, so zero has none.
     digits: String,
@@ -35,7 +35,7 @@ impl Unscaled {
     }
 
     /// Scales a JSON number. The error completes a sentence about the number.
-    pub(super) fn parse(number: &str, scale: usize) -> Result<Self, String> {
+    pub(crate) fn parse(number: &str, scale: usize) -> Result<Self, String> {
         let too_large = || "is too large".to_owned();
         let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -60,7 +60,7 @@ impl Unscaled {
     }
 
     /// The decimal, with exactly `scale` digits after the point.
-    pub(super) fn to_text(&self, scale: usize) -> String {
+    pub(crate) fn to_text(&self, scale: usize) -> String {
         let digits = format!("{:0>1$}", self.digits, scale + 1);
         let (whole, fraction) = digits.split_at(digits.len() - scale);
         [if self.is_negative { "-" } else { "" }, whole, if scale == 0 { "" } else { "." }, fraction].concat()

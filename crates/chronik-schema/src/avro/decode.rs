@@ -60,18 +60,11 @@ pub(super) fn decode(
     }
     let mut decoder = Decoder { types: &schema.types, input: payload, budget, visitor };
     decoder.value(schema.root, 0)?;
-    match decoder.input.len() {
-        0 => Ok(()),
-        left => Err(PayloadError(format!(
-            "the value ends after {} of {} bytes",
-            payload.len() - left,
-            payload.len()
-        ))),
-    }
+    decoder.finish(payload)
 }
 
 /// Boxed, so that results fit into registers.
-struct Failure(Box<(Path, Result<String, BudgetExceeded>)>);
+pub(super) struct Failure(Box<(Path, Result<String, BudgetExceeded>)>);
 
 impl Failure {
     #[cold]
@@ -80,9 +73,15 @@ impl Failure {
     }
 
     #[cold]
-    fn within(mut self, prepend: impl FnOnce(&mut Path)) -> Self {
+    pub(super) fn within(mut self, prepend: impl FnOnce(&mut Path)) -> Self {
         prepend(&mut self.0.0);
         self
+    }
+}
+
+impl From<String> for Failure {
+    fn from(cause: String) -> Self {
+        Self::new(cause)
     }
 }
 
@@ -108,30 +107,33 @@ fn truncated() -> Failure {
     Failure::new("the payload ends before the value does")
 }
 
-struct Decoder<'a, V> {
-    types: &'a Types,
-    input: &'a [u8],
-    budget: &'a mut Budget,
-    visitor: &'a mut V,
+pub(super) struct Decoder<'a, 'p, V> {
+    pub(super) types: &'a Types,
+    pub(super) input: &'p [u8],
+    pub(super) budget: &'a mut Budget,
+    pub(super) visitor: &'a mut V,
 }
 
-impl<'a, V: Visitor> Decoder<'a, V> {
-    fn value(&mut self, id: TypeId, depth: usize) -> Result<(), Failure> {
+impl<'a, 'p, V: Visitor> Decoder<'a, 'p, V> {
+    /// Checks that the whole payload has been read.
+    pub(super) fn finish(&self, payload: &[u8]) -> Result<(), PayloadError> {
+        match self.input.len() {
+            0 => Ok(()),
+            left => Err(PayloadError(format!(
+                "the value ends after {} of {} bytes",
+                payload.len() - left,
+                payload.len()
+            ))),
+        }
+    }
+
+    pub(super) fn value(&mut self, id: TypeId, depth: usize) -> Result<(), Failure> {
         self.budget.spend(1)?;
         let expected = &self.types[id];
         let event = match &expected.kind {
             Kind::Null => Event::Null,
-            Kind::Boolean => match self.array()? {
-                [byte @ (0 | 1)] => Event::Boolean(byte == 1),
-                [byte] => return Err(Failure::new(format!("the byte {byte} is not a boolean"))),
-            },
-            Kind::Int => {
-                let number = self.long()?;
-                if i32::try_from(number).is_err() {
-                    return Err(Failure::new(format!("{number} is out of range for an int")));
-                }
-                Event::Integer(number, expected)
-            }
+            Kind::Boolean => Event::Boolean(self.boolean()?),
+            Kind::Int => Event::Integer(self.int()?.into(), expected),
             Kind::Long => Event::Integer(self.long()?, expected),
             Kind::Float => Event::Float(f32::from_le_bytes(self.array()?)),
             Kind::Double => Event::Double(f64::from_le_bytes(self.array()?)),
@@ -173,14 +175,30 @@ impl<'a, V: Visitor> Decoder<'a, V> {
         self.value(id, depth).map_err(|failure| failure.within(|path| path.prepend_name(name)))
     }
 
-    /// Reads the blocks of an array or map, and returns the closing event.
+    /// Reads an array or map, and returns the closing event.
     fn items(&mut self, id: TypeId, is_map: bool, depth: usize) -> Result<Event<'a>, Failure> {
         self.visitor.visit(if is_map { Event::StartObject } else { Event::StartArray });
+        self.blocks(|decoder, index| {
+            if is_map {
+                let key = decoder.string()?;
+                decoder.member(key, id, depth)
+            } else {
+                decoder.value(id, depth).map_err(|failure| failure.within(|path| path.prepend_index(index)))
+            }
+        })?;
+        Ok(if is_map { Event::EndObject } else { Event::EndArray })
+    }
+
+    /// Reads the blocks of an array or map. `item` reads the item with an index.
+    pub(super) fn blocks(
+        &mut self,
+        mut item: impl FnMut(&mut Self, u64) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let mut index = 0_u64;
         loop {
             let count = self.long()?;
             if count == 0 {
-                return Ok(if is_map { Event::EndObject } else { Event::EndArray });
+                return Ok(());
             }
             if count < 0 {
                 // The block's size follows, for readers that skip it.
@@ -192,27 +210,33 @@ impl<'a, V: Visitor> Decoder<'a, V> {
                     // The items take no bytes, so only the budget can end this block.
                     self.budget.clone().spend(count.unsigned_abs() - 1)?;
                 }
-                if is_map {
-                    let key = self.string()?;
-                    self.member(key, id, depth)?;
-                } else {
-                    self.value(id, depth)
-                        .map_err(|failure| failure.within(|path| path.prepend_index(index)))?;
-                }
+                item(self, index)?;
                 index += 1;
             }
         }
     }
 
-    fn select<T>(&mut self, options: &'a [T], noun: &str) -> Result<(usize, &'a T), Failure> {
+    pub(super) fn select<T>(&mut self, options: &'a [T], noun: &str) -> Result<(usize, &'a T), Failure> {
         let index = self.long()?;
         let option = usize::try_from(index).ok().and_then(|index| Some((index, options.get(index)?)));
         option
             .ok_or_else(|| Failure::new(format!("the index {index} is none of the {} {noun}", options.len())))
     }
 
+    pub(super) fn boolean(&mut self) -> Result<bool, Failure> {
+        match self.array()? {
+            [byte @ (0 | 1)] => Ok(byte == 1),
+            [byte] => Err(Failure::new(format!("the byte {byte} is not a boolean"))),
+        }
+    }
+
+    pub(super) fn int(&mut self) -> Result<i32, Failure> {
+        let number = self.long()?;
+        number.try_into().map_err(|_| Failure::new(format!("{number} is out of range for an int")))
+    }
+
     #[inline]
-    fn long(&mut self) -> Result<i64, Failure> {
+    pub(super) fn long(&mut self) -> Result<i64, Failure> {
         let mut zigzag = 0_u64;
         for (at, &byte) in self.input.iter().enumerate() {
             if at == 9 && 1 < byte {
@@ -232,20 +256,20 @@ impl<'a, V: Visitor> Decoder<'a, V> {
         usize::try_from(length).map_err(|_| Failure::new(format!("the length {length} is invalid")))
     }
 
-    fn take(&mut self, size: usize) -> Result<&'a [u8], Failure> {
+    pub(super) fn take(&mut self, size: usize) -> Result<&'p [u8], Failure> {
         self.input.split_off(..size).ok_or_else(truncated)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Failure> {
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Failure> {
         self.take(N)?.try_into().map_err(|_| truncated())
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], Failure> {
+    pub(super) fn bytes(&mut self) -> Result<&'p [u8], Failure> {
         let length = self.length()?;
         self.take(length)
     }
 
-    fn string(&mut self) -> Result<&'a str, Failure> {
+    pub(super) fn string(&mut self) -> Result<&'p str, Failure> {
         str::from_utf8(self.bytes()?).map_err(|_| Failure::new("the string is not valid UTF-8"))
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct Decimal {
 
 /// A count of time units. All but dates have the number of digits after the seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Time {
+pub(crate) enum Time {
     Date,
     OfDay(u8),
     Instant(u8),
@@ -84,7 +84,7 @@ impl fmt::Display for Logical {
 }
 
 impl Time {
-    fn unit_nanos(self) -> i128 {
+    pub(super) fn unit_nanos(self) -> i128 {
         match self {
             Self::Date => (DAY_SECONDS * SECOND_NANOS).into(),
             Self::OfDay(digits) | Self::Instant(digits) | Self::Local(digits) => {
@@ -111,6 +111,12 @@ impl Time {
 
     /// The count for an ISO 8601 text, unless that would lose a part of it.
     pub(super) fn parse(self, text: &str) -> Option<i64> {
+        let nanos = self.parse_nanos(text)?;
+        (nanos / self.unit_nanos()).try_into().ok().filter(|_| nanos % self.unit_nanos() == 0)
+    }
+
+    /// The nanoseconds since the epoch for an ISO 8601 text.
+    pub(crate) fn parse_nanos(self, text: &str) -> Option<i128> {
         let (moment, offset) = if let Self::OfDay(_) = self {
             let is_plain =
                 text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b'.')) && text.contains(':');
@@ -124,7 +130,6 @@ impl Time {
             return None;
         }
         let offset_nanos = offset.map_or(0, |offset| i64::from(offset.seconds()) * SECOND_NANOS);
-        let nanos = moment.duration_since(EPOCH).as_nanos() - i128::from(offset_nanos);
-        (nanos / self.unit_nanos()).try_into().ok().filter(|_| nanos % self.unit_nanos() == 0)
+        Some(moment.duration_since(EPOCH).as_nanos() - i128::from(offset_nanos))
     }
 }

@@ -1,12 +1,12 @@
 //! Apache Avro. Parsing, printing and compatibility give the results of Avro 1.12 for Java.
 
 mod compatibility;
-mod decimal;
+pub(crate) mod decimal;
 mod decode;
 mod defaults;
 mod encode;
 mod explain;
-mod logical;
+pub(crate) mod logical;
 mod model;
 mod output;
 mod parse;
@@ -15,6 +15,7 @@ mod scalars;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
+mod typed;
 
 use self::model::{TypeId, Types};
 use self::print::Style;
@@ -80,7 +81,7 @@ impl AvroSchema {
     pub(crate) fn decode(&self, payload: &[u8], budget: &mut Budget) -> Result<String, PayloadError> {
         let mut output = output::JsonOutput::new(&self.types);
         decode::decode(self, payload, budget, &mut output)?;
-        Ok(output.into_text())
+        Ok(output.take_text())
     }
 
     pub(crate) fn collect(&self, payload: &[u8], scalars: &mut Scalars) -> Result<(), PayloadError> {

@@ -32,8 +32,9 @@ impl<'a> JsonOutput<'a> {
         Self { types, text: String::new(), needs_comma: false, union_starts: Vec::new(), naming }
     }
 
-    pub(super) fn into_text(self) -> String {
-        self.text
+    pub(super) fn take_text(&mut self) -> String {
+        self.needs_comma = false;
+        std::mem::take(&mut self.text)
     }
 
     /// Stops just beyond the limit. Escaping all control characters makes the text safe for terminals.

@@ -10,6 +10,7 @@ use serde_json::Number;
 use super::pattern::{PatternId, Patterns};
 use super::selector::Selector;
 use super::values::Types;
+use crate::shape::Scalar;
 
 /// The position of a subschema in its graph.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -113,6 +114,8 @@ pub(super) struct Node {
     pub(super) pattern: Option<PatternId>,
     /// The format, if the draft makes it an assertion.
     pub(super) format: Option<String>,
+    /// The type that the format `date` or `date-time` declares, in any draft.
+    pub(super) time: Option<Scalar>,
 
     pub(super) properties: BTreeMap<String, Id>,
     pub(super) pattern_properties: Vec<(PatternId, Id)>,

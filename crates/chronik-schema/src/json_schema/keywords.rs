@@ -11,6 +11,7 @@ use super::pattern::{PatternId, Unusable};
 use super::values::{self, Types};
 use crate::error::SchemaError;
 use crate::json::Json;
+use crate::shape::Scalar;
 use crate::text;
 
 /// The levels of a subschema's text that its digest covers.
@@ -82,8 +83,14 @@ impl<'a> Keywords<'_, 'a> {
         if let (Some(pattern), Some(json)) = (self.string("pattern")?, self.get("pattern")) {
             self.node.pattern = Some(self.pattern(pattern, json)?);
         }
+        let format = self.string("format")?;
+        self.node.time = match format {
+            Some("date") => Some(Scalar::Date),
+            Some("date-time") => Some(Scalar::Instant),
+            _ => None,
+        };
         // Checking the format `regex` would compile a payload's text.
-        let format = self.string("format")?.filter(|format| self.draft <= Draft::V7 && *format != "regex");
+        let format = format.filter(|format| self.draft <= Draft::V7 && *format != "regex");
         self.node.format = format.map(str::to_owned);
         Ok(())
     }

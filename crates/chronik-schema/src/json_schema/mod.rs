@@ -9,9 +9,11 @@ mod keywords;
 mod parse;
 mod pattern;
 mod selector;
+mod shape;
 mod stack;
 #[cfg(test)]
 mod tests;
+pub(crate) mod typed;
 mod validate;
 mod values;
 

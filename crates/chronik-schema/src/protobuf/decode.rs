@@ -22,15 +22,15 @@ pub(super) const RAW_MEMBER: &str = "@bytes";
 
 type Fields<'a> = [(&'a FieldType, Vec<Raw<'a>>)];
 
-/// Validation has bounded the depth of `payload`.
+/// Validation has bounded the depth of `parts`.
 pub(super) fn decode(
     types: &Types,
     message: &MessageType,
-    payload: &[u8],
+    parts: &[Raw<'_>],
     budget: &mut Budget,
 ) -> Result<String, Mismatch> {
     let mut decoder = Decoder { types, budget, out: String::new() };
-    decoder.message(message, &[Raw::Bytes(payload)])?;
+    decoder.message(message, parts)?;
     Ok(decoder.out)
 }
 
@@ -216,9 +216,16 @@ fn last<'a>(fields: &[(&FieldType, Vec<Raw<'a>>)], number: u32) -> Option<Raw<'a
     fields.iter().find(|(field, _)| field.number == number)?.1.last().copied()
 }
 
+/// The fields of a timestamp or a duration.
+pub(super) fn seconds_and_nanos(fields: &Fields<'_>) -> (i64, i32) {
+    (
+        last(fields, 1).map_or(0, Raw::bits).cast_signed(),
+        last(fields, 2).map_or(0, wire::low_bits).cast_signed(),
+    )
+}
+
 fn as_string(kind: WellKnown, fields: &Fields<'_>) -> Option<String> {
-    let seconds = last(fields, 1).map_or(0, Raw::bits).cast_signed();
-    let nanos = last(fields, 2).map_or(0, wire::low_bits).cast_signed();
+    let (seconds, nanos) = seconds_and_nanos(fields);
     match kind {
         WellKnown::Timestamp => well_known::timestamp_text(seconds, nanos),
         WellKnown::Duration => well_known::duration_text(seconds, nanos),

@@ -24,6 +24,7 @@ mod setting;
 mod source;
 #[cfg(test)]
 mod tests;
+mod typed;
 mod types;
 mod validate;
 mod well_known;
@@ -138,7 +139,8 @@ impl ProtobufSchema {
         budget: &mut Budget,
     ) -> Result<String, PayloadError> {
         let message = self.validated(indexes, payload, budget)?;
-        decode::decode(&self.types, message, payload, budget).map_err(|mismatch| mismatch.into_error(message))
+        decode::decode(&self.types, message, &[Raw::Bytes(payload)], budget)
+            .map_err(|mismatch| mismatch.into_error(message))
     }
 
     pub(crate) fn message(&self, indexes: &[usize], payload: &[u8], text: &str) -> Option<Message> {

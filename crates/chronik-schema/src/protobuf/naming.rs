@@ -2,6 +2,7 @@
 
 use super::types::{MessageType, Types};
 use super::well_known::WellKnown;
+use super::wire::Raw;
 use super::{decode, encode};
 use crate::json::{Json, quote};
 use crate::limits::Budget;
@@ -66,7 +67,9 @@ fn has_rival(types: &Types, all: &[&MessageType], message: &MessageType, text: &
     let accepts = |is_first: bool, other: &MessageType| {
         encode::encode(types, other, value, 0).is_ok_and(|payload| {
             let budget = &mut Budget::for_payload(payload.len());
-            is_first || decode::decode(types, other, &payload, budget).is_ok_and(|printed| printed == text)
+            is_first
+                || decode::decode(types, other, &[Raw::Bytes(&payload)], budget)
+                    .is_ok_and(|printed| printed == text)
         })
     };
     let others = all.iter().copied().enumerate().filter(|(_, other)| other.name != message.name);
