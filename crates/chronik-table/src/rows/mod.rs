@@ -1,17 +1,24 @@
 //! Converts records to rows.
 
+mod decoder;
+mod evolution;
+mod names;
+mod plan;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use chronik_protocol::records::Record;
+use chronik_schema::limits::TIMESTAMPS_US;
+use chronik_types::TimestampMs;
 
+use self::decoder::Decoder;
 use crate::{Columns, Field, Mode, Schemas, TableError, Type, Value, field_id};
 
 /// The number of the columns that every table has.
 const KAFKA_COLUMNS: usize = 8;
 /// The highest id in those columns.
 const LAST_KAFKA_ID: i32 = 11;
-const TIMESTAMPS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
 fn optional(id: i32, name: &str, kind: Type) -> Field {
     Field { id, name: name.to_owned(), is_required: false, kind }
@@ -58,12 +65,20 @@ pub struct Row<'a> {
 pub struct Converter {
     mode: Mode,
     columns: Columns,
+    decoder: Option<Decoder>,
 }
 
 impl Converter {
     /// `schemas` is present in the mode `schema`. Fails if the columns' sources are unreadable.
-    pub fn new(mode: Mode, columns: Columns, _schemas: Option<Arc<dyn Schemas>>) -> Result<Self, TableError> {
-        Ok(Self { mode, columns })
+    pub fn new(mode: Mode, columns: Columns, schemas: Option<Arc<dyn Schemas>>) -> Result<Self, TableError> {
+        evolution::sources(&columns).map_err(|cause| TableError::Unreadable {
+            name: "the table's metadata".to_owned(),
+            cause: format!("the sources of its columns are invalid: {cause}"),
+        })?;
+        if mode == Mode::Schema && schemas.is_none() {
+            return Err(TableError::Registry("the mode `schema` needs the schema registry".to_owned()));
+        }
+        Ok(Self { mode, columns, decoder: schemas.map(Decoder::new) })
     }
 
     /// The row of a record. It matches the columns as they are after this call.
@@ -71,12 +86,19 @@ impl Converter {
         let binary = |bytes: Option<&'a [u8]>| bytes.map_or(Value::Null, |bytes| Value::Bytes(bytes.into()));
         let mut values = Vec::with_capacity(self.columns.fields.len());
         values.resize_with(KAFKA_COLUMNS, Value::default);
-        let decoded = record.value.filter(|_| self.mode != Mode::Bytes);
-        let error = decoded.and_then(|bytes| push_text(bytes, &mut values).err());
+        let error = match (record.value, self.mode, &mut self.decoder) {
+            (Some(bytes), Mode::Text, _) => push_text(bytes, &mut values).err(),
+            (Some(bytes), Mode::Schema, Some(decoder)) => {
+                decoder.fill(&mut self.columns, record.headers, bytes, &mut values).err()
+            }
+            _ => None,
+        };
         let is_invalid = error.is_some();
-        // Kafka's timestamp -1 means that the record has none.
+        if is_invalid {
+            values.truncate(KAFKA_COLUMNS);
+        }
         let timestamp_us = Some(record.timestamp.0.saturating_mul(1_000))
-            .filter(|micros| record.timestamp.0 != -1 && TIMESTAMPS_US.contains(micros));
+            .filter(|micros| record.timestamp != TimestampMs::NONE && TIMESTAMPS_US.contains(micros));
         let headers = (record.headers.iter())
             .map(|header| Value::Struct(vec![Value::Bytes(header_key(header.key)), binary(header.value)]));
         values[..KAFKA_COLUMNS].swap_with_slice(&mut [
