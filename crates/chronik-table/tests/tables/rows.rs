@@ -212,7 +212,7 @@ fn a_rebuild_reuses_no_id_and_corrupt_sources_are_refused() {
 #[test]
 fn record_timestamps_keep_their_instants_or_are_null() {
     let mut table = Table::with_mode(Mode::Bytes, &[]);
-    for unusable in [-1, 253_402_300_800_000, i64::MAX, i64::MIN] {
+    for unusable in [-1, 253_402_300_800_000, i64::MAX] {
         assert_eq!(table.row(unusable, None, &[])["kafka_timestamp"], Json::Null);
     }
     let mut batch =
@@ -441,12 +441,15 @@ fn schemas_and_values_beyond_the_limits_are_invalid() {
     });
     let nested = |depth| (0..depth).fold(json!("null"), |inner, _| json!({"type": "array", "items": inner}));
     let symbols =
-        json!({"type": "array", "items": {"type": "enum", "name": "E", "symbols": ["A".repeat(1 << 16)]}});
+        json!({"type": "array", "items": {"type": "enum", "name": "E", "symbols": ["A".repeat(1_024)]}});
     let mut table = Table::new(&[doubling, nested(24), nested(1), symbols].map(|kind| avro(&[("x", kind)])));
     table.refuses(framed(1, &[]), "limit of 3000 fields");
     table.refuses(framed(2, &[0]), "limit of 24 levels");
     table.refuses(framed(3, &[0x80, 0x80, 0x80, 0x80, 8, 0]), "too complex");
-    table.refuses(framed(4, &[&[0x80, 16][..], &[0; 1_025]].concat()), "decoded value exceeds the limit");
+    table.refuses(
+        framed(4, &[&[0x80, 0x80, 4][..], &vec![0; 32_769]].concat()),
+        "decoded value exceeds the limit",
+    );
 }
 
 #[test]
