@@ -9,6 +9,7 @@ mod columns;
 mod config;
 mod context;
 pub mod data;
+mod deletes;
 mod error;
 pub mod format;
 pub mod merge;

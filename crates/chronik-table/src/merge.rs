@@ -1,8 +1,142 @@
 //! Merges small files, and rewrites those with deleted rows.
-#![allow(warnings, clippy::all, clippy::pedantic, reason = "skeleton")]
-use crate::*;
+//!
+//! Each merge lowers the number of deleted rows, or else that of files, so merging ends.
+
+use std::collections::BTreeMap;
+
+use futures_util::TryStreamExt;
+
+use crate::change::{Attempt, Change, Content, TableFile};
+use crate::context::Context;
+use crate::data::{self, FileReader, FileWriter};
+use crate::deletes::Deletes;
+use crate::error::TableError;
+
+/// This many files of a size class are due. It is also the ratio between the sizes of neighbouring classes.
+const FAN_IN: usize = 8;
+/// The smallest class ends here. That leaves four classes below a full file, and so at most 28 files that are not due.
+const SMALL_BYTES: u64 = 64 << 10;
+/// The most files that become one.
+const MAX_GROUP_FILES: usize = 64;
+/// A snapshot gets no further group once it replaces this many files.
+const MAX_SNAPSHOT_FILES: usize = 512;
+/// The same for their size.
+const MAX_SNAPSHOT_BYTES: u64 = 128 << 20;
 
 /// Writes the files of one `replace` snapshot, as a bounded amount of work. `live` has all data and delete files. With
 /// `purges`, a single deleted row is enough to rewrite a file. Returns `None` if nothing is due; without delete files,
 /// it then makes no request.
-pub async fn merge(context: &Context, attempt: &mut Attempt, live: &[TableFile], purges: bool) -> Result<Option<Change>, TableError> { todo!() }
+pub async fn merge(
+    context: &Context,
+    attempt: &mut Attempt,
+    live: &[TableFile],
+    purges: bool,
+) -> Result<Option<Change>, TableError> {
+    let deletes = Deletes::load(context, live).await?;
+    let (live, limit_bytes) = (live.to_vec(), data::file_bytes(context) as u64);
+    let (groups, mut deletes) =
+        context.executor.offload(move || (plan(&live, &deletes, purges, limit_bytes), deletes)).await;
+    if groups.is_empty() {
+        return Ok(None);
+    }
+    let (mut change, mut size_bytes) = (Change::default(), 0);
+    for group in groups {
+        size_bytes += group.iter().map(|file| file.size_bytes).sum::<u64>();
+        rewrite(context, attempt, group, &mut deletes, &mut change).await?;
+        if change.removed.len() >= MAX_SNAPSHOT_FILES || size_bytes >= MAX_SNAPSHOT_BYTES {
+            break;
+        }
+    }
+    deletes.update(context, attempt, BTreeMap::new(), &mut change).await?;
+    Ok(Some(change))
+}
+
+/// Orders files as they were written: by version, then by serial number.
+fn age(file: &TableFile) -> (Option<u64>, Option<u64>) {
+    let number = |index| file.name.split(['/', '-']).nth(index)?.parse().ok();
+    (number(1), number(3))
+}
+
+/// The groups of files that are due. The oldest come first, so that none waits forever.
+fn plan(live: &[TableFile], deletes: &Deletes, purges: bool, limit_bytes: u64) -> Vec<Vec<TableFile>> {
+    let mut classes = BTreeMap::<_, Vec<_>>::new();
+    for file in live.iter().filter(|file| file.content == Content::Data) {
+        // Any two files that are not full fit into one.
+        let is_full = file.size_bytes > limit_bytes / 2;
+        let class = (file.size_bytes / SMALL_BYTES).checked_ilog(FAN_IN as u64);
+        // A row without a timestamp would keep the rows of the other files from expiring.
+        let key = (is_full, class, file.schema_id(), file.partition, file.max_timestamp_us.is_some());
+        classes.entry(key).or_default().push(file);
+    }
+    let mut groups = Vec::new();
+    for ((is_full, ..), mut files) in classes {
+        files.sort_by_cached_key(|file| age(file));
+        while !is_full && files.len() >= FAN_IN {
+            groups.push(take_group(&mut files, limit_bytes));
+        }
+        files.retain(|file| deletes.count(file) >= if purges { 1 } else { file.row_count.div_ceil(4) });
+        while !files.is_empty() {
+            groups.push(take_group(&mut files, limit_bytes));
+        }
+    }
+    groups.sort_by_cached_key(|group| age(&group[0]));
+    groups
+}
+
+/// Removes the first file, and the next ones that fit.
+fn take_group(files: &mut Vec<&TableFile>, limit_bytes: u64) -> Vec<TableFile> {
+    let mut size_bytes = 0;
+    let fitting = files.iter().take(MAX_GROUP_FILES).take_while(|file| {
+        size_bytes += file.size_bytes;
+        size_bytes <= limit_bytes
+    });
+    let count = fitting.count().max(1);
+    files.drain(..count).cloned().collect()
+}
+
+/// Replaces a group of files with their rows that are not deleted.
+async fn rewrite(
+    context: &Context,
+    attempt: &mut Attempt,
+    group: Vec<TableFile>,
+    deletes: &mut Deletes,
+    change: &mut Change,
+) -> Result<(), TableError> {
+    let kind = (Content::Data, group[0].schema_id().unwrap_or_default(), group[0].partition);
+    let (file_bytes, group_bytes) = (data::file_bytes(context), data::group_bytes(context));
+    // Such a file is alone in its group. A node with more memory may have written it.
+    let is_split = group[0].size_bytes > file_bytes as u64;
+    let mut output = None;
+    let mut readers = FileReader::open_all(context, group, None);
+    while let Some(mut reader) = readers.try_next().await? {
+        let mut deleted = deletes.take(&reader.file);
+        while let Some(part) = reader.next(context).await? {
+            let mut writer = output.unwrap_or_else(|| FileWriter::like(&reader));
+            let job = move || {
+                writer
+                    .append(&part, &|row| !deleted.contains(row), group_bytes)
+                    .map(|()| (Some(writer), deleted))
+            };
+            (output, deleted) = context.executor.offload(job).await?;
+            let full = output.take_if(|writer| is_split && writer.encoded_bytes() >= file_bytes);
+            put(context, attempt, full, kind, change).await?;
+        }
+        change.removed.push(reader.file);
+    }
+    put(context, attempt, output, kind, change).await
+}
+
+async fn put(
+    context: &Context,
+    attempt: &mut Attempt,
+    writer: Option<FileWriter>,
+    kind: (Content, i32, Option<i32>),
+    change: &mut Change,
+) -> Result<(), TableError> {
+    let Some(writer) = writer else { return Ok(()) };
+    let encoded = context.executor.offload(move || writer.finish()).await?;
+    if encoded.row_count > 0 {
+        change.added.push(attempt.put(&context.place, encoded, kind).await?);
+    }
+    Ok(())
+}

@@ -1,26 +1,38 @@
 //! Parquet files.
-#![allow(warnings, clippy::all, clippy::pedantic, reason = "skeleton")]
-use crate::*;
-use std::sync::Arc;
-use bytes::Bytes;
+//!
+//! They use only what every reader supports: version 1 pages, the plain and dictionary encodings, and the column order
+//! that the type defines. Spark's vectorized reader for Iceberg has long rejected the delta encodings.
 
-/// A complete file.
-pub struct EncodedFile { pub bytes: Bytes, pub row_count: u64, pub metrics: Vec<ColumnMetrics> }
+mod column;
+mod footer;
+mod nesting;
+mod reader;
+mod schema;
+mod statistics;
+mod writer;
 
-/// Builds one file in memory. It is Send, and cheap to create: thousands can be open.
-pub struct FileWriter;
-impl FileWriter {
-    pub fn new(fields: Arc<[Field]>) -> Self { todo!() }
-    /// Buffers a row whose values have exactly the fields' types. Missing trailing values are null.
-    pub fn push(&mut self, row: &[Value<'_>]) -> Result<(), TableError> { todo!() }
-    /// The memory of the buffered rows and of the writer itself, in constant time.
-    pub fn buffered_bytes(&self) -> usize { todo!() }
-    /// The memory of the finished row groups, in constant time.
-    pub fn encoded_bytes(&self) -> usize { todo!() }
-    /// Compresses the buffered rows to a row group, and frees their memory.
-    pub fn end_row_group(&mut self) -> Result<(), TableError> { todo!() }
-    pub fn finish(self) -> Result<EncodedFile, TableError> { todo!() }
+pub(crate) use reader::FileReader;
+pub use reader::read_rows;
+pub(crate) use schema::{FILE_PATH, POSITION, delete_fields};
+pub use writer::{EncodedFile, FileWriter};
+
+use crate::context::Context;
+
+/// The largest file that maintenance writes.
+const MAX_FILE_BYTES: usize = 64 << 20;
+/// The largest decoded row group that it builds.
+const MAX_GROUP_BYTES: usize = 8 << 20;
+
+fn invalid(cause: &str) -> parquet::errors::ParquetError {
+    parquet::errors::ParquetError::General(cause.to_owned())
 }
 
-/// The fields and all rows of a file. The rows of a delete file are a URL and a position.
-pub fn read_rows(name: &str, bytes: Bytes) -> Result<(Vec<Field>, Vec<Vec<Value<'static>>>), TableError> { todo!() }
+/// The size up to which maintenance fills a file. Finishing one takes twice its size, and row groups take the rest.
+pub(crate) fn file_bytes(context: &Context) -> usize {
+    (context.memory_bytes / 3).clamp(256 << 10, MAX_FILE_BYTES)
+}
+
+/// The decoded size up to which it fills a row group.
+pub(crate) fn group_bytes(context: &Context) -> usize {
+    (file_bytes(context) / 3).min(MAX_GROUP_BYTES)
+}
