@@ -109,15 +109,15 @@ async fn rewrite(
     let mut output = None;
     let mut readers = FileReader::open_all(context, group, None);
     while let Some(mut reader) = readers.try_next().await? {
-        let mut deleted = deletes.take(&reader.file);
+        let mut skipped = deletes.take(&reader.file);
         while let Some(part) = reader.next(context).await? {
             let mut writer = output.unwrap_or_else(|| FileWriter::like(&reader));
             let job = move || {
                 writer
-                    .append(&part, &|row| !deleted.contains(row), group_bytes)
-                    .map(|()| (Some(writer), deleted))
+                    .append(&part, &|row| !skipped.contains(row), group_bytes)
+                    .map(|()| (Some(writer), skipped))
             };
-            (output, deleted) = context.executor.offload(job).await?;
+            (output, skipped) = context.executor.offload(job).await?;
             let full = output.take_if(|writer| is_split && writer.encoded_bytes() >= file_bytes);
             put(context, attempt, full, kind, change).await?;
         }

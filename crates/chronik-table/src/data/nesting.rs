@@ -56,7 +56,7 @@ fn split<'f>(
         (Type::Boolean, Value::Boolean(it)) => put(&[u8::from(*it)]),
         (Type::Int | Type::Date, Value::Int(it)) => put(&it.to_le_bytes()),
         (Type::Long | Type::Time | Type::Timestamp | Type::TimestampTz, Value::Long(it)) => {
-            put(&it.to_le_bytes())
+            put(&it.to_le_bytes());
         }
         (Type::Float, Value::Float(it)) => put(&it.to_le_bytes()),
         (Type::Double, Value::Double(it)) => put(&it.to_le_bytes()),
