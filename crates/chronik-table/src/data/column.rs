@@ -16,7 +16,8 @@ use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
 
 use super::{invalid, statistics};
 
-const ZSTD_LEVEL: i32 = 3;
+/// Level 3 takes longer, and its columns are about as large.
+const ZSTD_LEVEL: i32 = 1;
 /// The number of values that are in the library's types at a time.
 const BATCH_VALUES: usize = 1024;
 /// The number of values that decide whether a column gets a dictionary.
