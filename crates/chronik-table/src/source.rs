@@ -1,7 +1,12 @@
 //! How far a table has read its topic.
 
-use chronik_metadata::RemoteHead;
+use std::future::poll_fn;
+
+use chronik_metadata::{PartitionKey, RemoteHead};
+use chronik_protocol::records::BatchHeader;
+use chronik_remote::RemoteRequest;
 use chronik_remote::restore::LEADER_EPOCH_MARGIN;
+use chronik_types::PartitionIndex;
 use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Topic};
@@ -21,6 +26,9 @@ pub struct Position {
     pub last_epoch: i32,
     /// Where reading continues. It exceeds `read_offset` after a gap.
     pub next_offset: i64,
+    /// The [`RemoteHead::cleared_version`] of the head that was last read.
+    #[serde(default)]
+    pub cleared_version: u64,
 }
 
 impl Position {
@@ -43,9 +51,35 @@ impl Position {
             found.is_some_and(|it| LEADER_EPOCH_MARGIN <= it.epoch.saturating_sub(self.last_epoch));
         head.start_offset < self.read_offset && (head.end_offset() < self.read_offset || is_rewritten)
     }
+
+    /// Whether the partition was uploaded again, with a batch of a later leader epoch at an offset that was already read.
+    /// A link causes that when it truncates its mirror, or copies it again.
+    async fn is_overwritten(
+        self,
+        context: &Context,
+        key: PartitionKey,
+        head: &RemoteHead,
+    ) -> Result<bool, TableError> {
+        let end_offset = self.read_offset.min(head.end_offset());
+        if head.cleared_version == self.cleared_version || end_offset <= head.start_offset {
+            return Ok(false);
+        }
+        // Compaction may have removed the last batch.
+        for offset in [end_offset - 1, head.start_offset] {
+            let request =
+                RemoteRequest { offset, max_bytes: 0, at_least_one_batch: true, prefetch_end_offset: 0 };
+            let read = poll_fn(|task| context.reader.poll_read(key, head, request, task.waker())).await?;
+            if let Some(header) = read.and_then(|read| BatchHeader::parse(read.batches.first()?).ok())
+                && header.base_offset.get() < end_offset
+            {
+                return Ok(self.last_epoch < header.partition_leader_epoch.get());
+            }
+        }
+        Ok(false)
+    }
 }
 
-/// Offsets that the topic deleted before the table read them, or whose batch is malformed.
+/// Offsets that the topic deleted or lost before the table read them, or whose batch is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     /// The partition.
@@ -93,11 +127,19 @@ impl Progress {
 
     /// Fails with `Paused` if the topic no longer has the records that the table has read, as after a restore to a time.
     /// Call it before every commit.
-    #[expect(clippy::unused_async, reason = "the interface")]
     pub async fn verify(&mut self, context: &Context, topic: &Topic) -> Result<(), TableError> {
         if self.began_ms == 0 {
             self.began_ms = context.host.now().wall.get();
             self.caught_up_ms = self.began_ms;
+        }
+        for ((partition, position), head) in (0..).zip(&self.positions).zip(&topic.heads) {
+            let key = PartitionKey { topic_id: topic.id, index: PartitionIndex(partition) };
+            if position.is_overwritten(context, key, head).await? {
+                return Err(TableError::Paused(format!(
+                    "the table has records of partition {partition} that the topic has replaced, as after a link's \
+                     truncation; copy the rows that you need, and run `chronik table rebuild`"
+                )));
+            }
         }
         let (source, none) = (source_of(topic), RemoteHead::default());
         if self.source == source {

@@ -8,6 +8,7 @@ use chronik_protocol::records::{
     Batch, BatchHeader, BatchIter, RECORDS_INFLATED_BYTES_MAX, Record, RecordIter,
 };
 use chronik_remote::Aborted;
+use chronik_types::{ProducerId, TimestampMs};
 
 use super::open_files::OpenFiles;
 use crate::rows::Converter;
@@ -98,7 +99,9 @@ impl Conversion {
             }
             let end_offset = header.last_offset().map_or(i64::MAX, |last| last.get().saturating_add(1));
             let is_visible = !header.attributes.is_control() && !batches.is_aborted(header);
-            if is_visible && !self.convert_batch(batches, &batch, end_offset, until_bytes)? {
+            if self.replaces_lost_records(header) {
+                self.progress.skip(batches.partition, &mut batches.position, end_offset);
+            } else if is_visible && !self.convert_batch(batches, &batch, end_offset, until_bytes)? {
                 return Ok(());
             }
             batches.position.advance(end_offset, header.partition_leader_epoch.get());
@@ -107,6 +110,14 @@ impl Conversion {
         }
         batches.bytes.clear();
         Ok(())
+    }
+
+    /// Whether `remote.lost.objects.skip` has left this batch. One that compaction empties keeps its timestamp and its
+    /// producer, and a link ends a compacted log with a single offset.
+    fn replaces_lost_records(&self, header: &BatchHeader) -> bool {
+        (header.record_count, header.max_timestamp, header.producer_id)
+            == (0, TimestampMs::NONE, ProducerId::NONE)
+            && (0 < header.last_offset_delta || self.config.tombstone_retention_ms.is_none())
     }
 
     /// Returns false if the job ends before the batch does.

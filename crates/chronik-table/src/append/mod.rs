@@ -64,6 +64,8 @@ pub async fn append(
             (position.first_offset, position.next_offset) = (head.start_offset, head.start_offset);
         }
         if let lag @ 1.. = position.lag(head) {
+            // The head has passed the position, so `verify` has compared all that it can.
+            position.cleared_version = head.cleared_version;
             queue.insert((i64::MIN, Reverse(lag), index));
         }
     }
@@ -117,7 +119,7 @@ pub async fn append(
     })
 }
 
-/// Reads the next batches of a partition. There are none if the bucket no longer has the position.
+/// Reads the next batches of a partition. There are none if the bucket no longer has the position, or it is not verified.
 async fn read(
     context: &Context,
     topic: &Topic,
@@ -134,8 +136,9 @@ async fn read(
         at_least_one_batch: true,
         prefetch_end_offset: end_offset,
     };
-    let mut batches = Batches { partition, position, end_offset, head, ..Batches::default() };
+    let mut batches = Batches { partition, position, head, end_offset, ..Batches::default() };
     if request.offset < end_offset
+        && batches.head.cleared_version == position.cleared_version
         && let Some(read) =
             poll_fn(|task| context.reader.poll_read(key, &batches.head, request, task.waker())).await?
     {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use chronik_protocol::records::{BatchOptions, Compression};
-use chronik_remote::Aborted;
+use chronik_metadata::RemoteContents;
+use chronik_protocol::records::{BatchHeader, BatchOptions, Compression, empty_batch};
 use chronik_remote::restore::LEADER_EPOCH_MARGIN;
+use chronik_remote::{Aborted, ObjectBuilder};
 use chronik_table::append::append;
 use chronik_table::data::read_rows;
 use chronik_table::rows::initial_columns;
@@ -138,6 +139,45 @@ fn restore_pauses_the_table_only_if_it_loses_records_that_have_rows() {
         world.upload(0, &[batch(options, &[RECORD; 2])], Vec::new());
         assert_eq!(table.append().ok(), (restored_end == 2).then(|| vec![(0, 2), (0, 3)]));
     }
+}
+
+#[test]
+fn new_upload_pauses_the_table_only_if_it_replaces_records_that_have_rows() {
+    // The offset and the leader epoch of each batch.
+    for (batches, continues) in [
+        (&[(0, 0), (1, 0), (2, 0), (3, 1)][..], true),
+        (&[(0, 0), (3, 1)], true),
+        (&[(0, 0), (1, 0), (2, 1), (3, 1)], false),
+        (&[(0, 0), (1, 1)], false),
+        (&[(0, 1), (3, 1)], false),
+    ] {
+        let (world, mut table) = Table::new(1, APPEND);
+        world.produce(0, &[RECORD; 3]);
+        table.append().unwrap();
+        world.change_head(0, |head| {
+            (head.contents, head.checkpointed_end_offset, head.version, head.cleared_version) =
+                (None, 0, 3, 3);
+        });
+        assert_eq!(table.append().unwrap(), []);
+        for &(offset, epoch) in batches {
+            let (base_offset, partition_leader_epoch) = (Offset(offset), LeaderEpoch(epoch));
+            let options = BatchOptions { base_offset, partition_leader_epoch, ..BatchOptions::default() };
+            world.upload(0, &[batch(options, &[RECORD])], Vec::new());
+        }
+        let rows = table.append().map_err(|error| matches!(error, TableError::Paused(_)));
+        assert_eq!(rows, if continues { Ok(vec![(0, 3)]) } else { Err(true) }, "{batches:?}");
+    }
+}
+
+#[test]
+fn skipped_lost_objects_are_a_gap_but_compacted_batches_are_not() {
+    let (world, mut table) = Table::new(1, APPEND);
+    let compacted = empty_batch(&BatchHeader::parse(&batch(world.next_batch(0), &[RECORD; 2])).unwrap());
+    let (_, lost) = ObjectBuilder::without_records(2..5, &RemoteContents::default(), LeaderEpoch(0));
+    world.upload(0, &[compacted.to_vec(), lost], Vec::new());
+    world.produce(0, &[RECORD]);
+    assert_eq!(table.append().unwrap(), [(0, 5)]);
+    assert_eq!(table.progress.gaps, [Gap { partition: 0, start_offset: 2, end_offset: 5 }]);
 }
 
 #[test]
