@@ -15,7 +15,7 @@ pub(crate) struct Unscaled {
 
 impl Unscaled {
     /// `None` if there are no bytes, or too many.
-    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let is_negative = 0x80 <= *bytes.first().filter(|_| bytes.len() <= BYTES_MAX)?;
         let mut magnitude = bytes.to_vec();
         if is_negative {

@@ -114,8 +114,8 @@ pub(super) struct Node {
     pub(super) pattern: Option<PatternId>,
     /// The format, if the draft makes it an assertion.
     pub(super) format: Option<String>,
-    /// The type that the format `date` or `date-time` declares, in any draft.
-    pub(super) time: Option<Scalar>,
+    /// The type that the format `date` or `date-time` declares in any draft, or Kafka Connect's decimal.
+    pub(super) logical: Option<Scalar>,
 
     pub(super) properties: BTreeMap<String, Id>,
     pub(super) pattern_properties: Vec<(PatternId, Id)>,

@@ -38,6 +38,12 @@ impl<'a> Parser<'a> {
     }
 }
 
+fn connect_decimal(json: &Json) -> Option<Scalar> {
+    let scale = json.get("connect.parameters")?.get("scale")?.as_str()?.parse().ok()?;
+    let is_decimal = json.get("title")?.as_str()? == "org.apache.kafka.connect.data.Decimal";
+    (is_decimal && scale <= 38).then_some(Scalar::Decimal(38, scale))
+}
+
 struct Keywords<'p, 'a> {
     parser: &'p mut Parser<'a>,
     place: Place<'a>,
@@ -84,10 +90,10 @@ impl<'a> Keywords<'_, 'a> {
             self.node.pattern = Some(self.pattern(pattern, json)?);
         }
         let format = self.string("format")?;
-        self.node.time = match format {
+        self.node.logical = match format {
             Some("date") => Some(Scalar::Date),
             Some("date-time") => Some(Scalar::Instant),
-            _ => None,
+            _ => connect_decimal(self.place.json),
         };
         // Checking the format `regex` would compile a payload's text.
         let format = format.filter(|format| self.draft <= Draft::V7 && *format != "regex");

@@ -94,14 +94,14 @@ impl Shaper<'_> {
         let inner = |keyword: fn(&Node) -> Option<Id>| {
             cases.iter().map(|case| case.iter().copied().filter_map(keyword).collect()).collect::<Vec<Case>>()
         };
-        let all_have = |time| cases.iter().all(|case| case.iter().any(|node| node.time == Some(time)));
+        let declared = cases.iter().map(|case| case.iter().find_map(|node| node.logical));
+        let logical = declared.reduce(|all, one| all.filter(|_| all == one)).flatten();
+        let is_decimal = matches!(logical, Some(Scalar::Decimal(..)));
         Ok(match kind {
             Types::BOOLEAN => Shape::Scalar(Scalar::Boolean),
             Types::INTEGER => Shape::Scalar(Scalar::Long),
-            Types::NUMBER => Shape::Scalar(Scalar::Double),
-            Types::STRING if all_have(Scalar::Instant) => Shape::Scalar(Scalar::Instant),
-            Types::STRING if all_have(Scalar::Date) => Shape::Scalar(Scalar::Date),
-            Types::STRING => Shape::Scalar(Scalar::String),
+            Types::NUMBER => Shape::Scalar(logical.filter(|_| is_decimal).unwrap_or(Scalar::Double)),
+            Types::STRING => Shape::Scalar(logical.unwrap_or(Scalar::String)),
             Types::ARRAY => {
                 let items = inner(|node| node.items.filter(|_| node.prefix_items.is_empty()));
                 Shape::List(self.part(items, depth)?.into())

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -160,7 +162,12 @@ fn scalar<'p>(kind: Scalar, text: &'p str, out: &mut Builder) -> Result<Value<'p
     match kind {
         _ if text == "null" => Ok(Value::Null),
         Scalar::Boolean => text.parse().map(Value::Boolean).map_err(|_| mismatch("a boolean")),
-        Scalar::Long => integer(text).map(Value::Long).ok_or_else(|| mismatch("a signed 64-bit integer")),
+        Scalar::Long => text
+            .parse()
+            .ok()
+            .or_else(|| unscaled(text, 0)?.to_text(0).parse().ok())
+            .map(Value::Long)
+            .ok_or_else(|| mismatch("a signed 64-bit integer")),
         Scalar::Double => {
             let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
             number.map(Value::Double).ok_or_else(|| mismatch("a number in the range of a double"))
@@ -168,23 +175,31 @@ fn scalar<'p>(kind: Scalar, text: &'p str, out: &mut Builder) -> Result<Value<'p
         Scalar::String => string(unquote(text).ok_or_else(|| mismatch("a Unicode string"))?, out),
         Scalar::Date if text.contains([':', 'T', 't', ' ']) => Err(mismatch("a date")),
         Scalar::Date => time(Time::Date, "a date"),
-        Scalar::Instant => time(Time::Instant(9), "a date and time with an offset"),
+        // Many producers omit the offset, as pydantic does for a naive `datetime`. Such a time counts as UTC.
+        Scalar::Instant => {
+            time(Time::Instant(9), "a date and time").or_else(|cause| time(Time::Local(9), "").or(Err(cause)))
+        }
+        Scalar::Decimal(precision, scale) => decimal(text, scale)
+            .filter(|number| number.unsigned_abs() < 10_u128.pow(precision.into()))
+            .map(Value::Decimal)
+            .ok_or_else(|| mismatch("a decimal of the declared size")),
         Scalar::Json => Ok(Value::Bytes(text.as_bytes().into())),
-        Scalar::Int
-        | Scalar::Float
-        | Scalar::Decimal(..)
-        | Scalar::Time
-        | Scalar::Timestamp
-        | Scalar::Binary => Err(mismatch("of a type that JSON Schema has")),
+        Scalar::Int | Scalar::Float | Scalar::Time | Scalar::Timestamp | Scalar::Binary => {
+            Err(mismatch("of a type that JSON Schema has"))
+        }
     }
 }
 
-/// `1.0` and `1e3` are integers too.
-fn integer(text: &str) -> Option<i64> {
-    text.parse().ok().or_else(|| {
-        let number = Some(text).filter(|text| text.starts_with(|first| matches!(first, '-' | '0'..='9')))?;
-        Unscaled::parse(number, 0).ok()?.to_text(0).parse().ok()
-    })
+/// With a scale of 0, `1.0` and `1e3` are integers too.
+fn unscaled(text: &str, scale: u8) -> Option<Unscaled> {
+    let number = Some(text).filter(|text| text.starts_with(|first| matches!(first, '-' | '0'..='9')))?;
+    Unscaled::parse(number, scale.into()).ok()
+}
+
+/// By default, Kafka Connect writes the unscaled value in Base64, even if it declares a number.
+fn decimal(text: &str, scale: u8) -> Option<i128> {
+    let encoded = || Unscaled::from_bytes(&STANDARD.decode(&*unquote(text)?).ok()?);
+    unscaled(text, scale).or_else(encoded)?.to_text(0).parse().ok()
 }
 
 fn unquote(text: &str) -> Option<Cow<'_, str>> {

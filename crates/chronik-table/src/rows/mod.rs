@@ -19,6 +19,8 @@ use crate::{Columns, Field, Mode, Schemas, TableError, Type, Value, field_id};
 const KAFKA_COLUMNS: usize = 8;
 /// The highest id in those columns.
 const LAST_KAFKA_ID: i32 = 11;
+/// The headers in a row. An empty one takes fifty times as much memory there as in its record.
+const HEADERS_MAX: usize = 1 << 16;
 
 fn optional(id: i32, name: &str, kind: Type) -> Field {
     Field { id, name: name.to_owned(), is_required: false, kind }
@@ -87,6 +89,9 @@ impl Converter {
         let mut values = Vec::with_capacity(self.columns.fields.len());
         values.resize_with(KAFKA_COLUMNS, Value::default);
         let error = match (record.value, self.mode, &mut self.decoder) {
+            _ if record.headers.iter().nth(HEADERS_MAX).is_some() => Some(format!(
+                "the record exceeds the limit of {HEADERS_MAX} headers; its row has only the first ones"
+            )),
             (Some(bytes), Mode::Text, _) => push_text(bytes, &mut values).err(),
             (Some(bytes), Mode::Schema, Some(decoder)) => {
                 decoder.fill(&mut self.columns, record.headers, bytes, &mut values).err()
@@ -99,7 +104,7 @@ impl Converter {
         }
         let timestamp_us = Some(record.timestamp.0.saturating_mul(1_000))
             .filter(|micros| record.timestamp != TimestampMs::NONE && TIMESTAMPS_US.contains(micros));
-        let headers = (record.headers.iter())
+        let headers = (record.headers.iter().take(HEADERS_MAX))
             .map(|header| Value::Struct(vec![Value::Bytes(header_key(header.key)), binary(header.value)]));
         values[..KAFKA_COLUMNS].swap_with_slice(&mut [
             Value::Int(partition),

@@ -411,6 +411,40 @@ fn json_of_another_type_is_invalid() {
 }
 
 #[test]
+fn json_time_without_an_offset_is_utc() {
+    let mut table =
+        Table::new(&[object(r#""at":{"anyOf":[{"type":"string","format":"date-time"},{"type":"null"}]}"#)]);
+    table.refuses(r#"{"at":"soon"}"#, "not a date and time");
+    assert_eq!(table.raw(r#"{"at":"1970-01-01T00:00:01.000002"}"#), json!({"at": 1_000_002}));
+}
+
+#[test]
+fn connect_decimals_convert_from_base64_and_from_numbers() {
+    let mut table = Table::new(&[object(
+        r#""price":{"oneOf":[{"type":"null"},{"type":"number","title":"org.apache.kafka.connect.data.Decimal",
+        "connect.type":"bytes","connect.parameters":{"scale":"2"}}]},
+        "tax":{"type":"string","title":"org.apache.kafka.connect.data.Decimal","connect.parameters":{"scale":"1"}}"#,
+    )]);
+    assert_eq!(table.raw(r#"{"tax":"ZA=="}"#), json!({"tax": "100e-1"}));
+    for price in ["0.001", "1e36", "true", r#""?""#] {
+        table.refuses(format!(r#"{{"price":{price}}}"#), "not a decimal");
+    }
+    for price in ["-3.5", r#""/qI=""#] {
+        assert_eq!(table.raw(format!(r#"{{"price":{price}}}"#)), json!({"price": "-350e-2"}));
+    }
+}
+
+#[test]
+fn headers_of_a_row_are_bounded() {
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(TimestampMs(0), None, None, &vec![Header { key: b"", value: None }; 65_537]).unwrap();
+    let batch = batch.finish().unwrap();
+    let mut records = RecordIter::new(&batch, usize::MAX).unwrap();
+    let row = Table::new(&[]).converter.row(0, &records.next_record().unwrap().unwrap());
+    assert!(row.is_invalid && matches!(&row.values[5], Value::List(headers) if headers.len() == 65_536));
+}
+
+#[test]
 fn protobuf_fields_match_by_number_within_their_message() {
     let mut table = Table::new(&[
         proto("message A { int32 x = 1; int32 y = 2; int32 z = 3; }"),
