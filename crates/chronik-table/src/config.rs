@@ -1,7 +1,10 @@
 //! The configs of a table.
 
+use serde::{Deserialize, Serialize};
+
 /// How a record's value becomes columns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Mode {
     /// It stays in `kafka_value`.
     Bytes,
@@ -12,7 +15,8 @@ pub enum Mode {
 }
 
 /// How rows are grouped into files, by their timestamps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Partitioning {
     /// Not at all.
     None,
@@ -23,7 +27,7 @@ pub enum Partitioning {
 }
 
 /// The configs that change only with a rebuild.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     /// `iceberg.mode`.
     pub mode: Mode,

@@ -1,0 +1,239 @@
+//! A table's metadata file.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{name_of, schema, unreadable, version_of};
+use crate::columns::{Columns, Field};
+use crate::config::{Layout, Partitioning};
+use crate::error::TableError;
+use crate::source::Progress;
+
+/// The property `chronik.format`. It increases if an earlier build must not write a table.
+const FORMAT: u64 = 1;
+
+/// One version of a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Metadata {
+    /// The table's identity for readers.
+    pub uuid: String,
+    /// Its absolute URL.
+    pub location: String,
+    /// The time of the commit. It increases even if a clock goes back.
+    pub updated_ms: i64,
+    /// The current schema.
+    pub columns: Columns,
+    /// The other schemas of the snapshots, by id.
+    pub former_schemas: BTreeMap<i32, Arc<[Field]>>,
+    /// Each partitioning that the table has had. The index is the id of its spec.
+    pub specs: Vec<Partitioning>,
+    /// The retained snapshots. The last is the current one.
+    pub snapshots: Vec<Snapshot>,
+    /// The retained metadata files before this one, oldest first.
+    pub log: Vec<FormerVersion>,
+    /// The property `chronik.progress`.
+    pub progress: Progress,
+    /// The property `chronik.state`.
+    pub state: State,
+}
+
+/// What a writer stores for its successor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct State {
+    /// The number of this version.
+    pub version: u64,
+    /// The nonce of the attempt that committed it.
+    pub nonce: u64,
+    /// The generation of the bucket.
+    pub generation: u64,
+    /// The topic's name.
+    pub topic_name: String,
+    /// The layout.
+    pub layout: Layout,
+    /// The offsets at which the table began, by partition.
+    pub start_offsets: Vec<i64>,
+    /// No live file has a row that was deleted before this time. `None` without delete files.
+    pub deletes_since_ms: Option<i64>,
+    /// The versions to which another catalog may refer, oldest first.
+    pub pins: Vec<Pin>,
+}
+
+/// A version that stays readable for another catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pin {
+    /// The version.
+    pub version: u64,
+    /// When it was superseded.
+    pub since_ms: i64,
+    /// Whether it is known to have been sent.
+    pub is_sent: bool,
+}
+
+/// The files of a table at one time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Snapshot {
+    /// The version that added it.
+    pub sequence_number: u64,
+    /// Its id.
+    pub snapshot_id: u64,
+    /// The snapshot that it superseded, which may have expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent_snapshot_id: Option<u64>,
+    /// The time of its commit.
+    pub timestamp_ms: i64,
+    /// The `operation`, and Iceberg's counters.
+    pub summary: BTreeMap<String, String>,
+    /// The URL of its manifest list.
+    pub manifest_list: String,
+    /// The schema at its time.
+    pub schema_id: i32,
+}
+
+/// An earlier metadata file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct FormerVersion {
+    /// The time of its commit.
+    pub timestamp_ms: i64,
+    /// Its URL.
+    pub metadata_file: String,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Document<'a> {
+    table_uuid: String,
+    location: String,
+    last_updated_ms: i64,
+    last_column_id: i32,
+    current_schema_id: i32,
+    schemas: Vec<Value>,
+    partition_specs: Vec<Value>,
+    properties: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current_snapshot_id: Option<u64>,
+    snapshots: Cow<'a, [Snapshot]>,
+    metadata_log: Cow<'a, [FormerVersion]>,
+    /// The fields that follow from the others.
+    #[serde(flatten, skip_deserializing)]
+    derived: Value,
+}
+
+impl Metadata {
+    /// Parses the file with this name, such as `metadata/v1.metadata.json`.
+    pub fn parse(name: &str, json: &[u8]) -> Result<Self, TableError> {
+        let document: Document<'_> =
+            serde_json::from_slice(json).map_err(|error| unreadable(name, error.to_string()))?;
+        let format = document.properties["chronik.format"].as_str().and_then(|it| it.parse::<u64>().ok());
+        if let Some(format) = format.filter(|it| *it > FORMAT) {
+            return Err(TableError::Paused(format!(
+                "{name} has table format {format}, which this build does not support; upgrade this node"
+            )));
+        }
+        Self::decode(document)
+            .filter(|it| Some(it.state.version) == version_of(name_of(name)) && it.is_consistent())
+            .ok_or_else(|| unreadable(name, "it is corrupt, or another program has written it"))
+    }
+
+    fn decode(document: Document<'_>) -> Option<Self> {
+        if document.current_snapshot_id != document.snapshots.last().map(|it| it.snapshot_id) {
+            return None;
+        }
+        let property = |name: &str| document.properties[name].as_str();
+        let decode =
+            |it: &Value| Some((schema::decode_id(&it["schema-id"])?, schema::decode_struct(it)?.into()));
+        let mut schemas: BTreeMap<_, _> = document.schemas.iter().map(decode).collect::<Option<_>>()?;
+        Some(Self {
+            uuid: document.table_uuid,
+            location: document.location,
+            updated_ms: document.last_updated_ms,
+            columns: Columns {
+                schema_id: document.current_schema_id,
+                fields: schemas.remove(&document.current_schema_id)?,
+                last_field_id: document.last_column_id,
+                sources: property("chronik.sources")?.to_owned(),
+            },
+            former_schemas: schemas,
+            specs: document.partition_specs.iter().map(schema::decode_spec).collect::<Option<_>>()?,
+            snapshots: document.snapshots.into_owned(),
+            log: document.metadata_log.into_owned(),
+            progress: serde_json::from_str(property("chronik.progress")?).ok()?,
+            state: serde_json::from_str(property("chronik.state")?).ok()?,
+        })
+    }
+
+    /// Checks the facts on which cleanup relies.
+    fn is_consistent(&self) -> bool {
+        self.snapshots.iter().map(|it| it.sequence_number).chain([self.state.version]).is_sorted()
+            && self
+                .snapshots
+                .iter()
+                .all(|it| version_of(name_of(&it.manifest_list)) == Some(it.sequence_number))
+    }
+
+    /// Encodes the file.
+    pub fn encode(&self) -> Result<Bytes, TableError> {
+        let (columns, current) = (&self.columns, self.snapshots.last());
+        let schemas = self.former_schemas.iter().chain([(&columns.schema_id, &columns.fields)]);
+        let spec = |(id, spec): (usize, &Partitioning)| json!({"spec-id": id, "fields": schema::encode_spec(*spec, &self.specs)});
+        let logged = |it: &Snapshot| json!({"timestamp-ms": it.timestamp_ms, "snapshot-id": it.snapshot_id});
+        let refs = current
+            .map_or(json!({}), |it| json!({"main": {"snapshot-id": it.snapshot_id, "type": "branch"}}));
+        let failed = |error: serde_json::Error| TableError::Encoding(error.to_string());
+        let document = Document {
+            table_uuid: self.uuid.clone(),
+            location: self.location.clone(),
+            last_updated_ms: self.updated_ms,
+            last_column_id: columns.last_field_id,
+            current_schema_id: columns.schema_id,
+            schemas: schemas.map(|(id, fields)| schema::encode(*id, fields)).collect(),
+            partition_specs: self.specs.iter().enumerate().map(spec).collect(),
+            properties: json!({
+                "chronik.format": FORMAT.to_string(),
+                "chronik.progress": serde_json::to_string(&self.progress).map_err(failed)?,
+                "chronik.sources": columns.sources,
+                "chronik.state": serde_json::to_string(&self.state).map_err(failed)?,
+                // Other engines then refuse to delete the table's files.
+                "gc.enabled": "false",
+                "write.parquet.compression-codec": "zstd",
+            }),
+            current_snapshot_id: current.map(|it| it.snapshot_id),
+            snapshots: Cow::Borrowed(&self.snapshots),
+            metadata_log: Cow::Borrowed(&self.log),
+            derived: json!({
+                "format-version": 2,
+                "last-sequence-number": current.map_or(0, |it| it.sequence_number),
+                "default-spec-id": self.spec_id(),
+                "last-partition-id": schema::last_partition_id(self.specs.iter()),
+                "default-sort-order-id": 0,
+                "sort-orders": [{"order-id": 0, "fields": []}],
+                "refs": refs,
+                "snapshot-log": self.snapshots.iter().map(logged).collect::<Value>(),
+            }),
+        };
+        Ok(serde_json::to_vec(&document).map_err(failed)?.into())
+    }
+
+    /// The id of the current partition spec.
+    pub fn spec_id(&self) -> usize {
+        self.specs.iter().take_while(|it| **it != self.state.layout.partitioning).count()
+    }
+
+    /// A counter of the current snapshot, such as `total-records`.
+    pub fn counter(&self, name: &str) -> u64 {
+        self.snapshots.last().and_then(|it| it.summary.get(name)?.parse().ok()).unwrap_or(0)
+    }
+
+    /// Replaces the current schema.
+    pub fn set_columns(&mut self, columns: Columns) {
+        let former = std::mem::replace(&mut self.columns, columns);
+        self.former_schemas.insert(former.schema_id, former.fields);
+        self.former_schemas.remove(&self.columns.schema_id);
+    }
+}
