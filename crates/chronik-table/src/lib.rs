@@ -25,4 +25,5 @@ pub use config::{Config, Layout, Mode, Partitioning};
 pub use context::{Context, Host, Place, Schemas, TABLES, Topic};
 pub use error::TableError;
 pub use source::{Gap, Position, Progress};
-pub use writer::{Publication, Step, Summary, Writer};
+pub use versions::Summary;
+pub use writer::{Publication, Step, Writer};

@@ -55,8 +55,6 @@ pub struct State {
     pub topic_name: String,
     /// The layout.
     pub layout: Layout,
-    /// The offsets at which the table began, by partition.
-    pub start_offsets: Vec<i64>,
     /// No live file has a row that was deleted before this time. `None` without delete files.
     pub deletes_since_ms: Option<i64>,
     /// The versions to which another catalog may refer, oldest first.
