@@ -57,6 +57,8 @@ pub struct State {
     pub layout: Layout,
     /// No live file has a row that was deleted before this time. `None` without delete files.
     pub deletes_since_ms: Option<i64>,
+    /// The first version and the time of an unfinished purge of deleted rows.
+    pub purge: Option<(u64, i64)>,
     /// The versions to which another catalog may refer, oldest first.
     pub pins: Vec<Pin>,
 }

@@ -123,6 +123,7 @@ impl Writer {
                 topic_name: topic.name.to_string(),
                 layout,
                 deletes_since_ms: None,
+                purge: None,
                 pins: Vec::new(),
             },
         };
@@ -135,6 +136,8 @@ impl Writer {
         (self.pace, self.expiry.retention_ms) = (Pace::default(), topic.config.snapshot_retention_ms);
         let (_, highest) = list_files(&self.context).await?;
         let (number, found) = self.load(topic.generation).await?;
+        // The node may have begun to publish a version since the last step.
+        self.expiry.inherited = number;
         // This exceeds `number` only if versions are lost.
         let last = self.known_version.max(highest.saturating_sub(1));
         let mut table = self.blank(topic, last).await?;

@@ -17,7 +17,7 @@ use crate::change::{Change, Content};
 use crate::config::Config;
 use crate::context::{Context, Topic};
 use crate::error::TableError;
-use crate::format::Manifest;
+use crate::format::{Manifest, Metadata, version_of};
 use crate::merge::merge;
 use crate::upsert::supersede;
 use crate::versions::Summary;
@@ -240,7 +240,11 @@ impl Writer {
                 self.pace.unsurveyed_count = surveys.then_some(0).or(self.pace.unsurveyed_count);
                 return Ok(true);
             };
-            table.commit_snapshot(table.draft(attempt).await, "replace", change).await?;
+            let mut draft = table.draft(attempt).await;
+            if purges {
+                track_purge(&mut draft.metadata, &change);
+            }
+            table.commit_snapshot(draft, "replace", change).await?;
             if until <= self.now() {
                 break;
             }
@@ -297,6 +301,16 @@ impl Writer {
             .map(at_age)
             .chain(self.pace.merge_at)
             .fold(self.clean_at(table, config), Ord::min)
+    }
+}
+
+/// Ends a purge when it has reached its own files, because a busy table is never without deleted rows. Merges take the
+/// oldest files first.
+fn track_purge(metadata: &mut Metadata, change: &Change) {
+    let state = &mut metadata.state;
+    let (first, began_ms) = *state.purge.get_or_insert((state.version, metadata.updated_ms));
+    if change.removed.iter().all(|it| it.content == Content::Deletes || version_of(&it.name) >= Some(first)) {
+        (state.deletes_since_ms, state.purge) = (Some(began_ms), None);
     }
 }
 

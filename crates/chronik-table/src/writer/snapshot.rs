@@ -206,8 +206,11 @@ impl Builder {
         };
         self.unwritten.push((name, format::encode_manifest_list(metadata, &snapshot, manifests)));
         metadata.snapshots.push(snapshot);
-        let since_ms = metadata.state.deletes_since_ms.unwrap_or(metadata.updated_ms);
-        metadata.state.deletes_since_ms = (metadata.counter("total-delete-files") > 0).then_some(since_ms);
+        if metadata.counter("total-delete-files") > 0 {
+            metadata.state.deletes_since_ms.get_or_insert(metadata.updated_ms);
+        } else {
+            (metadata.state.deletes_since_ms, metadata.state.purge) = (None, None);
+        }
     }
 }
 

@@ -7,6 +7,7 @@ mod commits;
 mod files;
 mod formats;
 mod maintenance;
+mod node;
 mod rows;
 mod upserts;
 mod world;
