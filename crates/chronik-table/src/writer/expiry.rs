@@ -19,8 +19,6 @@ pub(super) struct Expiry {
     pub(super) publication: Publication,
     /// The last version that this writer has not committed itself. Another node may have published any up to it.
     pub(super) inherited: u64,
-    /// The version of the writer's summary, which this node can begin to publish during the step.
-    pub(super) reported: u64,
 }
 
 pub(super) fn is_older(time_ms: i64, age_ms: u64, now_ms: i64) -> bool {
@@ -47,7 +45,7 @@ impl Expiry {
             (self.publication, metadata.state.pins.clone());
         pins.retain_mut(|pin| {
             pin.is_sent |= [confirmed, pending].contains(&Some(pin.version));
-            (pin.is_sent || pin.version <= self.inherited || pin.version == self.reported)
+            (pin.is_sent || pin.version <= self.inherited)
                 && confirmed <= Some(pin.version)
                 && !is_older(pin.since_ms, PIN_RETENTION_MS, now_ms)
         });

@@ -29,7 +29,6 @@ impl Writer {
             return Ok((0, Found::Nothing));
         };
         let number = version.number;
-        self.expiry.reported = self.summary.as_ref().map_or(0, |it| it.version);
         if number > self.known_version {
             (self.known_version, self.expiry.inherited) = (number, number);
         }

@@ -40,7 +40,7 @@ const STALE_VERSIONS_MAX: usize = 8;
 const IDLE_FACTOR: u64 = 8;
 
 /// What another catalog refers to. Those versions stay readable, for up to a week. A node may begin to send only the
-/// version of the latest [`Writer::summary`], and must report it to the next step that begins.
+/// version of the latest [`Writer::summary`], and only between steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Publication {
     /// Whether this node publishes.
@@ -146,12 +146,12 @@ impl Writer {
         self.remember(&table.metadata);
         // If one kind of work fails, the others continue.
         let mut outcome = Ok(());
-        let mut defer = |result| match result {
-            Err(TableError::Held(_) | TableError::Conflict(_) | TableError::Paused(_)) => result,
-            _ => {
-                outcome = outcome.clone().and(result);
-                Ok(())
+        let mut defer = |result| {
+            if let Err(TableError::Held(_) | TableError::Conflict(_) | TableError::Paused(_)) = result {
+                return result;
             }
+            outcome = outcome.clone().and(result);
+            Ok(())
         };
         if self.is_append_due(topic) {
             defer(Box::pin(self.append(table, topic)).await)?;

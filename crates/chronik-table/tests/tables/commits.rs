@@ -80,6 +80,8 @@ fn lost_response_to_any_request_loses_nothing() {
         let (operation, key) = node.world.requests.lock()[index].clone();
         assert!(result.is_ok() || operation != "put" || !key.contains(".metadata.json"));
         node.assert_readable();
+        // The read cache remembers a failure for a while.
+        node.world.advance(10_000);
         node.assert_settles();
     });
 }
@@ -171,7 +173,7 @@ fn lost_or_corrupt_metadata_stops_the_table_until_a_rebuild() {
     };
     check("version 4 of the table is missing", |node| node.remove(&metadata_name(4)));
     check("version 4 of the table is missing", |node| {
-        node.names("metadata/").iter().for_each(|it| node.remove(it))
+        node.names("metadata/").iter().for_each(|it| node.remove(it));
     });
     check("cannot read metadata/v4", |node| node.put(&metadata_name(4), "{"));
     check("another program", |node| node.put(&metadata_name(5), node.get(&metadata_name(4))));

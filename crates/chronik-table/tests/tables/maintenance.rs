@@ -122,13 +122,13 @@ fn published_versions_stay_readable_for_a_successor_until_a_newer_one_or_a_week(
         let mut node = Node::with_rows(APPEND, 1);
         node.publication = Publication { is_enabled: true, confirmed: Some(2), pending: None };
         node.commit_rows(3);
-        // Version 4 was sent during the last step.
+        // The node may have sent version 5 before it stopped.
         node.restart();
         node.publication.confirmed = None;
         node.commit_rows(10);
         node.run_for(30_000);
         node.commit_rows(5);
-        for (name, count) in [(metadata_name(2), 1), (metadata_name(4), 3)] {
+        for (name, count) in [(metadata_name(2), 1), (metadata_name(5), 4)] {
             let published = Metadata::parse(&name, &node.get(&name)).unwrap();
             assert_eq!(node.offsets(published.snapshots.last().unwrap()).len(), count);
         }

@@ -122,9 +122,9 @@ impl Node {
     /// The sorted offsets of a snapshot's rows.
     pub(crate) fn offsets(&self, snapshot: &Snapshot) -> Vec<i64> {
         let rows = |file: &TableFile| read_rows(&file.name, self.get(&file.name)).unwrap().1;
-        let (data, deletes): (Vec<_>, Vec<_>) =
+        let (data, delete_files): (Vec<_>, Vec<_>) =
             self.files(snapshot).into_iter().partition(|it| it.content == Content::Data);
-        let (deleted, mut offsets) = (deletes.iter().flat_map(rows).collect::<Vec<_>>(), Vec::new());
+        let (deleted, mut offsets) = (delete_files.iter().flat_map(rows).collect::<Vec<_>>(), Vec::new());
         for file in data {
             for (position, row) in (0..).zip(rows(&file)) {
                 let Value::Long(offset) = row[1] else { panic!("{row:?}") };
