@@ -88,6 +88,14 @@ def test_planted_bugs_are_detected(targets: list[Target]) -> None:
     assert sum(target.count_passed() for target in targets if target.name == PLANTED_BUGS) > 0
 
 
+@pytest.mark.full
+@pytest.mark.timeout(900)
+def test_table_levels_off_in_ten_thousand_commits(targets: list[Target]) -> None:
+    target = next(it for it in targets if (it.crate.name, it.name) == ("chronik-table", "tables"))
+    variables = target.variables | {"CHRONIK_TABLE_COMMITS": "10000"}
+    assert replace(target, variables=variables).count_passed("files_metadata_and_requests_level_off") == 1
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("schema_format", ["AVRO", "JSON", "PROTOBUF"])
 def test_mutated_schemas_and_payloads_break_no_rule(targets: list[Target], schema_format: str) -> None:

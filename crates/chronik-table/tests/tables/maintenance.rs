@@ -178,14 +178,14 @@ fn commit_often(count: usize, snapshot_retention_ms: u64) {
     node.assert_settles();
 }
 
+/// The full tier makes 10,000 commits.
 #[test]
-fn small_commits_leave_few_files() {
-    commit_often(100, 10_000);
+fn files_metadata_and_requests_level_off() {
+    commit_often(std::env::var("CHRONIK_TABLE_COMMITS").map_or(100, |it| it.parse().unwrap()), 10_000);
 }
 
 #[test]
-#[ignore = "it takes minutes; the full tier runs it"]
-fn metadata_and_requests_level_off_in_ten_thousand_commits() {
-    commit_often(10_000, 10_000);
-    commit_often(1_000, 400_000);
+#[ignore = "it takes several seconds; scripts/test runs it"]
+fn snapshots_are_thinned_if_none_expires() {
+    commit_often(300, DAY_MS);
 }
