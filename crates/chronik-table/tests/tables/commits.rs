@@ -242,3 +242,18 @@ fn interrupted_drop_can_be_repeated_and_a_later_table_continues_the_versions() {
     assert_eq!([(); 2].map(|()| run(node.writer.drop_table(1, false))), [Ok(true), Ok(false)]);
     assert!(node.names("").is_empty());
 }
+
+#[test]
+fn writer_that_loses_a_version_to_another_does_not_take_it_for_its_own() {
+    let mut node = Node::with_rows(APPEND, 1);
+    node.produce();
+    let (mut other, topic) = (Node::start(&node.world), node.world.topic());
+    node.world.set_faults(|operation, _| (operation == "put").then_some(Fault::Delay));
+    let mut step = Box::pin(node.writer.step(&topic, node.publication));
+    assert!(try_run(&mut step).is_none());
+    other.world.set_faults(|_, _| None);
+    other.step().unwrap();
+    other.world.release();
+    assert_eq!(run(step).unwrap_err(), TableError::Conflict(3));
+    node.assert_settles();
+}
