@@ -174,7 +174,7 @@ fn commit_often(count: usize, snapshot_retention_ms: u64) {
         assert!(node.manifests(&node.current()).len() <= 4 && requests.len() < 2_000, "{}", requests.len());
         node.assert_readable();
     }
-    node.run_for(2 * snapshot_retention_ms);
+    node.world.advance(snapshot_retention_ms + 1_000);
     node.assert_settles();
 }
 
