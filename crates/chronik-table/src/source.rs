@@ -27,7 +27,6 @@ pub struct Position {
     /// Where reading continues. It exceeds `read_offset` after a gap.
     pub next_offset: i64,
     /// The [`RemoteHead::cleared_version`] of the head that was last read.
-    #[serde(default)]
     pub cleared_version: u64,
 }
 
@@ -105,6 +104,8 @@ pub struct Progress {
     pub may_lack_tombstones: bool,
     /// The generation and the topic id for which the positions are verified.
     pub source: String,
+    /// A source from which the table has diverged, and the cause. It is stored, because retention removes the evidence.
+    pub divergence: Option<(String, String)>,
     /// When the table began, in milliseconds since the epoch.
     pub began_ms: i64,
     /// When it last had no lag.
@@ -132,6 +133,18 @@ impl Progress {
             self.began_ms = context.host.now().wall.get();
             self.caught_up_ms = self.began_ms;
         }
+        let source = source_of(topic);
+        let result = match self.divergence.take() {
+            Some((diverged_from, cause)) if diverged_from == source => Err(TableError::Paused(cause)),
+            Some(_) | None => self.compare(context, topic).await,
+        };
+        if let Err(TableError::Paused(cause)) = &result {
+            self.divergence = Some((source, cause.clone()));
+        }
+        result
+    }
+
+    async fn compare(&mut self, context: &Context, topic: &Topic) -> Result<(), TableError> {
         for ((partition, position), head) in (0..).zip(&self.positions).zip(&topic.heads) {
             let key = PartitionKey { topic_id: topic.id, index: PartitionIndex(partition) };
             if position.is_overwritten(context, key, head).await? {

@@ -321,7 +321,14 @@ fn file_count(table: &Table) -> u64 {
 /// Verifies the table against a restored or undeleted topic. Committing a new generation stops the former one's writer.
 async fn adopt(table: &mut Table, topic: &Topic) -> Result<(), TableError> {
     let (state, mut progress) = (&table.metadata.state, table.metadata.progress.clone());
-    progress.verify(&table.context, topic).await?;
+    if let Err(error) = progress.verify(&table.context, topic).await {
+        if progress.divergence.is_some() && progress != table.metadata.progress {
+            let mut draft = table.draft(table.attempt()).await;
+            draft.metadata.progress = progress;
+            table.commit(draft).await?;
+        }
+        return Err(error);
+    }
     if progress == table.metadata.progress
         && state.generation == topic.generation
         && state.topic_name == *topic.name

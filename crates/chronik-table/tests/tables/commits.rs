@@ -257,3 +257,16 @@ fn writer_that_loses_a_version_to_another_does_not_take_it_for_its_own() {
     assert_eq!(run(step).unwrap_err(), TableError::Conflict(3));
     node.assert_settles();
 }
+
+#[test]
+fn table_stays_paused_after_retention_has_passed_the_divergence() {
+    let mut node = Node::with_rows(APPEND, 2);
+    node.world.topic.lock().generation += 1;
+    node.world.change_head(0, |head| head.contents.as_mut().unwrap().end_offset = 1);
+    assert!(matches!(node.step(), Err(TableError::Paused(_))));
+    node.world.change_head(0, |head| (head.start_offset, head.contents) = (9, None));
+    node.restart();
+    assert!(matches!(node.step(), Err(TableError::Paused(_))));
+    node.rebuild().unwrap();
+    node.step().unwrap();
+}
