@@ -37,6 +37,7 @@ use crate::reply::RecordMemory;
 use crate::share_state::ShareStates;
 use crate::shares::Shares;
 use crate::stats::{PartitionChangeCounters, PartitionChanges, RequestCounters, RequestCounts};
+use crate::table::Tables;
 use crate::telemetry::Telemetry;
 use crate::transactions::hanging::{ActiveProducers, HangingTransactions};
 use crate::transactions::receiver::MarkerReceiver;
@@ -90,6 +91,8 @@ pub struct Broker {
     pub links: Arc<Links>,
     /// The schema registry.
     pub registry: Arc<Registry>,
+    /// The Iceberg tables.
+    pub tables: Arc<Tables>,
     /// The metrics that clients push.
     pub telemetry: Telemetry,
     /// SASL authentication.
@@ -143,6 +146,7 @@ impl Broker {
         let registry = Registry::new(&partitions, &remote, &controller, &access_control, &requests);
         Arc::new(Self {
             admissions: Admissions::new(&partitions, &registry, coordinators),
+            tables: Arc::new(Tables),
             registry,
             deletions: Deletions::new(&partitions, &remote, &groups, &share_states),
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),

@@ -48,6 +48,7 @@ mod share_state;
 mod shares;
 mod source_client;
 mod stats;
+mod table;
 mod telemetry;
 #[cfg(test)]
 mod tests;
@@ -85,5 +86,6 @@ pub use share_state::ShareStates;
 pub use shares::{ShareStats, Shares};
 pub use source_client::{SourceCallback, SourceChannel, SourceClient, SourceConnector};
 pub use stats::{PartitionChanges, RequestCounts, TopicTraffic, Traffic};
+pub use table::{PublishDone, Publisher, TableState, TableStatus, Tables};
 pub use telemetry::Telemetry;
 pub use transactions::Transactions;

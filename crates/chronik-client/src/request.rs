@@ -176,17 +176,19 @@ mod scripts {
 mod own {
     use chronik_protocol::messages::{
         AlterLinkRequest, AlterLinkRequestV1, AlterLinkResponse, AlterLinkResponseV1,
-        AlterRemoteOperationRequest, AlterRemoteOperationResponse, DescribeBuildsRequest,
-        DescribeBuildsResponse, DescribeDeletedTopicsRequest, DescribeDeletedTopicsResponse,
-        DescribeLinksRequest, DescribeLinksResponse, DescribeRemoteOperationRequest,
-        DescribeRemoteOperationResponse, ListMirrorsRequest, ListMirrorsResponse, Message,
-        UndeleteTopicRequest, UndeleteTopicResponse,
+        AlterRemoteOperationRequest, AlterRemoteOperationResponse, AlterTableRequest, AlterTableResponse,
+        DescribeBuildsRequest, DescribeBuildsResponse, DescribeDeletedTopicsRequest,
+        DescribeDeletedTopicsResponse, DescribeLinksRequest, DescribeLinksResponse,
+        DescribeRemoteOperationRequest, DescribeRemoteOperationResponse, DescribeTablesRequest,
+        DescribeTablesResponse, ListMirrorsRequest, ListMirrorsResponse, Message, UndeleteTopicRequest,
+        UndeleteTopicResponse,
     };
 
     use super::Ask;
 
     const ADMIN: &str = "chronik.admin.version";
     const LINK: &str = "chronik.link.version";
+    const TABLE: &str = "chronik.table.version";
 
     requests! {
         AlterLinkRequest => AlterLinkResponse, change = true, long = true, feature = LINK;
@@ -198,6 +200,8 @@ mod own {
         DescribeRemoteOperationRequest => DescribeRemoteOperationResponse, feature = ADMIN;
         ListMirrorsRequest => ListMirrorsResponse, feature = ADMIN;
         UndeleteTopicRequest => UndeleteTopicResponse, change = true, feature = ADMIN;
+        AlterTableRequest => AlterTableResponse, change = true, long = true, feature = TABLE;
+        DescribeTablesRequest => DescribeTablesResponse, long = true, feature = TABLE;
     }
 }
 

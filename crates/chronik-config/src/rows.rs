@@ -829,6 +829,21 @@ settings! {
         "follower.fetch.last.tiered.offset.enable" follower_fetch_last_tiered_offset_enable: bool = "false" => Dynamic;
         /// Kafka's setting to turn tiered storage on. `remote.storage.url` does that here; without it, `true` is an error.
         "remote.log.storage.system.enable" remote_log_storage_system_enable: bool = "false", shown "true with `remote.storage.url`";
+        /// The number of threads that convert records for [Iceberg tables](tables.md). They start with the first table.
+        "iceberg.threads" iceberg_threads: usize = "1" in 1..=256;
+        /// The URL of another Iceberg REST catalog, to which each new version of a table is published. Set it on all
+        /// nodes.
+        "iceberg.catalog.url" iceberg_catalog_url: Option<String> = "";
+        /// The namespace of the tables in that catalog. It is created if missing.
+        "iceberg.catalog.namespace" iceberg_catalog_namespace: String = "kafka", allowed AllowedValues::Text;
+        /// The OAuth client for that catalog, as `ID:SECRET`.
+        "iceberg.catalog.credential" iceberg_catalog_credential: Option<Secret> = "";
+        /// The warehouse in that catalog, if it has several.
+        "iceberg.catalog.warehouse" iceberg_catalog_warehouse: Option<String> = "";
+        /// The OAuth scope for that catalog. Polaris needs one such as `PRINCIPAL_ROLE:ALL`.
+        "iceberg.catalog.scope" iceberg_catalog_scope: String = "catalog", allowed AllowedValues::Text;
+        /// The OAuth token endpoint for that catalog.
+        "iceberg.catalog.token.url" iceberg_catalog_token_url: Option<String> = "", shown "the catalog's `v1/oauth/tokens`";
     }
     "Diagnostics" {
         /// The log level (`error`, `warn`, `info`, `debug`, `trace`, `off`), or a list of levels by logger such as

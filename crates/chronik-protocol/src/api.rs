@@ -146,6 +146,8 @@ api_keys! {
         ListMirrors = 32007;
         AlterRemoteOperation = 32008;
         DescribeRemoteOperation = 32009;
+        DescribeTables = 32010;
+        AlterTable = 32011;
     }
 }
 

@@ -169,6 +169,8 @@ impl Record for UndeleteTopic {
             };
             draft.put_mirror_without_link(mirror);
         }
+        let name = Arc::clone(&draft.topic_mut(topic_id)?.name);
+        draft.next.sections.tables.undelete(deleted_id, topic_id, name);
         draft.next.sections.deleted_topics.put(DeletedTopic { undeleted_as: Some(self.topic_id), ..deleted });
         Ok(CommandOutput::Done)
     }

@@ -31,6 +31,7 @@ mod remote_trust;
 mod retention_settings;
 mod roles;
 mod schema_topic;
+mod table;
 mod topic;
 mod topic_role;
 
@@ -81,6 +82,7 @@ pub use remote_trust::{AddCheckpointWriter, Lineage, REMOTE_TRUST_FORMAT, Report
 pub use retention_settings::{CONSISTENT_RESTORE_FORMAT, ReportRetentionSettings};
 pub use roles::Roles;
 pub use schema_topic::{SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED, UPLOAD_FIRST};
+pub use table::{AddTable, RemoveTable, TABLE_FORMAT, TableImage};
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 pub use topic_role::{
     DELETION_PROTECTION, META_TOPIC, METADATA_LOG_TOPIC, NamedTopic, OFFSETS_TOPIC, SHARE_STATE_TOPIC,
@@ -257,6 +259,11 @@ records! {
     format 11 {}
     // No new command: ACLs for groups take effect, and the console stores sessions from single sign-on.
     format 12 {}
+    // Also the topic configs `iceberg.*`.
+    format 13 {
+        80 AddTable,
+        81 RemoveTable,
+    }
 }
 
 macro_rules! sections {
@@ -302,6 +309,7 @@ sections! {
     deleted_topics: deleted_topic::DeletedTopics,
     copied_groups: copied_group::CopiedGroups,
     delegation_tokens: delegation_token::DelegationTokens,
+    tables: table::Tables,
 }
 
 macro_rules! topic_id_field {
