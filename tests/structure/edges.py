@@ -17,6 +17,7 @@ CRATES = [
     ["protocol", "assignment", "security", "replication", "share", "registry"],
     ["metadata", "tls", "config"],
     ["log", "raft", "controller", "coordinator", "identity", "client", "remote", "link"],
+    ["table"],
     ["broker", "admin", "object-store", "import"],
     ["cli", "console", "net"],
     ["server", "sim"],
@@ -33,7 +34,7 @@ BROKER = [
     ["deletion", "transactions"],
     ["controller"],
     ["link", "registry", "remote_control", "shares"],
-    ["schema_validation"],
+    ["schema_validation", "table"],
     ["admission"],
 ]
 # These modules assemble the broker, and may use each other.

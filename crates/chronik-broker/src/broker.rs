@@ -146,7 +146,7 @@ impl Broker {
         let registry = Registry::new(&partitions, &remote, &controller, &access_control, &requests);
         Arc::new(Self {
             admissions: Admissions::new(&partitions, &registry, coordinators),
-            tables: Arc::new(Tables),
+            tables: Tables::new(&remote, &registry),
             registry,
             deletions: Deletions::new(&partitions, &remote, &groups, &share_states),
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
@@ -302,6 +302,7 @@ impl Broker {
             self.groups.apply(delta);
             self.transactions.apply(delta);
             self.remote.apply(&changes.image, delta);
+            self.tables.apply(&changes.image, delta, changes.broker_configs_changed);
             // Last, because it takes longest and no other partition waits for it.
             self.partitions.remove(delta);
             self.deletions.apply(&changes.image, delta);

@@ -46,6 +46,8 @@ pub enum TopicOperation<'a> {
     Tier,
     /// Uploading the records for a backup.
     BackUp,
+    /// Writing the records to an Iceberg table.
+    HaveTable,
     /// `DeleteTopics`, or a link's replacement of a mirror.
     Delete,
     /// Keeping a deleted topic for an undeletion.
@@ -132,6 +134,7 @@ fn refusal(role: Role, operation: Op<'_>) -> Option<Refusal> {
             | Op::DeleteRecords
             | Op::ApplyPolicy
             | Op::Tier
+            | Op::HaveTable
             | Op::KeepAfterDeletion,
         ) => Some(Refusal::Internal),
 
@@ -191,7 +194,12 @@ fn refusal(role: Role, operation: Op<'_>) -> Option<Refusal> {
             | Role::RegistryMirror
             | Role::Registry
             | Role::Protected,
-            Op::HoldSchemas | Op::AddToTransaction | Op::Tier | Op::BackUp | Op::KeepAfterDeletion,
+            Op::HoldSchemas
+            | Op::AddToTransaction
+            | Op::Tier
+            | Op::BackUp
+            | Op::HaveTable
+            | Op::KeepAfterDeletion,
         )
         | (Role::MetadataLog | Role::RegistryMirror | Role::Protected, Op::Produce | Op::ProduceAsAdmin)
         | (
@@ -265,6 +273,7 @@ fn error(image: &MetadataImage, topic: &str, operation: Op<'_>, refusal: Refusal
         Op::ApplyPolicy => "apply the topic policy to",
         Op::Tier => "enable remote log storage for",
         Op::BackUp | Op::KeepAfterDeletion => "back up",
+        Op::HaveTable => "write a table of",
         Op::Delete => "delete",
     };
     let (code, message) = match refusal {

@@ -30,6 +30,8 @@ pub(crate) const WRITES_MAX: usize = 8;
 const CONTROL_WRITES_MAX: usize = 2;
 /// How many listings and deletions may be in flight.
 const MAINTENANCE_MAX: usize = 4;
+/// How many operations on the files of Iceberg tables may be in flight, in addition.
+const TABLE_OPERATIONS_MAX: usize = 16;
 /// The threads for name lookups and credential files, beyond one for each operation in flight.
 const SPARE_BLOCKING_THREADS: usize = 2;
 
@@ -43,7 +45,11 @@ pub(crate) fn connect(
     let unusable = |cause| OpenError::Client { location: location.to_string(), cause };
     let Some((provider, name)) = &location.bucket else {
         let store = Client::start(Directory::new(location.path.as_ref(), caller), location, caller, timeout);
-        return Ok(Opened { store: store.map_err(unusable)?, warnings: Vec::new() });
+        return Ok(Opened {
+            store: store.map_err(unusable)?,
+            reader_url: location.reader_url(variables),
+            warnings: Vec::new(),
+        });
     };
     let Settings { variables, unsupported, warnings, copies, profile_keys, .. } =
         Settings::resolve(*provider, variables).map_err(unusable)?;
@@ -53,7 +59,11 @@ pub(crate) fn connect(
     let warnings = [unsupported, warnings].concat();
     let cloud = Cloud::new(*provider, name, &location.path, &variables, copies, profile_keys, &warnings)
         .map_err(unusable)?;
-    Ok(Opened { store: Client::start(cloud, location, caller, timeout).map_err(unusable)?, warnings })
+    Ok(Opened {
+        store: Client::start(cloud, location, caller, timeout).map_err(unusable)?,
+        reader_url: location.reader_url(&variables),
+        warnings,
+    })
 }
 
 struct Client<B> {
@@ -69,6 +79,7 @@ struct Client<B> {
     writes: Arc<Semaphore>,
     control_writes: Arc<Semaphore>,
     maintenance: Arc<Semaphore>,
+    tables: Arc<Semaphore>,
 }
 
 impl<B: Backend> Client<B> {
@@ -77,7 +88,12 @@ impl<B: Backend> Client<B> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(core_count.clamp(WORKER_THREADS_MIN, WORKER_THREADS_MAX))
             .max_blocking_threads(
-                B::READS_MAX + WRITES_MAX + CONTROL_WRITES_MAX + MAINTENANCE_MAX + SPARE_BLOCKING_THREADS,
+                B::READS_MAX
+                    + WRITES_MAX
+                    + CONTROL_WRITES_MAX
+                    + MAINTENANCE_MAX
+                    + TABLE_OPERATIONS_MAX
+                    + SPARE_BLOCKING_THREADS,
             )
             .thread_name("bucket")
             .enable_all()
@@ -93,6 +109,7 @@ impl<B: Backend> Client<B> {
             writes: Arc::new(Semaphore::new(WRITES_MAX)),
             control_writes: Arc::new(Semaphore::new(CONTROL_WRITES_MAX)),
             maintenance: Arc::new(Semaphore::new(MAINTENANCE_MAX)),
+            tables: Arc::new(Semaphore::new(TABLE_OPERATIONS_MAX)),
         })))
     }
 
@@ -111,6 +128,8 @@ impl<B: Backend> Client<B> {
     ) {
         let Some(runtime) = &self.runtime else { return };
         let action = format!("cannot {verb} {}/{key}", self.location);
+        // Tables and their catalog must not delay uploads and checkpoints (TABLE-4).
+        let permits = if key.starts_with("iceberg/") { &self.tables } else { permits };
         let (permits, backend, work) = (Arc::clone(permits), Arc::clone(&self.backend), Box::pin(work));
         runtime.spawn(async move {
             let result = run(permits, &deadline, work, B::IS_CANCELLABLE).await.unwrap_or_else(|| {

@@ -63,6 +63,8 @@ pub enum Caller {
 pub struct Opened {
     /// The bucket.
     pub store: Store,
+    /// The URL under which the readers of Iceberg tables find the bucket.
+    pub reader_url: String,
     /// One line for each of the provider's settings that has no effect.
     pub warnings: Vec<String>,
 }

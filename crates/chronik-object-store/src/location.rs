@@ -7,6 +7,8 @@ use std::str::FromStr;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use thiserror::Error;
 
+use crate::variables::Variables;
+
 /// The characters that the canonical form of a path escapes.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'?').add(b'#').add(b'@');
 /// The longest unknown scheme that an error repeats.
@@ -99,6 +101,24 @@ impl Location {
     /// The directory of a file URL.
     pub fn directory(&self) -> Option<PathBuf> {
         self.bucket.is_none().then(|| PathBuf::from(&self.path))
+    }
+
+    /// The URL for the readers of Iceberg tables. They take a path literally, and need Azure's account.
+    pub(crate) fn reader_url(&self, variables: &Variables) -> String {
+        let path = &self.path;
+        match &self.bucket {
+            Some((Provider::Azure, container)) => {
+                // Only the emulator works without the name of an account.
+                let account = variables.get("AZURE_STORAGE_ACCOUNT_NAME").unwrap_or("devstoreaccount1");
+                let endpoint =
+                    Provider::Azure.endpoint_variables().iter().find_map(|name| variables.get(name));
+                let suffix =
+                    endpoint.and_then(|url| url.split_once(".blob.")?.1.split(['/', ':', '?']).next());
+                format!("abfss://{container}@{account}.dfs.{}{path}", suffix.unwrap_or("core.windows.net"))
+            }
+            Some((provider, name)) => format!("{}://{name}{path}", provider.scheme()),
+            None => format!("file://{path}"),
+        }
     }
 }
 

@@ -7,9 +7,9 @@ use chronik_schema::{Format, Guid, Schema, SchemaError, SchemaId, Strictness};
 use parking_lot::Mutex;
 
 use crate::content::Content;
-use crate::names::Name;
+use crate::names::{Name, qualify};
 use crate::references::Closure;
-use crate::state::{State, Version};
+use crate::state::{Filter, State, Version};
 
 /// The estimated memory of a parsed schema, for each byte of its texts.
 const BYTES_PER_TEXT_BYTE: usize = 12;
@@ -72,6 +72,24 @@ impl SchemaCache {
         id: SchemaId,
     ) -> Option<Parsed> {
         Some(self.of(state, state.find_in_subject(context, subject, id)?))
+    }
+
+    /// The schema with which to decode a stored record, and its id. Without an id, it is the subject's latest one.
+    /// Records outlive the soft deletion of their schemas, so those count too.
+    pub fn parsed_for_record(
+        &self,
+        state: &State,
+        context: &str,
+        subject: &str,
+        id: Option<SchemaId>,
+    ) -> Option<(i32, Parsed)> {
+        let version = if let Some(id) = id {
+            state.find_in_subject(context, subject, id).or_else(|| state.find(context, id))?
+        } else {
+            let name = qualify(context, subject);
+            state.subject(&state.alias(&name).unwrap_or(name))?.newest_first(Filter::All).next()?
+        };
+        Some((version.id, self.of(state, version)))
     }
 
     pub(crate) fn of(&self, state: &State, version: &Version) -> Parsed {

@@ -149,13 +149,14 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let disk = disk_health.disk();
     let env = Environment { clock, open_files_max, on_panic, on_failure, telemetry };
 
-    let store = remote_storage::open(&config)?;
+    let (store, reader_url) = remote_storage::open(&config)?.unzip();
     let Metadata { raft, replayed_to, channels, worker: metadata_worker } =
         env.open_metadata(&mut config, &disk, cluster.as_ref(), store.as_ref())?;
     let directory_watch = start_directory_watch(&config.data_dir, clock, Arc::clone(&env.on_panic))?;
     let mut broker_config = config.broker(kafka_port);
     broker_config.disk_id = raft.disk_id();
     broker_config.remote.store = store;
+    broker_config.remote.reader_url = reader_url;
     broker_config.remote.directory_fingerprint = system::directory_fingerprint(&config.data_dir);
     // Unlike the data directory, it is new also if a mount point is emptied and filled from a backup.
     broker_config.metadata_fingerprint = system::directory_fingerprint(&config.data_dir.join(METADATA_DIR));
@@ -193,7 +194,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         broker.cluster.set_audit_log(Arc::clone(log));
     }
     broker.links.set_connector(Arc::new(LinkConnector::new(config.link_oauthbearer_allowed_urls.clone())));
-    let job_pools = set_job_pools(&broker, config.memory().total);
+    let job_pools = set_job_pools(&broker, config.memory().total, config.iceberg_threads);
     broker.set_tls_reload(listeners.reload_tls());
     if let Some(loggers) = loggers {
         broker.set_loggers(Box::new(loggers));
@@ -261,7 +262,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
 }
 
 /// Gives the broker its pools, whose threads start on first use.
-fn set_job_pools(broker: &Broker, memory_bytes: u64) -> [Arc<JobPool>; 4] {
+fn set_job_pools(broker: &Broker, memory_bytes: u64, table_threads: usize) -> Vec<Arc<JobPool>> {
     let core_count = system::core_count();
     // Even on one core, a job that waits for the disk must not stop all others.
     let disk_threads =
@@ -278,7 +279,9 @@ fn set_job_pools(broker: &Broker, memory_bytes: u64) -> [Arc<JobPool>; 4] {
     broker.registry.set_workers(requests, payloads);
     broker.links.set_pool(links);
     broker.remote.set_pool(remote);
-    pools
+    let tables = JobPool::with_setup("table-jobs", table_threads, system::lower_thread_priority);
+    broker.tables.set_pool(tables.submitter());
+    pools.into_iter().chain([tables]).collect()
 }
 
 /// The parts of the process that the phases of [`open`] share.

@@ -26,16 +26,16 @@ pub(crate) enum RemoteStartError {
     Stopped,
 }
 
-/// Creates the bucket's client, if there is a URL. It does not contact the bucket.
-pub(crate) fn open(config: &Config) -> Result<Option<Store>, RemoteStartError> {
+/// Returns the bucket's client and its URL for readers of tables, if there is one. It does not contact the bucket.
+pub(crate) fn open(config: &Config) -> Result<Option<(Store, String)>, RemoteStartError> {
     let Some(url) = &config.remote_storage_url else { return Ok(None) };
-    let Opened { store, warnings } =
+    let Opened { store, reader_url, warnings } =
         chronik_object_store::open(url.expose(), Caller::Node).map_err(|error| unusable(config, &error))?;
     tracing::info!(name: PROGRESS, "Remote storage: {}", store.location());
     for warning in warnings {
         tracing::warn!("Remote storage ignores a setting: {warning}");
     }
-    Ok(Some(store))
+    Ok(Some((store, reader_url)))
 }
 
 /// Tries every operation on the bucket, if there is a URL.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use chronik_metadata::{
-    LINK_FORMAT, LINK_OPTIONS_FORMAT, METADATA_VERSION, MetadataImage, SUPPORTED_FEATURES,
+    LINK_FORMAT, LINK_OPTIONS_FORMAT, METADATA_VERSION, MetadataImage, SUPPORTED_FEATURES, TABLE_FORMAT,
 };
 use chronik_protocol::api::ApiKey;
 use chronik_protocol::frame;
@@ -112,9 +112,14 @@ fn add_features(
     // Keys 32004 to 32009. They store nothing new, so each node announces them in any format.
     let admin =
         is_served(&context.connection, ApiKey::DescribeBuilds).then_some(("chronik.admin.version", 1, 1, 1));
-    for (name, min_version, max_version, level) in
-        adjustable.chain(fixed).chain(links).chain(registry).chain(admin).chain([format_feature(image)])
-    {
+    let tables = (admin.is_some() && TABLE_FORMAT <= image.format_version()).then_some((
+        "chronik.table.version",
+        1,
+        1,
+        1,
+    ));
+    let own = [links, registry, admin, tables, Some(format_feature(image))];
+    for (name, min_version, max_version, level) in adjustable.chain(fixed).chain(own.into_iter().flatten()) {
         if 0 < min_version || LEVEL_ZERO_FROM <= context.version() {
             let name = name.to_owned();
             response.supported_features.push(SupportedFeatureKey { name, min_version, max_version });

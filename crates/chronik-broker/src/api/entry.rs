@@ -43,6 +43,14 @@ pub(super) trait Api {
         None
     }
 
+    /// Fails a whole request with the response of [`Api::rejected`].
+    fn reject(context: RequestContext, request: Self::Request, (error, text): (ErrorCode, &str)) {
+        match Self::rejected(request, error, text) {
+            Some(response) => context.reply(&response),
+            None => context.close_because(text.to_owned()),
+        }
+    }
+
     /// The response to a request that exceeds `max.request.memory.bytes`; without one the connection is closed. The
     /// lists that did not fit are empty in `request`.
     fn too_large(_request: Self::Request, _version: i16, _error: ErrorCode) -> Option<Self::Response> {
@@ -73,18 +81,27 @@ pub(super) trait Api {
                     .permissions(&context)
                     .authorize(operation, chronik_security::Resource::CLUSTER)
             {
-                let (error, text) = rejection(ResourceType::Cluster);
-                match Self::rejected(request, error, text) {
-                    Some(response) => context.reply(&response),
-                    None => context.close_because(text.to_owned()),
-                }
-                return;
+                return Self::reject(context, request, rejection(ResourceType::Cluster));
             }
             context.audit = super::audited::begin(broker, &context, &request);
             Self::handle(broker, context, request);
         }
     }
 }
+
+/// Implements [`Api::rejected`] for a response with one error code and message.
+macro_rules! error_response {
+    () => {
+        fn rejected(_: Self::Request, error: chronik_types::ErrorCode, text: &str) -> Option<Self::Response> {
+            Some(Self::Response {
+                error_code: error.code(),
+                error_message: Some(text.into()),
+                ..Default::default()
+            })
+        }
+    };
+}
+pub(super) use error_response;
 
 /// An entry in the API table.
 #[derive(Clone, Copy)]

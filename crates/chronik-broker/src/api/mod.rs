@@ -88,6 +88,7 @@ mod streams_group_heartbeat;
 mod streams_group_topology_description_update;
 mod streams_internal_topics;
 mod sync_group;
+mod tables;
 mod telemetry;
 mod txn_offset_commit;
 mod undelete;
@@ -212,6 +213,8 @@ pub(crate) const OWN_APIS: &[ApiEntry] = &[
     ApiEntry::of::<mirror_list::ListMirrors>(),
     ApiEntry::of::<remote_operations::AlterRemoteOperation>(),
     ApiEntry::of::<remote_operations::DescribeRemoteOperation>(),
+    ApiEntry::of::<tables::DescribeTables>(),
+    ApiEntry::of::<tables::AlterTable>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.

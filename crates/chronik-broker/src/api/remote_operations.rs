@@ -13,7 +13,7 @@ use chronik_security::Operation;
 use chronik_types::ErrorCode;
 
 use super::config_changes::{self, ResourceChange, ResourceResult};
-use super::entry::{self, Api, RequiredAcl};
+use super::entry::{self, Api, RequiredAcl, error_response};
 use crate::broker::Broker;
 use crate::config::{ConfigChange, ConfigRequest, resource_type};
 use crate::context::RequestContext;
@@ -29,13 +29,7 @@ impl Api for AlterRemoteOperation {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Alter, resource: entry::Resource::Cluster });
 
-    fn rejected(_request: Self::Request, error: ErrorCode, text: &str) -> Option<Self::Response> {
-        Some(Self::Response {
-            error_code: error.code(),
-            error_message: Some(text.into()),
-            ..Default::default()
-        })
-    }
+    error_response!();
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: Self::Request) {
         let reply = |context: RequestContext, error: ErrorCode, error_message| {
@@ -70,13 +64,7 @@ impl Api for DescribeRemoteOperation {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Describe, resource: entry::Resource::Cluster });
 
-    fn rejected(_request: Self::Request, error: ErrorCode, text: &str) -> Option<Self::Response> {
-        Some(Self::Response {
-            error_code: error.code(),
-            error_message: Some(text.into()),
-            ..Default::default()
-        })
-    }
+    error_response!();
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: Self::Request) {
         let image = broker.cluster.metadata.image();

@@ -6,9 +6,8 @@ use chronik_metadata::{Command, FORMAT_VERSION_MAX, MetadataImage, SetFormatVers
 use chronik_protocol::messages::describe_builds_response::DescribedBuild;
 use chronik_protocol::messages::{DescribeBuildsRequest, DescribeBuildsResponse};
 use chronik_security::Operation;
-use chronik_types::ErrorCode;
 
-use super::entry::{self, Api, RequiredAcl};
+use super::entry::{self, Api, RequiredAcl, error_response};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 
@@ -49,13 +48,7 @@ impl Api for DescribeBuilds {
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Describe, resource: entry::Resource::Cluster });
 
-    fn rejected(_request: Self::Request, error: ErrorCode, text: &str) -> Option<Self::Response> {
-        Some(Self::Response {
-            error_code: error.code(),
-            error_message: Some(text.into()),
-            ..Default::default()
-        })
-    }
+    error_response!();
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, _request: Self::Request) {
         context.reply(&Self::Response { nodes: builds(broker), ..Default::default() });

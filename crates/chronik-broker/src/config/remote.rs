@@ -19,6 +19,10 @@ pub struct RemoteConfig {
     pub object_bytes: u64,
     /// Distinguishes the data directory from copies of its files. It is 0 if unknown.
     pub directory_fingerprint: u64,
+    /// The bucket's URL for the readers of tables. The default is the store's location.
+    pub reader_url: Option<String>,
+    /// The memory for the steps and the read cache of all tables.
+    pub table_memory_bytes: u64,
 }
 
 impl RemoteConfig {
@@ -46,6 +50,13 @@ pub(crate) fn are_flush_configs<'a>(names: impl Iterator<Item = &'a String>) -> 
 
 impl Default for RemoteConfig {
     fn default() -> Self {
-        Self { store: None, restore_time_ms: None, object_bytes: 32 << 20, directory_fingerprint: 0 }
+        Self {
+            store: None,
+            restore_time_ms: None,
+            object_bytes: 32 << 20,
+            directory_fingerprint: 0,
+            reader_url: None,
+            table_memory_bytes: 256 << 20,
+        }
     }
 }

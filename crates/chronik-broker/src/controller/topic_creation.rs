@@ -86,7 +86,7 @@ impl Controller {
         })
     }
 
-    /// Rejects the configs of validation in a cluster without a schema registry, where no record could pass.
+    /// Rejects the configs that need schemas in a cluster without a schema registry.
     pub(crate) fn check_registry<'a>(
         &self,
         image: &MetadataImage,

@@ -69,6 +69,7 @@ impl Drop for Node {
         self.broker.registry.close();
         self.metadata.close();
         self.broker.remote.executor.cancel_all();
+        self.broker.tables.executor.cancel_all();
     }
 }
 
@@ -110,6 +111,8 @@ impl Node {
         logs.dirs().set_waker(Box::new(waker(Task::Controller)));
         broker.remote.executor.set_waker(Box::new(waker(Task::Remote)));
         broker.remote.wake_if_in_use(&metadata.image());
+        broker.tables.executor.set_waker(Box::new(waker(Task::Tables)));
+        broker.tables.start();
         Self { broker, logs, raft, metadata, clock, registration_file }
     }
 

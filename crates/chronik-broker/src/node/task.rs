@@ -25,6 +25,8 @@ pub enum Task {
     Maintenance,
     /// Scans the logs for corruption, and moves logs between directories.
     Scrub,
+    /// Writes Iceberg tables.
+    Tables,
     /// Uploads to remote storage, and the other work that waits for a bucket.
     Remote,
     /// Syncs the logs with pending flush requests, each file once per run, unless a sync executor does.
@@ -35,12 +37,13 @@ pub enum Task {
 
 impl Task {
     /// All tasks, in the order in which the server stops them.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Timers,
         Self::Controller,
         Self::Link,
         Self::Maintenance,
         Self::Scrub,
+        Self::Tables,
         Self::Remote,
         Self::Sync,
         Self::Apply,
@@ -54,6 +57,7 @@ impl Task {
             Self::Link => "links",
             Self::Maintenance => "maintenance",
             Self::Scrub => "scrubber",
+            Self::Tables => "tables",
             Self::Remote => "remote-storage",
             Self::Sync => "fsync",
             Self::Apply => "metadata-apply",
@@ -82,6 +86,7 @@ impl Node {
                 )
             }
             Task::Link => self.broker.links.run(now),
+            Task::Tables => self.broker.tables.run(now),
             Task::Apply => self.broker.apply_metadata(),
             Task::Scrub => Some(self.broker.fetchers.scrub(now)),
             Task::Remote => [self.broker.deletions.run(now), self.broker.remote_control.run(now)]

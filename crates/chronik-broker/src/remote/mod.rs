@@ -194,7 +194,7 @@ impl Remote {
     }
 
     /// A partition's current head, which is empty if it has none.
-    fn head(&self, key: PartitionKey) -> Arc<RemoteHead> {
+    pub(crate) fn head(&self, key: PartitionKey) -> Arc<RemoteHead> {
         self.cluster.metadata.image().remote_head(key).cloned().unwrap_or_default()
     }
 

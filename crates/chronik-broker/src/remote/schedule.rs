@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use chronik_metadata::{Command, Delta, MetadataImage, PartitionKey, REMOTE_FORMAT, RemoteHead};
+use chronik_metadata::{
+    Command, ConfigResource, Delta, MetadataImage, PartitionKey, REMOTE_FORMAT, RemoteHead,
+};
 use chronik_types::{LeaderEpoch, MonotonicMs, Now};
 
 use super::backlog::{Backlog, Conditions, Extent, Position};
@@ -15,7 +17,7 @@ use super::repair::remedies;
 use super::retention::{StartChange, plan_start};
 use super::schemas::is_uploaded_first;
 use super::{Failure, Remote, RemoteStats};
-use crate::config::RemoteSettings;
+use crate::config::{RemoteSettings, TABLE_MODE};
 use crate::partition::{Check, Partition};
 
 /// The range of the time between two rounds of visits. Short intervals in the settings shorten it.
@@ -132,7 +134,14 @@ impl Remote {
         let changed = delta.partitions_changed.iter().map(|it| (it.topic_id, it.partition));
         let deleted =
             delta.topics_deleted.iter().flat_map(|it| it.partitions().map(|(index, _)| (it.id, index)));
-        let keys = changed.chain(deleted).map(|(topic_id, index)| PartitionKey { topic_id, index });
+        // A table's commit interval may make an upload due earlier.
+        let tables = delta.configs_changed.iter().filter_map(|resource| {
+            let ConfigResource::Topic(name) = resource else { return None };
+            image.config(resource, TABLE_MODE).and(image.topic(name))
+        });
+        let tables = tables.flat_map(|it| it.partitions().map(|(index, _)| (it.id, index)));
+        let keys =
+            changed.chain(deleted).chain(tables).map(|(topic_id, index)| PartitionKey { topic_id, index });
         self.schedule.lock().changed.extend(keys.chain(delta.heads_changed.iter().copied()));
         self.has_news.store(true, Ordering::Release);
         self.wake_if_in_use(image);
@@ -409,7 +418,8 @@ impl Visit<'_> {
         let size_bytes = if settings.uploads() { backlog.size_bytes() } else { 0 };
         let new = Pending { size_bytes, since: now.monotonic, due_since: None };
         let mut pending = self.tracked.pending.map_or(new, |pending| Pending { size_bytes, ..pending });
-        let interval_end = pending.since.plus_ms(config.remote_upload_interval_ms);
+        let interval_end =
+            pending.since.plus_ms(config.remote_upload_interval_ms.min(settings.upload_interval_ms_max));
         let last_stable_offset = self.partition.last_stable_offset();
         let conditions = Conditions {
             settings,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chronik_table::Summary;
-use chronik_types::TopicId;
+use chronik_types::{Now, TopicId};
 
 /// The state of a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub struct TableStatus {
     pub commit_interval_ms: u64,
     /// The checkpointed offsets that it has not read.
     pub lag_offsets: u64,
-    /// For how long the oldest of them has waited, at most. A commit interval is normal.
+    /// For how long the oldest of them has waited for this writer, at most. A commit interval is normal.
     pub lag_ms: u64,
     /// The number of steps that have committed.
     pub commit_count: u64,
@@ -73,4 +73,41 @@ pub struct TableStatus {
     pub publish_error: Option<String>,
     /// The number of such failures.
     pub publish_failure_count: u64,
+}
+
+impl TableStatus {
+    /// Sets the state, and logs if it changes.
+    pub(super) fn change(&mut self, now: Now, state: TableState, cause: Option<String>) {
+        let (topic, name) = (&self.topic, state.name());
+        match (state, &cause) {
+            _ if state == self.state => {}
+            (TableState::Paused | TableState::Failing, Some(cause)) => {
+                tracing::warn!("Table {topic} is {name}: {cause}")
+            }
+            (TableState::Deleted, _) => {
+                tracing::info!(
+                    "The table of the deleted topic {topic} stays until you run 'chronik table drop'"
+                );
+            }
+            (_, Some(cause)) => tracing::info!("Table {topic} is {name}: {cause}"),
+            (_, None) => tracing::info!("Table {topic} is {name}"),
+        }
+        self.state = state;
+        if let Some(cause) = cause {
+            self.last_error = Some((cause, now.wall.get()));
+        }
+    }
+
+    /// Sets the newest version, and logs the records that it has missed.
+    pub(super) fn set_summary(&mut self, summary: Summary) {
+        if let Some(former) = &self.summary
+            && let count @ 1.. = summary.progress.skipped_count.saturating_sub(former.progress.skipped_count)
+        {
+            tracing::warn!(
+                "Table {} lacks {count} offsets that the topic deleted before they were read; raise its retention",
+                self.topic
+            );
+        }
+        self.summary = Some(Arc::new(summary));
+    }
 }

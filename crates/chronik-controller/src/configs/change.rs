@@ -346,6 +346,7 @@ impl BrokerConfigs {
         super::check_protection_support(image, &changed).map_err(invalid_config)?;
         super::check_schema_support(image, &changed).map_err(invalid_config)?;
         check_record_limit_support(image, &changed).map_err(invalid_config)?;
+        super::check_table_constraints(image, name, &next, &values).map_err(invalid_config)?;
         check_remote_constraints(image, name, &next, &values).map_err(invalid_config)?;
         if image.topic(name).is_none() {
             let message = format!("The topic '{name}' does not exist.");
@@ -472,6 +473,7 @@ impl BrokerConfigs {
         if values.get("log.cleanup.policy") != self.values().get("log.cleanup.policy") {
             check_inherited_policy(image, &values).map_err(invalid_request)?;
         }
+        super::table::check_inherited(image, &self.values(), &values).map_err(invalid_config)?;
         // Every leader must enforce the minimum that the controller assumes for the ELR.
         let wanted_min = next.get(MIN_INSYNC_REPLICAS);
         let is_changed = wanted_min.is_some() && wanted_min != current.get(MIN_INSYNC_REPLICAS);

@@ -21,6 +21,7 @@ mod remote;
 mod remote_rules;
 mod schemas;
 mod scopes;
+mod table;
 mod topic;
 mod topic_policy;
 mod values;
@@ -49,6 +50,8 @@ pub(crate) use schemas::check_schema_support;
 pub use schemas::{SchemaRules, SubjectStrategy, VALIDATION_SWITCHES, enables_validation, needs_registry};
 pub(crate) use scopes::check_record_limit_support;
 pub use scopes::{COPY_DIR, check_cordoned, configured_dir};
+pub(crate) use table::check_table_constraints;
+pub use table::{TABLE_MODE, TableSettings, table_conflicts};
 pub use topic::{
     ConfigSource, DEAD_LETTER_TOPIC_ENABLE, TOPIC_CONFIGS, TopicConfigDef, TopicOverrides,
     check_topic_constraints, effective, topic_settings,

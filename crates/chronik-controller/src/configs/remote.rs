@@ -1,7 +1,7 @@
 //! The effective remote storage configs of a topic.
 
 use super::topic::number;
-use super::{BrokerValues, TopicOverrides};
+use super::{BrokerValues, TableSettings, TopicOverrides};
 
 /// The value of `local.retention.*` that means the total retention.
 const SAME_AS_TOTAL: i64 = -2;
@@ -34,6 +34,8 @@ pub struct RemoteSettings {
     /// `remote.copy.lag.ms` and `remote.copy.lag.bytes`. A segment's upload waits until it reaches either one. `None`
     /// if uploads do not wait.
     pub copy_lag: Option<TimeAndSize>,
+    /// The limit that the commit interval of a table sets on `remote.upload.interval.ms`.
+    pub upload_interval_ms_max: u64,
 }
 
 impl RemoteSettings {
@@ -66,6 +68,8 @@ impl RemoteSettings {
             retention,
             local_retention,
             copy_lag: has_lag.then_some(lag),
+            upload_interval_ms_max: TableSettings::resolve(overrides, broker)
+                .map_or(u64::MAX, |table| table.commit_interval_ms),
         }
     }
 

@@ -163,7 +163,7 @@ pub fn is_tiered_and_compacted(overrides: &TopicOverrides, broker: &BrokerValues
     number(ENABLE, overrides, broker) && is_compacted(overrides, broker)
 }
 
-fn is_compacted(overrides: &TopicOverrides, broker: &BrokerValues) -> bool {
+pub(super) fn is_compacted(overrides: &TopicOverrides, broker: &BrokerValues) -> bool {
     number::<String>("cleanup.policy", overrides, broker).split(',').any(|policy| policy.trim() == "compact")
 }
 

@@ -50,7 +50,7 @@ pub fn enables_validation(name: &str, value: &str) -> bool {
 
 /// Whether a config may only be set in a cluster with a registry. Turning validation off is always possible.
 pub fn needs_registry(name: &str, value: &str) -> bool {
-    is_validation_config(name) && value != "false"
+    is_validation_config(name) && value != "false" || (name, value) == (super::TABLE_MODE, "schema")
 }
 
 /// Rejects the registry's configs while a node may ignore them.

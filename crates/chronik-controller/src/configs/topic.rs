@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use chronik_metadata::{SCHEMA_REGISTRY_MANAGED, UPLOAD_FIRST};
 
-use super::{AllowedValues, BrokerValues, CleanupPolicy, ConfigType, SETTINGS, Settings, list_items};
+use super::{AllowedValues, BrokerValues, CleanupPolicy, ConfigType, SETTINGS, Settings, list_items, table};
 
 /// A topic's config overrides, by name. Other configs are inherited from the broker.
 pub type TopicOverrides = BTreeMap<String, String>;
@@ -107,6 +107,42 @@ const OWN_CONFIGS: &[TopicConfigDef] = &[
         "",
         AllowedValues::Replicas,
         "Replicas whose fetching counts against follower.replication.throttled.rate, as partition:broker, or * for all.",
+    ),
+    own(
+        table::INTERVAL,
+        "300000",
+        AllowedValues::Long(100, i64::MAX),
+        "How often new records are committed to the table, in milliseconds. It also limits the topic's upload interval.",
+    ),
+    own(
+        table::TABLE_MODE,
+        "off",
+        AllowedValues::OneOf(&["off", "bytes", "text", "schema"]),
+        "Whether the topic is also an Iceberg table, and how its values become columns. Requires remote.storage.url.",
+    ),
+    own(
+        table::PARTITION_BY,
+        "day",
+        AllowedValues::OneOf(&["day", "hour", "none"]),
+        "How the table is partitioned by the records' timestamps. With upserts, it is not partitioned.",
+    ),
+    own(
+        table::RETENTION,
+        "-1",
+        AllowedValues::Long(-1, i64::MAX),
+        "The age of its newest row at which a file is removed from the table, in milliseconds; -1 keeps all rows.",
+    ),
+    own(
+        table::SNAPSHOT_RETENTION,
+        "21600000",
+        AllowedValues::Long(0, i64::MAX),
+        "How long a superseded snapshot stays readable, in milliseconds. It limits time travel and the duration of queries.",
+    ),
+    own(
+        table::UPSERT,
+        "false",
+        AllowedValues::Boolean,
+        "Whether the table has only the latest record of each key. The default is true for a compacted topic.",
     ),
     own(
         "leader.replication.throttled.replicas",
@@ -268,7 +304,7 @@ where
     if let Some(found) = def.broker_synonym.and_then(|synonym| broker.find(synonym)) {
         return found;
     }
-    (def.default, ConfigSource::Default)
+    (table::derived_default(def.name, overrides, broker).unwrap_or(def.default), ConfigSource::Default)
 }
 
 /// Parses a config's effective value. Falls back to the default if a value stored by another version does not parse.

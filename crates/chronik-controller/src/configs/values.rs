@@ -43,6 +43,9 @@ impl BrokerValues {
     /// Whether DescribeConfigs lists a topic or broker config. Without a bucket, those that Kafka does not have are
     /// listed only if they are set, because tools copy the listed configs to other clusters.
     pub fn lists(&self, name: &str, overrides: &TopicOverrides) -> bool {
+        if super::table::is_table_config(name) {
+            return overrides.contains_key(name) || overrides.contains_key(super::TABLE_MODE);
+        }
         if [super::DELETION_PROTECTION, UPLOAD_FIRST, SKIP_LOST, SCHEMA_REGISTRY_MANAGED].contains(&name)
             || super::schemas::is_validation_config(name)
         {

@@ -50,6 +50,7 @@ const TABLE: [(Op<'_>, &str); 24] = [
     (Op::ApplyPolicy,                                          ". T T T T . . V V V . . ."),
     (Op::Tier,                                                 ". C C C C . . . . . . . ."),
     (Op::BackUp,                                               ". T . T . . . . . . . . ."),
+    (Op::HaveTable,                                            ". T T T T . . . . . . . ."),
     (Op::Delete,                                               ". . . . . . . . . . V V ."),
     (Op::KeepAfterDeletion,                                    ". T T T T . . . . . . . ."),
 ];

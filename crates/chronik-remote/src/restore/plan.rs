@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use chronik_metadata::{
-    AddAcl, Command, ConfigResource, CreateTopic, METADATA_VERSION, MetadataImage, NODES_LEAVING_CONFIG,
-    PartitionKey, RaiseLeaderEpoch, RaiseProducerId, RemoteHead, RestoreHead, RestoreMirror,
-    SUPPORTED_FEATURES, SetClientQuota, SetConfig, SetDelegationToken, SetFeatureLevel, SetRestoredEnds,
-    SetScramCredential, TopicImage,
+    AddAcl, AddTable, Command, ConfigResource, CreateTopic, METADATA_VERSION, MetadataImage,
+    NODES_LEAVING_CONFIG, PartitionKey, RaiseLeaderEpoch, RaiseProducerId, RemoteHead, RestoreHead,
+    RestoreMirror, SUPPORTED_FEATURES, SetClientQuota, SetConfig, SetDelegationToken, SetFeatureLevel,
+    SetRestoredEnds, SetScramCredential, TopicImage,
 };
 use chronik_types::{PartitionIndex, TopicId};
 use prost::Message as _;
@@ -86,7 +86,10 @@ pub fn settings_batches(source: &Source, image: &MetadataImage) -> Vec<Vec<Comma
         }
     }
     let deleted_topics = old.deleted_topics_to_restore().map(Command::from);
-    commands.extend(deleted_topics.filter(|command| command.format_version() <= image.format_version()));
+    let tables = old.tables().map(|table| Command::from(AddTable::new(table)));
+    commands.extend(
+        deleted_topics.chain(tables).filter(|command| command.format_version() <= image.format_version()),
+    );
     commands.extend(old.acls().iter().map(|acl| AddAcl::new(&acl).into()));
     for (user, mechanism, credential) in old.scram_credentials() {
         commands.push(SetScramCredential::new(user, mechanism, credential).into());

@@ -14,6 +14,8 @@ pub(crate) const REMOTE_URL: &str = "remote.storage.url";
 const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 /// How many objects a node uploads at once.
 const UPLOADS_MAX: u64 = 4;
+/// Tables take at most this fraction of `memory.bytes`.
+const TABLE_MEMORY_DIVISOR: u64 = 8;
 
 impl Config {
     /// Validates the URL, and the settings that depend on it.
@@ -111,6 +113,7 @@ impl Config {
                 0 => defaults.object_bytes,
                 bytes => bytes / UPLOADS_MAX,
             },
+            table_memory_bytes: self.memory().total / TABLE_MEMORY_DIVISOR,
             ..defaults
         }
     }

@@ -282,6 +282,17 @@ pub(crate) fn core_count() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
+/// Leaves the calling thread about a fifth of a core that another thread needs, like an initial sync (ADR 29).
+pub(crate) fn lower_thread_priority() {
+    const NICENESS: i32 = 6;
+    // On other systems, it would apply to the whole process.
+    if cfg!(target_os = "linux")
+        && let Err(error) = rustix::process::nice(NICENESS)
+    {
+        tracing::debug!("Cannot lower the priority of a thread: {error}");
+    }
+}
+
 /// Makes the Kerberos library read this file. Call it before the process starts any thread.
 #[expect(unsafe_code, reason = "the library reads its path only from the environment")]
 pub(crate) fn set_kerberos_config(path: &Path) {

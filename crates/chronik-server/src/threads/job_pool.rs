@@ -1,4 +1,4 @@
-//! Threads for the jobs of schemas, links and remote storage. They start on first use, so an unused pool has none.
+//! Threads for the jobs of schemas, links, tables and remote storage. They start on first use, so an unused pool has none.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,6 +15,7 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(crate) struct JobPool {
     name: &'static str,
     threads_max: usize,
+    setup: fn(),
     state: Mutex<State>,
     queued: Condvar,
     ended: Condvar,
@@ -30,9 +31,15 @@ struct State {
 
 impl JobPool {
     pub(crate) fn new(name: &'static str, threads_max: usize) -> Arc<Self> {
+        Self::with_setup(name, threads_max, || ())
+    }
+
+    /// A pool whose threads first call `setup`.
+    pub(crate) fn with_setup(name: &'static str, threads_max: usize, setup: fn()) -> Arc<Self> {
         Arc::new(Self {
             name,
             threads_max,
+            setup,
             state: Mutex::default(),
             queued: Condvar::new(),
             ended: Condvar::new(),
@@ -75,6 +82,7 @@ impl JobPool {
     }
 
     fn run(&self) {
+        (self.setup)();
         let mut state = self.state.lock();
         while !state.is_stopped {
             let Some(job) = state.jobs.pop_front() else {

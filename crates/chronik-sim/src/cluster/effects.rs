@@ -39,7 +39,7 @@ pub(super) enum Task {
 }
 
 impl Task {
-    pub(super) const COUNT: usize = 13;
+    pub(super) const COUNT: usize = 14;
 
     /// The task's index, below [`Self::COUNT`].
     pub(super) const fn number(self) -> usize {
@@ -57,6 +57,7 @@ impl Task {
             Self::Node(NodeTask::Remote) => 10,
             Self::Node(NodeTask::Link) => 11,
             Self::RaftWrite => 12,
+            Self::Node(NodeTask::Tables) => 13,
         }
     }
 }

@@ -335,6 +335,14 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
 
     Update: AlterLinkRequestV1, AlterLinkResponseV1, unless request.validate_only => link(changes, &request, response);
     // Action 2 only removes the result that a client has read.
+    Update: AlterTableRequest, AlterTableResponse, unless request.validate_only => {
+        let operation = if request.is_drop { "drop" } else { "rebuild" };
+        if request.is_drop {
+            changes.activity = Activity::Delete;
+        }
+        let data = json!({ "operation": operation, "table_id": format!("{:032x}", request.table_id.0) });
+        changes.add("table", &request.topic, Some(response.error_code), data);
+    };
     Update: AlterRemoteOperationRequest, AlterRemoteOperationResponse, unless request.validate_only || request.action == 2 => {
         let operation = if request.is_reclaim { "reclaim" } else { "flush" };
         let data = json!({ "operation": operation, "action": word(&["start", "withdraw"], request.action) });

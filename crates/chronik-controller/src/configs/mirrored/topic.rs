@@ -12,6 +12,7 @@ use crate::api_error::ApiError;
 use crate::configs::managed::{check_unmanaged, is_managed, is_safe_change};
 use crate::configs::remote_rules::SKIP_LOST;
 use crate::configs::schemas::{check_schema_support, is_validation_config};
+use crate::configs::table::{TABLE_MODE, check_table_constraints, is_table_config};
 use crate::configs::topic::{COMPACTION_LAGS, number};
 use crate::configs::{
     BrokerConfigs, BrokerValues, ConfigSource, DELETION_PROTECTION, MIN_INSYNC_REPLICAS, TopicConfigDef,
@@ -41,7 +42,9 @@ pub fn check_link_configs(
     // The other configs differ between mirrors, so they get the values that allow the most.
     let lenient = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
     let lenient = lenient.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-    check_remote_constraints(image, "", &lenient.chain(checked.clone()).collect(), values)
+    let lenient = lenient.chain(checked.clone()).collect();
+    check_remote_constraints(image, "", &lenient, values)
+        .and_then(|()| check_table_constraints(image, "", &lenient, values))
         .and_then(|()| check_schema_support(image, &checked))
         .map_err(|message| ApiError::new(chronik_types::ErrorCode::InvalidConfig, message))?;
     Ok(checked)
@@ -133,6 +136,11 @@ impl TopicRules<'_> {
             let names = changed_names(before, &wanted);
             followed.apply((self.configs, self.image), (resource_type::TOPIC, topic), current, &wanted, names)
         } else {
+            // A table that the link asks for must not prevent the copy.
+            if let Err(cause) = check_table_constraints(self.image, topic, &wanted, &values) {
+                wanted.remove(TABLE_MODE);
+                followed.differences.push(Difference::refused(TABLE_MODE, &cause));
+            }
             followed.copied.clone_from(&wanted);
             wanted
         };
@@ -165,8 +173,9 @@ fn known_configs(source: &[SourceConfig], differences: &mut Vec<Difference>) -> 
     let translated = unlimited.filter_map(|name| Some((name, find(TIMESTAMP_DIFFERENCE)?)));
     let mut known = Known::new();
     for (name, config) in source.iter().map(|it| (it.name.as_str(), it)).chain(translated) {
-        // Throttles name the source's brokers, and consent to a loss applies only to the source's bucket.
+        // Throttles name the source's brokers, and tables and consent to a loss apply only to the source's bucket.
         if name.ends_with(".throttled.replicas")
+            || is_table_config(name)
             || [TIMESTAMP_DIFFERENCE, DELETE_ON_DISABLE, SKIP_LOST].contains(&name)
         {
             continue;

@@ -152,7 +152,7 @@ impl RemotePlan {
             restore_time_ms: self.origin.as_ref().and_then(|origin| origin.time_ms),
             store: Some(store),
             object_bytes: self.object_bytes,
-            directory_fingerprint: 0,
+            ..RemoteConfig::default()
         };
         config.restore = self.origin.as_ref().map(|origin| origin.cluster_id.clone());
         config.remote_log_manager_task_interval_ms = self.task_interval_ms;

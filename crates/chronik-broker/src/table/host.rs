@@ -1,0 +1,137 @@
+//! The node, as a table's writer sees it.
+
+use std::sync::Arc;
+
+use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead};
+use chronik_registry::State;
+use chronik_schema::{Schema, SchemaId};
+use chronik_table::{Host, Layout, Schemas};
+use chronik_types::{LeaderEpoch, Now, PartitionIndex, TopicId};
+use futures_util::future::BoxFuture;
+
+use super::{Located, Tables};
+use crate::cluster::{Cluster, callback};
+use crate::config::SchemaRules;
+use crate::registry::Registry;
+use crate::remote::Remote;
+
+/// The state for which a writer was created. It may write only while this lasts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Tenure {
+    generation: u64,
+    /// The topic, and the leader epoch of its partition 0.
+    topic: Option<(TopicId, LeaderEpoch)>,
+    /// `None` while the table is off.
+    layout: Option<Layout>,
+}
+
+impl Tenure {
+    fn of(cluster: &Cluster, image: &MetadataImage, id: TopicId) -> Self {
+        let table = Located::by_id(image, id);
+        Self {
+            generation: image.remote_generation(),
+            topic: table.topic.zip(table.partition()).map(|(topic, first)| (topic.id, first.leader_epoch)),
+            layout: table.config(&cluster.configs.values()).map(|config| config.layout),
+        }
+    }
+}
+
+pub(super) struct NodeHost {
+    remote: Arc<Remote>,
+    registry: Arc<Registry>,
+    /// The table.
+    pub(super) id: TopicId,
+    tenure: Tenure,
+}
+
+impl NodeHost {
+    pub(super) fn new(tables: &Tables, image: &MetadataImage, id: TopicId) -> Arc<Self> {
+        let (remote, registry) = (Arc::clone(&tables.remote), Arc::clone(&tables.registry));
+        Arc::new(Self { remote, registry, id, tenure: Tenure::of(&tables.cluster, image, id) })
+    }
+
+    pub(super) fn is_current(&self, image: &MetadataImage) -> bool {
+        Tenure::of(&self.remote.cluster, image, self.id) == self.tenure
+    }
+}
+
+impl Host for NodeHost {
+    fn now(&self) -> Now {
+        self.remote.now()
+    }
+
+    fn random(&self) -> u64 {
+        self.remote.cluster.random.next_u64()
+    }
+
+    fn may_write(&self) -> Result<(), String> {
+        let cluster = &self.remote.cluster;
+        let image = cluster.metadata.image();
+        let first = Located::by_id(&image, self.id).partition();
+        if let Some(hold) = self.remote.proof.hold() {
+            Err(hold.to_string())
+        } else if !self.is_current(&image) {
+            Err("the table's leader or configs have changed meanwhile".to_owned())
+        } else if first.is_some_and(|first| cluster.known_leader(first) != Some(cluster.node_id())) {
+            Err("this node may no longer lead partition 0; check its connection to the controller".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn head(&self, partition: i32) -> Arc<RemoteHead> {
+        let key = |(topic_id, _)| PartitionKey { topic_id, index: PartitionIndex(partition) };
+        self.tenure.topic.map(|topic| self.remote.head(key(topic))).unwrap_or_default()
+    }
+
+    fn schemas(&self) -> BoxFuture<'static, Result<Arc<dyn Schemas>, String>> {
+        let (remote, registry, id) = (Arc::clone(&self.remote), Arc::clone(&self.registry), self.id);
+        Box::pin(async move {
+            let image = remote.cluster.metadata.image();
+            // An empty state would make every row invalid.
+            if !registry.is_enabled(&image)
+                && image.topic(&remote.cluster.config.schema_registry_topic).is_none()
+            {
+                return Err("this node has no schema registry, and the cluster has no schemas; set schema.registry.port, \
+                            or register a schema on a node that has it"
+                    .to_owned());
+            }
+            let table = Located::by_id(&image, id);
+            let (name, configs) = table.name().zip(table.overrides()).ok_or("the topic is deleted")?;
+            let SchemaRules { context, topic_subjects: [_, subject], .. } = SchemaRules::read(name, configs);
+            let (done, state) = callback();
+            registry.catch_up(done);
+            let state = state.await.ok_or("the node is shutting down")?.map_err(|cause| cause.0)?;
+            Ok(Arc::new(TopicSchemas { registry, state, context, subject }) as Arc<dyn Schemas>)
+        })
+    }
+}
+
+struct TopicSchemas {
+    registry: Arc<Registry>,
+    state: Arc<State>,
+    context: String,
+    subject: String,
+}
+
+impl TopicSchemas {
+    fn get(&self, wanted: Option<SchemaId>) -> Result<(i32, Arc<Schema>), String> {
+        let Self { registry, state, context, subject } = self;
+        match (registry.cache.parsed_for_record(state, context, subject, wanted), wanted) {
+            (Some((id, Ok(schema))), _) => Ok((id, schema)),
+            (Some((id, Err(cause))), _) => Err(format!("schema {id} is invalid: {}", cause.0)),
+            (None, Some(id)) => Err(format!("schema {id} is unknown in the registry's context '{context}'")),
+            (None, None) => Err(format!("the subject '{subject}' has no schema")),
+        }
+    }
+}
+
+impl Schemas for TopicSchemas {
+    fn find(&self, id: SchemaId) -> Result<(i32, Arc<Schema>), String> {
+        self.get(Some(id))
+    }
+
+    fn latest(&self) -> Result<(i32, Arc<Schema>), String> {
+        self.get(None)
+    }
+}
