@@ -23,7 +23,7 @@ from daemon import Chronik, settings_of
 
 pytestmark = [pytest.mark.suite("cluster-upgrade"), pytest.mark.full, pytest.mark.chronik_only]
 
-NEW_FORMAT = 12
+NEW_FORMAT = 13
 SETTINGS = LONG_SESSIONS | settings_of(
     LONG_BROKER_SESSION
     | {

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from archives import unpack
 from cli_tool import LONG_TIMEOUTS, Tool
-from generate_remote import COMMITTED_OFFSET, GROUP, TOPICS, VALUES, with_bucket
+from generate_remote import COMMITTED_OFFSET, GROUP, PORTABLE_URL, TOPICS, VALUES, await_rows, with_bucket
 from kafka.admin import KafkaAdminClient
 from kafka.errors import KafkaError
 
@@ -22,6 +22,7 @@ ARCHIVES = sorted(
     Path(__file__).resolve().parent.glob("format-*/remote.tar.xz"),
     key=lambda archive: int(archive.parent.name.removeprefix("format-")),
 )
+WITH_TABLES = [archive for archive in ARCHIVES if int(archive.parent.name.removeprefix("format-")) >= 13]
 
 
 @pytest.fixture(params=ARCHIVES, ids=[archive.parent.name for archive in ARCHIVES])
@@ -77,3 +78,15 @@ def test_stored_deletion_is_undone_and_a_protection_holds(node: Chronik) -> None
     expect("the records", [it["value"] for it in records], VALUES)
     refused = tool.run("topic", "delete", "plain", "--yes", *LONG_TIMEOUTS)
     assert refused.returncode == 1 and b"deletion.protection" in refused.stderr
+
+
+@pytest.mark.parametrize("node", WITH_TABLES, ids=[archive.parent.name for archive in WITH_TABLES], indirect=True)
+def test_stored_table_is_continued(node: Chronik, tmp_path: Path) -> None:
+    stored_files = set(tmp_path.glob("bucket/iceberg/*/data/*"))
+    node.configs["remote.storage.url"] = PORTABLE_URL
+    node.working_directory = tmp_path
+    node.start()
+    tool = expect_contents(node)
+    tool.text("produce", "plain", *LONG_TIMEOUTS, given=b"new")
+    await_rows(tool, len(VALUES) + 1)
+    assert stored_files & set(tmp_path.glob("bucket/iceberg/*/data/*"))

@@ -216,6 +216,21 @@ mod tests {
     }
 
     #[test]
+    fn readers_get_literal_paths_and_the_account_of_azure() {
+        for (url, endpoint, expected) in [
+            ("s3://bucket/a%20b/", "", "s3://bucket/a b"),
+            ("gs://bucket", "", "gs://bucket"),
+            ("file:/mnt/é@100%", "", "file:///mnt/é@100%"),
+            ("az://box/a", "", "abfss://box@me.dfs.core.windows.net/a"),
+            ("az://box", "https://me.blob.core.example:443/?sig=1", "abfss://box@me.dfs.core.example"),
+        ] {
+            let set = [("AZURE_STORAGE_ACCOUNT_NAME", "me"), ("AZURE_STORAGE_ENDPOINT", endpoint)];
+            let variables = Variables::new(set.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            assert_eq!(url.parse::<Location>().unwrap().reader_url(&variables), expected);
+        }
+    }
+
+    #[test]
     fn invalid_url_is_explained_without_its_secret() {
         for (url, remedy) in [
             ("", "must start with"),

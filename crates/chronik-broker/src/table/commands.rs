@@ -99,7 +99,9 @@ impl Tables {
         table.cancel_step();
         let _turn = table.turn.acquire(1).await;
         let result = isolated(async {
-            let (source, mut writer) = (self.source_of(&table)?, self.new_writer(&table.host)?);
+            // The former writer knows which versions the other catalog refers to.
+            let (source, former) = (self.source_of(&table)?, table.live.lock().writer.take());
+            let mut writer = former.map_or_else(|| self.new_writer(&table.host), Ok)?;
             match writer.rebuild(&source).await {
                 // The cancelled step had sent its commit already.
                 Err(TableError::Conflict(_)) => writer.rebuild(&source).await?,

@@ -59,7 +59,11 @@ impl Tables {
         let publisher = Arc::clone(self.publisher.get().filter(|_| may_publish)?);
         // A running step would not know that it has to keep the version.
         if step.is_none()
-            && status.state == TableState::Active
+            && status
+                .summary
+                .as_ref()
+                .zip(self.place(status.id))
+                .is_some_and(|(it, place)| it.location == place.location)
             && publishing.pending.as_ref().is_none_or(|it| PENDING_MS_MAX < now.since_ms(it.since))
         {
             let newest = status.summary.as_ref().filter(|it| Some(it.version) != status.published_version);

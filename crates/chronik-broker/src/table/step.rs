@@ -80,7 +80,7 @@ impl Tables {
     async fn run_step(&self, table: &Table, cancelled: AbortRegistration) {
         let version = |live: &Live| live.status.summary.as_ref().map(|summary| summary.version);
         let (began, former_version) = (self.remote.now().monotonic, version(&table.live.lock()));
-        let Ok(result) = Abortable::new(isolated(self.step(table)), cancelled).await else { return };
+        let Some(result) = isolated(self.step(table, cancelled)).await.transpose() else { return };
         if !table.host.is_current(&self.image()) {
             return;
         }
@@ -104,7 +104,8 @@ impl Tables {
         live.not_before = now.monotonic.plus_ms(delay_ms);
     }
 
-    async fn step(&self, table: &Table) -> Result<Step, Stop> {
+    /// Returns `None` if the step is cancelled.
+    async fn step(&self, table: &Table, cancelled: AbortRegistration) -> Result<Option<Step>, Stop> {
         let (began, source) = (self.remote.now().monotonic, self.source_of(table)?);
         self.register(table, &source).await?;
         let (writer, publication) = {
@@ -112,7 +113,7 @@ impl Tables {
             (live.writer.take(), self.publication(&live))
         };
         let mut writer = writer.map_or_else(|| self.new_writer(&table.host), Ok)?;
-        let result = writer.step(&source, publication).await;
+        let result = Abortable::new(writer.step(&source, publication), cancelled).await;
         let summary = writer.summary();
         {
             let mut live = table.live.lock();
@@ -124,8 +125,8 @@ impl Tables {
                 live.status.set_summary(summary);
             }
         }
-        let step = result?;
-        self.register(table, &source).await.map(|()| step)
+        let Some(step) = result.ok().transpose()? else { return Ok(None) };
+        self.register(table, &source).await.map(|()| Some(step))
     }
 
     /// The current input of a table's writer, if it may write.

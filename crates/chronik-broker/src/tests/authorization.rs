@@ -330,6 +330,10 @@ pub(super) fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     call!(AlterRemoteOperation, 0, request, r: m::AlterRemoteOperationResponse => r.error_code);
     let request = m::DescribeRemoteOperationRequest::default();
     call!(DescribeRemoteOperation, 0, request, r: m::DescribeRemoteOperationResponse => r.error_code);
+    let request = m::DescribeTablesRequest { topic: orders(), ..Default::default() };
+    call!(DescribeTables, 0, request, r: m::DescribeTablesResponse => r.error_code);
+    let request = m::AlterTableRequest { topic: orders(), ..Default::default() };
+    call!(AlterTable, 0, request, r: m::AlterTableResponse => r.error_code);
     errors.sort_by_key(|(api_key, _)| api_key.key());
     errors
 }
@@ -357,6 +361,8 @@ const NON_CLUSTER_ERRORS: [(ErrorCode, &[ApiKey]); 4] = [
             ApiKey::DescribeTopicPartitions,
             ApiKey::DescribeDeletedTopics,
             ApiKey::UndeleteTopic,
+            ApiKey::DescribeTables,
+            ApiKey::AlterTable,
         ],
     ),
     (

@@ -11,6 +11,7 @@ mod request_counts;
 mod restores;
 mod retention;
 mod schemas;
+mod tables;
 mod undelete;
 mod uploads;
 
@@ -153,7 +154,7 @@ impl Setup {
             for _ in 0..1_000 {
                 self.fixture.run(Task::Sync);
                 self.fixture.run(Task::Apply);
-                let next = [self.fixture.run(Task::Remote), self.fixture.run(Task::Remote)];
+                let next = [Task::Remote, Task::Remote, Task::Tables].map(|task| self.fixture.run(task));
                 if next.iter().flatten().all(|at| self.fixture.clock.now().monotonic < *at) {
                     break;
                 }

@@ -43,7 +43,7 @@ fn old_node(records_settings: bool) -> Setup {
 }
 
 /// Replaces the node a month later with an empty one that keeps less. Its restore waits for the format.
-fn replace(mut setup: Setup, time_ms: Option<i64>) -> Setup {
+pub(super) fn replace(mut setup: Setup, time_ms: Option<i64>) -> Setup {
     let id = setup.fixture.image().cluster_id().map(str::to_owned);
     let mut new = StoppedNode { disk: TestDisk::default(), ..setup.fixture.shut_down().in_new_cluster() };
     *new.clock.0.lock() += MONTH_MS;

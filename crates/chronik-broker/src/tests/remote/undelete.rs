@@ -29,7 +29,7 @@ use crate::tests::{Fixture, Pending, code, produce, released, take_response};
 const RETENTION_MS: u64 = 100_000;
 
 /// A node with ACLs and two partitions of [`TOPIC`], to which a super user is connected.
-fn setup_in(format: u32, configs: &[(&str, &str)]) -> Setup {
+pub(super) fn setup_in(format: u32, configs: &[(&str, &str)]) -> Setup {
     let mut setup = Setup::without_topic(format, |config| {
         config.remote_checkpoint_retention_ms = RETENTION_MS;
         config.security.authorization = Authorization::Enforced;
@@ -61,11 +61,11 @@ fn delete_within(setup: &Setup, limit_ms: u64) -> TopicId {
     id
 }
 
-fn delete(setup: &Setup) -> TopicId {
+pub(super) fn delete(setup: &Setup) -> TopicId {
     delete_within(setup, 1_000)
 }
 
-fn create(fixture: &Fixture, name: &str, (config, value): (&str, &str)) -> ErrorCode {
+pub(super) fn create(fixture: &Fixture, name: &str, (config, value): (&str, &str)) -> ErrorCode {
     let configs = vec![CreatableTopicConfig { name: config.to_owned(), value: Some(value.to_owned()) }];
     let topic = CreatableTopic {
         name: name.to_owned(),
@@ -78,7 +78,7 @@ fn create(fixture: &Fixture, name: &str, (config, value): (&str, &str)) -> Error
     code(fixture.call::<_, m::CreateTopicsResponse>(7, &request).topics[0].error_code)
 }
 
-fn undelete_as(setup: &Setup, id: TopicId, name: &str) -> ErrorCode {
+pub(super) fn undelete_as(setup: &Setup, id: TopicId, name: &str) -> ErrorCode {
     let request = m::UndeleteTopicRequest {
         deleted_topic_id: id,
         name: name.to_owned(),

@@ -118,6 +118,9 @@ fn new_mirror_gets_the_effective_configs() {
             "TIERED remote.copy.lag.ms=5 retention.ms=5",
             "Value",
         ),
+        ("", "", "iceberg.mode=text _iceberg.upsert=true", "", ""),
+        ("BUCKET", "iceberg.mode=bytes", "iceberg.mode=text", "iceberg.mode=bytes", ""),
+        ("BUCKET", "iceberg.mode=bytes", "retention.ms=5", "retention.ms=5", "Refused"),
         ("BUCKET", "", "TIERED remote.lost.objects.skip=true", "TIERED", ""),
         (
             "BUCKET",
