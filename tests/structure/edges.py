@@ -41,7 +41,7 @@ COMPOSITION = {"assembly", "broker", "quorum_lease"}
 # The broker's top module. It may use every other module, and it alone may use `chronik-raft`.
 BROKER_TOP = "node"
 SERVER = [
-    ["os", "http_client", "node_sources"],
+    ["os", "http_client", "node_sources", "text"],
     ["memory"],
     ["config"],
     ["client_limits", "health", "logging", "quorum", "remote_storage"],

@@ -22,4 +22,5 @@ pub mod process;
 mod quorum;
 mod remote_storage;
 mod replica_client;
+mod text;
 pub mod threads;

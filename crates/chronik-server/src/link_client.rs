@@ -18,9 +18,9 @@ use chronik_broker::{SourceCallback, SourceChannel, SourceClient, SourceConnecto
 use chronik_client::{Address, ClientError, Connection, Deadline, Security};
 use parking_lot::Mutex;
 
+use crate::text::one_line;
+
 const STACK_BYTES: usize = 512 * 1024;
-/// The length of a failure's description, which may quote the source.
-const MESSAGE_CHARS_MAX: usize = 400;
 /// The requests that are sent without reading a response. They must fit into the sockets' buffers.
 const PIPELINE_BYTES_MAX: usize = 8 * 1024;
 /// The number of addresses whose idle `Records` connection is remembered as lost.
@@ -332,8 +332,4 @@ impl Worker {
         }
         one_line(&error.to_string().replace("--command-config", "--source-config"))
     }
-}
-
-fn one_line(text: &str) -> String {
-    text.chars().take(MESSAGE_CHARS_MAX).map(|char| if char.is_control() { ' ' } else { char }).collect()
 }

@@ -18,6 +18,7 @@ use super::routes::{Routes, get};
 use super::site::Site;
 use super::transport::Caller;
 use crate::config::OIDC_CALLBACK;
+use crate::text::encoded;
 
 /// The route that begins a login. Its parameter `page` is the page to return to, such as `#/topics`.
 pub(super) const LOGIN: &str = "/api/v1/oidc/login";
@@ -146,10 +147,6 @@ fn page_in(query: &str) -> String {
             && encoded(page).len() <= PAGE_BYTES_MAX
     };
     parameter(query, "page").filter(is_safe).unwrap_or_default()
-}
-
-fn encoded(text: &str) -> String {
-    form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
 fn escaped(text: &str) -> String {

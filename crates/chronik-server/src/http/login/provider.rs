@@ -12,7 +12,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use chronik_client::{Deadline, OAuthRequest, fetch_document};
 use chronik_net::Clock;
 use chronik_security::{Claims, Principal, Secret, TokenError, TokenKeys, TokenRules};
-use form_urlencoded::{Serializer, byte_serialize};
+use form_urlencoded::Serializer;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -20,6 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::passwords::{LoginError, USER_BYTES_MAX};
 use crate::config::{OIDC_CALLBACK, OidcSettings, PROVIDER_CA, private_url};
 use crate::http::key::Key;
+use crate::text::{encoded, one_line, redacted};
 
 /// The maximum number of requests in flight.
 const REQUESTS_MAX: usize = 16;
@@ -33,8 +34,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for all requests of one login. It leaves time to store the session within the HTTP port's timeout.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(22);
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
-/// The maximum number of characters that are quoted from the provider.
-const QUOTED_CHARS_MAX: usize = 400;
 
 /// Why single sign-on has failed.
 #[derive(Debug)]
@@ -147,11 +146,7 @@ impl Provider {
 
     /// Makes the provider's text fit for a page and the log.
     fn quote(&self, text: &str) -> String {
-        let secret = self.settings.client_secret.as_ref().map(Secret::expose);
-        one_line(
-            &secret
-                .map_or_else(|| text.to_owned(), |it| text.replace(it, "***").replace(&encoded(it), "***")),
-        )
+        redacted(text, self.settings.client_secret.as_ref().map(Secret::expose))
     }
 
     async fn acquire_permit(&self) -> Option<OwnedSemaphorePermit> {
@@ -385,14 +380,6 @@ impl<'a> Exchange<'a> {
 
 fn text<'a>(object: &'a Claims, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
-}
-
-fn one_line(text: &str) -> String {
-    text.trim().chars().take(QUOTED_CHARS_MAX).map(|it| if it.is_control() { ' ' } else { it }).collect()
-}
-
-fn encoded(text: &str) -> String {
-    byte_serialize(text.as_bytes()).collect()
 }
 
 /// Some providers send the flag as a string.
