@@ -46,7 +46,7 @@ SERVER = [
     ["config"],
     ["client_limits", "health", "logging", "quorum", "remote_storage"],
     ["import", "metrics", "threads"],
-    ["http", "link_client", "peers", "replica_client"],
+    ["http", "link_client", "peers", "publisher", "replica_client"],
     ["listeners"],
     ["process"],
     ["node"],

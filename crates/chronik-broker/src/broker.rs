@@ -7,7 +7,8 @@ use std::sync::Arc;
 use chronik_executor::Pool;
 use chronik_log::LogManager;
 use chronik_metadata::{Delta, MetadataImage};
-use chronik_security::Mechanism;
+use chronik_protocol::api::ApiKey;
+use chronik_security::{Mechanism, Operation, Requester, Resource};
 use chronik_types::{MonotonicMs, Now, PartitionIndex, TopicId};
 
 use crate::admission::Admissions;
@@ -245,6 +246,20 @@ impl Broker {
     /// hold it before closing it, in milliseconds.
     pub fn connection_delay_ms(&self, now: MonotonicMs, from: IpAddr) -> Option<u64> {
         self.quotas.connection_delay_ms(now, from)
+    }
+
+    /// Returns whether a client of the catalog may load a topic's table. A denial is counted, and logged with `route`.
+    pub fn authorize_table(&self, client: &Requester, topic: &str, route: &'static str) -> bool {
+        let permissions =
+            self.access_control.permissions_for(client.principal(), client.host(), ApiKey::DescribeTables);
+        permissions.with_route(route).authorize(Operation::Read, Resource::topic(topic))
+    }
+
+    /// Like [`Self::authorize_table`], without recording a denial.
+    pub fn may_list_table(&self, client: &Requester, topic: &str) -> bool {
+        let permissions =
+            self.access_control.permissions_for(client.principal(), client.host(), ApiKey::DescribeTables);
+        permissions.is_visible(Operation::Read, Resource::topic(topic))
     }
 
     /// Returns the counts of ACL denials, both enforced and audit-only.

@@ -19,6 +19,7 @@ pub mod node_sources;
 pub mod os;
 pub mod peers;
 pub mod process;
+mod publisher;
 mod quorum;
 mod remote_storage;
 mod replica_client;

@@ -39,6 +39,7 @@ use crate::os::volumes::Volumes;
 use crate::os::{allocator, idle_cores, system};
 use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerNetwork, RaftChannels, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady};
+use crate::publisher::RestPublisher;
 use crate::remote_storage;
 use crate::replica_client::{NodeCredentials, ReplicaClient, Timeouts};
 use crate::threads::{
@@ -195,6 +196,9 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     broker.links.set_connector(Arc::new(LinkConnector::new(config.link_oauthbearer_allowed_urls.clone())));
     let job_pools = set_job_pools(&broker, config.memory().total);
     broker.set_tls_reload(listeners.reload_tls());
+    if let Some(publisher) = RestPublisher::of(&config) {
+        broker.tables.set_publisher(Arc::new(publisher));
+    }
     if let Some(loggers) = loggers {
         broker.set_loggers(Box::new(loggers));
     }

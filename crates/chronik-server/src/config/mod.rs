@@ -29,6 +29,7 @@ mod options;
 mod packaged;
 mod peers;
 mod properties;
+mod publishing;
 mod quorum;
 mod remote;
 mod replica_selector;
@@ -74,7 +75,7 @@ pub use options::Config;
 pub(crate) use peers::is_loopback;
 pub use peers::{Peer, Peers, PeersError};
 pub(crate) use remote::REMOTE_URL;
-pub(crate) use sasl::{CONSOLE_LISTENER, REGISTRY_LISTENER};
+pub(crate) use sasl::{CATALOG_LISTENER, CONSOLE_LISTENER, REGISTRY_LISTENER};
 pub use security::ListenerSettings;
 pub(crate) use sources::InitialTopic;
 pub(crate) use tokens::{KeySource, TokenSettings};
@@ -167,6 +168,7 @@ fn command(
         return config.client_properties().map(Command::Print);
     }
     config.check_remote_storage()?;
+    config.check_publishing()?;
     config.check()?;
     config.check_replica_selector();
     config.resolve_kafka_volume();

@@ -19,6 +19,8 @@ use super::tokens::{self, TokenSettings};
 pub(crate) const CONSOLE_LISTENER: &str = "the console";
 /// The same for the schema registry's port.
 pub(crate) const REGISTRY_LISTENER: &str = "the schema registry";
+/// The same for the Iceberg catalog.
+pub(crate) const CATALOG_LISTENER: &str = "the catalog";
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const NO_KEYTAB: &str =
@@ -171,17 +173,18 @@ impl ListenerSettings {
 }
 
 impl Config {
-    /// The SASL settings of each listener, the console and the schema registry, by name.
+    /// The SASL settings of each listener, the console, the catalog and the schema registry, by name.
     pub(super) fn authentication_by_listener(&self) -> BTreeMap<Option<Arc<str>>, ListenerAuthentication> {
         // Loading the configuration has already reported any error.
         let listeners = self.listener_settings().unwrap_or_default();
         let console = (Some(CONSOLE_LISTENER.into()), self.console_authentication(&listeners));
+        let catalog = (Some(CATALOG_LISTENER.into()), console.1.clone());
         let registry = self.registry_port().map(|_| (Some(REGISTRY_LISTENER.into()), console.1.clone()));
         listeners
             .into_iter()
             .chain(self.controller_listener_definition().and_then(Result::ok))
             .map(|listener| (listener.name, listener.authentication))
-            .chain([console])
+            .chain([console, catalog])
             .chain(registry)
             .collect()
     }

@@ -91,6 +91,11 @@ impl Config {
         all.map(str::trim).filter(|secret| !secret.is_empty()).map(Secret::from).collect()
     }
 
+    /// The secrets of the node keys. The first is used, and all are accepted.
+    pub(crate) fn signing_secrets(&self) -> Vec<Secret> {
+        self.node_secrets().iter().chain(&self.secrets()).map(stripped).collect()
+    }
+
     /// Whether nodes and clients must authenticate.
     pub fn security_mode(&self) -> SecurityMode {
         let is_wanted = self.cluster_secret.is_some() || self.admin_password.is_some();

@@ -1,7 +1,7 @@
 //! Authenticates every request to the HTTP port before its handler runs.
 //!
 //! A route is protected unless [`PUBLIC`] lists it. In a cluster with logins, the console's API needs a user. All other
-//! routes need the metrics token, if there is one.
+//! routes need the metrics token, if there is one, except that the catalog authenticates its own clients.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::login::{Logins, Session, audit, audit_route};
 use super::response::{method_not_allowed, respond_json};
 use super::site::Site;
 use super::transport::Caller;
-use super::{anonymous, console, single_sign_on};
+use super::{anonymous, catalog, console, single_sign_on};
 use crate::config::OIDC_CALLBACK;
 
 /// What an anonymous caller gets from a public route.
@@ -59,6 +59,10 @@ pub(super) async fn admit(
     request: Request,
     next: Next,
 ) -> Response {
+    let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
+    if site.catalog.is_some() && route == Some(catalog::ROUTE) {
+        return next.run(request).await;
+    }
     let (mut request, body) = request.into_parts();
     let is_api = request.uri.path().starts_with(Console::API);
     let public = public(&request, is_api);

@@ -1,4 +1,4 @@
-//! The HTTP port: health checks, metrics and the console.
+//! The HTTP port: health checks, metrics, the console and the Iceberg catalog.
 //!
 //! It runs on its own thread, so that it responds however busy the network threads are, and so that encoding many
 //! metric series delays no Kafka client. Each connection carries one request. The number of connections, the header
@@ -10,7 +10,9 @@
 mod access;
 mod anonymous;
 mod api;
+mod authentication;
 mod body;
+mod catalog;
 mod cluster;
 mod connections;
 mod console;
@@ -18,6 +20,7 @@ mod key;
 mod login;
 mod monitoring;
 mod pages;
+mod policy;
 mod registry;
 mod remote_report;
 mod response;
@@ -222,8 +225,12 @@ async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, router: 
         Err(error) => return tracing::debug!("A connection from {peer} to the HTTP port failed: {error}"),
     };
     let shared = Arc::clone(&permits);
+    let client = site.catalog.as_ref().map(|catalog| catalog.client(&stream, caller));
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(caller);
+        if let Some(client) = &client {
+            request.extensions_mut().insert(Arc::clone(client));
+        }
         if let Permit::Request(slot) = &*shared.held.lock() {
             slot.wait_for_broker();
         }

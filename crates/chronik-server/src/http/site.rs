@@ -17,6 +17,7 @@ use chronik_security::{Principal, Secret};
 use chronik_types::TimestampMs;
 use parking_lot::Mutex;
 
+use super::catalog::Catalog;
 use super::key::Key;
 use super::login::{Credentials, Logins, Provider, security_of};
 use super::shared_state::SharedState;
@@ -52,6 +53,8 @@ pub struct Site {
     pub(super) logins: Option<Arc<Logins>>,
     /// Whether `console` uses `console.client.config`. If so, the metrics token grants access to it without a login.
     pub(super) has_client_config: bool,
+    /// The Iceberg catalog, which every broker serves.
+    pub(super) catalog: Option<Catalog>,
     pub(super) transports: Transports,
 }
 
@@ -117,6 +120,8 @@ impl Site {
         } else {
             Credentials::admin_only(config.admin_user_password())
         };
+        let state = SharedState::new(telemetry);
+        let catalog = Catalog::new(config, &listeners, kafka, &state)?;
         let tls = listeners.into_iter().find_map(|listener| listener.tls);
         let accepts_anonymous =
             with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
@@ -137,7 +142,6 @@ impl Site {
         if let Some(sampled) = root.as_ref().or(anonymous.as_ref()).filter(|_| config.console.is_some()) {
             sampled.start_sampling();
         }
-        let state = SharedState::new(telemetry);
         let logins = root.map(|root| {
             Arc::new(
                 Logins::new(
@@ -170,6 +174,7 @@ impl Site {
             guards_all_routes: config.http_port.is_none(),
             logins,
             has_client_config: config.console_client_config.is_some(),
+            catalog: Some(catalog),
             transports: Transports { tls, console_keys: keys },
         })
     }

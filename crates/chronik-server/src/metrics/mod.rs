@@ -28,6 +28,7 @@ mod schema_registry;
 mod security;
 mod share_groups;
 mod sockets;
+mod tables;
 mod traffic;
 
 use std::fmt;
@@ -252,6 +253,7 @@ impl Collector for NodeCollector {
         groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
         share_groups::collect(&mut into, node, &telemetry.remote_bounds, &telemetry.limits, &mut omitted)?;
         links::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
+        tables::collect(&mut into, node, &telemetry.limits, &mut omitted)?;
         if let Some(stats) = node.broker.registry.stats() {
             schema_registry::collect(&mut into, &stats)?;
         }

@@ -40,7 +40,7 @@ fn assert_rejected(properties: &str, jaas: &str, part: &str) {
     assert!(error.contains(part) && !error.contains("hunter2"), "{error}");
 }
 
-/// The users of the listeners A and B, and of the console.
+/// The users of the listeners A and B, the catalog and the console.
 fn users(config: &Config, mechanism: Mechanism) -> Vec<String> {
     let names = |listener: &ListenerAuthentication| {
         let users = listener.users.get(&mechanism).into_iter().flatten();
@@ -62,10 +62,10 @@ fn a_listeners_setting_overrides_its_section_which_overrides_the_general_section
         marked.clone().into(),
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(),
     ] {
-        assert_eq!(users(&read(&base, bytes).unwrap(), Mechanism::Plain), ["all", "b", "all+b"]);
+        assert_eq!(users(&read(&base, bytes).unwrap(), Mechanism::Plain), ["all", "b", "all+b", "all+b"]);
     }
     let own = format!("{base}listener.name.b.plain.sasl.jaas.config={PLAIN} user_own=\"x\" user_empty=\"\";");
-    assert_eq!(users(&read(&own, &jaas).unwrap(), Mechanism::Plain), ["all", "own", "all+own"]);
+    assert_eq!(users(&read(&own, &jaas).unwrap(), Mechanism::Plain), ["all", "own", "all+own", "all+own"]);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn users_of_a_controller_listener_are_not_client_users() {
         "",
     )
     .unwrap();
-    assert_eq!(users(&config, Mechanism::Plain), ["a", "b", "a+b"]);
+    assert_eq!(users(&config, Mechanism::Plain), ["a", "b", "a+b", "a+b"]);
     assert_eq!(config.jaas_plain_users("CONTROLLER")[0].0, "controller");
     assert_eq!(config.jaas_login("CONTROLLER", "PLAIN").unwrap().0, "u");
 }

@@ -3,6 +3,7 @@
 //! The proof is an HMAC of the credentials under the session's key. Only the browser has that key, so a stored proof
 //! allows no password guessing.
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use chronik_broker::config::ListenerAuthentication;
 use chronik_metadata::MetadataImage;
 use chronik_security::{PlainLogin, Principal, ScramMechanism, Secret};
@@ -56,6 +57,24 @@ impl Credentials {
     /// Whether the user still has the credentials of a proof.
     pub(super) fn verify(&self, image: &MetadataImage, key: &Key, user: &str, proof: &str) -> bool {
         self.is_configured(key, user, proof) || self.of_stored(image, key, user).as_deref() == Some(proof)
+    }
+
+    /// Verifies a proof that a client may have sent, and returns that of the same credentials under another key.
+    pub(in crate::http) fn convert(
+        &self,
+        image: &MetadataImage,
+        user: &str,
+        (from, proof): (&Key, &str),
+        to: &Key,
+    ) -> Option<String> {
+        let proofs = |key| {
+            let configured = self.configured.iter().filter(move |(name, _)| name == user);
+            configured
+                .map(move |(_, password)| of_password(key, user, password))
+                .chain(self.of_stored(image, key, user))
+        };
+        let matches = |known: &str| verify_slices_are_equal(known.as_bytes(), proof.as_bytes()).is_ok();
+        proofs(from).zip(proofs(to)).find_map(|(known, converted)| matches(&known).then_some(converted))
     }
 
     fn is_configured(&self, key: &Key, user: &str, proof: &str) -> bool {

@@ -74,7 +74,7 @@ pub(in crate::http) struct Passwords {
     clock: Clock,
     /// The name under which the broker knows the port's users.
     listener: Arc<str>,
-    pub(super) credentials: Credentials,
+    pub(in crate::http) credentials: Credentials,
     checks: Arc<Semaphore>,
     failures: Mutex<Failures>,
 }

@@ -3,10 +3,8 @@
 //! It has its own thread and limits, so that its clients never delay a health check. It authenticates a request, reads
 //! the body and passes both to the broker, which routes and authorizes it.
 
-mod authentication;
 mod body;
 mod media_types;
-mod policy;
 mod routes;
 mod server;
 
@@ -18,15 +16,15 @@ use chronik_net::Socket;
 use chronik_registry::REQUEST_BYTES_MAX;
 use chronik_types::log_event::PROGRESS;
 
-use self::authentication::Authentication;
-use self::policy::{Anonymous, Policy};
 use self::routes::Api;
 use self::server::Server;
 use super::HttpPort;
+use super::authentication::Authentication;
 use super::connections::Connections;
+use super::policy::{Anonymous, Policy};
 use super::site::origin_guard;
 use super::transport::Transports;
-use crate::config::Config;
+use crate::config::{Config, REGISTRY_LISTENER};
 use crate::health::Phase;
 use crate::metrics::{RegistryPortStats, Telemetry};
 use crate::threads::{OnPanic, Worker};
@@ -77,7 +75,7 @@ impl RegistryPort {
         let share = usize::try_from(config.memory().total / BUFFERED_DIVISOR).unwrap_or(usize::MAX);
         let (clock, sources) = (*telemetry.clock(), Arc::clone(telemetry));
         let api = Api {
-            authentication: Authentication::new(config, &listeners, telemetry)?,
+            authentication: Authentication::new(REGISTRY_LISTENER, config, &listeners, telemetry)?,
             guard: origin_guard(config),
             stats: Arc::clone(&stats),
             handle: Box::new(move |request, caller, done| {

@@ -10,21 +10,17 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response as HttpResponse;
 use axum::{Extension, Router};
 use chronik_broker::RegistryCaller;
-use chronik_console::{Origin, OriginGuard};
+use chronik_console::OriginGuard;
 use chronik_registry::Response;
-use hyper::header::{
-    ACCEPT_LANGUAGE, AUTHORIZATION, CONNECTION, CONTENT_TYPE, EXPECT, HeaderValue, USER_AGENT,
-    WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
-};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, EXPECT, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::authentication::{Authentication, Client};
 use super::{body, media_types};
+use crate::http::authentication::{Authentication, Client};
 use crate::http::connections::Slot;
-use crate::http::console;
 use crate::metrics::RegistryPortStats;
 
 /// How long the broker may take for a request. Its own timeouts are shorter.
@@ -60,7 +56,7 @@ impl Api {
 
     /// The checks that precede reading the body.
     async fn check(&self, client: &Client, request: &Parts) -> Result<RegistryCaller, Response> {
-        if let Some(reason) = self.origin_rejection(client, request) {
+        if let Some(reason) = client.origin_rejection(&self.guard, request) {
             return Err(Response::error(40301, &reason));
         }
         let principal = self.authentication.principal(client, request.headers.get(AUTHORIZATION)).await;
@@ -71,21 +67,6 @@ impl Api {
             Response::error(rejection.code(), &rejection.to_string())
         })?;
         Ok(RegistryCaller { principal, address: client.caller.address })
-    }
-
-    /// Applies the console's guard to browsers. Other clients may use any host name, such as that of a Kubernetes service.
-    fn origin_rejection(&self, client: &Client, request: &Parts) -> Option<String> {
-        // The registry has no page of its own that a proxy could hide.
-        let origin = Origin { is_preflighted: false, ..console::origin(request, client.caller) };
-        // Over plain HTTP, a page's GET to its own host name has neither of the first two headers.
-        let is_browser = origin.origin.is_some()
-            || origin.fetch_site.is_some()
-            || request.headers.contains_key(ACCEPT_LANGUAGE)
-                && request
-                    .headers
-                    .get(USER_AGENT)
-                    .is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
-        is_browser.then(|| self.guard.rejection(origin)).flatten()
     }
 }
 
@@ -132,16 +113,7 @@ fn check_body(request: &Parts, body: &Body) -> Result<(), Response> {
 
 async fn reject(client: &Client, request: &Parts, body: Body, rejection: Response) -> HttpResponse {
     let mut response = to_http(rejection);
-    if response.status() == StatusCode::UNAUTHORIZED {
-        let has_tokens = !client.accepted.token_listeners.is_empty();
-        let challenges = [
-            (client.accepted.passwords || !has_tokens).then_some("Basic realm=\"chronik\""),
-            has_tokens.then_some("Bearer realm=\"chronik\""),
-        ];
-        for challenge in challenges.into_iter().flatten() {
-            response.headers_mut().append(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
-        }
-    }
+    client.challenge(&mut response);
     if request.headers.contains_key(EXPECT) {
         // Reading would invite the client to send the body.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

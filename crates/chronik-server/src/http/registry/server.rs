@@ -17,12 +17,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tower_service::Service as _;
 
-use super::authentication::Client;
-use super::policy::Policy;
 use super::routes::Peer;
 use crate::config::REGISTRY_LISTENER;
+use crate::http::authentication::Client;
 use crate::http::connections::{Connections, Slot};
 use crate::http::login::audit;
+use crate::http::policy::Policy;
 use crate::http::transport::Transports;
 use crate::http::{ACCEPT_PAUSE_MS, HEADERS_MAX, HttpPort};
 use crate::metrics::Telemetry;

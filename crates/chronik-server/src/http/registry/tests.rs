@@ -11,12 +11,12 @@ use chronik_registry::{Request, Response};
 use hyper::header::HeaderValue;
 use serde_json::{Value, json};
 
-use super::authentication::{Client, Rejection};
-use super::policy::{Accepted, ListenerPolicy};
 use super::routes::Done;
 use super::*;
 use crate::config::{self, Command};
+use crate::http::authentication::{Client, Rejection};
 use crate::http::login::LoginError;
+use crate::http::policy::{Accepted, ListenerPolicy};
 use crate::http::transport::Caller;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -39,7 +39,7 @@ fn load(variables: &[(&str, &str)]) -> Config {
 }
 
 fn authentication(variables: &[(&str, &str)]) -> Authentication {
-    Authentication::new(&load(variables), &[], &Telemetry::new(Clock::start(), 1)).unwrap()
+    Authentication::new(REGISTRY_LISTENER, &load(variables), &[], &Telemetry::new(Clock::start(), 1)).unwrap()
 }
 
 fn serve(connections_max: usize, policy: Policy) -> Port {

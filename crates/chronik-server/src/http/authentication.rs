@@ -1,4 +1,5 @@
-//! Finds the principal of a request: from its password, its token or the connection's certificate, in this order.
+//! Finds the principal of a request to the schema registry or the catalog: from its password, its token or the
+//! connection's certificate, in this order.
 //!
 //! Clients send their credentials with every request, so a verified password is cached until it changes, and a token
 //! for a minute on its connection.
@@ -6,21 +7,26 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Once};
 
+use axum::response::Response;
 use chronik_broker::{Connection, Login, LoginOutcome};
+use chronik_console::{Origin, OriginGuard};
 use chronik_net::Clock;
 use chronik_security::{PlainLogin, Principal};
 use chronik_types::MonotonicMs;
-use hyper::header::HeaderValue;
+use hyper::StatusCode;
+use hyper::header::{ACCEPT_LANGUAGE, HeaderValue, USER_AGENT, WWW_AUTHENTICATE};
+use hyper::http::request::Parts;
 use parking_lot::Mutex;
 
+use super::anonymous::{by_scheme, parse_basic_login};
+use super::console;
+use super::key::Key;
+use super::login::sasl::{self, Presented};
+use super::login::{Credentials, LoginError, Passwords, Verified, audit};
 use super::policy::{Accepted, Anonymous};
-use crate::config::{Config, ListenerSettings, REGISTRY_LISTENER};
-use crate::http::anonymous::{by_scheme, parse_basic_login};
-use crate::http::key::Key;
-use crate::http::login::sasl::{self, Presented};
-use crate::http::login::{Credentials, LoginError, Passwords, Verified, audit};
-use crate::http::shared_state::SharedState;
-use crate::http::transport::Caller;
+use super::shared_state::SharedState;
+use super::transport::Caller;
+use crate::config::{Config, ListenerSettings};
 use crate::metrics::Telemetry;
 
 /// The maximum number of cached users. The cache is cleared when it is full.
@@ -53,11 +59,16 @@ pub(super) enum Rejection {
 impl Rejection {
     /// The registry's error code.
     pub(super) fn code(&self) -> u32 {
+        if *self == Self::ClearText { 40301 } else { self.status().into() }
+    }
+
+    /// The HTTP status.
+    pub(super) fn status(&self) -> u16 {
         match self {
             Self::Missing(_) | Self::NeedsTls | Self::WrongToken | Self::UnmappedCertificate(_) => 401,
-            Self::ClearText => 40301,
+            Self::ClearText => 403,
             Self::KeysUnavailable => 503,
-            Self::Login(error) => error.status().into(),
+            Self::Login(error) => error.status(),
         }
     }
 }
@@ -94,6 +105,35 @@ impl Client {
         Self { caller, accepted, previous: Mutex::default(), certificate_used: Once::new() }
     }
 
+    /// Applies the console's guard to browsers. Other clients may use any host name, such as that of a Kubernetes service.
+    pub(super) fn origin_rejection(&self, guard: &OriginGuard, request: &Parts) -> Option<String> {
+        // An API has no page of its own that a proxy could hide.
+        let origin = Origin { is_preflighted: false, ..console::origin(request, self.caller) };
+        // Over plain HTTP, a page's GET to its own host name has neither of the first two headers.
+        let is_browser = origin.origin.is_some()
+            || origin.fetch_site.is_some()
+            || request.headers.contains_key(ACCEPT_LANGUAGE)
+                && request
+                    .headers
+                    .get(USER_AGENT)
+                    .is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
+        is_browser.then(|| guard.rejection(origin)).flatten()
+    }
+
+    /// Names the accepted schemes in a response with status 401.
+    pub(super) fn challenge(&self, response: &mut Response) {
+        if response.status() == StatusCode::UNAUTHORIZED {
+            let has_tokens = !self.accepted.token_listeners.is_empty();
+            let challenges = [
+                (self.accepted.passwords || !has_tokens).then_some("Basic realm=\"chronik\""),
+                has_tokens.then_some("Bearer realm=\"chronik\""),
+            ];
+            for challenge in challenges.into_iter().flatten() {
+                response.headers_mut().append(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+            }
+        }
+    }
+
     /// The principal of a request without an accepted kind of `Authorization` header.
     fn principal(&self, needs_tls: bool) -> Result<Principal, Rejection> {
         let Accepted { anonymous, passwords, token_listeners, certificate } = &self.accepted;
@@ -120,6 +160,8 @@ impl Client {
 /// Authenticates requests.
 #[derive(Debug)]
 pub(super) struct Authentication {
+    /// The name under which the broker and the audit log know the API.
+    service: &'static str,
     state: Arc<SharedState>,
     clock: Clock,
     passwords: Arc<Passwords>,
@@ -134,6 +176,7 @@ pub(super) struct Authentication {
 
 impl Authentication {
     pub(super) fn new(
+        service: &'static str,
         config: &Config,
         listeners: &[ListenerSettings],
         telemetry: &Arc<Telemetry>,
@@ -142,7 +185,8 @@ impl Authentication {
         let credentials =
             Credentials::new(config.admin_user_password(), config.console_authentication(listeners));
         Ok(Self {
-            passwords: Passwords::new(&state, clock, REGISTRY_LISTENER, credentials),
+            passwords: Passwords::new(&state, clock, service, credentials),
+            service,
             state,
             clock,
             allows_clear_text: config.registry_allows_clear_text(),
@@ -150,8 +194,7 @@ impl Authentication {
                 .iter()
                 .filter_map(|it| it.tokens.as_ref())
                 .any(|it| it.rules.groups_claim.is_some()),
-            key: Key::generate()
-                .ok_or("cannot start the schema registry: the system's random source has failed")?,
+            key: Key::generate().ok_or("cannot serve HTTP: the system's random source has failed")?,
             verified: Mutex::default(),
         })
     }
@@ -186,8 +229,8 @@ impl Authentication {
         Ok(principal)
     }
 
-    fn audit(&self, client: &Client, protocol: &str, outcome: LoginOutcome<'_>) {
-        audit(&self.state.telemetry, REGISTRY_LISTENER, protocol, client.caller.address, outcome);
+    pub(super) fn audit(&self, client: &Client, protocol: &str, outcome: LoginOutcome<'_>) {
+        audit(&self.state.telemetry, self.service, protocol, client.caller.address, outcome);
     }
 
     fn needs_tls(&self, client: &Client) -> bool {
@@ -213,23 +256,63 @@ impl Authentication {
         let login =
             parse_basic_login(header).filter(|login| client.accepted.passwords && !login.user.is_empty());
         let token = by_scheme(header, "bearer").filter(|_| !client.accepted.token_listeners.is_empty());
-        let protocol = if login.is_some() { Login::PASSWORD } else { Login::BEARER };
         let grant = match (login, token) {
             (None, None) => return Ok(None),
-            (login, _) if self.needs_tls(client) => {
-                let user = login.as_ref().map(|login| login.user.as_str());
-                self.audit(
-                    client,
-                    protocol,
-                    LoginOutcome::Failed { user, cause: "the connection is not encrypted" },
-                );
-                return Err(Rejection::ClearText);
+            (Some(login), _) => Grant::Password(self.log_in(client, login).await?),
+            (None, Some(token)) => {
+                self.check_encryption(client, Login::BEARER, None)?;
+                let grant = self.check_token(client, token).await?;
+                self.audit(client, Login::BEARER, LoginOutcome::LoggedIn(&grant.principal()));
+                grant
             }
-            (Some(login), _) => Grant::Password(self.check_password(client.caller, login).await?),
-            (None, Some(token)) => self.check_token(client, token).await?,
         };
-        self.audit(client, protocol, LoginOutcome::LoggedIn(&grant.principal()));
         Ok(Some(grant))
+    }
+
+    /// Fails if a client may not send credentials on its connection.
+    pub(super) fn check_encryption(
+        &self,
+        client: &Client,
+        protocol: &str,
+        user: Option<&str>,
+    ) -> Result<(), Rejection> {
+        if self.needs_tls(client) {
+            self.audit(
+                client,
+                protocol,
+                LoginOutcome::Failed { user, cause: "the connection is not encrypted" },
+            );
+            return Err(Rejection::ClearText);
+        }
+        Ok(())
+    }
+
+    /// Authenticates a client whose connection accepts passwords.
+    pub(super) async fn log_in(
+        &self,
+        client: &Client,
+        login: PlainLogin,
+    ) -> Result<Arc<Verified>, Rejection> {
+        self.check_encryption(client, Login::PASSWORD, Some(&login.user))?;
+        let verified = self.check_password(client.caller, login).await?;
+        self.audit(client, Login::PASSWORD, LoginOutcome::LoggedIn(&verified.principal));
+        Ok(verified)
+    }
+
+    /// The proof of a login under a key that other nodes have too, unless the password has changed.
+    pub(super) fn export(&self, Verified { principal, proof }: &Verified, key: &Key) -> Option<String> {
+        self.passwords.credentials.convert(&self.state.image(), principal.name(), (&self.key, proof), key)
+    }
+
+    /// Reverses [`Self::export`].
+    pub(super) fn import(&self, principal: &Principal, proof: &str, key: &Key) -> Option<Verified> {
+        let proof = self.passwords.credentials.convert(
+            &self.state.image(),
+            principal.name(),
+            (key, proof),
+            &self.key,
+        )?;
+        Some(Verified { principal: principal.clone(), proof })
     }
 
     async fn check_password(&self, caller: Caller, login: PlainLogin) -> Result<Arc<Verified>, LoginError> {

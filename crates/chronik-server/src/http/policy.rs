@@ -1,4 +1,5 @@
-//! Decides which credentials the registry accepts: those that a Kafka listener would accept alone from the same client.
+//! Decides which credentials the schema registry and the catalog accept: those that a Kafka listener would accept alone
+//! from the same client.
 //!
 //! As in the console, one listener that requires credentials ends anonymous access. An open listener beside it is
 //! usually protected by a firewall, which may not cover this port.
@@ -10,10 +11,10 @@ use chronik_net::tls::{ClientAuth, LiveTls, Stream, TlsError, TlsSettings};
 use chronik_net::{ListenerSecurity, Socket};
 use chronik_security::Principal;
 
+use super::transport::Caller;
 use crate::config::{Config, ListenerSettings, REGISTRY_LISTENER};
-use crate::http::transport::Caller;
 
-/// How the registry accepts clients without credentials.
+/// How an API accepts clients without credentials.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Anonymous {
     #[default]
@@ -24,7 +25,11 @@ pub(super) enum Anonymous {
 
 impl Anonymous {
     pub(super) fn of(config: &Config, listeners: &[ListenerSettings]) -> Self {
-        if config.schema_registry_allow_anonymous || listeners.iter().any(|listener| listener.is_lenient) {
+        if config.schema_registry_allow_anonymous { Self::Always } else { Self::of_listeners(listeners) }
+    }
+
+    fn of_listeners(listeners: &[ListenerSettings]) -> Self {
+        if listeners.iter().any(|listener| listener.is_lenient) {
             Self::Always
         } else if !listeners.iter().all(ListenerSettings::is_anonymous) {
             Self::Never
@@ -68,7 +73,7 @@ pub(super) struct Accepted {
 }
 
 impl Policy {
-    /// Returns the policy and the port's TLS configuration. That has the certificate of the first TLS listener, and the
+    /// Returns the registry's policy and TLS configuration. That has the certificate of the first TLS listener, and the
     /// trust store of the first one that authenticates clients by certificate.
     pub(super) fn of(
         config: &Config,
@@ -76,6 +81,26 @@ impl Policy {
         sockets: &[Socket],
     ) -> Result<(Self, Option<Arc<LiveTls>>), TlsError> {
         let trusting = listeners.iter().find(|listener| listener.accepts_certificate_alone());
+        let trust_store = trusting.and_then(|listener| listener.tls.as_ref()?.trust_store.clone());
+        let client_auth = if trusting.is_some() { ClientAuth::Requested } else { ClientAuth::None };
+        let tls = listeners.iter().find_map(|listener| listener.tls.clone());
+        let tls = tls.map(|tls| {
+            LiveTls::open(REGISTRY_LISTENER.to_owned(), TlsSettings { trust_store, client_auth, ..tls })
+        });
+        Ok((Self::new(Anonymous::of(config, listeners), listeners, trusting, sockets), tls.transpose()?))
+    }
+
+    /// The policy of the catalog, whose port requests no certificates.
+    pub(super) fn of_catalog(listeners: &[ListenerSettings], sockets: &[Socket]) -> Self {
+        Self::new(Anonymous::of_listeners(listeners), listeners, None, sockets)
+    }
+
+    fn new(
+        anonymous: Anonymous,
+        listeners: &[ListenerSettings],
+        trusting: Option<&ListenerSettings>,
+        sockets: &[Socket],
+    ) -> Self {
         let policy_of = |listener: &ListenerSettings| {
             let mut sockets = sockets.iter().filter(|socket| socket.name == listener.name);
             let is_trusting = trusting.is_some_and(|trusting| trusting.name == listener.name);
@@ -93,18 +118,11 @@ impl Policy {
                     .map(|socket| Arc::clone(&socket.security)),
             }
         };
-        let trust_store = trusting.and_then(|listener| listener.tls.as_ref()?.trust_store.clone());
-        let client_auth = if trusting.is_some() { ClientAuth::Requested } else { ClientAuth::None };
-        let tls = listeners.iter().find_map(|listener| listener.tls.clone());
-        let tls = tls.map(|tls| {
-            LiveTls::open(REGISTRY_LISTENER.to_owned(), TlsSettings { trust_store, client_auth, ..tls })
-        });
-        let anonymous = Anonymous::of(config, listeners);
         // The first listener that accepts a token determines its groups.
         let mut listeners: Vec<_> = listeners.iter().collect();
         listeners
             .sort_by_key(|it| it.tokens.as_ref().is_none_or(|tokens| tokens.rules.groups_claim.is_none()));
-        Ok((Self { anonymous, listeners: listeners.into_iter().map(policy_of).collect() }, tls.transpose()?))
+        Self { anonymous, listeners: listeners.into_iter().map(policy_of).collect() }
     }
 
     /// The credentials that are valid on a connection.
