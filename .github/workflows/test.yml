@@ -32,7 +32,7 @@ jobs:
             "--long chaos crash upgrade tests/kraft",
             "--long tests/clients tests/groups tests/transactions",
             "--long remote link",
-            "--long registry",
+            "--long registry tests/tables",
             "advisories"
           ]') }}
     runs-on: ubuntu-24.04

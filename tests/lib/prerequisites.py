@@ -65,7 +65,7 @@ def kafka_libs() -> Path:
 
 
 def jars(name: str) -> Path:
-    """Return the directory of the jars of `streams`, `connect`, `flink`, `avro` or `tiered-storage`."""
+    """Return the directory of the jars of a prerequisite, such as `streams`, `connect` or `iceberg`."""
     program("java", "default-jdk-headless")
     return installed(CACHE / name / "libs", name)
 
@@ -78,6 +78,11 @@ def debian_plugins(package: str, directory: str) -> Path | None:
 def old_kafka_python() -> Path:
     """Return the Python interpreter of the environment with kafka-python 2.0.2."""
     return installed(CACHE / "venv/kafka-python-2.0.2/bin/python", "kafka-python-2.0.2")
+
+
+def iceberg_python() -> Path:
+    """Return the Python interpreter of the environment with PyIceberg and DuckDB."""
+    return installed(CACHE / "venv/iceberg/bin/python", "iceberg-python")
 
 
 def kafkajs() -> Path:

@@ -21,7 +21,7 @@ FEATURES = """
     produce-and-fetch idempotence topic-configs retention compaction log-storage log-directories client-limits
     replication metadata-quorum dedicated-controllers cluster-identity scaling reassignment balancing racks upgrades
     classic-groups consumer-protocol share-groups dead-letters streams-groups transactions
-    tiered-storage restore links import
+    tiered-storage restore links import tables
     tls sasl oauthbearer acls quotas registry-port registry-security
     kerberos strimzi-oauth delegation-tokens client-telemetry audit-log group-acls single-sign-on
     controller-listener topic-policy
