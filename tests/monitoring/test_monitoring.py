@@ -89,7 +89,7 @@ class Prometheus:
 
 @pytest.fixture(scope="module")
 def cluster(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with HTTP ports, remote storage and a schema registry, under the demo workload."""
+    """Three nodes with HTTP ports, remote storage, a schema registry and a table, under the demo workload."""
     bucket = tmp_path_factory.mktemp("bucket")
     with Cluster(binary) as cluster:
         for node, port in zip(cluster.nodes, free_ports(3), strict=True):
@@ -100,6 +100,8 @@ def cluster(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         cluster.start()
         with RegistryPort(cluster.nodes[0]) as registry:
             eventually("a schema is registered", lambda: registry.register("orders-value").status == 200)
+        create = [str(binary), "topic", "create", "table", "--config", "iceberg.mode=text", "-b", cluster.bootstrap]
+        eventually("a table is created", lambda: subprocess.run(create, check=False).returncode == 0)
         with Scene(cluster.bootstrap):
             yield cluster
 

@@ -334,3 +334,48 @@ groups:
         annotations:
           summary: "{{ $value }} partitions cannot be read or written until their leaders have read from the bucket"
           runbook: docs/troubleshooting.md#remote-waiting
+      - alert: TableStalled
+        expr: max by (job, topic) (chronik_table_overdue_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Rows of the table {{ $labels.topic }} are {{ $value | humanizeDuration }} overdue"
+          runbook: docs/troubleshooting.md#tables
+      - alert: TablePaused
+        expr: max by (job, topic, state) (chronik_table_state{state=~"paused|failing"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The table {{ $labels.topic }} is {{ $labels.state }}"
+          runbook: docs/troubleshooting.md#tables
+      - alert: TableGap
+        expr: >-
+          max by (job, topic) (chronik_table_gap_records) > 0
+          unless max by (job, topic) (chronik_table_gap_records)
+          == max by (job, topic) (last_over_time(chronik_table_gap_records[1h] offset 1d))
+        labels: {severity: critical}
+        annotations:
+          summary: "The topic {{ $labels.topic }} deleted {{ $value }} offsets before its table read them"
+          runbook: docs/troubleshooting.md#table-gaps
+      - alert: TableMissedTombstones
+        expr: max by (job, topic) (chronik_table_missed_tombstones) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The table {{ $labels.topic }} may still have rows of deleted keys"
+          runbook: docs/troubleshooting.md#table-gaps
+      - alert: TableInvalidRows
+        expr: >-
+          max by (job, topic) (chronik_table_invalid_rows) > 0
+          unless max by (job, topic) (chronik_table_invalid_rows)
+          == max by (job, topic) (last_over_time(chronik_table_invalid_rows[1h] offset 20m))
+        labels: {severity: warning}
+        annotations:
+          summary: "The table {{ $labels.topic }} gets records that cannot be decoded; {{ $value }} so far"
+          runbook: docs/troubleshooting.md#table-invalid-rows
+      - alert: TablePublishingFails
+        expr: sum by (job) (chronik_table_publish_failing) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} tables cannot be published to the other catalog"
+          runbook: docs/troubleshooting.md#table-publishing
