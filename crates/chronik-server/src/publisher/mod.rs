@@ -46,20 +46,11 @@ impl RestPublisher {
 impl Publisher for RestPublisher {
     fn publish(&self, name: &str, metadata_url: &str, done: PublishDone) {
         let (catalog, name, location) = (Arc::clone(&self.catalog), name.to_owned(), metadata_url.to_owned());
-        let done = Arc::new(Mutex::new(Some(done)));
-        let finish = move |outcome: Result<(), String>| {
-            if let Some(done) = done.lock().take() {
-                done(outcome);
-            }
-        };
-        let fail = finish.clone();
-        let job = move || {
+        // If no thread starts, the pool logs that and drops `done`, and the broker tries again.
+        (self.pool)(Box::new(move || {
             let outcome = catalog.publish(&name, &location, Deadline::after(TIMEOUT));
-            finish(outcome.map_err(|cause| format!("catalog {}: {cause}", catalog.url)));
-        };
-        if !(self.pool)(Box::new(job)) {
-            fail(Err("cannot start a thread; check the limits on threads and memory".to_owned()));
-        }
+            done(outcome.map_err(|cause| format!("catalog {}: {cause}", catalog.url)));
+        }));
     }
 }
 

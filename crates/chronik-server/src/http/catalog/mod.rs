@@ -150,7 +150,8 @@ impl Catalog {
     }
 
     async fn principal(&self, client: &Client, request: &Parts) -> Result<Principal, Rejection> {
-        let header = request.headers.get(AUTHORIZATION);
+        // Without a credential, PyIceberg sends this header.
+        let header = request.headers.get(AUTHORIZATION).filter(|it| *it != "Bearer None");
         let token = header.and_then(|it| by_scheme(it, "bearer"));
         if let Some(token) = token.filter(|it| client.accepted.passwords && it.starts_with(tokens::PREFIX)) {
             return Ok(self.tokens.check(client, token)?.principal);

@@ -87,7 +87,9 @@ impl Catalog {
             (Some(login), _) => self.authentication.log_in(client, login).await?,
             (None, Some(token)) => self.tokens.check(client, token)?.into(),
             (None, None) => {
-                return Err(Rejection::Missing("send a user as client_id, and the password as client_secret"));
+                return Err(Rejection::Missing(
+                    "send a user as client_id, and the password as client_secret",
+                ));
             }
         };
         Ok(self.tokens.issue(&verified).await?)

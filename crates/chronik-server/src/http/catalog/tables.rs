@@ -94,7 +94,9 @@ impl Tables<'_> {
         })?;
         let loading = async {
             let _permit = loads.acquire().await;
-            Box::pin(versions::newest(&place)).await
+            let version = Box::pin(versions::newest(&place)).await?;
+            // A corrupt file must not become a part of the response.
+            version.map(|version| version.summary().map(|_| version)).transpose()
         };
         match timeout(LOAD_TIMEOUT, loading).await {
             Ok(Ok(Some(version))) => {
