@@ -28,6 +28,7 @@ from soak_clients import Clients, compile_java
 from soak_cluster import STALL_S, TIERED
 from soak_faults import Faults
 from soak_resources import GROWS, Resources
+from table_readers import Readers
 
 from prerequisites import CACHE, ROOT
 
@@ -79,6 +80,7 @@ class Soak:
     def __init__(self, options: argparse.Namespace, binary: Path) -> None:
         self.options, self.binary = options, binary
         self.failures: list[str] = []
+        self.audit_event_count = 0
         self.scratch, self.bucket = options.output / "clients", options.output / "bucket"
         self.scratch.mkdir(parents=True)
         # Restarts must not pick up a later build.
@@ -160,9 +162,29 @@ class Soak:
         for ledger in clients.ledgers:
             if ledger.read_count == 0:
                 self.fail(f"{ledger.name}: no record was read")
+        self.verify_tables()
         clients.kill()
         self.cluster.stop()
         self.cluster.check_logs()
+        self.verify_audit_logs()
+
+    def verify_tables(self) -> None:
+        """Wait until the tables have the records that the consumer has read."""
+        self.log("verifying the tables")
+        deadline = time.monotonic() + STALL_S
+        with Readers(self.options.output) as readers:
+            while problem := self.clients.tables.compare(readers, self.cluster.nodes[0]):
+                if time.monotonic() > deadline:
+                    self.fail(problem)
+                    return
+                time.sleep(SAMPLE_S)
+
+    def verify_audit_logs(self) -> None:
+        """Check that each node has written events, and that they include the new topics."""
+        logs = [Path(node.settings["CHRONIK_AUDIT_LOG"]).read_bytes() for node in self.cluster.nodes]
+        self.audit_event_count = sum(log.count(b"\n") for log in logs)
+        if not all(logs) or not any(b'"CreateTopics"' in log for log in logs):
+            self.fail("an audit log is empty, or none has a CreateTopics event")
 
     def wait(self, label: str, check: Callable[[], bool]) -> None:
         """Poll until a condition holds."""
@@ -224,6 +246,9 @@ class Soak:
             *(f"  {count} aborted after {error}" for error, count in clients.abortable_errors.most_common(10)),
             f"Producer id changes: {len(clients.producer_ids[1:])}, ids {clients.producer_ids}",
             "Records read: " + ", ".join(f"{ledger.read_count} of {ledger.name}" for ledger in clients.ledgers),
+            "Table rows: "
+            + (", ".join(f"{count} of {it}" for it, count in clients.tables.row_counts.items()) or "unread"),
+            f"Audit events: {self.audit_event_count}",
             f"Churn: {clients.churn_rounds} rounds, {clients.deadlocks} restarts after librdkafka's known deadlock",
             "Resources:",
         ]

@@ -14,6 +14,7 @@ import streams_application
 from client_processes import Client
 from soak_cluster import APPLICATION, IDEMPOTENT, INPUT, LAG_S, OUTPUT, PARTITIONS, TIERED
 from soak_ledger import Ledger
+from soak_tables import Tables
 
 import prerequisites
 from cluster import Cluster
@@ -56,6 +57,7 @@ class Clients:
             for letter, (name, _) in PRODUCERS.items()
         }
         self.ledgers = [self.transactions, self.words, *self.idempotent.values()]
+        self.tables = Tables()
         self.producer_ids: list[int] = []
         self.abortable_errors: Counter[str] = Counter()
         self.churn_rounds = self.deadlocks = 0
@@ -185,6 +187,8 @@ class Clients:
                 self.fail(f"Java: {line}")
 
     def _on_record(self, reader: str, topic: str, partition: int, key: str, value: str) -> None:
+        if reader == "live":
+            self.tables.on_record(topic, partition, key, value)
         letter, _, number = value.partition(":")
         if topic == TIERED and value.isdigit():
             self.transactions.read(reader, partition, int(value))

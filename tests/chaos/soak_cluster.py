@@ -42,27 +42,31 @@ CONFIGS = LONG_BROKER_SESSION | {
 APPLICATION = "counter"
 TIERED, IDEMPOTENT, INPUT, OUTPUT = "transactions", "idempotent", f"{APPLICATION}-input", f"{APPLICATION}-output"
 PARTITIONS = {TIERED: 12, IDEMPOTENT: 3, INPUT: 3, OUTPUT: 3}
-TIERED_CONFIGS = {"remote.storage.enable": "true", "local.retention.ms": "15000"}
+TABLE = {"iceberg.mode": "text", "iceberg.commit.interval.ms": "15000", "iceberg.snapshot.retention.ms": "120000"}
+TOPIC_CONFIGS = {
+    TIERED: TABLE | {"remote.storage.enable": "true", "local.retention.ms": "15000"},
+    # Compaction would remove counts before the consumer has verified them.
+    OUTPUT: TABLE | {"iceberg.upsert": "true"},
+}
 # A reader that pauses this long finds its next records only in the bucket.
 LAG_S = 150
 
 
 def new_cluster(binary: Path, directory: Path, bucket: Path) -> Cluster:
-    """Return three unstarted nodes with a bucket and the schema registry."""
+    """Return three unstarted nodes with a bucket, the schema registry and an audit log."""
     bucket.mkdir()
     cluster = Cluster(binary, settings=settings_of(CONFIGS | {"remote.storage.url": bucket.as_uri()}), parent=directory)
     probes.enable(cluster.nodes)
     for node in cluster.nodes:
         node.settings[registry_port.PORT] = str(free_port())
+        node.settings["CHRONIK_AUDIT_LOG"] = str(directory / f"audit-{node.node_id}.json")
     return cluster
 
 
 def create_topics(cluster: Cluster) -> None:
     """Create the topics that last for the whole run."""
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    topics = [
-        NewTopic(name, count, 3, config=TIERED_CONFIGS if name == TIERED else {}) for name, count in PARTITIONS.items()
-    ]
+    topics = [NewTopic(name, count, 3, config=TOPIC_CONFIGS.get(name, {})) for name, count in PARTITIONS.items()]
     for future in admin.create_topics(topics, request_timeout=STALL_S).values():
         future.result()
     cluster.catch_up()

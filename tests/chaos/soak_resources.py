@@ -24,10 +24,11 @@ LEVELS_OFF, GROWS, TOO_SHORT = "levels off", "grows", "too short to tell"
 Series = list[tuple[float, int]]
 
 
-def directory_usage(directory: Path) -> dict[str, int]:
+def directory_usage(directory: Path, excluded: str = "") -> dict[str, int]:
     """Return the allocated bytes and the number of files, which may be deleted meanwhile."""
     sizes = []
-    for parent, _, names in os.walk(directory):
+    for parent, children, names in os.walk(directory):
+        children[:] = [child for child in children if child != excluded]
         for name in names:
             with contextlib.suppress(OSError):
                 sizes.append(Path(parent, name).stat().st_blocks * 512)
@@ -69,7 +70,9 @@ class Resources:
 
     def sample(self, at_s: float) -> None:
         """Take one sample of everything."""
-        usages = [("bucket", 0, directory_usage(self.bucket))]
+        usages = [("bucket", 0, directory_usage(self.bucket, excluded="iceberg"))]
+        # The append table keeps all its rows, so only the number of files can level off.
+        usages.append(("tables", 0, {"files": directory_usage(self.bucket / "iceberg")["files"]}))
         for node in self.nodes:
             owner = f"node {node.node_id}"
             usages += [(owner, node.pid(), process_usage(node)), (owner, 0, directory_usage(node.data_dir))]

@@ -14,7 +14,7 @@ from prerequisites import ROOT
 pytestmark = [
     pytest.mark.suite("soak"),
     pytest.mark.long,
-    pytest.mark.needs("streams"),
+    pytest.mark.needs("streams", "iceberg-python"),
     pytest.mark.heavy,
     pytest.mark.chronik_only,
 ]
@@ -28,3 +28,4 @@ def test_brief_soak_verifies_every_record_across_the_epoch_limit(binary: Path, l
     report = (output / "report.txt").read_text()
     for words in ("Result: passed", "Producer id changes: 1,", "× rolling restart", "× kill", "too short to tell"):
         assert words in report
+    assert "13 of counter-output" in report

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+from soak_cluster import OUTPUT, TIERED
 from soak_ledger import Ledger
 from soak_resources import GROWS, LEVELS_OFF, MIB, TOO_SHORT, Series, judge
+from soak_tables import Tables
 
 pytestmark = [pytest.mark.suite("soak-checks"), pytest.mark.full, pytest.mark.no_server]
 
@@ -80,3 +82,16 @@ def test_leak_is_reported_although_a_restart_resets_it() -> None:
 def test_short_incarnations_get_no_verdict(incarnations: int) -> None:
     stretches = [range(10 * index, 10 * index + 10) for index in range(incarnations)]
     assert judge("memory", [memory(minutes, lambda _: 30) for minutes in stretches])[0] == TOO_SHORT
+
+
+@pytest.mark.parametrize(
+    ("topic", "right", "wrong"),
+    [(TIERED, "123", ["", "12", "1223", "132", "124"]), (OUTPUT, "3", ["", "2", "23", "33"])],
+)
+def test_table_with_missing_repeated_or_outdated_rows_is_detected(topic: str, right: str, wrong: list[str]) -> None:
+    tables = Tables()
+    for value in "123":
+        tables.on_record(topic, 0, "key", value)
+    for values in [right, *wrong]:
+        rows = [{"kafka_partition": 0, "kafka_key": b"key", "value": value} for value in values]
+        assert (tables.difference(topic, rows) is None) == (values == right)
