@@ -12,6 +12,7 @@ cases, by group:
               stall-follower stall-controller stall-all (three nodes whose metadata disks stall; needs root)
               acks window new-replica (three distant nodes)
   operations  start acls (one node), latency-3 produce-100-3 produce-1k-3 transactions catch-up kill-leader (three)
+  tables      table-bulk table-latency table-commits (an Iceberg table, beside iceberg-kafka-connect)
   builds      the CPU time of two builds under simultaneous load; needs --beside
   all         all of these
 
@@ -45,6 +46,7 @@ import compare_docs
 import compare_node
 import compare_operations
 import compare_pairs
+import compare_tables
 import compare_traffic
 import compare_zones
 from compare_chart import chart
@@ -64,6 +66,7 @@ GROUPS = {
     "cluster": list(compare_cluster.CASES),
     "conditions": [*compare_disk.CASES, *compare_zones.CASES],
     "operations": ["start", "acls", *compare_operations.CASES],
+    "tables": list(compare_tables.CASES),
     "builds": ["builds"],
 }
 GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
@@ -83,6 +86,7 @@ SETUPS: list[tuple[list[str], Callable[[Options, dict[str, Path], list[str]], St
     (list(compare_zones.CASES), compare_zones.started),
     (GROUPS["cluster"], lambda options, *_: contextlib.nullcontext(lambda it: compare_cluster.CASES[it](options))),
     (list(compare_operations.CASES), compare_operations.started),
+    (GROUPS["tables"], compare_tables.started),
     (list(SEPARATE), lambda options, programs, _: contextlib.nullcontext(lambda it: SEPARATE[it](options, programs))),
 ]
 
@@ -95,7 +99,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("cases", nargs="*", default=["traffic"], metavar="CASE", help="cases or groups to run (default: traffic)")
     other = parser.add_mutually_exclusive_group()
-    other.add_argument("--chronik-only", action="store_true", help="do not run Kafka")
+    other.add_argument("--chronik-only", action="store_true", help="do not run Kafka or its connector")
     other.add_argument("--beside", type=Path, metavar="BINARY", help="run another chronik-server in place of Kafka")
     add("--set", action="append", default=[], metavar="NAME=VALUE", help="configure Chronik, but not --beside")
     add("--rounds", type=int, default=5, help="measure each system this many times (default: 5)")
@@ -149,6 +153,9 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
         needs.append("openssl")
     if ON_CLOUD_DISKS.intersection(arguments.cases):
         needs.append("cloud-disk")
+    runs_connector = not (arguments.beside or arguments.chronik_only)
+    if compare_tables.CASES.keys() & arguments.cases:
+        needs += ["iceberg-python", *(["connect", "iceberg-connector"] if runs_connector else [])]
     subprocess.run([ROOT / "scripts/install-test-tools", *needs], check=True)
     if arguments.beside:
         others["other"] = arguments.beside
@@ -164,7 +171,9 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
         os.sync()
     pairs = (setting.split("=", 1) for setting in arguments.set)
     settings = {"CHRONIK_" + name.upper().replace(".", "_"): value for name, value in pairs}
-    options = Options(binary, go_suite(), arguments.rounds, arguments.scale, arguments.warm_up, settings)
+    options = Options(
+        binary, go_suite(), arguments.rounds, arguments.scale, arguments.warm_up, settings, runs_connector
+    )
     return options, {"chronik": binary, **others}
 
 

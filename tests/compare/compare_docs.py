@@ -23,6 +23,7 @@ SECTIONS: dict[str, dict[str, Callable[[Results], str]]] = {
         "level": compare_report.level_or_ahead,
         "cluster": partial(compare_report.cluster_table, has_targets=False),
         "tls": compare_report.tls_table,
+        "tables": partial(compare_report.tables_table, has_targets=False),
         "runs": compare_report.runs,
     },
     "docs/sizing.md": {"costs": compare_sizing.costs_table, "examples": compare_sizing.examples_table},

@@ -118,8 +118,17 @@ OPERATIONS = [
     ("catch-up", "others_in_sync", "Fewest other replicas in sync meanwhile"),
     ("kill-leader", "seconds", "`kill -9` of a leader: seconds until a record is acknowledged"),
 ]
+# Case, metric, label, Chronik's maximum, and whether that is a multiple of the connector's result.
+TABLES: list[tuple[str, str, str, float | None, bool]] = [
+    ("table-bulk", "cpu_s_gb", "Added CPU s/GB", 0.33, True),
+    ("table-bulk", "peak_mib", "Added peak memory, MiB", 128, False),
+    ("table-bulk", "parquet_mb", "Parquet per pass, MB", 1.25, True),
+    ("table-latency", "seconds", "Produce to query with all intervals at 1 s, seconds", 5, False),
+    ("table-commits", "commits", "Small commits in the same time", None, False),
+    ("table-commits", "files", "Live files after these commits", 30, False),
+]
 THROUGHPUTS = {"mb_s", "batches_round_trip", "replica_mb", "link_mb"}
-COUNTS = {"rejected", "leader_changes"}
+COUNTS = {"rejected", "leader_changes", "commits", "files"}
 
 
 def values(results: Results, case: str, metric: str, system: str = "chronik") -> list[float]:
@@ -401,6 +410,22 @@ def access_table(results: Results) -> str:
     return table(head, lines)
 
 
+def tables_table(results: Results, has_targets: bool = True) -> str:
+    """Format the results of the group `tables`."""
+    head, lines = ["Iceberg table", "Chronik", "Connector", *["Target", "Met"] * has_targets], []
+    for case, metric, label, target, is_ratio in TABLES:
+        ours, theirs = (values(results, case, metric, it) for it in ("chronik", "connector"))
+        if not ours:
+            continue
+        row, judged = Row(case, metric, label, target, ours, theirs, math.nan), ["", ""]
+        if target and not is_ratio:
+            judged = [f"≤ {target:g}", verdict(statistics.median(ours) <= target)]
+        elif target and theirs:
+            judged = [f"≤ {target:g} × connector", f"{verdict(row.is_met())} ({row.ratio:.2f})"]
+        lines.append([label, *[*row.figures(), ""][:2], *judged][: len(head)])
+    return table(head, lines)
+
+
 def runs(results: Results) -> str:
     """Describe the runs that the results come from."""
     cases: dict[str, list[str]] = {}
@@ -414,5 +439,5 @@ def runs(results: Results) -> str:
 def report(results: Results) -> str:
     """Format everything that was measured."""
     sections = (runs, traffic_table, node_table, conditions_table, level_or_ahead, cluster_table, tls_table)
-    parts = [section(results) for section in (*sections, access_table, operations_table, builds_table)]
+    parts = [section(results) for section in (*sections, access_table, operations_table, tables_table, builds_table)]
     return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

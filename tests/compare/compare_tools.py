@@ -52,6 +52,8 @@ class Options:
     warm_up_s: float
     # Environment variables for `binary`.
     settings: dict[str, str] = field(default_factory=dict)
+    # Whether the group `tables` also measures iceberg-kafka-connect.
+    runs_connector: bool = False
 
     def scaled(self, count: float) -> int:
         """Scale a count, to at least 1."""

@@ -21,6 +21,7 @@ from compare_node import alternate, running, warm_up_jvm
 from compare_report import (
     CONDITIONS,
     OPERATIONS,
+    TABLES,
     TARGETS,
     Results,
     builds_table,
@@ -31,6 +32,7 @@ from compare_report import (
     node_table,
     rows,
     rows_of,
+    tables_table,
     traffic_table,
 )
 from compare_sizing import DESCRIPTIONS, Example, unit_costs
@@ -259,8 +261,24 @@ def test_the_documentation_matches_the_published_results() -> None:
     assert not stale, "run scripts/compare --render docs/performance.json --update-docs"
 
 
+def test_table_targets_are_absolute_or_relative_to_the_connector() -> None:
+    assert "| yes (0.33) |" in tables_table(measured("table-bulk", "cpu_s_gb", chronik=[33], connector=[100]))
+    assert "| **no** (0.34) |" in tables_table(measured("table-bulk", "cpu_s_gb", chronik=[34], connector=[100]))
+    assert "| 31 |  | ≤ 30 | **no** |" in tables_table(measured("table-commits", "files", chronik=[31]))
+
+
+@pytest.mark.long
+@pytest.mark.needs("connect", "iceberg-connector", "iceberg-python")
+def test_a_tiny_run_of_the_tables_measures_both_systems(binary: Path, tmp_path: Path) -> None:
+    done = compare(binary, "tables", "--scale=0.01", "--rounds=1", "--output", tmp_path)
+    assert done.returncode == 0, done.stderr
+    results = json.loads((tmp_path / "results.json").read_text())
+    for case, metric, *_ in TABLES:
+        assert [len(results[case]["samples"][it][metric]) for it in ("chronik", "connector")] == [1, 1]
+
+
 def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tmp_path: Path) -> None:
-    cases = set(GROUPS["all"]) - ON_CLOUD_DISKS
+    cases = set(GROUPS["all"]) - ON_CLOUD_DISKS - set(GROUPS["tables"])
     done = compare(binary, *cases, "--beside", binary, "--scale=0.002", "--rounds=1", "--output", tmp_path)
     assert done.returncode == 0, done.stderr
     results = json.loads((tmp_path / "results.json").read_text())
