@@ -100,7 +100,9 @@ public class TableReader {
             for (Record record : records) {
                 var row = (Map<?, ?>) plain(record.struct(), record);
                 // The library adds the columns that it needs for filters and deletes.
-                row.remove("_pos");
+                if (table.schema().findField("_pos") == null) {
+                    row.remove("_pos");
+                }
                 if (!columns.isEmpty()) {
                     row.keySet().removeIf(name -> columns.stream().noneMatch(((String) name)::equalsIgnoreCase));
                 }

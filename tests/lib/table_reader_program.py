@@ -118,6 +118,11 @@ def encode_avro(schema: Any, values: list[Any]) -> list[bytes]:
     return [output.getvalue() for output in outputs]
 
 
+def decode_avro(schema: Any, values: list[bytes]) -> list[Any]:
+    parsed = fastavro.parse_schema(schema)
+    return [fastavro.schemaless_reader(io.BytesIO(value), parsed) for value in values]
+
+
 def read_avro(data: bytes) -> tuple[dict[str, str], list[Any]]:
     """Return the header and the records of an Avro file."""
     reader = fastavro.reader(io.BytesIO(data))
@@ -126,7 +131,7 @@ def read_avro(data: bytes) -> tuple[dict[str, str], list[Any]]:
 
 def main() -> None:
     functions: dict[str, Callable[..., Any]] = {"pyiceberg": read_pyiceberg, "duckdb": read_duckdb, "sql": sql}
-    functions |= {"encode_avro": encode_avro, "read_avro": read_avro}
+    functions |= {"encode_avro": encode_avro, "decode_avro": decode_avro, "read_avro": read_avro}
     while True:
         try:
             name, arguments = pickle.load(sys.stdin.buffer)

@@ -143,7 +143,7 @@ class Table(RemoteTopic):
         errors: list[object] = []
         for record in records:
             fields = {"partition": 0} | (record if isinstance(record, dict) else {"value": record})
-            producer.produce(self.name, on_delivery=lambda error, _: error and errors.append(error), **fields)
+            producer.produce(self.name, on_delivery=lambda error, _: errors.extend([error] if error else []), **fields)
         expect("unsent records and errors", (producer.flush(TIMEOUT_S), errors), (0, []))
 
     def consume(self) -> list[Row]:
@@ -187,14 +187,39 @@ class Table(RemoteTopic):
         """Return the table's offsets, gaps and counts."""
         return json.loads(self.metadata()["properties"]["chronik.progress"])
 
+    def await_state(self, state: str) -> dict[str, Any]:
+        """Wait until `chronik table describe` reports a state, and return the description."""
+
+        def describe() -> dict[str, Any]:
+            done = self.site.chronik("table", "describe", self.name, "--format", "json")
+            assert done.stdout and json.loads(done.stdout)["state"] == state, done.stdout + done.stderr
+            return json.loads(done.stdout)
+
+        return until_reported(describe)
+
+    def commit(self, records: Iterable[bytes | dict[str, Any]]) -> None:
+        """Produce records, and wait until the table has them."""
+        self.send(records)
+        self.await_committed()
+
+    def await_merge(self) -> None:
+        """Wait until a snapshot has replaced data files."""
+
+        def is_merged() -> bool:
+            summaries = [it["summary"] for it in self.metadata()["snapshots"]]
+            return any(it["operation"] == "replace" and int(it.get("deleted-data-files", 0)) for it in summaries)
+
+        eventually(f"files of {self.name} are merged", is_merged)
+
     def await_committed(self, timeout_s: float = TIMEOUT_S) -> None:
         """Wait until the table has reached the current end of each partition."""
         ends = [self.offset(LATEST, partition) for partition in self.partitions]
 
         def has_reached() -> bool:
-            time.sleep(0.1)
             offsets = [it["next_offset"] for it in self.progress()["positions"]]
-            assert all(at >= end for at, end in zip_longest(offsets, ends, fillvalue=0)), f"it is at {offsets}"
+            if any(at < end for at, end in zip_longest(offsets, ends, fillvalue=0)):
+                time.sleep(0.1)
+                raise AssertionError(f"it is at {offsets}")
             return True
 
         eventually(f"the table of {self.name} reaches the offsets {ends}", has_reached, timeout_s)

@@ -5,6 +5,7 @@ A test that uses `readers` needs `iceberg-python`, and `iceberg` for Java. One t
 
 from __future__ import annotations
 
+import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
@@ -26,6 +27,12 @@ def table_logs(pytestconfig: pytest.Config, worker_id: str) -> Path:
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
     return directory
+
+
+@pytest.fixture(scope="session")
+def scale() -> float:
+    """The factor for the numbers of kills, tables and records in the large tests: `TABLES_SCALE`, or 1."""
+    return float(os.environ.get("TABLES_SCALE") or 1)
 
 
 @pytest.fixture(scope="session")
