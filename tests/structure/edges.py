@@ -42,12 +42,12 @@ COMPOSITION = {"assembly", "broker", "quorum_lease"}
 # The broker's top module. It may use every other module, and it alone may use `chronik-raft`.
 BROKER_TOP = "node"
 SERVER = [
-    ["os", "http_client", "node_sources"],
+    ["os", "http_client", "node_sources", "text"],
     ["memory"],
     ["config"],
     ["client_limits", "health", "logging", "quorum", "remote_storage"],
     ["import", "metrics", "threads"],
-    ["http", "link_client", "peers", "replica_client"],
+    ["http", "link_client", "peers", "publisher", "replica_client"],
     ["listeners"],
     ["process"],
     ["node"],
