@@ -12,7 +12,7 @@ use super::control::{Control, Outcome};
 use super::directory::{self, Directory};
 use super::node::Node;
 use super::settings::Settings;
-use super::{Arguments, Failure};
+use super::{Arguments, DEMO_MARKER, Failure, bucket};
 use crate::output::note;
 
 /// The interval at which a wait checks its condition.
@@ -41,7 +41,7 @@ impl Cluster {
     /// Starts the nodes, and waits until all of them and their registries are ready.
     pub(super) fn start(
         arguments: &Arguments,
-        settings: &Settings,
+        settings: &mut Settings,
         signals: Signals,
         timeout: Duration,
     ) -> Result<Self, Failure> {
@@ -53,6 +53,8 @@ impl Cluster {
         directory::remove_abandoned();
         let directory = Directory::create(ports[0][0].number)?;
         let root = data_dir.unwrap_or_else(|| directory.path().to_owned());
+        let is_new_demo = arguments.demo && !root.join(DEMO_MARKER).exists();
+        settings.add_demo_defaults(arguments.demo, bucket::url(&root, is_new_demo)?);
         let nodes = (1..=count).zip(ports).map(|(id, ports)| Node::new(id, ports, &root)).collect();
         let program = std::env::current_exe().map_err(Failure::of("find this program's path"))?;
         let mut cluster = Self { nodes, directory, root, signals, timeout, program };

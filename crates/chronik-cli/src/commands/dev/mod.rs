@@ -4,6 +4,7 @@
 //! children are started by the main thread, because Linux ties the parent-death signal to that thread.
 #![expect(clippy::disallowed_methods, reason = "the supervisor manages real files and processes")]
 
+mod bucket;
 mod child;
 mod cluster;
 mod control;
@@ -39,6 +40,8 @@ pub(crate) const DIRECTORY_VARIABLE: &str = "CHRONIK_DEV_DIR";
 /// The variable that lists the descriptors of the listening sockets that a node inherits from `chronik dev`.
 pub const SOCKETS_VARIABLE: &str = "CHRONIK_DEV_SOCKETS";
 
+/// The file that marks a data directory which has the demo data.
+const DEMO_MARKER: &str = "demo-loaded";
 /// How long to wait for a node, unless `--timeout` is longer.
 const WAIT_MIN: Duration = Duration::from_mins(1);
 
@@ -60,7 +63,7 @@ pub(crate) struct Arguments {
     /// Run this many nodes. [default: 1]
     #[arg(long, value_name = "1|3", value_parser = node_count)]
     nodes: Option<u16>,
-    /// Add schemas, records, a lagging group and dead letters.
+    /// Add schemas, records, a lagging group, dead letters, and a bucket with an Iceberg table.
     #[arg(long)]
     demo: bool,
     /// Create the resources in this file, as 'chronik apply' does.
@@ -151,12 +154,12 @@ fn supervise(session: &mut Session, arguments: &Arguments) -> Result<u8, Failure
             "no command follows '--'; name one, as in: chronik dev -- pytest".to_owned(),
         ));
     }
-    let settings = Settings::parse(&arguments.set)?;
+    let mut settings = Settings::parse(&arguments.set)?;
     let signals = Signals::install().map_err(Failure::of("handle signals"))?;
-    let mut cluster = Cluster::start(arguments, &settings, signals, session.timeout().max(WAIT_MIN))?;
-    seed::run(&cluster, arguments, &settings)?;
+    let mut cluster = Cluster::start(arguments, &mut settings, signals, session.timeout().max(WAIT_MIN))?;
+    let query = seed::run(&cluster, arguments, &settings)?;
     let requests = Requests::listen(cluster.directory.path())?;
-    ready::print(session, &cluster, arguments, &settings).map_err(Failure::of("write the output"))?;
+    ready::print(session, &cluster, arguments, &settings, &query).map_err(Failure::of("write the output"))?;
 
     let is_interactive = io::stdin().is_terminal();
     let mut command = start_command(&cluster, &settings, &arguments.command, is_interactive)?;

@@ -76,6 +76,10 @@ impl Node {
         format!("http://{HOST}:{}", self.ports[2].number)
     }
 
+    pub(super) fn catalog_url(&self) -> String {
+        format!("http://{HOST}:{}/iceberg", self.ports[1].number)
+    }
+
     /// The node's entry in `cluster.peers`, unless it is a single node.
     pub(super) fn peer(&self) -> Option<String> {
         self.ports.get(3).map(|raft| format!("{}:{}", self.address(), raft.number))

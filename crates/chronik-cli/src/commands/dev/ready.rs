@@ -16,6 +16,7 @@ struct ReadyOutput {
     bootstrap_servers: String,
     schema_registry_url: String,
     console_url: Option<String>,
+    iceberg_catalog_url: Option<String>,
     directory: String,
     nodes: Vec<NodeOutput>,
 }
@@ -47,15 +48,17 @@ pub(super) fn print(
     cluster: &Cluster,
     arguments: &Arguments,
     settings: &Settings,
+    query: &[String],
 ) -> io::Result<()> {
     let ready = ReadyOutput {
         bootstrap_servers: cluster.bootstrap_servers(),
         schema_registry_url: cluster.first_node().registry_url(),
         console_url: cluster.first_node().console_url(),
+        iceberg_catalog_url: settings.has_bucket().then(|| cluster.first_node().catalog_url()),
         directory: cluster.directory.path().display().to_string(),
         nodes: cluster.nodes.iter().map(NodeOutput::of).collect(),
     };
-    for line in message(&ready, cluster, arguments, settings) {
+    for line in message(&ready, cluster, arguments, settings, query) {
         if session.is_json() || !arguments.command.is_empty() {
             note(&line);
         } else {
@@ -73,6 +76,7 @@ fn message(
     cluster: &Cluster,
     arguments: &Arguments,
     settings: &Settings,
+    query: &[String],
 ) -> Vec<String> {
     let row = |label: &str, text: &str| format!("  {label:<8} {text}");
     let nodes = if ready.nodes.len() == 1 { "one node" } else { "three nodes" };
@@ -83,6 +87,9 @@ fn message(
         row("Schemas", &ready.schema_registry_url),
     ];
     lines.extend(ready.console_url.as_deref().map(|url| row("Console", url)));
+    let remedy = if arguments.data_dir.is_some() { "" } else { "--demo, or " };
+    let no_bucket = format!("need a bucket: add {remedy}--set remote.storage.url=file:///PATH");
+    lines.push(row("Tables", ready.iceberg_catalog_url.as_ref().unwrap_or(&no_bucket)));
     lines.push(row("Data", &format!("{} (with the logs; {fate})", cluster.root.display())));
     if arguments.command.is_empty() {
         let address = &ready.nodes[0].address;
@@ -98,6 +105,7 @@ fn message(
         lines.push(row("Try", &format!("chronik {command}{options}")));
         lines.push(row("", &format!("{variable}chronik dev restart 1")));
     }
+    lines.extend(query.iter().enumerate().map(|(index, line)| row(if index == 0 { "DuckDB" } else { "" }, line)));
     lines.push("These settings differ from a production node's; --set NAME=VALUE changes them:".to_owned());
     for (name, value, effect) in settings.defaults() {
         lines.push(format!("  {:<47} {effect}", format!("{name}={value}")).trim_end().to_owned());

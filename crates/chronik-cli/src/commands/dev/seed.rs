@@ -4,19 +4,25 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use chronik_admin::catalog_query;
+use chronik_client::Deadline;
+use serde::Deserialize;
 use serde_json::json;
 
 use super::child::Guarded;
 use super::cluster::{Cluster, POLL};
 use super::settings::Settings;
-use super::{Arguments, Failure};
+use super::{Arguments, DEMO_MARKER, Failure};
 use crate::output::note;
 
 /// The file in the private directory with the credentials of `admin`, if the cluster is secured.
 pub(super) const ADMIN_PROPERTIES: &str = "admin.properties";
-/// The file that marks a data directory which has the demo data.
-const DEMO_MARKER: &str = "demo-loaded";
+/// How long the start waits for the rows of the demo's table, and how often it checks them.
+const TABLE_WAIT: Duration = Duration::from_secs(20);
+const TABLE_POLL: Duration = Duration::from_millis(200);
+const ORDER_COUNT: usize = 60;
 
 const ORDER_SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "shop", "fields": [
   {"name": "id", "type": "long"},
@@ -37,7 +43,8 @@ const CUSTOMERS: [(&str, &str); 6] = [
 /// The offsets of the payments that have no amount, and are dead letters.
 const REJECTED_PAYMENTS: [usize; 2] = [3, 7];
 
-pub(super) fn run(cluster: &Cluster, arguments: &Arguments, settings: &Settings) -> Result<(), Failure> {
+/// Returns the lines of a query for the demo's table, if it exists.
+pub(super) fn run(cluster: &Cluster, arguments: &Arguments, settings: &Settings) -> Result<Vec<String>, Failure> {
     let tools = Tools { cluster, is_secured: settings.is_secured() };
     if tools.is_secured {
         let path = cluster.directory.path().join(ADMIN_PROPERTIES);
@@ -56,8 +63,19 @@ pub(super) fn run(cluster: &Cluster, arguments: &Arguments, settings: &Settings)
     if arguments.demo && !marker.exists() {
         tools.add_demo_data()?;
         std::fs::write(marker, "").map_err(Failure::of("add the demo data"))?;
+        if settings.has_bucket() {
+            tools.add_demo_table()?;
+        }
     }
-    Ok(())
+    let has_table = arguments.demo && settings.has_bucket() && tools.demo_table()?.is_some_and(|table| table.state != "deleted");
+    Ok(if has_table { catalog_query(&cluster.first_node().catalog_url(), "orders", tools.is_secured) } else { Vec::new() })
+}
+
+/// A part of the output of `table describe`.
+#[derive(Deserialize)]
+struct DemoTable {
+    state: String,
+    row_count: Option<usize>,
 }
 
 struct Tools<'a> {
@@ -80,6 +98,16 @@ impl Tools<'_> {
 
     /// Runs a command, and returns its standard error. `operation` continues "cannot".
     fn run(&self, command: &mut Command, operation: &str, is_interactive: bool) -> Result<String, Failure> {
+        let (code, errors) = self.attempt(command, operation, is_interactive)?;
+        if code == 0 {
+            return Ok(errors);
+        }
+        errors.lines().for_each(note);
+        Err(Failure { code, message: format!("cannot {operation}, so the cluster was shut down") })
+    }
+
+    /// Like [`Self::run`], but also returns the exit code instead of checking it.
+    fn attempt(&self, command: &mut Command, operation: &str, is_interactive: bool) -> Result<(u8, String), Failure> {
         let path = self.cluster.directory.path().join("command.log");
         let spawn = |errors: File| Guarded::spawn(command.stderr(errors), is_interactive);
         let mut child = File::create(&path).and_then(spawn).map_err(Failure::of(operation))?;
@@ -90,12 +118,35 @@ impl Tools<'_> {
             }
             std::thread::sleep(POLL);
         };
-        let errors = std::fs::read_to_string(&path).unwrap_or_default();
-        if code == 0 {
-            return Ok(errors);
+        Ok((code, std::fs::read_to_string(&path).unwrap_or_default()))
+    }
+
+    /// The demo continues without its table if a setting or an earlier data format rules that out.
+    fn add_demo_table(&self) -> Result<(), Failure> {
+        let mut command = self.command("topic alter orders iceberg.mode=schema iceberg.commit.interval.ms=1000 --yes");
+        let (code, errors) = self.attempt(command.stdin(Stdio::null()), "add the demo's table", false)?;
+        if code != 0 {
+            let cause = errors.lines().next_back().unwrap_or_default().trim_start_matches("chronik: ");
+            note(&format!("warning: the demo has no table: {cause}"));
+            return Ok(());
         }
-        errors.lines().for_each(note);
-        Err(Failure { code, message: format!("cannot {operation}, so the cluster was shut down") })
+        let deadline = Deadline::after(TABLE_WAIT);
+        while self.demo_table()?.and_then(|table| table.row_count) < Some(ORDER_COUNT) {
+            if !deadline.pause(TABLE_POLL) {
+                note("warning: the demo's table lacks rows; 'chronik table describe orders' shows its progress");
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn demo_table(&self) -> Result<Option<DemoTable>, Failure> {
+        const OPERATION: &str = "describe the demo's table";
+        let path = self.cluster.directory.path().join("command.output");
+        let file = File::create(&path).map_err(Failure::of(OPERATION))?;
+        let mut command = self.command("table describe orders --format json");
+        self.attempt(command.stdin(Stdio::null()).stdout(file), OPERATION, false)?;
+        Ok(serde_json::from_slice(&std::fs::read(path).map_err(Failure::of(OPERATION))?).ok())
     }
 
     fn add_demo_data(&self) -> Result<(), Failure> {
@@ -120,7 +171,7 @@ impl Tools<'_> {
         self.demo("topic create payments dlq.payments -p 1 --if-not-exists", "")?;
         self.demo("schema create orders-value - --type avro", ORDER_SCHEMA)?;
         self.demo("schema create customers-value - --type protobuf", CUSTOMER_SCHEMA)?;
-        self.demo("produce orders -K = --value-schema latest", &lines((1..=60).map(order).collect()))?;
+        self.demo("produce orders -K = --value-schema latest", &lines((1..=ORDER_COUNT).map(order).collect()))?;
         let customers = CUSTOMERS.into_iter().enumerate().map(customer).collect();
         self.demo("produce customers -K = --value-schema latest", &lines(customers))?;
         self.demo("produce payments -K = -p 0", &lines((0..10).map(payment).collect()))?;

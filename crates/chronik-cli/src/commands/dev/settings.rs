@@ -17,6 +17,10 @@ const DEFAULTS: [(&str, &str, &str); 9] = [
     ("console", "write", "the console can change the cluster"),
 ];
 
+const BUCKET: &str = "remote.storage.url";
+/// The default for a cluster with the demo's table.
+const CHECKPOINTS: (&str, &str, &str) = ("remote.log.manager.task.interval.ms", "1000", "records reach tables sooner");
+
 const RETENTION: &str = "log.retention.ms";
 /// The settings that [`RETENTION`] would override.
 const OTHER_RETENTIONS: [&str; 2] = ["log.retention.minutes", "log.retention.hours"];
@@ -51,8 +55,11 @@ const RESERVED: [(&[&str], &str); 3] = [
 /// The settings that turn on authentication, with the user `admin`.
 const SECRETS: [&str; 4] = ["cluster.secret", "cluster.secret.file", "admin.password", "admin.password.file"];
 
-/// The values of `--set`, by name. The nodes validate them.
-pub(super) struct Settings(BTreeMap<String, String>);
+pub(super) struct Settings {
+    /// The values of `--set` and the demo's bucket, by name. The nodes validate them.
+    values: BTreeMap<String, String>,
+    is_demo: bool,
+}
 
 impl Settings {
     /// Parses `NAME=VALUE` pairs. A name may be written as its variable, and its last value applies.
@@ -78,20 +85,32 @@ impl Settings {
             }
             values.insert(name, value.trim().to_owned());
         }
-        Ok(Self(values))
+        Ok(Self { values, is_demo: false })
+    }
+
+    /// Adds what the demo's table needs, unless `--set` has decided otherwise.
+    pub(super) fn add_demo_defaults(&mut self, is_demo: bool, bucket_url: Option<String>) {
+        self.is_demo = is_demo || bucket_url.is_some();
+        if let Some(url) = bucket_url {
+            self.values.entry(BUCKET.to_owned()).or_insert(url);
+        }
+    }
+
+    pub(super) fn has_bucket(&self) -> bool {
+        self.values.get(BUCKET).is_some_and(|url| !url.is_empty())
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+        self.values.contains_key(name)
     }
 
     pub(super) fn is_secured(&self) -> bool {
-        SECRETS.iter().any(|name| self.0.get(*name).is_some_and(|value| !value.is_empty()))
+        SECRETS.iter().any(|name| self.values.get(*name).is_some_and(|value| !value.is_empty()))
     }
 
     /// Returns a port of the node at `index`. It is 0 if any free port will do.
     pub(super) fn port(&self, name: &str, default: u16, index: u16) -> Result<u16, Failure> {
-        let first: Option<u16> = self.0.get(name).map_or(Some(default), |text| text.parse().ok());
+        let first: Option<u16> = self.values.get(name).map_or(Some(default), |text| text.parse().ok());
         let port = first.and_then(|first| if first == 0 { Some(0) } else { first.checked_add(index) });
         port.ok_or_else(|| {
             Failure::usage(format!("{name} in --set should be a port number, at most {}", u16::MAX - index))
@@ -103,12 +122,13 @@ impl Settings {
         let has_retention = OTHER_RETENTIONS.iter().any(|name| self.has(name));
         DEFAULTS
             .into_iter()
+            .chain((self.is_demo && self.has_bucket()).then_some(CHECKPOINTS))
             .filter(move |(name, _, _)| !(self.has(name) || *name == RETENTION && has_retention))
     }
 
     /// Returns the configuration file that all nodes share. Their flags override its ports.
     pub(super) fn to_toml(&self) -> String {
-        let given = self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let given = self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let mut document = toml_edit::DocumentMut::new();
         for (name, value, _) in self.defaults() {
             document.insert(name, toml_edit::value(value));
@@ -136,6 +156,17 @@ mod tests {
         let value = |name: &str| table.get(name).and_then(toml::Value::as_str);
         assert_eq!((value("console"), value("rack"), value(RETENTION)), (Some("read"), Some("\"b=c"), None));
         assert_eq!(value("group.initial.rebalance.delay.ms"), Some("0"));
+    }
+
+    #[test]
+    fn given_bucket_replaces_that_of_the_demo() {
+        for (pair, url) in [("rack=a", "file:///demo"), ("CHRONIK_REMOTE_STORAGE_URL=file:///own", "file:///own")] {
+            let mut settings = parse(&[pair]).unwrap();
+            assert!(!settings.to_toml().contains(CHECKPOINTS.0));
+            settings.add_demo_defaults(true, Some("file:///demo".to_owned()));
+            let table: toml::Table = settings.to_toml().parse().unwrap();
+            assert_eq!((table[BUCKET].as_str(), table[CHECKPOINTS.0].as_str()), (Some(url), Some("1000")));
+        }
     }
 
     #[test]
