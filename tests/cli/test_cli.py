@@ -123,6 +123,9 @@ def test_every_help_example_works(tool: Tool) -> None:
         if line.startswith((*ADMIN_COMMANDS, "chronik schema")):
             # The schema commands need a registry: see tests/registry/test_registry_cli.py.
             continue
+        if line.startswith("chronik table"):
+            # These need a bucket: see tests/tables/test_table_commands.py.
+            continue
         if line.startswith("chronik node remove"):
             # This needs a cluster: see test_cli_clusters.py and tests/cluster/test_elastic.py.
             continue

@@ -66,7 +66,10 @@ pub(crate) fn broker_config(
 }
 
 /// Looks up each node's HTTP address. Apache Kafka does not know the config, which yields [`PortError::NoPort`].
-fn http_addresses(client: &Client, deadline: Deadline) -> BTreeMap<i32, Result<Address, PortError>> {
+pub(crate) fn http_addresses(
+    client: &Client,
+    deadline: Deadline,
+) -> BTreeMap<i32, Result<Address, PortError>> {
     let nodes: BTreeMap<i32, Node> = client.nodes().into_iter().map(|node| (node.id, node)).collect();
     let addresses = broker_config(client, HTTP_PORT, deadline).into_iter().map(|(id, port)| {
         let address = port.and_then(|port| {

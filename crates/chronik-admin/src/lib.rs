@@ -34,6 +34,7 @@ mod remote_status;
 pub mod schemas;
 mod share_member;
 mod snapshot;
+mod tables;
 mod text;
 mod time;
 mod topics;
@@ -106,6 +107,10 @@ pub use remote_status::{
 };
 pub use share_member::{Acknowledgement, ShareMember};
 pub use snapshot::{Retention, Snapshot, TopicSettings};
+pub use tables::{
+    IcebergTable, IcebergTables, TableChange, TableGap, TableOperation, catalog_query, catalog_url,
+    find_tables, list_tables, topics_with_tables,
+};
 pub use text::{counted, format_span, shell_quote, similar_name, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, add_tiers, describe_topics, summarize_topics};

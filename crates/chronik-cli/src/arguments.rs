@@ -10,8 +10,8 @@ use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, 
 
 use crate::commands::{
     acl, apply, clients, completions, config, console, consume, dev, doctor, events, group, leader, link,
-    log, moves, node, produce, profile, quota, remote, replay, schema, status, topic, transaction, upgrade,
-    user,
+    log, moves, node, produce, profile, quota, remote, replay, schema, status, table, topic, transaction,
+    upgrade, user,
 };
 use crate::kafka_flags;
 
@@ -137,6 +137,8 @@ pub(crate) enum Command {
     Group(group::Command),
     #[command(subcommand, visible_alias = "schemas")]
     Schema(schema::Command),
+    #[command(subcommand, visible_alias = "tables")]
+    Table(table::Command),
     #[command(subcommand, alias = "configs")]
     Config(config::Command),
     #[command(subcommand, visible_alias = "nodes", aliases = ["broker", "brokers"])]

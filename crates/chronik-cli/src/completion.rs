@@ -1,11 +1,11 @@
 //! Shell completion. clap completes commands and options; topics, groups and nodes are fetched from the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::time::Duration;
 
-use chronik_admin::{Layout, list_groups, list_transactions, list_users};
+use chronik_admin::{Layout, list_groups, list_tables, list_transactions, list_users};
 use chronik_client::{Client, Deadline};
 use clap::CommandFactory as _;
 use clap_complete::CompleteEnv;
@@ -37,6 +37,15 @@ pub(crate) fn topics(current: &OsStr) -> Vec<CompletionCandidate> {
     candidates(current, |client, deadline| {
         let layout = Layout::fetch_all(client, deadline).ok()?;
         Some(layout.topics.keys().map(ToString::to_string).collect())
+    })
+}
+
+/// The table of a deleted topic is also offered by its id.
+pub(crate) fn tables(current: &OsStr) -> Vec<CompletionCandidate> {
+    candidates(current, |client, deadline| {
+        let tables = list_tables(client, deadline).ok()?.tables.into_iter();
+        let names = tables.flat_map(|it| [it.topic, (!it.has_topic).then_some(it.id)]).flatten();
+        Some(names.collect::<BTreeSet<_>>().into_iter().collect())
     })
 }
 

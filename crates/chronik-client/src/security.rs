@@ -142,6 +142,16 @@ impl Security {
     pub fn http_token(&self) -> Option<&Secret> {
         self.http_token.as_ref()
     }
+
+    /// Returns whether connections use TLS.
+    pub const fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Returns whether connections authenticate with SASL.
+    pub const fn has_sasl(&self) -> bool {
+        self.sasl.is_some()
+    }
 }
 
 impl SaslCredentials {

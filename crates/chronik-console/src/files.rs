@@ -39,6 +39,7 @@ files! {
     "remote.js": "text/javascript",
     "replay.js": "text/javascript",
     "schemas.js": "text/javascript",
+    "tables.js": "text/javascript",
     "text.js": "text/javascript",
     "write.js": "text/javascript",
     "vendor/lit-html.js": "text/javascript",

@@ -34,6 +34,7 @@ mod sampler;
 mod schedule;
 mod schemas;
 mod search;
+mod tables;
 mod trend;
 mod view;
 mod write;
@@ -234,6 +235,12 @@ impl Console {
             },
             ["groups", group, "reset"] => match self.readers.acquire() {
                 Some(_reading) => groups::reset_plan(&self.collector, group, &query),
+                None => ConsoleResponse::error(503, "Too many concurrent requests; try again shortly."),
+            },
+            ["tables"] | ["tables", _] => match self.readers.acquire() {
+                Some(_reading) => {
+                    tables::handle(&self.collector, segments.get(1).copied(), self.user.is_some(), &query)
+                }
                 None => ConsoleResponse::error(503, "Too many concurrent requests; try again shortly."),
             },
             ["links"] => links::handle(&self.collector),

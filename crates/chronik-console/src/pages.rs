@@ -17,7 +17,7 @@ use crate::response::ConsoleResponse;
 use crate::view::ClusterView;
 
 /// The maximum number of rows in a list. Users find other rows by filtering on the name.
-const ROWS_MAX: usize = 200;
+pub(crate) const ROWS_MAX: usize = 200;
 /// The maximum number of groups in a topic's row. The topic page lists all of them.
 const LISTED_READERS_MAX: usize = 6;
 /// The timeout for describing configs.
@@ -65,7 +65,7 @@ fn overview(view: &ClusterView) -> Value {
 }
 
 /// Returns whether a name matches the `find` parameter. Without the parameter, every name matches.
-fn matches_search(name: &str, query: &Query) -> bool {
+pub(crate) fn matches_search(name: &str, query: &Query) -> bool {
     query.get("find").is_none_or(|part| name.to_lowercase().contains(&part.to_lowercase()))
 }
 

@@ -7,10 +7,10 @@ import { reloadRecords, resetRecords } from "./browse.js";
 import { dialog, resetForms, outcome } from "./forms.js";
 import { account, login, repeatSignOn } from "./login.js";
 
-const PAGES = { "": "Overview", topics: "Topics", schemas: "Schemas", groups: "Groups", nodes: "Nodes", links: "Links", acls: "Access", events: "Events" };
+const PAGES = { "": "Overview", topics: "Topics", schemas: "Schemas", tables: "Tables", groups: "Groups", nodes: "Nodes", links: "Links", acls: "Access", events: "Events" };
 /** The pages that belong to another page's navigation entry. */
 const SECTIONS = { users: "acls", quotas: "acls", schema: "schemas" };
-const KEYS = { o: "", t: "topics", s: "schemas", g: "groups", n: "nodes", l: "links", a: "acls", u: "users", q: "quotas", e: "events" };
+const KEYS = { o: "", t: "topics", s: "schemas", b: "tables", g: "groups", n: "nodes", l: "links", a: "acls", u: "users", q: "quotas", e: "events" };
 /** The stream counts as disconnected only if it has not reconnected within this time. */
 const DISCONNECT_MS = 4000;
 const RETRY_MS = 1000;
@@ -219,7 +219,7 @@ function draw() {
     <main tabindex="-1" class=${disconnectedAt || error ? "stale" : ""}>${content(page, rest, query)}</main>
     <dialog id="help" aria-labelledby="keys"><h1 id="keys">Keyboard shortcuts</h1><dl>
       <dt><kbd>/</kbd></dt><dd>search or filter</dd><dt><kbd>j</kbd> <kbd>k</kbd></dt><dd>next and previous row; <kbd>Enter</kbd> opens it</dd>
-      <dt><kbd>g</kbd></dt><dd>then <kbd>o</kbd> overview, <kbd>t</kbd> topics, <kbd>s</kbd> schemas, <kbd>g</kbd> groups, <kbd>n</kbd> nodes, <kbd>l</kbd> links, <kbd>a</kbd> ACLs, <kbd>u</kbd> users, <kbd>q</kbd> quotas, <kbd>e</kbd> events</dd>
+      <dt><kbd>g</kbd></dt><dd>then <kbd>o</kbd> overview, <kbd>t</kbd> topics, <kbd>s</kbd> schemas, <kbd>b</kbd> tables, <kbd>g</kbd> groups, <kbd>n</kbd> nodes, <kbd>l</kbd> links, <kbd>a</kbd> ACLs, <kbd>u</kbd> users, <kbd>q</kbd> quotas, <kbd>e</kbd> events</dd>
       <dt><kbd>z</kbd></dt><dd>switch between UTC and local time (currently ${zone()})</dd></dl>
       <form method="dialog"><button>Close</button></form></dialog>${dialog(app)}`, document.body);
 }

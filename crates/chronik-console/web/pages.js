@@ -7,6 +7,7 @@ import { button, deletion } from "./forms.js";
 import { links } from "./links.js";
 import { ACCESS_PAGES } from "./access.js";
 import { SCHEMA_PAGES, topicSubjects } from "./schemas.js";
+import { keptRows, TABLE_PAGES, tableOf } from "./tables.js";
 import { messages } from "./browse.js";
 import { groupPage, groups, groupState, memberCount } from "./groups.js";
 import { remoteStorage, uploadedBytes, uploadedTier } from "./remote.js";
@@ -105,7 +106,7 @@ const topics = {
   },
 };
 
-const TABS = { messages: "Messages", partitions: "Partitions", groups: "Groups", schemas: "Schemas", settings: "Settings" };
+const TABS = { messages: "Messages", partitions: "Partitions", groups: "Groups", schemas: "Schemas", table: "Table", settings: "Settings" };
 
 const topic = {
   title: ([name]) => name,
@@ -147,13 +148,14 @@ const TOPIC_TABS = {
     })} ${button(app, "Replicas…", {
       title: `Replicas of ${name}`, path: `${path(name)}/replicas`, verb: "Change", text: "Partitions are reassigned in the background.",
       fields: [{ name: "count", label: "Replication factor", type: "number", value: data.partitions[0]?.replicas.length ?? 1, isRequired: true }],
-    })} ${data.mirror_of_link ? nothing : button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [{ name: "before", label: "Older than", isTime: true, hint: "2d, 2026-12-21, or end for all", isRequired: true }]), verb: "Delete records" })}
-    ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics")), verb: "Delete topic" })}</p>
+    })} ${data.mirror_of_link ? nothing : button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [{ name: "before", label: "Older than", isTime: true, hint: "2d, 2026-12-21, or end for all", isRequired: true }]), ...keptRows(app, name), verb: "Delete records" })}
+    ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics")), ...keptRows(app, name), verb: "Delete topic" })}</p>
     ${command(`chronik topic describe ${shellQuote(name)}`)}`,
   groups: (data) => html`${table([["Group"], ["State"], ["Members", "n"], ["Lag", "n"]],
     data.groups.map((group) => row([[html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [memberCount(group), "n"], [lagOf(group), "n"]])),
     "No group consumes this topic.", "Groups")}`,
   schemas: (_, app, name, query) => topicSubjects(app, name, query),
+  table: tableOf,
   settings: (_, app, name) => {
     const { configs, error } = app.fetchOnce(`topics/${encodeURIComponent(name)}/configs`);
     if (error) return html`<p class="panel notice" role="alert">${error}</p>`;
@@ -264,6 +266,6 @@ const events = {
 /** Returns the page for a route, and the route's remaining segments. */
 export function findPage([name = "", ...rest]) {
   if (name === "") return [overview, []];
-  const [list, one] = { topics: [topics, topic], groups: [groups, groupPage(eventTable)], nodes: [nodes, node], events: [events], links: [links], ...ACCESS_PAGES, ...SCHEMA_PAGES }[name] ?? [];
+  const [list, one] = { topics: [topics, topic], groups: [groups, groupPage(eventTable)], nodes: [nodes, node], events: [events], links: [links], ...ACCESS_PAGES, ...SCHEMA_PAGES, ...TABLE_PAGES }[name] ?? [];
   return rest.length && one ? [one, rest] : [list, rest];
 }

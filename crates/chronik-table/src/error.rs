@@ -22,7 +22,9 @@ pub enum TableError {
     #[error("{0}")]
     Paused(String),
     /// A file of the table is missing or corrupt.
-    #[error("cannot read {name}: {cause}; restore it from a copy of the bucket, or run `chronik table rebuild`")]
+    #[error(
+        "cannot read {name}: {cause}; restore it from a copy of the bucket, or run `chronik table rebuild`"
+    )]
     Unreadable {
         /// The file's name.
         name: String,

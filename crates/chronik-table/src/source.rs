@@ -4,11 +4,18 @@ use crate::*;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position { pub next_offset: i64, pub last_epoch: i32 }
+pub struct Position {
+    pub next_offset: i64,
+    pub last_epoch: i32,
+}
 
 /// Offsets that the topic deleted before the table read them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gap { pub partition: i32, pub start_offset: i64, pub end_offset: i64 }
+pub struct Gap {
+    pub partition: i32,
+    pub start_offset: i64,
+    pub end_offset: i64,
+}
 
 /// Stored as JSON in the table property `chronik.progress`. It will get private fields too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,10 +33,16 @@ pub struct Progress {
 }
 impl Progress {
     /// For a new or rebuilt table.
-    pub fn start(topic: &Topic) -> Self { todo!() }
+    pub fn start(topic: &Topic) -> Self {
+        todo!()
+    }
     /// The checkpointed offsets that are not read yet. If it is 0, there is nothing to append.
-    pub fn lag(&self, topic: &Topic) -> u64 { todo!() }
+    pub fn lag(&self, topic: &Topic) -> u64 {
+        todo!()
+    }
     /// Fails with `Paused` if the topic no longer has the records that the table has read, as after a restore to a time.
     /// Call it before every commit. It makes requests only if the topic's id or generation has changed, and records those.
-    pub async fn verify(&mut self, context: &Context, topic: &Topic) -> Result<(), TableError> { todo!() }
+    pub async fn verify(&mut self, context: &Context, topic: &Topic) -> Result<(), TableError> {
+        todo!()
+    }
 }

@@ -6,10 +6,22 @@ use crate::*;
 #[derive(Default)]
 pub struct Keys;
 impl Keys {
-    pub fn insert(&mut self, partition: i32, key: &[u8], offset: i64) { todo!() }
+    pub fn insert(&mut self, partition: i32, key: &[u8], offset: i64) {
+        todo!()
+    }
     /// In constant time.
-    pub fn memory_bytes(&self) -> usize { todo!() }
+    pub fn memory_bytes(&self) -> usize {
+        todo!()
+    }
 }
 
 /// Extends a change so that it deletes each row of `live` and of its added files whose key has a later offset in `keys`.
-pub async fn supersede(context: &Context, attempt: &mut Attempt, live: &[TableFile], keys: Keys, change: &mut Change) -> Result<(), TableError> { todo!() }
+pub async fn supersede(
+    context: &Context,
+    attempt: &mut Attempt,
+    live: &[TableFile],
+    keys: Keys,
+    change: &mut Change,
+) -> Result<(), TableError> {
+    todo!()
+}

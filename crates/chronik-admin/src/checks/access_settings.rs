@@ -1,4 +1,4 @@
-//! Part of the `configs` check: the settings of groups, the console's login and the audit log must agree on all nodes.
+//! The settings of groups, the console's login, the audit log and another Iceberg catalog must agree on all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,28 @@ const ISSUER_URL: &str = "console.oidc.issuer.url";
 const SUPER_USERS: &str = "super.users";
 const USER_CLAIM: &str = "sasl.oauthbearer.sub.claim.name";
 
+/// Part of the `configs` check.
+pub(super) fn check(settings: &BrokerSettings) -> Vec<Finding> {
+    differences(settings, compared)
+}
+
+/// Part of the `tables` check.
+pub(super) fn check_catalog(settings: &BrokerSettings) -> Vec<Finding> {
+    differences(settings, |config| {
+        let name = Some(config.name.as_str()).filter(|name| name.starts_with("iceberg.catalog."))?;
+        let secret = (config.source == Source::Static).then(|| "set".to_owned());
+        Some((
+            name,
+            config.value.as_ref().map(|value| format!("'{}'", value.trim_end_matches('/'))).or(secret)?,
+        ))
+    })
+}
+
 /// Returns one finding for each setting that differs.
-pub(super) fn check(BrokerSettings(nodes): &BrokerSettings) -> Vec<Finding> {
+fn differences(
+    BrokerSettings(nodes): &BrokerSettings,
+    compared: fn(&Config) -> Option<(&str, String)>,
+) -> Vec<Finding> {
     let all = nodes.values().flatten();
     // A node of an earlier release lists none of these, which matters only once another node has set one.
     let given =
@@ -78,8 +98,18 @@ mod tests {
             is_read_only: true,
             documentation: None,
         };
-        let settings = (1..).zip(nodes.map(|configs| configs.iter().map(config).collect())).collect();
-        check(&BrokerSettings(settings)).into_iter().map(|finding| finding.sentence).collect()
+        let settings =
+            BrokerSettings((1..).zip(nodes.map(|configs| configs.iter().map(config).collect())).collect());
+        check(&settings).into_iter().chain(check_catalog(&settings)).map(|finding| finding.sentence).collect()
+    }
+
+    #[test]
+    fn missing_catalog_credential_is_reported() {
+        let url = ("iceberg.catalog.url", Some("http://a"));
+        assert_eq!(
+            sentences([&[url, ("iceberg.catalog.credential", None), ("iceberg.threads", Some("2"))], &[url]]),
+            ["iceberg.catalog.credential differs among the nodes: set on node 1; unset on node 2"]
+        );
     }
 
     #[test]

@@ -26,6 +26,7 @@ mod retention;
 pub(crate) mod schemas;
 mod scrape;
 mod streams;
+pub(crate) mod tables;
 mod versions;
 
 use std::collections::BTreeMap;

@@ -55,6 +55,7 @@ mod remote_verify;
 pub(crate) mod replay;
 pub(crate) mod schema;
 pub(crate) mod status;
+pub(crate) mod table;
 pub(crate) mod topic;
 pub(crate) mod topic_alter;
 pub(crate) mod topic_create;
@@ -123,6 +124,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
             }
             Ok(Exit::Success)
         }
+        Command::Table(command) => table::run(session, command),
         Command::Topic(command) => topic::run(session, command),
         Command::Group(command) => group::run(session, command),
     }

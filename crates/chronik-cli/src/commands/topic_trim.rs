@@ -90,6 +90,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         session.output.line(&format!("{} has no records before that position.", arguments.topic))?;
         return Ok(Exit::Success);
     }
+    super::table::note_kept_rows(session, &topics, "rebuild")?;
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| trim(client, &layout, &offsets, deadline))
     })?;

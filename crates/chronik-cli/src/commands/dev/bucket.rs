@@ -16,6 +16,7 @@ pub(super) fn url(root: &Path, is_wanted: bool) -> Result<Option<String>, Failur
         return Ok(None);
     }
     // A table stores its location, so every spelling of `--data-dir` must give the same one.
-    let path = root.canonicalize().map_err(Failure::of(format!("resolve {}", root.display())))?.join(DIRECTORY);
+    let path =
+        root.canonicalize().map_err(Failure::of(format!("resolve {}", root.display())))?.join(DIRECTORY);
     Ok(Some(format!("file://{}", percent_encode(path.as_os_str().as_bytes(), ESCAPED))))
 }

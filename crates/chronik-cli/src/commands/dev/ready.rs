@@ -105,7 +105,9 @@ fn message(
         lines.push(row("Try", &format!("chronik {command}{options}")));
         lines.push(row("", &format!("{variable}chronik dev restart 1")));
     }
-    lines.extend(query.iter().enumerate().map(|(index, line)| row(if index == 0 { "DuckDB" } else { "" }, line)));
+    lines.extend(
+        query.iter().enumerate().map(|(index, line)| row(if index == 0 { "DuckDB" } else { "" }, line)),
+    );
     lines.push("These settings differ from a production node's; --set NAME=VALUE changes them:".to_owned());
     for (name, value, effect) in settings.defaults() {
         lines.push(format!("  {:<47} {effect}", format!("{name}={value}")).trim_end().to_owned());

@@ -44,7 +44,11 @@ const CUSTOMERS: [(&str, &str); 6] = [
 const REJECTED_PAYMENTS: [usize; 2] = [3, 7];
 
 /// Returns the lines of a query for the demo's table, if it exists.
-pub(super) fn run(cluster: &Cluster, arguments: &Arguments, settings: &Settings) -> Result<Vec<String>, Failure> {
+pub(super) fn run(
+    cluster: &Cluster,
+    arguments: &Arguments,
+    settings: &Settings,
+) -> Result<Vec<String>, Failure> {
     let tools = Tools { cluster, is_secured: settings.is_secured() };
     if tools.is_secured {
         let path = cluster.directory.path().join(ADMIN_PROPERTIES);
@@ -67,8 +71,14 @@ pub(super) fn run(cluster: &Cluster, arguments: &Arguments, settings: &Settings)
             tools.add_demo_table()?;
         }
     }
-    let has_table = arguments.demo && settings.has_bucket() && tools.demo_table()?.is_some_and(|table| table.state != "deleted");
-    Ok(if has_table { catalog_query(&cluster.first_node().catalog_url(), "orders", tools.is_secured) } else { Vec::new() })
+    let has_table = arguments.demo
+        && settings.has_bucket()
+        && tools.demo_table()?.is_some_and(|table| table.state != "deleted");
+    Ok(if has_table {
+        catalog_query(&cluster.first_node().catalog_url(), "orders", tools.is_secured)
+    } else {
+        Vec::new()
+    })
 }
 
 /// A part of the output of `table describe`.
@@ -107,7 +117,12 @@ impl Tools<'_> {
     }
 
     /// Like [`Self::run`], but also returns the exit code instead of checking it.
-    fn attempt(&self, command: &mut Command, operation: &str, is_interactive: bool) -> Result<(u8, String), Failure> {
+    fn attempt(
+        &self,
+        command: &mut Command,
+        operation: &str,
+        is_interactive: bool,
+    ) -> Result<(u8, String), Failure> {
         let path = self.cluster.directory.path().join("command.log");
         let spawn = |errors: File| Guarded::spawn(command.stderr(errors), is_interactive);
         let mut child = File::create(&path).and_then(spawn).map_err(Failure::of(operation))?;
@@ -123,7 +138,8 @@ impl Tools<'_> {
 
     /// The demo continues without its table if a setting or an earlier data format rules that out.
     fn add_demo_table(&self) -> Result<(), Failure> {
-        let mut command = self.command("topic alter orders iceberg.mode=schema iceberg.commit.interval.ms=1000 --yes");
+        let mut command =
+            self.command("topic alter orders iceberg.mode=schema iceberg.commit.interval.ms=1000 --yes");
         let (code, errors) = self.attempt(command.stdin(Stdio::null()), "add the demo's table", false)?;
         if code != 0 {
             let cause = errors.lines().next_back().unwrap_or_default().trim_start_matches("chronik: ");
@@ -133,7 +149,9 @@ impl Tools<'_> {
         let deadline = Deadline::after(TABLE_WAIT);
         while self.demo_table()?.and_then(|table| table.row_count) < Some(ORDER_COUNT) {
             if !deadline.pause(TABLE_POLL) {
-                note("warning: the demo's table lacks rows; 'chronik table describe orders' shows its progress");
+                note(
+                    "warning: the demo's table lacks rows; 'chronik table describe orders' shows its progress",
+                );
                 break;
             }
         }
@@ -171,7 +189,10 @@ impl Tools<'_> {
         self.demo("topic create payments dlq.payments -p 1 --if-not-exists", "")?;
         self.demo("schema create orders-value - --type avro", ORDER_SCHEMA)?;
         self.demo("schema create customers-value - --type protobuf", CUSTOMER_SCHEMA)?;
-        self.demo("produce orders -K = --value-schema latest", &lines((1..=ORDER_COUNT).map(order).collect()))?;
+        self.demo(
+            "produce orders -K = --value-schema latest",
+            &lines((1..=ORDER_COUNT).map(order).collect()),
+        )?;
         let customers = CUSTOMERS.into_iter().enumerate().map(customer).collect();
         self.demo("produce customers -K = --value-schema latest", &lines(customers))?;
         self.demo("produce payments -K = -p 0", &lines((0..10).map(payment).collect()))?;

@@ -19,7 +19,8 @@ const DEFAULTS: [(&str, &str, &str); 9] = [
 
 const BUCKET: &str = "remote.storage.url";
 /// The default for a cluster with the demo's table.
-const CHECKPOINTS: (&str, &str, &str) = ("remote.log.manager.task.interval.ms", "1000", "records reach tables sooner");
+const CHECKPOINTS: (&str, &str, &str) =
+    ("remote.log.manager.task.interval.ms", "1000", "records reach tables sooner");
 
 const RETENTION: &str = "log.retention.ms";
 /// The settings that [`RETENTION`] would override.
@@ -160,7 +161,9 @@ mod tests {
 
     #[test]
     fn given_bucket_replaces_that_of_the_demo() {
-        for (pair, url) in [("rack=a", "file:///demo"), ("CHRONIK_REMOTE_STORAGE_URL=file:///own", "file:///own")] {
+        for (pair, url) in
+            [("rack=a", "file:///demo"), ("CHRONIK_REMOTE_STORAGE_URL=file:///own", "file:///own")]
+        {
             let mut settings = parse(&[pair]).unwrap();
             assert!(!settings.to_toml().contains(CHECKPOINTS.0));
             settings.add_demo_defaults(true, Some("file:///demo".to_owned()));
