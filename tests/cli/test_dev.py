@@ -291,6 +291,40 @@ def test_demo_has_schemas_records_a_lagging_group_and_dead_letters(machine: Mach
     assert "__dlq.errors.offset" in letter and json.loads(letter)["value"] in run.text("consume payments --from 7 -n 1")
 
 
+def await_rows(run: Run, count: int) -> str:
+    """Wait until the demo's table has this many rows, and return its location."""
+    eventually("the rows", lambda: run.json("table describe orders")["row_count"] == count)
+    return run.json("table describe orders")["location"]
+
+
+@pytest.mark.parametrize("nodes", ["1", "3"])
+def test_demo_table_continues_in_a_run_without_the_option(machine: Machine, nodes: str) -> None:
+    first = machine.start("--nodes", nodes, "--data-dir", "my data", "--demo")
+    location = await_rows(first, 60)
+    assert first.stop() == 0
+    second = machine.start("--nodes", nodes, "--data-dir", "tmp/../my data")
+    second.text("produce orders more")
+    assert await_rows(second, 61) == location
+    with urllib.request.urlopen(f"{second.ready['iceberg_catalog_url']}/v1/namespaces/kafka/tables") as response:
+        assert [table["name"] for table in json.load(response)["identifiers"]] == ["orders"]
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_demo_removes_its_bucket_but_not_that_of_the_user(machine: Machine, is_own: bool) -> None:
+    run = machine.start("--demo", *[f"--set=remote.storage.url=file://{machine.home}/own"] * is_own)
+    location = Path(await_rows(run, 60).removeprefix("file://"))
+    assert location.is_dir() and run.stop() == 0
+    assert (location.exists(), machine.directories()) == (is_own, [])
+
+
+def test_demo_runs_without_a_table_if_it_cannot_have_one(machine: Machine) -> None:
+    (machine.home / "earlier").mkdir()
+    (machine.home / "earlier/demo-loaded").touch()
+    for option, text in (("--data-dir=earlier", "need a bucket"), ("--set=log.remote.backup.enable=false", "no table")):
+        done = machine.run("dev", "--demo", option, "--", "true")
+        assert (done.returncode, text in done.stderr, "ATTACH" in done.stderr) == (0, True, False), done
+
+
 def test_registry_and_console_are_writable_at_once_and_defaults_apply(machine: Machine) -> None:
     run = machine.start("--nodes", "3", "--set", "num.partitions=2")
     assert post(f"{run.ready['schema_registry_url']}/subjects/a/versions", {"schema": '"string"'})["id"] == 1

@@ -62,6 +62,8 @@ PAGES = {
     "settings": "topics/orders/settings",
     "groups": "groups",
     "group": "groups/billing",
+    "tables": "tables",
+    "table": "topics/orders/table",
     "nodes": "nodes",
     "events": "events",
     "nothing": "nothing",

@@ -44,11 +44,12 @@ chronik status --wait 2m
 """
 # Acceptable errors, besides exit codes 0 and 10: a change that stops at its confirmation prompt, a command that is
 # named without its arguments or password, the removal of a node that a topic with three replicas needs, and ACLs,
-# users or remote storage on a cluster that has none.
+# users, tables or remote storage on a cluster that has none.
 GOOD_ENDS = (
     "use --yes|required arguments|^Commands:|nodes would remain|has no authorizer|the password is empty|"
     "a new ACL needs|name a principal|name the clients|SCRAM user USER does not exist|"
-    "is not a Chronik node with remote.storage.url|the remote storage URL must start with"
+    "is not a Chronik node with remote.storage.url|the remote storage URL must start with|"
+    "table orders does not exist"
 )
 
 # A location in the manual, a command, and the output that the manual shows.

@@ -65,9 +65,11 @@ export function tableOf(data, app, name) {
   }, html`There is no such table. ${howToAdd(name)}`);
 }
 
-/** The text of a form that deletes a topic or its records, if the topic has a table. */
-export const keptRows = (app, name) => app.mayChange && app.fetchOnce(`tables/${encodeURIComponent(name)}`).tables?.some((it) => it.has_topic)
-  && { text: `This cannot be undone, but the topic's Iceberg table keeps its rows. Type ${name} to confirm.` };
+/** A field for the forms that delete a topic or its records. */
+export const keptRows = (app, name) => ({
+  name: "table",
+  draw: () => (app.fetchOnce(`tables/${encodeURIComponent(name)}`).tables?.some((it) => it.has_topic) ? html`<p>The topic's Iceberg table keeps its rows.</p>` : nothing),
+});
 
 const list = {
   title: () => "Tables",

@@ -29,7 +29,7 @@ const LIST: &str = "cannot describe tables";
 /// An Iceberg table. The figures are those of its newest version, if that is known.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct IcebergTable {
-    /// The id, which is also the name of its directory.
+    /// The id that the topic had when the table was created.
     pub id: String,
     /// The topic's current or last name.
     pub topic: Option<String>,

@@ -18,8 +18,12 @@ pub fn catalog_url(client: &Client, deadline: Deadline) -> Option<String> {
 
 /// Returns the statements that read a topic's table through the catalog at `url`.
 pub fn catalog_query(url: &str, topic: &str, is_secured: bool) -> Vec<String> {
-    let login =
-        if is_secured { "CLIENT_ID 'USER', CLIENT_SECRET 'PASSWORD'" } else { "AUTHORIZATION_TYPE 'none'" };
+    let tokens = quoted(&format!("{url}/v1/oauth/tokens"), "'");
+    let login = if is_secured {
+        &format!("CLIENT_ID 'USER', CLIENT_SECRET 'PASSWORD', OAUTH2_SERVER_URI {tokens}")
+    } else {
+        "AUTHORIZATION_TYPE 'none'"
+    };
     let is_plain = topic.chars().all(|char| char.is_ascii_lowercase() || char == '_');
     let name = if is_plain { topic.to_owned() } else { quoted(topic, "\"") };
     vec![
