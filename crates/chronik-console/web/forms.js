@@ -126,7 +126,7 @@ export const dialog = (app) => html`<dialog id="form" class=${open?.isWide ? "br
 }}>${open ? html`<form @submit=${(event) => {
   event.preventDefault();
   send(app);
-}}><h1 id="form-title">${open.title}</h1>${open.text ? html`<p class="sub">${open.text}</p>` : nothing}
+}}><h1 id="form-title">${open.title}</h1>${open.text ? html`<p class="sub">${open.text}</p>` : nothing}${open.note?.() ?? nothing}
     ${open.fields.map((field) => (fieldsOf(open).includes(field) ? control(app, open, field) : nothing))}
     ${open.preview && !open.error ? previewArea(open) : nothing}
     ${open.error ?? open.previewed?.error ? html`<p class="bad" role="alert">${open.error ?? open.previewed.error}</p>` : nothing}

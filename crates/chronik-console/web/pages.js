@@ -148,8 +148,8 @@ const TOPIC_TABS = {
     })} ${button(app, "Replicas…", {
       title: `Replicas of ${name}`, path: `${path(name)}/replicas`, verb: "Change", text: "Partitions are reassigned in the background.",
       fields: [{ name: "count", label: "Replication factor", type: "number", value: data.partitions[0]?.replicas.length ?? 1, isRequired: true }],
-    })} ${data.mirror_of_link ? nothing : button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [keptRows(app, name), { name: "before", label: "Older than", isTime: true, hint: "2d, 2026-12-21, or end for all", isRequired: true }]), verb: "Delete records" })}
-    ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics"), [keptRows(app, name)]), verb: "Delete topic" })}</p>
+    })} ${data.mirror_of_link ? nothing : button(app, "Trim…", { ...deletion(`old records of ${name}`, name, `${path(name)}/trim`, null, [{ name: "before", label: "Older than", isTime: true, hint: "2d, 2026-12-21, or end for all", isRequired: true }]), note: keptRows(app, name), verb: "Delete records" })}
+    ${button(app, "Delete…", { ...deletion(name, name, `${path(name)}/delete`, () => (location.hash = "#/topics")), note: keptRows(app, name), verb: "Delete topic" })}</p>
     ${command(`chronik topic describe ${shellQuote(name)}`)}`,
   groups: (data) => html`${table([["Group"], ["State"], ["Members", "n"], ["Lag", "n"]],
     data.groups.map((group) => row([[html`<a href=${link("groups", group.group)}>${group.group}</a>`, "wrap"], [groupState(group)], [memberCount(group), "n"], [lagOf(group), "n"]])),

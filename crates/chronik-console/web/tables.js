@@ -65,11 +65,9 @@ export function tableOf(data, app, name) {
   }, html`There is no such table. ${howToAdd(name)}`);
 }
 
-/** A field for the forms that delete a topic or its records. */
-export const keptRows = (app, name) => ({
-  name: "table",
-  draw: () => (app.fetchOnce(`tables/${encodeURIComponent(name)}`).tables?.some((it) => it.has_topic) ? html`<p>The topic's Iceberg table keeps its rows.</p>` : nothing),
-});
+/** The note of the forms that delete a topic or its records. */
+export const keptRows = (app, name) => () =>
+  (app.fetchOnce(`tables/${encodeURIComponent(name)}`).tables?.some((it) => it.has_topic) ? html`<p>The topic's Iceberg table keeps its rows.</p>` : nothing);
 
 const list = {
   title: () => "Tables",
