@@ -135,7 +135,7 @@ def test_result_is_incomplete_while_a_writer_is_offline(binary: Path, new_site: 
 
     def check() -> None:
         found = tool.json("table", "list")
-        states = [(it["topic"], it["state"] == "unknown", it["row_count"]) for it in found["tables"]]
+        states = [(it["topic"], it["state"] == "failing", it["row_count"]) for it in found["tables"]]
         assert states == [("replicated", False, 3), ("single", True, None)] and found["missing"]
         assert b"the result is incomplete" in tool.run("table", "describe", "single").stderr
         assert "single has no writer" in tool.text("doctor", "tables", "--strict", code=10)
@@ -170,4 +170,6 @@ def test_queries_of_the_demo_and_of_the_manual_run(binary: Path, tmp_path: Path,
 
         until_reported(check)
         assert readers.sql(Source(), shown["sql"]) == [{"page": "/home", "views": 1}]
-        assert b'"/home"' in subprocess.check_output([iceberg_python(), "-I", "-c", shown["python"]], env={"HOME": str(tmp_path)})
+        assert b'"/home"' in subprocess.check_output(
+            [iceberg_python(), "-I", "-c", shown["python"]], env={"HOME": str(tmp_path)}
+        )

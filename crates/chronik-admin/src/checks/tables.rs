@@ -23,13 +23,10 @@ type Rule = (Level, &'static str, fn(&IcebergTable) -> Option<String>);
 
 const RULES: [Rule; 10] = [
     (Level::Error, "describe", |it| stopped(it, "paused")),
-    (Level::Warning, "describe", |it| stopped(it, "failing")),
+    (Level::Warning, "describe", |it| stopped(it, "failing").filter(|_| !it.lacks_writer())),
     (Level::Warning, "describe", |it| stopped(it, "held")),
     (Level::Warning, "describe", |it| {
-        (it.state == "unknown").then(|| match it.writer {
-            Some(node) => format!("has an unknown state: its writer, node {node}, does not respond"),
-            None => "has no writer: partition 0 is offline".to_owned(),
-        })
+        it.lacks_writer().then(|| "has no writer: partition 0 is offline".to_owned())
     }),
     (Level::Warning, "describe", |it| {
         let (records, ms) = (it.lag_records?, it.lag_ms?);
@@ -75,8 +72,13 @@ pub(crate) fn check(
         Err(error) => return is_named.then(|| vec![Finding::warning(CHECK, error.to_string())]),
     };
     let mut findings = findings(&found.tables);
-    if found.tables.iter().all(|table| table.state != "unknown") {
-        findings.extend(found.missing.into_iter().map(|sentence| Finding::warning(CHECK, sentence)));
+    if !found.tables.iter().any(IcebergTable::lacks_writer) {
+        findings.extend(
+            found
+                .missing
+                .into_iter()
+                .map(|sentence| Finding::warning(CHECK, format!("not all tables are checked: {sentence}"))),
+        );
     }
     if operations.may_describe_configs() {
         let differences = access_settings::check_catalog(&BrokerSettings::fetch(client, deadline));
@@ -140,9 +142,9 @@ mod tests {
     fn each_problem_is_one_finding_for_any_number_of_tables() {
         for (table, level, text) in [
             (table("paused"), Level::Error, "is paused: cause"),
-            (table("failing"), Level::Warning, "is failing: cause"),
+            (IcebergTable { writer: Some(1), ..table("failing") }, Level::Warning, "is failing: cause"),
             (table("held"), Level::Warning, "is held: cause"),
-            (table("unknown"), Level::Warning, "has no writer"),
+            (table("failing"), Level::Warning, "has no writer"),
             (
                 IcebergTable { lag_ms: Some(1_200_001), ..table("active") },
                 Level::Warning,

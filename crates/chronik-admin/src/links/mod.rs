@@ -138,7 +138,7 @@ fn describe(
 
 /// Formats an error's cause. A message such as `Cannot create link 'old': …` repeats the operation, and its code adds
 /// nothing.
-fn cause(code: i16, message: Option<&str>) -> String {
+pub(crate) fn cause(code: i16, message: Option<&str>) -> String {
     match message.filter(|text| text.starts_with("Cannot ")).and_then(|text| text.split_once(": ")) {
         Some((_, cause)) => cause.trim_end_matches('.').to_owned(),
         None => reason(code, message),

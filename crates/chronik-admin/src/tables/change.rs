@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::{IcebergTable, client_error};
 use crate::error::{AdminError, to_error};
 use crate::layout::Layout;
+use crate::links::cause;
 
 /// The pause before the writer is looked up again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -78,11 +79,10 @@ impl TableOperation {
                     }
                     Some(ErrorCode::NotLeaderOrFollower) => {}
                     Some(_) => {
-                        return Err(AdminError::rejected(
+                        return Err(AdminError::Rejected {
                             operation,
-                            response.error_code,
-                            response.error_message.as_deref(),
-                        ));
+                            reason: cause(response.error_code, response.error_message.as_deref()),
+                        });
                     }
                 },
                 Some(Err(error)) if !validate_only && error.is_silence() && !error.is_unsent() => {

@@ -22,7 +22,7 @@ use crate::time::iso_time;
 
 /// How long to wait for the writers, which respond from memory.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(3);
-/// The state of a table whose writer is offline or has not responded.
+/// The state of a table whose writer has not responded.
 const UNKNOWN: &str = "unknown";
 const LIST: &str = "cannot describe tables";
 
@@ -112,6 +112,10 @@ impl IcebergTable {
     pub fn name(&self) -> &str {
         self.topic.as_deref().unwrap_or(&self.id)
     }
+
+    pub(crate) fn lacks_writer(&self) -> bool {
+        self.state == "failing" && self.writer.is_none()
+    }
 }
 
 impl From<DescribedTable> for IcebergTable {
@@ -165,7 +169,9 @@ pub fn list_tables(client: &Client, deadline: Deadline) -> Result<IcebergTables,
 
 /// Describes the table with this id, or else those of the existing and the deleted topics with this name.
 pub fn find_tables(client: &Client, name: &str, deadline: Deadline) -> Result<IcebergTables, AdminError> {
-    if let Some(table_id) = TopicId::parse(name).filter(|id| *id != TopicId::ZERO) {
+    // A table's directory has its id in hex.
+    let directory = u128::from_str_radix(name, 16).ok().filter(|_| name.len() == 32).map(TopicId);
+    if let Some(table_id) = TopicId::parse(name).or(directory).filter(|id| *id != TopicId::ZERO) {
         let found = describe(client, &DescribeTablesRequest { table_id, ..Default::default() }, deadline)?;
         if !found.tables.is_empty() {
             return Ok(found);
@@ -178,11 +184,10 @@ pub fn find_tables(client: &Client, name: &str, deadline: Deadline) -> Result<Ic
     describe(client, &DescribeTablesRequest { topic: name.to_owned(), ..Default::default() }, deadline)
 }
 
-/// Returns the topics whose table a node reports to write. This never waits for the bucket.
+/// Returns the existing topics that have a table, as far as the cluster reports them promptly.
 pub fn topics_with_tables(client: &Client, deadline: Deadline) -> BTreeSet<String> {
-    let nodes = client.nodes().into_iter().map(|node| node.id);
-    let reports = ask_writers(client, nodes, &DescribeTablesRequest::default(), deadline);
-    reports.into_values().flatten().flatten().map(|table| table.topic).collect()
+    let found = list_tables(client, deadline.at_most(WRITER_TIMEOUT)).unwrap_or_default();
+    found.tables.into_iter().filter(|table| table.has_topic).filter_map(|table| table.topic).collect()
 }
 
 /// Each node's tables, or a sentence about its failure.
@@ -198,7 +203,8 @@ fn describe(
     let listed = client.any_once(request, deadline.at_most(deadline.remaining().unwrap_or_default() / 4 * 3));
     match listed.map_err(client_error).and_then(tables_of) {
         Ok(listed) => {
-            let writers = listed.iter().filter(|it| !it.is_live && 0 <= it.writer_id).map(|it| it.writer_id);
+            let writers =
+                listed.iter().filter(|it| !it.is_live && it.state == "starting").map(|it| it.writer_id);
             let reports = ask_writers(client, writers, request, deadline);
             Ok(combine(listed, reports))
         }
@@ -246,8 +252,7 @@ fn combine(listed: Vec<DescribedTable>, reports: Reports) -> IcebergTables {
     }
     let mut tables: Vec<IcebergTable> = by_id.into_values().map(IcebergTable::from).collect();
     tables.sort_by(|one, other| (one.name(), !one.has_topic).cmp(&(other.name(), !other.has_topic)));
-    let offline: Vec<&str> =
-        tables.iter().filter(|it| it.has_topic && it.writer.is_none()).map(IcebergTable::name).collect();
+    let offline: Vec<&str> = tables.iter().filter(|it| it.lacks_writer()).map(IcebergTable::name).collect();
     if !offline.is_empty() {
         missing
             .push(format!("no node writes {}, because partition 0 is offline", abbreviated_list(&offline)));
@@ -292,14 +297,14 @@ mod tests {
             table(1, "a", -1, "deleted"),
             table(2, "a", 2, "starting"),
             table(3, "b", 3, "starting"),
-            table(4, "c", -1, "starting"),
+            table(4, "c", -1, "failing"),
         ];
         let live = DescribedTable { is_live: true, version: 2, row_count: 7, ..table(2, "a", 2, "active") };
         let found =
             combine(listed, [(2, Ok(vec![live])), (3, Err("node 3 is unreachable".to_owned()))].into());
         assert_eq!(
             found.tables.iter().map(|it| (it.name(), it.state.as_str(), it.row_count)).collect::<Vec<_>>(),
-            [("a", "active", Some(7)), ("a", "deleted", None), ("b", UNKNOWN, None), ("c", UNKNOWN, None)]
+            [("a", "active", Some(7)), ("a", "deleted", None), ("b", UNKNOWN, None), ("c", "failing", None)]
         );
         assert_eq!(
             found.missing,
