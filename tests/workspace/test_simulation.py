@@ -28,6 +28,7 @@ GIVEN_SEEDS = os.environ.get("SIMULATION_SEEDS")
         pytest.param("cluster --restore", 6, 300, id="remote"),
         pytest.param("cluster --link", 6, 300, id="link"),
         pytest.param("cluster --registry", 6, 300, id="registry"),
+        pytest.param("cluster --tables", 10, 1000, id="tables"),
         pytest.param("cluster --old --transactions", 6, 300, id="old"),
         pytest.param("cluster --missing-files", 6, 300, id="missing-files"),
         pytest.param("cluster --slow-disks", 6, 300, id="slow-disks"),

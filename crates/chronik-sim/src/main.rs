@@ -84,6 +84,9 @@ struct Arguments {
     /// Add a bucket and the topic of an external schema registry to each cluster.
     #[arg(long, conflicts_with_all = ["link", "destination_remote", "truncation"])]
     schemas: bool,
+    /// Add a bucket and Iceberg tables to each cluster.
+    #[arg(long)]
+    tables: bool,
     /// Enable the schema registry in each cluster, and add its clients.
     #[arg(long, conflicts_with = "schemas")]
     registry: bool,
@@ -204,6 +207,7 @@ impl Arguments {
                     mistakes: self.mistakes,
                     undelete: self.undelete,
                     schemas: self.schemas,
+                    tables: self.tables,
                     registry: self.registry,
                     destination_remote: self.destination_remote,
                     truncation: self.truncation,
@@ -425,6 +429,11 @@ mod progress {
                     "{report}\nlinks: {} batches promoted, {} truncations",
                     counts.promoted, counts.truncated
                 )
+            };
+            let report = if counts.tables.commits == 0 {
+                report
+            } else {
+                format!("{report}\ntables: {}", counts.tables)
             };
             let report = if counts.registry.registered == 0 {
                 report

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use chronik_sim::cluster::{
-    Counts, Fault, MessageCounts, Options, PlantedBug, RegistryCounts, RemoteCounts, ShareCounts, run,
+    Counts, Fault, MessageCounts, Options, PlantedBug, RegistryCounts, RemoteCounts, ShareCounts,
+    TableCounts, run,
 };
 
 /// The number of seeds run here. `scripts/test simulation` draws new ones.
@@ -158,6 +159,35 @@ fn cluster_recovers_from_an_operators_mistakes() {
         "{}",
         seen.operator
     );
+}
+
+/// Checks TABLE-1 to TABLE-6.
+#[test]
+fn tables_have_each_committed_record_once() {
+    let mut seen = TableCounts::default();
+    let are_enough = |seed| {
+        let outcome = run(seed, Options { tables: true, ..Options::default() });
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --plain --tables --seeds {seed} --trace");
+        seen += outcome.counts.tables;
+        let TableCounts { commits, merges, rebuilds, upserts, deleted, publications, failed, .. } = seen;
+        100 <= commits && ![merges, rebuilds, upserts, deleted, publications, failed].contains(&0)
+    };
+    assert!((0..SEEDS).any(are_enough), "{seen}");
+}
+
+#[test]
+fn tables_continue_after_an_undeletion_and_a_restore_and_replay_exactly() {
+    let options = Options { tables: true, undelete: true, restore: true, ..Options::default() };
+    let has_both = |seed| {
+        let (outcome, again) = (run(seed, options.clone()), run(seed, options.clone()));
+        assert_eq!(
+            outcome.finding, None,
+            "chronik-sim cluster --plain --tables --undelete --restore --seeds {seed} --trace"
+        );
+        assert_eq!((outcome.hash, outcome.counts), (again.hash, again.counts), "seed {seed}");
+        0 < outcome.counts.operator.undeletes.min(outcome.counts.remote.restores)
+    };
+    assert!((0..SEEDS).any(has_both));
 }
 
 #[test]

@@ -246,6 +246,17 @@ planted_bug_tests! {
         detects_records_that_an_undeletion_loses: AlterUploads breaks Undeletes "lacks";
         detects_groups_that_an_undeletion_loses: ForgetRestoredGroups breaks Undeletes "the group has None";
     }
+    with [tables] {
+        detects_rows_that_a_commit_loses: LoseAppendedRows breaks TableRows "has no row";
+        detects_records_that_a_table_reads_twice: ForgetTableOffsets breaks TableRows;
+        detects_deleted_files_of_snapshots: DeleteLiveTableFiles breaks TableSnapshots "is deleted";
+        detects_rows_that_a_merge_loses: LoseMergedRows breaks TableMerges "has no row";
+        detects_statistics_that_exclude_rows: RaiseLowerBounds breaks TableMerges "but the bounds";
+        detects_tables_that_block_others: FailAllTables breaks TableIsolation;
+        detects_unreferenced_table_files: KeepTableFiles breaks TableGarbage "is not deleted";
+        detects_table_deletions_during_holds: DeleteDuringHolds under Crash breaks TableHolds "during the hold";
+        detects_tables_that_never_catch_up: RejectTableFiles breaks TableProgress;
+    }
     with [link] {
         detects_batches_that_a_link_skips: SkipSourceBatches breaks Mirrors "differs";
         detects_writes_to_mirrors: PromoteUnderLoad breaks Mirrors "has accepted a record";

@@ -105,6 +105,7 @@ impl World {
         self.check_undeleted_offsets();
         self.give_up_object();
         self.wait_for_remote_storage();
+        self.wait_for_tables();
     }
 
     /// Waits until the nodes and the clients have caught up. Returns whether the history should continue.

@@ -10,6 +10,7 @@ use super::missing_files::MissingFileCounts;
 use super::plan::Fault;
 use super::registry::RegistryCounts;
 use super::remote::OperatorCounts;
+use super::tables::TableCounts;
 
 /// The statistics of one or more histories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +63,8 @@ pub struct Counts {
     pub double_faults: DoubleFaultCounts,
     /// The use of the schema registry.
     pub registry: RegistryCounts,
+    /// The activity of Iceberg tables.
+    pub tables: TableCounts,
 }
 
 impl AddAssign for Counts {
@@ -90,6 +93,7 @@ impl AddAssign for Counts {
         self.rotations += other.rotations;
         self.double_faults += other.double_faults;
         self.registry += other.registry;
+        self.tables += other.tables;
     }
 }
 

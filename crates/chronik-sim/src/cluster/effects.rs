@@ -20,6 +20,7 @@ use super::link::SourceCall;
 use super::planted_bugs::PlantedBug;
 use super::registry::planted_bugs::disguise_failover;
 use super::remote::Call;
+use super::tables::PublishCall;
 
 /// A background task of a process. In the server, each runs on its own thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +93,8 @@ pub(super) enum Effect {
     Failed { incarnation: Incarnation },
     /// Starts an operation on the bucket.
     Bucket(Call),
+    /// Sends a version of a table to another catalog.
+    Publish(PublishCall),
     /// Sends a request to the source of a link.
     Source(SourceCall),
     /// Responds to a request.

@@ -50,7 +50,7 @@ impl Options {
         self.slow_disks |= rng.chance(if is_dense { 60 } else { 20 }) && self.mixed;
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
-        self.remote |= self.restore || self.mistakes || self.undelete || self.schemas;
+        self.remote |= self.restore || self.mistakes || self.undelete || self.schemas || self.tables;
     }
 }
 

@@ -51,6 +51,7 @@ mod removal;
 mod sessions;
 mod shares;
 mod slow_disks;
+mod tables;
 mod watched_disk;
 mod world;
 
@@ -66,6 +67,7 @@ pub use plan::Fault;
 pub use planted_bugs::PlantedBug;
 pub use registry::RegistryCounts;
 pub use remote::OperatorCounts;
+pub use tables::TableCounts;
 
 use crate::log_lines::LogLines;
 use plan::Plan;
@@ -100,6 +102,8 @@ pub struct Options {
     pub undelete: bool,
     /// Whether to add a bucket, and the topic of an external schema registry.
     pub schemas: bool,
+    /// Whether to add a bucket, and Iceberg tables of the topics.
+    pub tables: bool,
     /// Whether to enable the schema registry, and to add its clients.
     pub registry: bool,
     /// Whether to link the cluster to a second one, and to promote its topics there.

@@ -24,6 +24,7 @@ use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
 use super::remote::{NodeBucket, Operator};
 use super::removal::Membership;
+use super::tables::NodePublisher;
 use super::watched_disk::{DiskFaults, WatchedDisk};
 
 /// The data directory of every node.
@@ -342,6 +343,12 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     }));
     running.broker.cluster.set_controller_channel(channels);
     running.broker.links.set_connector(Arc::new(NodeConnector { incarnation, effects: effects.clone() }));
+    if plan.tables.is_some_and(|tables| tables.publishes) {
+        running
+            .broker
+            .tables
+            .set_publisher(Arc::new(NodePublisher { incarnation, effects: effects.clone() }));
+    }
     let cleaner_options = CleanerOptions {
         dedupe_buffer_bytes: 1 << 20,
         io_buffer_bytes: CLEANER_READS_BYTES,

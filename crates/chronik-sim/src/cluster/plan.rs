@@ -9,6 +9,7 @@ use super::registry::RegistryPlan;
 use super::remote::{Disaster, KEYS_TOPIC, OperatorPlan, RemotePlan, SCHEMAS_TOPIC, TopicConfigs};
 use super::removal::Removal;
 use super::shares::SharePlan;
+use super::tables::TablePlan;
 use crate::rng::Rng;
 
 /// A kind of fault. The network also loses, duplicates and delays single messages.
@@ -188,6 +189,8 @@ pub(super) struct Plan {
     pub(super) shares: Option<SharePlan>,
     /// Remote storage, if the history has a bucket.
     pub(super) remote: Option<RemotePlan>,
+    /// The Iceberg tables, if the history has any.
+    pub(super) tables: Option<TablePlan>,
     /// The link from this cluster, if the history has one.
     pub(super) link: Option<LinkPlan>,
     /// The schema registry, if the history has one.
@@ -246,6 +249,9 @@ impl Plan {
         plan.deletes_files = options.missing_files && !plan.is_lossy();
         plan.has_slow_disks = options.slow_disks;
         plan.has_sessions = options.sessions;
+        if options.tables {
+            plan.tables = TablePlan::draw(seed, &mut plan);
+        }
         (plan, rng)
     }
 
@@ -262,9 +268,10 @@ impl Plan {
             || self.remote.as_ref().is_some_and(|remote| remote.is_lossy)
     }
 
-    /// The configs that remote storage and a link's source need in a new topic.
+    /// The configs that remote storage, tables and a link's source need in a new topic.
     pub(super) fn topic_configs(&self, name: &str) -> TopicConfigs {
         let mut configs = self.remote.as_ref().map(|remote| remote.topic_configs(name)).unwrap_or_default();
+        configs.extend(self.tables.iter().flat_map(|tables| tables.topic_configs(name)));
         // A mirror that lags by more than this misses tombstones.
         if self.link.is_some() && name == KEYS_TOPIC {
             configs.push(("delete.retention.ms", 86_400_000.to_string()));
@@ -376,6 +383,7 @@ impl Plan {
             transactor_count: 0,
             shares: None,
             remote: None,
+            tables: None,
             registry: None,
             is_link_destination: false,
         }

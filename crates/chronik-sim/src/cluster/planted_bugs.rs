@@ -230,6 +230,24 @@ pub enum PlantedBug {
     SkipCompatibilityChecks,
     /// A read by id and subject returns the schema that has both in another context.
     ReadOtherContexts,
+    /// A commit of a table advances its offsets without its rows.
+    LoseAppendedRows,
+    /// A table's writer reads its topic from the start at each commit.
+    ForgetTableOffsets,
+    /// A table's cleanup deletes all its Parquet files.
+    DeleteLiveTableFiles,
+    /// A merge removes all rows of a table.
+    LoseMergedRows,
+    /// The manifests of tables have lower bounds that are too high.
+    RaiseLowerBounds,
+    /// The failure of one table stops all others.
+    FailAllTables,
+    /// The bucket acknowledges the deletion of a table's files without deleting them.
+    KeepTableFiles,
+    /// A node deletes a file of a table during a hold.
+    DeleteDuringHolds,
+    /// The bucket rejects all Parquet files, even after the faults.
+    RejectTableFiles,
     /// Followers report a fetch offset beyond their log end.
     AcknowledgeAhead,
     /// Followers report a fetch offset beyond their log end, but only after a restart.
@@ -297,7 +315,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 121] = [
+    pub const ALL: [Self; 130] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -389,6 +407,15 @@ impl PlantedBug {
         Self::RegisterRetriesAgain,
         Self::SkipCompatibilityChecks,
         Self::ReadOtherContexts,
+        Self::LoseAppendedRows,
+        Self::ForgetTableOffsets,
+        Self::DeleteLiveTableFiles,
+        Self::LoseMergedRows,
+        Self::RaiseLowerBounds,
+        Self::FailAllTables,
+        Self::KeepTableFiles,
+        Self::DeleteDuringHolds,
+        Self::RejectTableFiles,
         Self::AcknowledgeAhead,
         Self::AcknowledgeAheadAfterRestart,
         Self::StoreOtherBytes,

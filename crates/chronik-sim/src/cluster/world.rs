@@ -31,6 +31,7 @@ use super::planted_bugs::{PlantedBug, strip_marker_numbers};
 use super::remote::{Operator, SharedBucket};
 use super::shares::ObservedRequest;
 use super::slow_disks::SlowDisks;
+use super::tables::TableFaults;
 use crate::log_lines::LogLines;
 use crate::rng::Rng;
 use crate::trace::Trace;
@@ -74,6 +75,7 @@ pub(super) struct World {
     pub(super) are_clients_stopped: bool,
     pub(super) bucket: SharedBucket,
     pub(super) operator: Operator,
+    pub(super) table_faults: TableFaults,
     pub(super) missing: MissingFiles,
     pub(super) slow_disks: SlowDisks,
     pub(super) departures: Departures,
@@ -147,6 +149,7 @@ impl World {
             are_clients_stopped: false,
             bucket: SharedBucket::new(seed),
             operator: Operator::default(),
+            table_faults: TableFaults::default(),
             missing: MissingFiles::new(seed),
             departures: Departures::new(),
             link: None,
@@ -174,6 +177,7 @@ impl World {
     pub(super) fn configure_checkers(&mut self) {
         let (checkers, plan) = (&mut self.checkers, &self.plan);
         checkers.shares.plan = plan.shares;
+        checkers.tables.plan = plan.tables;
         checkers.remote.is_lossy = plan.is_lossy();
         checkers.is_link_destination = plan.is_link_destination;
         checkers.remote.plan.clone_from(&plan.remote);
@@ -193,6 +197,7 @@ impl World {
         self.counts.faults.add_many(Fault::FlipRead, flip_count);
         self.counts.double_faults.merge(self.checkers.double_faults);
         self.counts.shares.dead_letters += self.checkers.shares.dead_letter_count();
+        self.counts.tables += self.checkers.tables.counts;
     }
 
     pub(super) fn at(&mut self, at_ms: u64, event: Event) {
@@ -304,6 +309,7 @@ impl World {
                 self.advance_sessions();
                 self.checkers.check_nodes(&self.nodes);
                 self.check_remote();
+                self.operate_tables();
                 self.commit_positions();
                 if self.plan.faults.contains(&Fault::CorruptOnDisk)
                     && self.nodes.iter().any(|node| node.disk.has_reversible_corruption())
@@ -399,6 +405,7 @@ impl World {
                 }
             }
             Effect::Bucket(call) => self.call_bucket(call),
+            Effect::Publish(call) => self.call_catalog(call),
             Effect::Source(call) => self.source_calls.push(call),
             Effect::Reply { request, reply } => self.on_reply(request, reply),
             Effect::Image { incarnation, image, mut changed, deleted } => {

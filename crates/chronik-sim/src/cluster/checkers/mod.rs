@@ -13,6 +13,7 @@ mod registry;
 mod remote;
 mod replicas;
 mod shares;
+mod tables;
 mod transactions;
 mod values;
 mod watermarks;
@@ -148,6 +149,24 @@ pub enum Rule {
     SchemaReads,
     /// Equal schemas have one id, a retry adds no version, and the versions of a subject are compatible.
     SchemaVersions,
+    /// TABLE-1: below a version's offsets, each uploaded `read_committed` record has exactly one row.
+    ///
+    /// It may be expired, superseded, compacted before it was read, or in a recorded gap below the log start offset.
+    TableRows,
+    /// TABLE-2: every retained snapshot is fully readable, and so is the version that its writer has published last.
+    TableSnapshots,
+    /// TABLE-3: merging changes no row, and statistics exclude none.
+    TableMerges,
+    /// TABLE-4: the other tables catch up while one fails. C11 and TIER-4 are also checked before it recovers.
+    TableIsolation,
+    /// TABLE-5: after the faults, superseded snapshots expire, and unreferenced files disappear.
+    TableGarbage,
+    /// TABLE-6: a node with a hold begins no commit, publication or deletion.
+    TableHolds,
+    /// After the faults, every table catches up, has the right hint, and is published.
+    ///
+    /// It needs a rebuild only if its mode has changed, or if a restore may have lost records that it has read.
+    TableProgress,
     /// C11: the cluster recovers soon after the faults end.
     ///
     /// All nodes are active, ISRs are full, preferred leaders lead, producers are acknowledged, consumers have caught
@@ -164,7 +183,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 50] = [
         Self::Acknowledged,
         Self::OneValue,
         Self::Order,
@@ -204,6 +223,13 @@ impl Rule {
         Self::SchemaIds,
         Self::SchemaReads,
         Self::SchemaVersions,
+        Self::TableRows,
+        Self::TableSnapshots,
+        Self::TableMerges,
+        Self::TableIsolation,
+        Self::TableGarbage,
+        Self::TableHolds,
+        Self::TableProgress,
         Self::Convergence,
         Self::Panic,
         Self::Errors,
@@ -251,6 +277,13 @@ impl Rule {
             Self::SchemaIds => "REG-1",
             Self::SchemaReads => "REG-2",
             Self::SchemaVersions => "REG versions",
+            Self::TableRows => "TABLE-1",
+            Self::TableSnapshots => "TABLE-2",
+            Self::TableMerges => "TABLE-3",
+            Self::TableIsolation => "TABLE-4",
+            Self::TableGarbage => "TABLE-5",
+            Self::TableHolds => "TABLE-6",
+            Self::TableProgress => "TABLE progress",
             Self::Convergence => "C11",
             Self::Panic => "C12",
             Self::Errors => "ERRORS",
@@ -374,6 +407,8 @@ pub(super) struct Checkers {
     pub(super) shares: shares::ShareHistory,
     /// The observations of remote storage.
     pub(super) remote: remote::RemoteHistory,
+    /// The observations of Iceberg tables.
+    pub(super) tables: tables::TableHistory,
     /// The observations of the schema registry.
     pub(super) registry: registry::RegistryHistory,
     /// The nodes that have applied each topic's deletion.

@@ -10,12 +10,12 @@ use chronik_remote::{Bucket, BucketDone, BucketError, BucketErrorKind, Listed, P
 use crate::cluster::effects::{Effect, Effects, Incarnation};
 
 /// The URL of the cluster's bucket, and one that is set by mistake.
-pub(super) const URL: &str = "s3://simulated";
+pub(in crate::cluster) const URL: &str = "s3://simulated";
 pub(super) const OTHER_URL: &str = "s3://other";
 
 /// An operation on the bucket.
 #[derive(Clone)]
-pub(super) enum Operation {
+pub(in crate::cluster) enum Operation {
     Put { key: String, bytes: Bytes, mode: PutMode },
     Get { key: String, range: Option<Range<u64>> },
     List { prefix: String },
@@ -39,7 +39,16 @@ pub(in crate::cluster) struct Call {
 }
 
 impl Operation {
-    pub(super) fn is_write(&self) -> bool {
+    /// Its key, its prefix, or the first of its keys.
+    pub(in crate::cluster) fn key(&self) -> &str {
+        match self {
+            Self::Put { key, .. } | Self::Get { key, .. } => key,
+            Self::List { prefix } | Self::ListPrefixes { prefix } => prefix,
+            Self::Delete { keys } => keys.first().map_or("", String::as_str),
+        }
+    }
+
+    pub(in crate::cluster) fn is_write(&self) -> bool {
         matches!(self, Self::Put { .. } | Self::Delete { .. })
     }
 

@@ -14,6 +14,8 @@ use super::bucket::{Call, Operation, Output};
 use crate::cluster::checkers::Rule;
 use crate::cluster::effects::{Incarnation, node_id};
 use crate::cluster::event::Event;
+use crate::cluster::node::START_MS;
+use crate::cluster::tables::version_at;
 use crate::cluster::world::World;
 use crate::rng::Rng;
 
@@ -87,9 +89,10 @@ impl SharedBucket {
         (1..3).contains(count)
     }
 
-    fn corrupt(&mut self, bytes: &Bytes) -> Bytes {
+    /// The metadata files of tables have no checksums, so they are only truncated.
+    fn corrupt(&mut self, key: &str, bytes: &Bytes) -> Bytes {
         let (position, mut copy) = (self.rng.index(bytes.len()), bytes.to_vec());
-        match copy.get_mut(position).filter(|_| self.rng.chance(50)) {
+        match copy.get_mut(position).filter(|_| self.rng.chance(50) && version_at(key).is_none()) {
             Some(byte) => *byte ^= 1 << self.rng.below(8),
             None => copy.truncate(position),
         }
@@ -138,11 +141,14 @@ impl World {
             let image = process.handle.image();
             self.checkers.deletion_sent(&image);
         }
+        self.check_table_operation(incarnation, &operation);
+        let is_table_down = self.is_table_down(operation.key());
         let Some(remote) = &self.plan.remote else { return };
         let (faults, delay_ms_max) = (self.bucket_faults(), remote.bucket.delay_ms_max);
         let bucket = &mut self.bucket;
         let until_ms = bucket.down_until_ms.get(&incarnation.node);
-        let is_down = faults.is_some() && until_ms.is_some_and(|until_ms| self.now_ms < *until_ms);
+        let is_down =
+            is_table_down || faults.is_some() && until_ms.is_some_and(|until_ms| self.now_ms < *until_ms);
         let rng = &mut bucket.rng;
         let [there_ms, back_ms] = [(); 2].map(|()| {
             let is_slow =
@@ -178,6 +184,19 @@ impl World {
         if is_down {
             self.block_on_bucket(incarnation.node);
         }
+    }
+
+    /// Completes a request to another service, like one to the bucket: not during a pause, and never after an exit.
+    pub(in crate::cluster) fn respond_after(
+        &mut self,
+        delay_ms: u64,
+        incarnation: Incarnation,
+        done: impl FnOnce() + Send + 'static,
+    ) {
+        self.bucket.next_id += 1;
+        let id = self.bucket.next_id;
+        self.bucket.waiting.insert(id, (Box::new(move |_| done()), None));
+        self.at(self.now_ms + delay_ms, Event::Bucket(BucketEvent::Response { id, incarnation }));
     }
 
     pub(in crate::cluster) fn on_bucket_event(&mut self, event: BucketEvent) {
@@ -218,10 +237,16 @@ impl World {
             (Operation::Put { key, .. }, Ok(_)) => {
                 counts.puts += 1;
                 self.checkers.object_written(&self.bucket.store, key);
+                let wall_ms = START_MS.saturating_add_unsigned(self.now_ms);
+                self.checkers.table_file_written(&self.bucket.store.objects(), key, incarnation, wall_ms);
+            }
+            (Operation::Put { key, .. }, Err(_)) => {
+                self.checkers.tables.counts.conflicts += u64::from(version_at(key).is_some());
             }
             (Operation::Delete { keys }, _) => {
                 counts.deleted += keys.len() as u64;
                 self.checkers.objects_deleted(&self.bucket.store, keys);
+                self.checkers.table_files_deleted(keys);
             }
             (Operation::Get { key, .. }, Ok(output)) => {
                 self.checkers.object_read(&self.bucket.store, key);
@@ -229,7 +254,7 @@ impl World {
                 let is_chosen = faults.is_some_and(|faults| self.bucket.rng.chance(faults.corrupt_percent));
                 if self.bucket.allows_corruption(incarnation.node, key, is_chosen) {
                     self.trace.record(format_args!("{} its response is corrupt", self.now_ms));
-                    output.bytes = self.bucket.corrupt(&output.bytes);
+                    output.bytes = self.bucket.corrupt(key, &output.bytes);
                     counts.corrupt_reads += 1;
                 }
             }

@@ -18,7 +18,7 @@ use super::clients::OUTPUT_TOPIC;
 use super::plan::{AdminPlan, NetworkPlan, Plan, lossy_configs};
 use crate::rng::Rng;
 
-pub(super) use bucket::{Call, NodeBucket};
+pub(super) use bucket::{Call, NodeBucket, Operation, URL};
 pub(super) use calls::{BucketEvent, SharedBucket};
 pub use operator::OperatorCounts;
 pub(super) use operator::{Mistake, Operator, OperatorPlan, SCHEMAS_TOPIC, UNDELETED_TOPIC};
@@ -81,7 +81,7 @@ pub(super) struct RemotePlan {
     pub(super) retention_ms: Option<i64>,
     /// `retention.bytes` of the tiered `t` topics.
     pub(super) retention_bytes: Option<u64>,
-    has_copy_lag: bool,
+    pub(super) has_copy_lag: bool,
     skips_tiered_records: bool,
     /// Whether the admin client turns tiering, uploads and backups on and off.
     pub(super) alters_tiering: bool,

@@ -45,7 +45,7 @@ impl World {
                 keys.retain(|key| !key.starts_with(DATA));
                 Operation::Delete { keys }
             }
-            (_, operation) => operation,
+            (bug, operation) => self.alter_table_operation(bug, operation),
         }
     }
 

@@ -36,6 +36,8 @@ impl Checkers {
         let Some(checkpoint) = lost.newest_checkpoint() else { return };
         self.expect_offsets(lost, &checkpoint, store);
         self.producer_ids = std::mem::take(&mut lost.producer_ids);
+        self.tables = std::mem::take(&mut lost.tables);
+        self.tables.restore(&checkpoint, lost.newest_image().map_or(0, |image| image.remote_generation()));
         self.remote.catalog = std::mem::take(&mut lost.remote.catalog);
         self.remote.catalog.lost.clear();
         self.remote.checkpoints = std::mem::take(&mut lost.remote.checkpoints);

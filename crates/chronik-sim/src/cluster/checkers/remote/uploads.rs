@@ -51,7 +51,11 @@ impl Checkers {
                 self.check_start(key, head, wall_ms);
             }
             match self.remote.catalog.read(store, stored_key, head) {
-                Ok(contents) => self.check_contents(key, &topic.name, head, contents),
+                Ok(contents) => {
+                    let may_lack_records = self.is_compacted || !self.remote.given_up.is_empty();
+                    self.tables.observe_head(image, (stored_key, head), &contents, may_lack_records);
+                    self.check_contents(key, &topic.name, head, contents);
+                }
                 Err(cause) => {
                     let text = format!(
                         "version {} of {} is committed, but {cause}",

@@ -9,6 +9,7 @@ use crate::cluster::planted_bugs::PlantedBug;
 use crate::cluster::remote::OperatorPlan;
 use crate::cluster::remote::bucket::Operation;
 use crate::cluster::removal::Membership;
+use crate::cluster::tables::table_of;
 use crate::cluster::world::World;
 use crate::rng::Rng;
 
@@ -47,6 +48,7 @@ impl World {
             is_old: false,
             link: None,
             registry: None,
+            tables: None,
             removal: None,
             changes_addresses: false,
             ..self.plan.clone()
@@ -84,6 +86,12 @@ impl World {
         let mut has_checkpoint = false;
         for write in writes {
             self.trace.record(format_args!("{} CLONE {write}", self.now_ms));
+            if table_of(write.key()).is_some() {
+                self.checkers.tables.is_disturbed = true;
+                if clone.is_outdated {
+                    self.checkers.report(Rule::TableHolds, format!("an outdated clone sends {write}"));
+                }
+            }
             match write {
                 Operation::Delete { keys } => {
                     self.checkers.clone_deleted(&self.bucket.store, &keys, clone.is_outdated);

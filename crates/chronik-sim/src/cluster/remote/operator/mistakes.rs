@@ -172,6 +172,7 @@ impl World {
         let aside = &mut self.operator.mistake.aside;
         std::mem::swap(aside, &mut *self.bucket.store.objects());
         self.checkers.objects_lost(&self.bucket.store, aside.clone());
+        self.checkers.tables.is_disturbed = true;
     }
 
     /// Loses a random object that a head refers to.
