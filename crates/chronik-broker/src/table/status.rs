@@ -82,7 +82,7 @@ impl TableStatus {
         match (state, &cause) {
             _ if state == self.state => {}
             (TableState::Paused | TableState::Failing, Some(cause)) => {
-                tracing::warn!("Table {topic} is {name}: {cause}")
+                tracing::warn!("Table {topic} is {name}: {cause}");
             }
             (TableState::Deleted, _) => {
                 tracing::info!(
