@@ -75,7 +75,7 @@ impl SchemaCache {
     }
 
     /// The schema with which to decode a stored record, and its id. Without an id, it is the subject's latest one.
-    /// Records outlive the soft deletion of their schemas, so those count too.
+    /// Records outlive the soft deletion of their schemas, so those count too, after the others.
     pub fn parsed_for_record(
         &self,
         state: &State,
@@ -87,7 +87,8 @@ impl SchemaCache {
             state.find_in_subject(context, subject, id).or_else(|| state.find(context, id))?
         } else {
             let name = qualify(context, subject);
-            state.subject(&state.alias(&name).unwrap_or(name))?.newest_first(Filter::All).next()?
+            let subject = state.subject(&state.alias(&name).unwrap_or(name))?;
+            subject.newest_first(Filter::Live).chain(subject.newest_first(Filter::Deleted)).next()?
         };
         Some((version.id, self.of(state, version)))
     }

@@ -8,11 +8,11 @@ use super::{Finding, Level, Subject, access_settings};
 use crate::configs::BrokerSettings;
 use crate::error::AdminError;
 use crate::probe::Operations;
-use crate::tables::{IcebergTable, list_tables};
+use crate::tables::{IcebergTable, known_tables, list_tables};
 use crate::text::{counted, format_span, shell_quote};
 
 pub(crate) const CHECK: &str = "tables";
-/// How long an unavailable bucket may delay the report, unless the check is named.
+/// How long an unavailable node may delay the report, unless the check is named.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A table lags after this many commit intervals, and at least [`LAG_MS_MIN`].
 const LAG_INTERVALS_MAX: u64 = 4;
@@ -65,7 +65,11 @@ pub(crate) fn check(
     is_named: bool,
     deadline: Deadline,
 ) -> Option<Vec<Finding>> {
-    let found = match list_tables(client, if is_named { deadline } else { deadline.at_most(LIST_TIMEOUT) }) {
+    let found = match if is_named {
+        list_tables(client, deadline)
+    } else {
+        known_tables(client, deadline.at_most(LIST_TIMEOUT))
+    } {
         Ok(found) if !found.tables.is_empty() => found,
         // The cluster has no tables, or does not support them.
         Ok(_) | Err(AdminError::Invalid(_)) => return is_named.then(Vec::new),

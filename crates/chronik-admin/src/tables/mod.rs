@@ -167,6 +167,11 @@ pub fn list_tables(client: &Client, deadline: Deadline) -> Result<IcebergTables,
     describe(client, &DescribeTablesRequest::default(), deadline)
 }
 
+/// Like [`list_tables`], but promptly: it omits what only the bucket knows.
+pub(crate) fn known_tables(client: &Client, deadline: Deadline) -> Result<IcebergTables, AdminError> {
+    describe(client, &DescribeTablesRequest { skips_bucket: true, ..Default::default() }, deadline)
+}
+
 /// Describes the table with this id, or else those of the existing and the deleted topics with this name.
 pub fn find_tables(client: &Client, name: &str, deadline: Deadline) -> Result<IcebergTables, AdminError> {
     // A table's directory has its id in hex.
@@ -186,7 +191,7 @@ pub fn find_tables(client: &Client, name: &str, deadline: Deadline) -> Result<Ic
 
 /// Returns the existing topics that have a table, as far as the cluster reports them promptly.
 pub fn topics_with_tables(client: &Client, deadline: Deadline) -> BTreeSet<String> {
-    let found = list_tables(client, deadline.at_most(WRITER_TIMEOUT)).unwrap_or_default();
+    let found = known_tables(client, deadline.at_most(WRITER_TIMEOUT)).unwrap_or_default();
     found.tables.into_iter().filter(|table| table.has_topic).filter_map(|table| table.topic).collect()
 }
 
@@ -201,12 +206,15 @@ fn describe(
     let nodes = Layout::fetch(client, [""; 0], deadline)?.nodes;
     // The list needs the bucket. If that hangs, there must be time left to get the cause from the writers.
     let listed = client.any_once(request, deadline.at_most(deadline.remaining().unwrap_or_default() / 4 * 3));
+    let omission = listed.as_ref().ok().and_then(|response| response.error_message.clone());
     match listed.map_err(client_error).and_then(tables_of) {
         Ok(listed) => {
             let writers =
                 listed.iter().filter(|it| !it.is_live && it.state == "starting").map(|it| it.writer_id);
             let reports = ask_writers(client, writers, request, deadline);
-            Ok(combine(listed, reports))
+            let mut found = combine(listed, reports);
+            found.missing.extend(omission);
+            Ok(found)
         }
         Err(error @ AdminError::Invalid(_)) => Err(error),
         Err(error) => {

@@ -11,6 +11,7 @@ use chronik_protocol::messages::describe_tables_response::{DescribedTable, Table
 use chronik_protocol::messages::{
     AlterTableRequest, AlterTableResponse, DescribeTablesRequest, DescribeTablesResponse,
 };
+use chronik_remote::hold::Hold;
 use chronik_security::{Operation, Resource, ResourceType};
 use chronik_table::{Layout, Summary, TableError, versions};
 use chronik_types::{ErrorCode, NodeId, TopicId};
@@ -46,7 +47,7 @@ impl Api for DescribeTables {
         {
             return Self::reject(context, request, rejection(ResourceType::Topic));
         }
-        if request.live_only || broker.remote.store().is_none() {
+        if request.live_only || request.skips_bucket || broker.remote.store().is_none() {
             let tables = Listing::new(broker, &context, &request).known();
             return context.reply(&Self::Response { tables, ..Default::default() });
         }
@@ -60,13 +61,19 @@ impl Api for DescribeTables {
             let mut tables = Listing::new(&broker, &context, &request).known();
             let is_named = !request.topic.is_empty() || request.table_id != TopicId::default();
             // While the bucket is unavailable, the metadata's tables are still listed.
-            let mut failure = None;
-            if let Some(store) = broker.remote.store().filter(|_| !is_named || tables.is_empty())
-                && broker.remote.proof.hold() != Some(chronik_remote::hold::Hold::Unverified)
-            {
-                match versions::table_ids(store).await {
+            let (mut failure, mut error_message) = (None, None);
+            if let Some(store) = broker.remote.store().filter(|_| !is_named || tables.is_empty()) {
+                let ids = match broker.remote.proof.hold() {
+                    Some(hold @ Hold::Unverified) => Err(TableError::Held(hold.to_string())),
+                    Some(_) | None => versions::table_ids(store).await,
+                };
+                match ids {
                     Ok(ids) => tables.extend(Listing::new(&broker, &context, &request).unregistered(ids)),
-                    Err(error) => failure = Some(error),
+                    Err(error) => {
+                        error_message =
+                            Some(format!("tables that only the bucket knows are omitted: {error}"));
+                        failure = matches!(error, TableError::Remote(_)).then_some(error);
+                    }
                 }
             }
             let mut unread: Vec<_> = tables
@@ -84,7 +91,7 @@ impl Api for DescribeTables {
                 (exists || 0 < it.commit_interval_ms)
                     && (request.topic.is_empty() || request.topic == it.topic)
             });
-            context.reply(&Self::Response { tables, ..Default::default() });
+            context.reply(&Self::Response { error_message, tables, ..Default::default() });
             drop(admitted);
         });
     }

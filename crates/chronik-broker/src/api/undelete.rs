@@ -21,7 +21,7 @@ use super::create_topics::{self, Plan, Planning};
 use super::entry::{self, Api, Quota, RequiredAcl};
 use crate::authorization::Permissions;
 use crate::broker::Broker;
-use crate::config::{BrokerValues, TopicConfigDef, is_tiered_and_compacted, table_conflicts};
+use crate::config::{BrokerValues, TopicConfigDef, is_tiered_and_compacted};
 use crate::context::RequestContext;
 
 const BACKUP_ENABLE: &str = "remote.backup.enable";
@@ -171,7 +171,7 @@ fn is_authorized(permissions: &Permissions<'_>, old: &str, new: &str) -> bool {
                 && may(Operation::Write, new))
 }
 
-/// The undeleted topic's configs. Only those of its table are validated, because the topic has existed with them.
+/// The undeleted topic's configs. They are not validated, because the topic has existed with them.
 fn new_configs(image: &MetadataImage, deleted: &DeletedTopic, values: &BrokerValues) -> ConfigMap {
     let known = configs(deleted).filter(|(name, _)| TopicConfigDef::find(name).is_some());
     let mut all: ConfigMap = known.map(|(name, value)| (name.clone(), value.clone())).collect();
@@ -244,12 +244,6 @@ pub(super) fn plan(planning: Planning<'_>, name: &str, deleted_id: TopicId) -> P
     }
     let defaults = broker.controller.topic_defaults(image)?;
     let kept = new_configs(image, deleted, &defaults.values);
-    if let Some(conflict) = table_conflicts(&kept, &defaults.values).first() {
-        let message = format!(
-            "The brokers' defaults no longer suit the topic's table; change them back for the undeletion. {conflict}"
-        );
-        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
-    }
     let wanted = NewTopic {
         name: name.to_owned(),
         partition_count: i32::try_from(deleted.partitions.len()).unwrap_or(i32::MAX),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chronik_controller::ApiError;
-use chronik_metadata::{MetadataImage, RemoveTable};
+use chronik_metadata::{AddTable, MetadataImage, RemoveTable, TableImage};
 use chronik_table::{Host as _, TableError, versions};
 use chronik_types::{ErrorCode, TopicId};
 
@@ -82,6 +82,12 @@ impl Tables {
             return self.rebuild(topic_id).await.map(|()| counts);
         }
         let (generation, has_topic) = (image.remote_generation(), located.topic.is_some());
+        if !has_entry && !is_missing {
+            // A table that is marked as dropped is listed only by its entry, and an interrupted drop must be repeatable.
+            let topic_name = located.name().cloned().unwrap_or_else(|| format!("{:032x}", id.0).into());
+            let entry = AddTable::new(&TableImage { id, topic_id, topic_name });
+            self.cluster.propose(vec![entry.into()]).await.map_err(|error| ApiError::from(&error))?;
+        }
         let had_files =
             isolated(async { Ok(self.new_writer(&host)?.drop_table(generation, has_topic).await?) }).await?;
         if self.image().table(id).is_some() {
@@ -116,6 +122,7 @@ impl Tables {
         (live.writer, live.next, live.not_before, live.retry_count) = (None, None, now.monotonic, 0);
         live.status.summary = live.writer.insert(result?).summary().map(Arc::new);
         (live.status.last_error, live.lag_since) = (None, None);
+        live.publishing.is_outdated = true;
         live.status.change(now, TableState::Active, None);
         Ok(())
     }

@@ -6,14 +6,18 @@ use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead};
 use chronik_registry::State;
 use chronik_schema::{Schema, SchemaId};
 use chronik_table::{Host, Layout, Schemas};
-use chronik_types::{LeaderEpoch, Now, PartitionIndex, TopicId};
+use chronik_types::{LeaderEpoch, MonotonicMs, Now, PartitionIndex, TopicId};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::{Located, Tables};
 use crate::cluster::{Cluster, callback};
 use crate::config::SchemaRules;
 use crate::registry::Registry;
 use crate::remote::Remote;
+
+/// After a failure of the registry, steps fail at once for this long. Their waits would delay the other tables.
+const REGISTRY_BACKOFF_MS: u64 = 2_000;
 
 /// The state for which a writer was created. It may write only while this lasts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +40,11 @@ impl Tenure {
     }
 }
 
+/// The registry's latest failure, and its time.
+pub(super) type RegistryFailure = Arc<Mutex<Option<(MonotonicMs, String)>>>;
+
 pub(super) struct NodeHost {
+    registry_failure: RegistryFailure,
     remote: Arc<Remote>,
     registry: Arc<Registry>,
     /// The table.
@@ -47,7 +55,13 @@ pub(super) struct NodeHost {
 impl NodeHost {
     pub(super) fn new(tables: &Tables, image: &MetadataImage, id: TopicId) -> Arc<Self> {
         let (remote, registry) = (Arc::clone(&tables.remote), Arc::clone(&tables.registry));
-        Arc::new(Self { remote, registry, id, tenure: Tenure::of(&tables.cluster, image, id) })
+        Arc::new(Self {
+            registry_failure: Arc::clone(&tables.registry_failure),
+            remote,
+            registry,
+            id,
+            tenure: Tenure::of(&tables.cluster, image, id),
+        })
     }
 
     pub(super) fn is_current(&self, image: &MetadataImage) -> bool {
@@ -86,7 +100,11 @@ impl Host for NodeHost {
 
     fn schemas(&self) -> BoxFuture<'static, Result<Arc<dyn Schemas>, String>> {
         let (remote, registry, id) = (Arc::clone(&self.remote), Arc::clone(&self.registry), self.id);
+        let failure = Arc::clone(&self.registry_failure);
         Box::pin(async move {
+            let is_recent =
+                |it: &(MonotonicMs, String)| remote.now().monotonic.since_ms(it.0) < REGISTRY_BACKOFF_MS;
+            failure.lock().clone().filter(is_recent).map_or(Ok(()), |(_, cause)| Err(cause))?;
             let image = remote.cluster.metadata.image();
             // An empty state would make every row invalid.
             if !registry.is_enabled(&image)
@@ -101,7 +119,10 @@ impl Host for NodeHost {
             let SchemaRules { context, topic_subjects: [_, subject], .. } = SchemaRules::read(name, configs);
             let (done, state) = callback();
             registry.catch_up(done);
-            let state = state.await.ok_or("the node is shutting down")?.map_err(|cause| cause.0)?;
+            let state = state.await.ok_or("the node is shutting down")?.map_err(|cause| {
+                *failure.lock() = Some((remote.now().monotonic, cause.0.clone()));
+                cause.0
+            })?;
             Ok(Arc::new(TopicSchemas { registry, state, context, subject }) as Arc<dyn Schemas>)
         })
     }

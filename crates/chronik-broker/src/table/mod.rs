@@ -47,6 +47,7 @@ pub struct Tables {
     cluster: Arc<Cluster>,
     remote: Arc<Remote>,
     registry: Arc<Registry>,
+    registry_failure: host::RegistryFailure,
     pub(crate) executor: Arc<Executor>,
     /// `None` without a bucket.
     reader: Option<Arc<Reader>>,
@@ -77,6 +78,7 @@ impl Tables {
             cluster,
             remote: Arc::clone(remote),
             registry: Arc::clone(registry),
+            registry_failure: Arc::default(),
             executor: Arc::default(),
             reader,
             schedule: Mutex::default(),

@@ -32,6 +32,8 @@ struct Pending {
 #[derive(Default)]
 pub(super) struct Publishing {
     pending: Option<Pending>,
+    /// Whether a rebuild has followed the pending version, which may be unreadable.
+    pub(super) is_outdated: bool,
     is_running: bool,
     retry_count: u32,
     retry_at: MonotonicMs,
@@ -64,7 +66,8 @@ impl Tables {
                 .as_ref()
                 .zip(self.place(status.id))
                 .is_some_and(|(it, place)| it.location == place.location)
-            && publishing.pending.as_ref().is_none_or(|it| PENDING_MS_MAX < now.since_ms(it.since))
+            && (std::mem::take(&mut publishing.is_outdated)
+                || publishing.pending.as_ref().is_none_or(|it| PENDING_MS_MAX < now.since_ms(it.since)))
         {
             let newest = status.summary.as_ref().filter(|it| Some(it.version) != status.published_version);
             publishing.pending =

@@ -62,19 +62,30 @@ fn backlog_bytes(summary: Option<&Summary>, source: &Topic) -> u64 {
 impl Tables {
     /// Queues a step behind those of the other tables.
     pub(super) fn start_step(self: &Arc<Self>, table: &Arc<Table>, live: &mut Live, source: &Topic) {
-        let is_slow = live.was_slow
-            || 1 < live.retry_count
-            || SLOW_BYTES < backlog_bytes(live.status.summary.as_deref(), source);
+        let (was_slow, source) = (live.was_slow || 1 < live.retry_count, source.clone());
         let (handle, cancelled) = AbortHandle::new_pair();
         live.step = Some(handle);
         let (tables, table) = (Arc::clone(self), Arc::clone(table));
         self.executor.spawn(async move {
+            let is_slow = was_slow || tables.has_large_backlog(&table, &source).await;
             let _slow = if is_slow { Some(tables.slow_steps.acquire(1).await) } else { None };
             let _permits = (tables.steps.acquire(1).await, table.turn.acquire(1).await);
             tables.run_step(&table, cancelled).await;
             table.live.lock().step = None;
             tables.visit_soon(table.topic_id);
         });
+    }
+
+    async fn has_large_backlog(&self, table: &Table, source: &Topic) -> bool {
+        let known = table.live.lock().status.summary.clone();
+        let is_large = SLOW_BYTES < backlog_bytes(known.as_deref(), source);
+        // A new leader does not know how much of the topic is read.
+        let Some(place) = self.place(table.host.id).filter(|_| is_large && known.is_none()) else {
+            return is_large;
+        };
+        let _permit = self.steps.acquire(1).await;
+        let stored = versions::newest(&place).await.ok().flatten().and_then(|it| it.summary().ok());
+        stored.is_some_and(|summary| SLOW_BYTES < backlog_bytes(Some(&summary), source))
     }
 
     async fn run_step(&self, table: &Table, cancelled: AbortRegistration) {
@@ -113,6 +124,9 @@ impl Tables {
             (live.writer.take(), self.publication(&live))
         };
         let mut writer = writer.map_or_else(|| self.new_writer(&table.host), Ok)?;
+        if self.image().table(table.host.id).is_some() {
+            writer.expect_table();
+        }
         let result = Abortable::new(writer.step(&source, publication), cancelled).await;
         let summary = writer.summary();
         {

@@ -125,14 +125,18 @@ impl Policy {
         Self { anonymous, listeners: listeners.into_iter().map(policy_of).collect() }
     }
 
+    /// The listeners to which the client of a connection can connect too.
+    pub(super) fn reachable(&self, stream: &Stream, caller: Caller) -> impl Iterator<Item = &ListenerPolicy> {
+        let local = stream.socket().local_addr().ok().map(|address| address.ip().to_canonical());
+        self.listeners
+            .iter()
+            .filter(move |it| local.is_some_and(|local| it.is_reachable(caller.address, local)))
+    }
+
     /// The credentials that are valid on a connection.
     pub(super) fn accepted(&self, stream: &Stream, caller: Caller) -> Accepted {
-        let local = stream.socket().local_addr().ok().map(|address| address.ip().to_canonical());
         let mut accepted = Accepted { anonymous: self.anonymous, ..Accepted::default() };
-        for listener in &self.listeners {
-            if !local.is_some_and(|local| listener.is_reachable(caller.address, local)) {
-                continue;
-            }
+        for listener in self.reachable(stream, caller) {
             accepted.passwords |= listener.accepts_passwords;
             accepted.token_listeners.extend(listener.accepts_tokens.then(|| listener.name.clone()));
             if let (Some(security), Stream::Tls(stream)) = (&listener.certificates, stream) {

@@ -61,6 +61,16 @@ const COUNTERS: [Family; 3] = [
     }),
 ];
 
+fn is_healthy(table: &TableStatus) -> bool {
+    table.state == TableState::Active
+        && table.publish_error.is_none()
+        && table.lag_ms / 2 <= table.commit_interval_ms
+        && table
+            .summary
+            .as_ref()
+            .is_none_or(|it| it.progress.skipped_count == 0 && !it.progress.may_lack_tombstones)
+}
+
 pub(super) fn collect(
     into: &mut Exposition<'_>,
     node: &NodeSources,
@@ -79,7 +89,8 @@ pub(super) fn collect(
         })
     })?;
     omitted.add("table", tables.len().saturating_sub(limits.topics_max));
-    tables.sort_by(|a, b| a.topic.cmp(&b.topic));
+    // The alerts need the series of the tables with problems.
+    tables.sort_by_cached_key(|it| (is_healthy(it), it.topic.clone()));
     tables.truncate(limits.topics_max);
     into.gauges("chronik_table_state", "1 for the current state of a table.", |sample| {
         tables.iter().try_for_each(|it| sample(&[("topic", &it.topic), ("state", it.state.name())], 1_u64))

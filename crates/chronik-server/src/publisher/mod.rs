@@ -90,7 +90,12 @@ impl Catalog {
             };
             // A former writer's late attempt must not undo that of the current one.
             if other.id == own.id && own.version <= other.version {
-                return Ok(());
+                let newer = || {
+                    format!(
+                        "it has a later version of '{name}'; if this lasts, drop that table there without purging it"
+                    )
+                };
+                return (own.version == other.version).then_some(()).ok_or_else(newer);
             }
         } else if found.text("/error/message").is_some_and(|it| it.contains(&format!("{}/", own.root))) {
             // The entry names a deleted file of this cluster, as after `chronik table drop`.

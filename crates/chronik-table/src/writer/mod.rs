@@ -100,6 +100,11 @@ impl Writer {
         Self { context, summary: None, known_version: 0, expiry: Expiry::default(), pace: Pace::default() }
     }
 
+    /// Declares that the table was created. If its directory is empty, it then pauses instead of starting again.
+    pub fn expect_table(&mut self) {
+        self.known_version = self.known_version.max(1);
+    }
+
     /// The version that was last loaded or committed, also while the table is paused.
     pub fn summary(&self) -> Option<Summary> {
         self.summary.clone()

@@ -334,3 +334,17 @@ fn hold_stops_commits_commands_and_publishing() {
     setup.pass(COMMIT_MS);
     assert_eq!(shown(&setup), ["a active 3"]);
 }
+
+#[test]
+fn table_whose_directory_is_lost_pauses_until_a_rebuild() {
+    let setup = with_rows(2);
+    set_config(&setup, "iceberg.mode", "off");
+    setup.pass(COMMIT_MS);
+    chronik_remote::Bucket::delete(&*setup.bucket, files(&setup), Box::new(Result::unwrap));
+    set_config(&setup, "iceberg.mode", "text");
+    setup.pass(COMMIT_MS);
+    assert_eq!((shown(&setup), files(&setup)), (vec!["a paused 0".to_owned()], vec![]));
+    assert_eq!(alter(&setup, &list(&setup).remove(0), REBUILD, false), Ok(0));
+    setup.pass(COMMIT_MS);
+    assert_eq!(shown(&setup), ["a active 2"]);
+}

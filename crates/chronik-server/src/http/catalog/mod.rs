@@ -31,7 +31,7 @@ use self::tokens::Tokens;
 use super::anonymous::by_scheme;
 use super::authentication::{Authentication, Client, Rejection};
 use super::login::LoginError;
-use super::policy::Policy;
+use super::policy::{Anonymous, Policy};
 use super::response::{JSON, respond, respond_json};
 use super::routes::Routes;
 use super::shared_state::SharedState;
@@ -117,16 +117,21 @@ impl Catalog {
 
     /// The extension that the requests of a connection need.
     pub(super) fn client(&self, stream: &Stream, caller: Caller) -> Arc<Client> {
-        Arc::new(Client::new(caller, self.policy.accepted(stream, caller)))
+        let mut accepted = self.policy.accepted(stream, caller);
+        // This port may be open for monitoring alone.
+        if self.policy.reachable(stream, caller).next().is_none() {
+            accepted.anonymous = Anonymous::Never;
+        }
+        Arc::new(Client::new(caller, accepted))
     }
 
     async fn handle(&self, client: &Client, request: &Parts, body: Body) -> Result<Response, Failure> {
         let busy =
             |_| Failure::new(503, "This node has too many catalog requests; try again, or use another node.");
-        let _permit = self.requests.try_acquire().map_err(busy)?;
         // Also before a refusal, which a reset would discard if the connection closed with unread bytes.
         let body =
             timeout(Duration::from_millis(HEADER_MS_MAX), axum::body::to_bytes(body, BODY_BYTES_MAX)).await;
+        let _permit = self.requests.try_acquire().map_err(busy)?;
         let node = self.state.serving_node().ok_or(Rejection::Login(LoginError::NotServing))?;
         self.state.catch_up().await;
 
@@ -162,7 +167,8 @@ impl Catalog {
             }
             Err(Rejection::Missing(_)) if client.accepted.token_listeners.is_empty() => {
                 Err(Rejection::Missing(
-                    "the catalog needs a listener that accepts a password or a token alone; add one, or open tables by path",
+                    "no Kafka listener on this address accepts anonymous clients, a password or a token alone; add one, or \
+                     open tables by path",
                 ))
             }
             outcome => outcome,
