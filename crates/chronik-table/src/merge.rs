@@ -32,7 +32,8 @@ pub async fn merge(
     live: &[TableFile],
     purges: bool,
 ) -> Result<Option<Change>, TableError> {
-    let deletes = Deletes::load(context, live).await?;
+    let has_deletes = live.iter().any(|file| file.content == Content::Deletes);
+    let deletes = if has_deletes { Deletes::load(context, live).await? } else { Deletes::default() };
     let (live, limit_bytes) = (live.to_vec(), data::file_bytes(context) as u64);
     let (groups, mut deletes) =
         context.executor.offload(move || (plan(&live, &deletes, purges, limit_bytes), deletes)).await;

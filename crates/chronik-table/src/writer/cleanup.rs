@@ -4,6 +4,7 @@
 //! an earlier version, all later snapshots lack it too, and only the oldest snapshot has to be read.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::future::try_join;
 
@@ -11,7 +12,7 @@ use super::commit::{Table, confirm, may_write, vanished};
 use super::snapshot::{REQUESTS_MAX, read_files, read_list};
 use crate::context::Context;
 use crate::error::TableError;
-use crate::format::{Snapshot, metadata_name, name_of, version_of};
+use crate::format::{Metadata, Snapshot, metadata_name, name_of, version_of};
 use crate::versions;
 
 /// The number of files that are deleted after one check for a hold.
@@ -29,14 +30,11 @@ impl Table {
         if highest > self.version() || self.expiry.expired_count(&self.metadata, self.wall_ms()) > 0 {
             self.commit_empty().await?;
         }
-        let proven = match self.metadata.snapshots.as_slice() {
-            [oldest, _, ..] => oldest.sequence_number,
-            _ => self.version(),
-        };
+        let metadata = Arc::clone(&self.metadata);
         let needed = names_in(&self.context, self.metadata.snapshots.first()).await?;
         let select = move || {
             let needed = BTreeSet::from_iter(needed);
-            names.retain(|name| version_of(name).is_some_and(|it| it <= proven) && !needed.contains(name));
+            names.retain(|name| !needed.contains(name) && !may_be_added_later(&metadata, name));
             names
         };
         let garbage = self.context.executor.offload(select).await;
@@ -52,6 +50,21 @@ impl Table {
             |number: &u64| *number < first && self.metadata.state.pins.iter().all(|it| it.version != *number);
         let stale: Vec<_> = self.listed.drain(..).filter(is_stale).map(metadata_name).collect();
         if stale.len() < count_min { Ok(()) } else { delete(&self.context, &stale).await }
+    }
+}
+
+/// Whether a snapshot after the oldest one may have added a file, or may yet add it. None adds those of a failed attempt.
+fn may_be_added_later(metadata: &Metadata, name: &str) -> bool {
+    let Some(version) = version_of(name).filter(|it| *it <= metadata.state.version) else { return true };
+    let snapshots = &metadata.snapshots;
+    let index = snapshots.partition_point(|it| it.sequence_number < version);
+    let Some((former, next)) = snapshots[..index].last().zip(snapshots.get(index)) else { return false };
+    if next.sequence_number == version {
+        let [nonce, committed] = [name, name_of(&next.manifest_list)].map(|it| it.split('-').nth(1));
+        nonce == committed
+    } else {
+        // The version has no snapshot, unless that was thinned out.
+        next.parent_snapshot_id != Some(former.snapshot_id)
     }
 }
 

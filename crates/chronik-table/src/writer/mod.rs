@@ -9,6 +9,7 @@ mod snapshot;
 use std::sync::Arc;
 
 use chronik_types::{MonotonicMs, TopicId};
+use futures_util::TryStreamExt;
 
 use self::commit::{Table, may_write, read_hint};
 use self::expiry::{Expiry, is_older};
@@ -16,6 +17,7 @@ use crate::append::{Appended, append};
 use crate::change::{Change, Content};
 use crate::config::Config;
 use crate::context::{Context, Topic};
+use crate::data::FileReader;
 use crate::error::TableError;
 use crate::format::{Manifest, Metadata, version_of};
 use crate::merge::merge;
@@ -75,8 +77,10 @@ pub struct Writer {
 #[derive(Default)]
 struct Pace {
     appended_at: Option<MonotonicMs>,
-    /// How long that append scanned for superseded rows.
-    scan_ms: u64,
+    /// How long the last two appends scanned for superseded rows. The shorter counts, because a bucket can stall once.
+    scans_ms: [u64; 2],
+    /// The file that has stopped the appends.
+    unreadable: Option<String>,
     has_backlog: bool,
     /// When to continue a merge that is unfinished or has failed.
     merge_at: Option<MonotonicMs>,
@@ -154,7 +158,11 @@ impl Writer {
             Ok(())
         };
         if self.is_append_due(topic) {
-            defer(Box::pin(self.append(table, topic)).await)?;
+            let result = Box::pin(self.append(table, topic)).await;
+            if let Err(TableError::Unreadable { name, .. }) = &result {
+                self.pace.unreadable = Some(name.clone());
+            }
+            defer(result)?;
         }
         defer(remove_expired(table, config).await)?;
         let cleans = self.clean_at(table, config) <= self.now();
@@ -182,6 +190,12 @@ impl Writer {
     }
 
     async fn append(&mut self, table: &mut Table, topic: &Topic) -> Result<(), TableError> {
+        // Otherwise, each retry would write the whole backlog to the bucket before it fails.
+        if let Some(name) = self.pace.unreadable.take() {
+            let mut files = table.live_files(|it| topic.config.layout.is_upsert || it.name == name).await?;
+            files.retain(|it| it.name == name);
+            FileReader::open_all(&self.context, files, None).try_next().await?;
+        }
         let (began_at, mut attempt, former) = (self.now(), table.attempt(), Arc::clone(&table.metadata));
         let Appended { mut change, columns, progress, keys } =
             append(&self.context, &mut attempt, topic, former.columns.clone(), former.progress.clone())
@@ -191,7 +205,7 @@ impl Writer {
             supersede(&self.context, &mut attempt, &table.live_files(|_| true).await?, keys, &mut change)
                 .await?;
         }
-        self.pace.scan_ms = self.now().since_ms(converted_at);
+        self.pace.scans_ms = [self.pace.scans_ms[1], self.now().since_ms(converted_at)];
         self.pace.unsurveyed_count = self.pace.unsurveyed_count.map(|it| it + change.added.len() as u64);
         let has_backlog = (1..former.progress.lag(topic)).contains(&progress.lag(topic));
         let mut draft = table.draft(attempt).await;
@@ -265,7 +279,8 @@ impl Writer {
         let pace = &self.pace;
         // A backlog continues as soon as merging has caught up.
         let continues = pace.has_backlog && (pace.merge_at.is_none() || pace.merge_backoff_ms > 0);
-        let delay_ms = if continues { 0 } else { config.commit_interval_ms.max(4 * pace.scan_ms) };
+        let scan_ms = pace.scans_ms[0].min(pace.scans_ms[1]);
+        let delay_ms = if continues { 0 } else { config.commit_interval_ms.max(4 * scan_ms) };
         pace.appended_at.map_or(MonotonicMs(0), |it| it.plus_ms(delay_ms))
     }
 

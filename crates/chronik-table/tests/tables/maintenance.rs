@@ -4,7 +4,7 @@ use chronik_table::format::{Metadata, metadata_name};
 use chronik_table::{Host, Publication, TableError};
 
 use crate::node::{DAY_MS, Node};
-use crate::world::{APPEND, UPSERT};
+use crate::world::{APPEND, Fault, UPSERT};
 
 #[test]
 fn offsets_survive_the_expiry_of_the_last_append() {
@@ -41,6 +41,57 @@ fn orphans_of_an_idle_table_are_deleted_and_unknown_files_stay() {
     }
     node.assert_settles();
     assert_eq!(node.metadata().state.version, 3);
+}
+
+#[test]
+fn files_of_failed_attempts_are_deleted_before_any_snapshot_expires() {
+    let mut node = Node::with_rows(APPEND, 2);
+    node.world.topic.lock().config.snapshot_retention_ms = DAY_MS;
+    // A new name commits the failed attempt's version without a snapshot.
+    for (name, file_count) in [("clicks", 3), ("views", 4)] {
+        node.produce();
+        node.world.set_faults(|operation, key| {
+            (operation == "put" && key.contains(".metadata.json")).then_some(Fault::Refuse)
+        });
+        node.step().unwrap_err();
+        assert_eq!(node.names("data/").len(), file_count);
+        node.world.set_faults(|_, _| None);
+        node.world.topic.lock().name = name.into();
+        node.restart();
+        node.step().unwrap();
+        assert_eq!((node.names("data/").len(), node.metadata().snapshots.len()), (file_count, file_count));
+        node.assert_readable();
+    }
+}
+
+#[test]
+fn files_of_a_thinned_snapshot_stay() {
+    let mut node = Node::with_rows(APPEND, 3);
+    let mut metadata = node.metadata();
+    let thinned = metadata.snapshots.remove(1);
+    node.put(&metadata_name(metadata.state.version), metadata.encode().unwrap());
+    node.restart();
+    node.step().unwrap();
+    assert_eq!(node.offsets(&thinned), [0, 1]);
+}
+
+#[test]
+fn retries_write_nothing_until_a_missing_file_is_restored() {
+    for (layout, directory) in [(APPEND, "manifests/"), (UPSERT, "data/")] {
+        let mut node = Node::with_rows(layout, 1);
+        let name = node.names(directory).pop_first().unwrap();
+        let bytes = node.get(&name);
+        node.remove(&name);
+        for writes in [true, false, false] {
+            node.produce();
+            node.world.advance(60_000);
+            node.world.requests.lock().clear();
+            assert!(matches!(node.step(), Err(TableError::Unreadable { .. })));
+            assert_eq!(node.world.requests.lock().iter().any(|it| it.0 == "put"), writes);
+        }
+        node.put(&name, bytes);
+        node.assert_settles();
+    }
 }
 
 #[test]
@@ -104,7 +155,7 @@ fn deleted_row_is_purged_after_a_day_across_restarts() {
 }
 
 #[test]
-fn slow_scans_delay_the_next_commit_of_an_upsert_table() {
+fn only_repeated_slow_scans_delay_the_next_commit_of_an_upsert_table() {
     let mut node = Node::with_rows(UPSERT, 1);
     node.produce();
     let (world, began_at) = (node.world.clone(), node.world.now().monotonic);
@@ -112,8 +163,12 @@ fn slow_scans_delay_the_next_commit_of_an_upsert_table() {
         world.advance(if operation == "get" && key.contains(".parquet") { 1_000 } else { 0 });
         None
     });
+    assert_eq!(node.step().unwrap().append_at.since_ms(began_at), 1_000);
+    let scan_ms = node.world.now().monotonic.since_ms(began_at);
+    node.produce();
+    let began_at = node.world.now().monotonic;
     let append_at = node.step().unwrap().append_at;
-    assert_eq!(append_at.since_ms(began_at), 4 * node.world.now().monotonic.since_ms(began_at));
+    assert_eq!(append_at.since_ms(began_at), 4 * scan_ms);
 }
 
 #[test]
