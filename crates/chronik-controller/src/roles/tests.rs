@@ -27,7 +27,7 @@ const TOPICS: [&str; 13] = [
 
 /// `.` allows. The letters are the error codes in [`letter`].
 #[rustfmt::skip]
-const TABLE: [(Op<'_>, &str); 24] = [
+const TABLE: [(Op<'_>, &str); 25] = [
     (Op::Create,                                               ". . . . . R . . . . . . ."),
     (Op::AutoCreate,                                           ". T T T T R . . . . . . ."),
     (Op::Undelete,                                             ". T T T T R . . . . . . ."),
