@@ -46,8 +46,9 @@ impl Position {
     fn has_diverged(self, head: &RemoteHead) -> bool {
         let epochs = head.contents.as_ref().map_or(&[][..], |contents| &contents.epochs);
         let found = epochs.iter().rfind(|it| it.start_offset < self.read_offset).or(epochs.first());
+        // The margin counts from the restored checkpoint, which elections may have followed.
         let is_rewritten =
-            found.is_some_and(|it| LEADER_EPOCH_MARGIN <= it.epoch.saturating_sub(self.last_epoch));
+            found.is_some_and(|it| LEADER_EPOCH_MARGIN / 2 <= it.epoch.saturating_sub(self.last_epoch));
         head.start_offset < self.read_offset && (head.end_offset() < self.read_offset || is_rewritten)
     }
 

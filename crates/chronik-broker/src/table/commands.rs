@@ -105,12 +105,12 @@ impl Tables {
         table.cancel_step();
         let _turn = table.turn.acquire(1).await;
         let result = isolated(async {
-            // The former writer knows which versions the other catalog refers to.
+            let publication = self.publication(&table.live.lock());
             let (source, former) = (self.source_of(&table)?, table.live.lock().writer.take());
             let mut writer = former.map_or_else(|| self.new_writer(&table.host), Ok)?;
-            match writer.rebuild(&source).await {
+            match writer.rebuild(&source, publication).await {
                 // The cancelled step had sent its commit already.
-                Err(TableError::Conflict(_)) => writer.rebuild(&source).await?,
+                Err(TableError::Conflict(_)) => writer.rebuild(&source, publication).await?,
                 result => result?,
             }
             Ok(writer)

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -125,6 +126,14 @@ struct Document<'a> {
     derived: Value,
 }
 
+/// Where the property `chronik.checksum` has its digits, and the CRC-32C of all other bytes.
+fn checksum(json: &[u8]) -> Option<(Range<usize>, String)> {
+    const KEY: &str = r#""chronik.checksum":""#;
+    let start = str::from_utf8(json).ok()?.find(KEY)? + KEY.len();
+    let crc = crc32c::crc32c_append(crc32c::crc32c(&json[..start]), json.get(start + 8..)?);
+    Some((start..start + 8, format!("{crc:08x}")))
+}
+
 impl Metadata {
     /// Parses the file with this name, such as `metadata/v1.metadata.json`.
     pub fn parse(name: &str, json: &[u8]) -> Result<Self, TableError> {
@@ -137,6 +146,7 @@ impl Metadata {
             )));
         }
         Self::decode(document)
+            .filter(|_| checksum(json).is_some_and(|(range, digits)| json[range] == *digits.as_bytes()))
             .filter(|it| Some(it.state.version) == version_of(name_of(name)) && it.is_consistent())
             .ok_or_else(|| unreadable(name, "it is corrupt, or another program has written it"))
     }
@@ -195,6 +205,7 @@ impl Metadata {
             schemas: schemas.map(|(id, fields)| schema::encode(*id, fields)).collect(),
             partition_specs: self.specs.iter().enumerate().map(spec).collect(),
             properties: json!({
+                "chronik.checksum": "00000000",
                 "chronik.format": FORMAT.to_string(),
                 "chronik.progress": serde_json::to_string(&self.progress).map_err(failed)?,
                 "chronik.sources": columns.sources,
@@ -217,7 +228,11 @@ impl Metadata {
                 "snapshot-log": self.snapshots.iter().map(logged).collect::<Value>(),
             }),
         };
-        Ok(serde_json::to_vec(&document).map_err(failed)?.into())
+        let mut json = serde_json::to_vec(&document).map_err(failed)?;
+        if let Some((range, digits)) = checksum(&json) {
+            json[range].copy_from_slice(digits.as_bytes());
+        }
+        Ok(json.into())
     }
 
     /// The id of the current partition spec.

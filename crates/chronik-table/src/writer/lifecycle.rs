@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::cleanup::{delete, list_files, names_in};
 use super::commit::{Table, create_version, may_write, vanished};
 use super::snapshot::read_list;
-use super::{Pace, Writer};
+use super::{Pace, Publication, Writer};
 use crate::change::Change;
 use crate::context::Topic;
 use crate::error::TableError;
@@ -131,10 +131,15 @@ impl Writer {
 
     /// Commits an empty snapshot with the topic's current layout and this location, from which the next steps start again.
     /// The former snapshots expire as usual, unless they are unreadable or at another location.
-    pub async fn rebuild(&mut self, topic: &Topic) -> Result<(), TableError> {
+    pub async fn rebuild(&mut self, topic: &Topic, publication: Publication) -> Result<(), TableError> {
+        self.expiry.publication = publication;
         (self.pace, self.expiry.retention_ms) = (Pace::default(), topic.config.snapshot_retention_ms);
         let (_, highest) = list_files(&self.context).await?;
-        let (number, found) = self.load(topic.generation).await?;
+        // One damaged response must not discard the history, so each verdict needs two reads.
+        let (number, found) = match self.load(topic.generation).await? {
+            (_, Found::Unreadable(_)) => self.load(topic.generation).await?,
+            loaded => loaded,
+        };
         // The node may have begun to publish a version since the last step.
         self.expiry.inherited = number;
         // This exceeds `number` only if versions are lost.
@@ -142,7 +147,7 @@ impl Writer {
         let mut table = self.blank(topic, last).await?;
         if let Found::Table(mut former) = found
             && number == last
-            && self.is_intact(&former).await?
+            && (self.is_intact(&former).await? || self.is_intact(&former).await?)
         {
             let layout = topic.config.layout;
             former.set_columns(initial_columns(layout.mode, Some(&former.columns)));

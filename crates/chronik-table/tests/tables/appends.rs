@@ -134,8 +134,10 @@ fn restore_pauses_the_table_only_if_it_loses_records_that_have_rows() {
             run(table.progress.clone().verify(&table.context, &world.topic())).is_ok(),
             restored_end == 2
         );
-        let options =
-            BatchOptions { partition_leader_epoch: LeaderEpoch(LEADER_EPOCH_MARGIN), ..world.next_batch(0) };
+        let options = BatchOptions {
+            partition_leader_epoch: LeaderEpoch(LEADER_EPOCH_MARGIN - 1),
+            ..world.next_batch(0)
+        };
         world.upload(0, &[batch(options, &[RECORD; 2])], Vec::new());
         assert_eq!(table.append().ok(), (restored_end == 2).then(|| vec![(0, 2), (0, 3)]));
     }

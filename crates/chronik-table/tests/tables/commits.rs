@@ -270,3 +270,13 @@ fn table_stays_paused_after_retention_has_passed_the_divergence() {
     node.rebuild().unwrap();
     node.step().unwrap();
 }
+
+#[test]
+fn changed_digit_of_an_offset_is_detected() {
+    let mut node = Node::with_rows(APPEND, 2);
+    let name = metadata_name(node.metadata().state.version);
+    let json = String::from_utf8(node.get(&name).to_vec()).unwrap();
+    node.put(&name, json.replace(r#"next_offset\":2"#, r#"next_offset\":3"#));
+    node.restart();
+    assert!(matches!(node.step(), Err(TableError::Unreadable { .. })));
+}

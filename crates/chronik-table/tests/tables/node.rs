@@ -53,7 +53,7 @@ impl Node {
     }
 
     pub(crate) fn rebuild(&mut self) -> Result<(), TableError> {
-        run(self.writer.rebuild(&self.world.topic()))
+        run(self.writer.rebuild(&self.world.topic(), self.publication))
     }
 
     /// Produces a record after a commit interval. Its key is its offset.
