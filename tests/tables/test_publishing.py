@@ -120,7 +120,7 @@ def publishing(binary: Path, new_directory: Callable[[], Directory], catalog: Ca
     configs = {"url": f"https://127.0.0.1:{catalog.server_port}/api/", "credential": f"id:{SECRET}", "scope": "all"}
     configs |= {"namespace": "raw data.kafka", "warehouse": "a&b"}
     with TableSite(binary, 1, new_directory(), {f"iceberg.catalog.{name}": it for name, it in configs.items()}) as site:
-        site.node(1).settings["SSL_CERT_FILE"] = str(catalog.ca)
+        site.node(1).settings["CHRONIK_ICEBERG_CATALOG_CA"] = str(catalog.ca)
         yield site.start()
 
 

@@ -838,6 +838,8 @@ settings! {
         "iceberg.catalog.namespace" iceberg_catalog_namespace: String = "kafka", allowed AllowedValues::Text;
         /// The OAuth client for that catalog, as `ID:SECRET`.
         "iceberg.catalog.credential" iceberg_catalog_credential: Option<Secret> = "";
+        /// A PEM file with the CA certificates used to verify that catalog and its token endpoint.
+        "iceberg.catalog.ca" iceberg_catalog_ca: Option<PathBuf> = "", shown "the system's CA certificates";
         /// The warehouse in that catalog, if it has several.
         "iceberg.catalog.warehouse" iceberg_catalog_warehouse: Option<String> = "";
         /// The OAuth scope for that catalog. Polaris needs one such as `PRINCIPAL_ROLE:ALL`.

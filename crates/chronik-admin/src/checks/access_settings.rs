@@ -21,7 +21,8 @@ pub(super) fn check(settings: &BrokerSettings) -> Vec<Finding> {
 /// Part of the `tables` check.
 pub(super) fn check_catalog(settings: &BrokerSettings) -> Vec<Finding> {
     differences(settings, |config| {
-        let name = Some(config.name.as_str()).filter(|name| name.starts_with("iceberg.catalog."))?;
+        let name = Some(config.name.as_str())
+            .filter(|name| name.starts_with("iceberg.catalog.") && *name != "iceberg.catalog.ca")?;
         let secret = (config.source == Source::Static).then(|| "set".to_owned());
         Some((
             name,

@@ -31,7 +31,7 @@ const RULES: [Rule; 10] = [
     (Level::Warning, "describe", |it| {
         let (records, ms) = (it.lag_records?, it.lag_ms?);
         let ms_max = it.commit_interval_ms?.saturating_mul(LAG_INTERVALS_MAX).max(LAG_MS_MIN);
-        (it.state == "active" && ms_max < ms).then(|| {
+        (["starting", "active"].contains(&it.state.as_str()) && ms_max < ms).then(|| {
             format!("lags by {}, and has not caught up for {}", counted(records, "record"), format_span(ms))
         })
     }),

@@ -84,6 +84,9 @@ pub(crate) fn topic_warnings<'a>(
 ) -> Vec<String> {
     let mut values: BTreeMap<&str, &str> = current.collect();
     let mut warnings = Vec::new();
+    let has_table =
+        |values: &BTreeMap<&str, &str>| values.get("iceberg.mode").is_some_and(|mode| *mode != "off");
+    let before = values.clone();
     for (name, value) in changes {
         if let Some(value) = value {
             values.insert(name.as_str(), value.as_str());
@@ -100,6 +103,13 @@ pub(crate) fn topic_warnings<'a>(
         let requirement = unmet_requirement(name, &values).filter(|_| !is_neutral)?;
         Some(format!("{name} has no effect on {topic} without {requirement}"))
     }));
+    let layout = ["iceberg.mode", "iceberg.upsert", "iceberg.partition.by", "cleanup.policy"];
+    if let Some(name) = layout.into_iter().find(|name| before.get(name) != values.get(name))
+        && has_table(&before)
+        && has_table(&values)
+    {
+        warnings.push(format!("changing {name} can pause the table of {topic} until it is rebuilt"));
+    }
     warnings
 }
 
@@ -128,6 +138,7 @@ fn unmet_requirement(name: &str, values: &BTreeMap<&str, &str>) -> Option<&'stat
         "schema.validation.payload" => {
             (!VALIDATION_SWITCHES.into_iter().any(is_on), "confluent.value.schema.validation=true")
         }
+        _ if name.starts_with("iceberg.") => (!values.contains_key("iceberg.mode"), "iceberg.mode"),
         _ => return None,
     };
     is_unmet.then_some(requirement)
@@ -155,6 +166,14 @@ mod tests {
     }
 
     #[test]
+    fn change_of_a_tables_layout_gets_a_warning() {
+        for (mode, count) in [("bytes", 1), ("text", 0), ("off", 0)] {
+            let changes = [("iceberg.mode".to_owned(), Some(mode.to_owned()))];
+            assert_eq!(topic_warnings("t", &changes, [("iceberg.mode", "text")].into_iter()).len(), count);
+        }
+    }
+
+    #[test]
     fn config_that_depends_on_another_gets_a_warning_only_without_it() {
         for (words, expected) in [
             ("retention.ms=5", "'delete' in cleanup.policy"),
@@ -169,6 +188,8 @@ mod tests {
             ("schema.validation.payload=true redpanda.key.schema.id.validation=true", ""),
             ("retenton.ms", "did you mean retention.ms?"),
             ("segment.ms", ""),
+            ("iceberg.upsert=true", "without iceberg.mode"),
+            ("iceberg.upsert=true iceberg.mode=text", ""),
         ] {
             let changes = words.split(' ').map(|word| match word.split_once('=') {
                 Some((name, value)) => (name.to_owned(), Some(value.to_owned())),

@@ -68,7 +68,7 @@ impl Tables {
         let newest = if_readable(versions::newest(&place).await)?;
         let (has_entry, is_missing) = (image.table(id).is_some(), matches!(newest, Some(None)));
         let counts = newest.and_then(|newest| {
-            let Some(newest) = newest else { return Some((0, 0)) };
+            let Some(newest) = newest else { return (!has_entry).then_some((0, 0)) };
             let row_count = newest.summary().ok()?.row_count;
             Some((row_count, source.as_ref().map_or(Ok(row_count), |it| newest.lost_row_count(it)).ok()?))
         });

@@ -87,7 +87,10 @@ impl Host for NodeHost {
         } else if !self.is_current(&image) {
             Err("the table's leader or configs have changed meanwhile".to_owned())
         } else if first.is_some_and(|first| cluster.known_leader(first) != Some(cluster.node_id())) {
-            Err("this node may no longer lead partition 0; check its connection to the controller".to_owned())
+            Err(format!(
+                "node {} may no longer lead partition 0; check its connection to the controller",
+                cluster.node_id()
+            ))
         } else {
             Ok(())
         }

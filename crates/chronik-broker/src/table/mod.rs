@@ -118,6 +118,10 @@ impl Tables {
             .place(host.id)
             .zip(self.reader.clone())
             .ok_or_else(|| TableError::Paused(NO_BUCKET.to_owned()))?;
+        if place.location.contains(['#', '?']) {
+            let cause = "readers cannot open a path with # or ?; use another remote.storage.url";
+            return Err(TableError::Paused(cause.to_owned()));
+        }
         let (host, executor) = (Arc::<NodeHost>::clone(host), Arc::clone(&self.executor));
         Ok(Writer::new(Context { place, host, reader, executor, memory_bytes: self.step_bytes }))
     }

@@ -101,7 +101,14 @@ impl Tables {
         let delay_ms = if let Err(Stop(state, cause)) = result {
             live.retry_count = if state == TableState::Held { 0 } else { live.retry_count.saturating_add(1) };
             let is_repeated_conflict = state == TableState::Starting && 1 < live.retry_count;
-            let state = if is_repeated_conflict { TableState::Failing } else { state };
+            let state = if is_repeated_conflict {
+                TableState::Failing
+            } else if state == TableState::Held && self.remote.proof.hold().is_none() {
+                // The writer waits for its leadership or for an upload.
+                TableState::Starting
+            } else {
+                state
+            };
             live.status.failure_count += u64::from(state == TableState::Failing);
             live.status.change(now, state, Some(cause));
             backoff_ms(live.retry_count)

@@ -76,6 +76,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     warn(outcome.topics.iter().flat_map(|topic| topic.warnings.iter().cloned()));
     if !session.is_json() {
         print(session, &outcome, dry_run)?;
+        let is_set = |name: &str| configs.iter().any(|it| it.0 == name && it.1.as_deref() != Some("off"));
+        if !outcome.topics.is_empty() && is_set("iceberg.mode") && !is_set("iceberg.commit.interval.ms") {
+            note(
+                "records reach the table within about ten minutes; iceberg.commit.interval.ms shortens that",
+            );
+        }
     } else if errors.len() < names.len() {
         session.output.json(&outcome)?;
     }

@@ -10,8 +10,7 @@ use serde_json::Value;
 
 use crate::text::{encoded, one_line, redacted};
 
-/// The variable that names the trusted CAs.
-const CA_VARIABLE: &str = "SSL_CERT_FILE";
+const CA_SETTING: &str = "iceberg.catalog.ca";
 const TOKEN_RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// The maximum time for which a token and the configuration are used.
 const SESSION_SECONDS_MAX: u64 = 3_600;
@@ -74,8 +73,9 @@ impl Session {
             authorization = Some(format!("Bearer {token}").as_str().into());
             seconds = seconds.min(reply.body["expires_in"].as_u64().unwrap_or(u64::MAX) / 2);
         }
+        let tls = |names: &[&str]| roots(settings).filter(|_| names.contains(&"ssl.truststore.location"));
         let mut session = Self {
-            server: RestServer::new(url, &|_| None, authorization).map_err(|error| error.to_string())?,
+            server: RestServer::new(url, &tls, authorization).map_err(|error| error.to_string())?,
             secrets,
             expiry: Deadline::after(Duration::from_secs(seconds)),
             namespaces: String::new(),
@@ -116,7 +116,7 @@ impl Session {
         let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
         let sent = self.server.send(method, target, ("application/json", body.as_bytes()), deadline);
         sent.map(Reply::new).map_err(|error| {
-            let cause = error.to_string().replace("schema.registry.ssl.truststore.location", CA_VARIABLE);
+            let cause = error.to_string().replace("schema.registry.ssl.truststore.location", CA_SETTING);
             format!("{}; check the catalog and iceberg.catalog.url", one_line(&cause))
         })
     }
@@ -152,7 +152,11 @@ fn request_token(
         authorization: None,
         form: Some(&form),
         response_bytes_max: TOKEN_RESPONSE_BYTES_MAX,
-        ca_setting: CA_VARIABLE,
+        ca_setting: CA_SETTING,
     };
-    request.send(None, deadline).map(Reply::new)
+    request.send(roots(settings), deadline).map(Reply::new)
+}
+
+fn roots(settings: &Settings) -> Option<&str> {
+    settings.iceberg_catalog_ca.as_ref()?.to_str()
 }

@@ -12,7 +12,7 @@ use super::commit::{Table, confirm, may_write, vanished};
 use super::snapshot::{REQUESTS_MAX, read_files, read_list};
 use crate::context::Context;
 use crate::error::TableError;
-use crate::format::{Metadata, Snapshot, metadata_name, name_of, version_of};
+use crate::format::{Metadata, Snapshot, metadata_name, name_of, unreadable, version_of};
 use crate::versions;
 
 /// The number of files that are deleted after one check for a hold.
@@ -32,12 +32,19 @@ impl Table {
         }
         let metadata = Arc::clone(&self.metadata);
         let needed = names_in(&self.context, self.metadata.snapshots.first()).await?;
+        let current = names_in(&self.context, self.metadata.snapshots.iter().skip(1).next_back()).await?;
         let select = move || {
+            names.sort_unstable();
+            let live = if current.is_empty() { &needed } else { &current };
+            // The files that it has replaced may be the only copy of its rows.
+            if let Some(lost) = live.iter().find(|name| names.binary_search(name).is_err()) {
+                return Err(unreadable(lost, "it does not exist"));
+            }
             let needed = BTreeSet::from_iter(needed);
             names.retain(|name| !needed.contains(name) && !may_be_added_later(&metadata, name));
-            names
+            Ok(names)
         };
-        let garbage = self.context.executor.offload(select).await;
+        let garbage = self.context.executor.offload(select).await?;
         self.delete_versions(1).await?;
         delete(&self.context, &garbage).await
     }

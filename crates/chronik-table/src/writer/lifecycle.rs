@@ -68,6 +68,13 @@ impl Writer {
         hint: Option<u64>,
     ) -> Result<Option<Table>, TableError> {
         let (number, found) = self.load(topic.generation).await?;
+        if number == 0 && self.is_expected {
+            return Err(TableError::Paused(format!(
+                "the table's metadata is missing at {}; set remote.storage.url back, restore the directory from a copy, or \
+                 run `chronik table rebuild`",
+                self.context.place.location
+            )));
+        }
         if number < self.known_version {
             return Err(vanished(self.known_version));
         }
@@ -216,8 +223,9 @@ fn check(metadata: &Metadata, topic: &Topic, location: &str) -> Result<(), Table
         .map(|it| it.to_lowercase())
     });
     let Some((stored, wanted)) = stored.iter().zip(&wanted).find(|it| it.0 != it.1) else { return Ok(()) };
+    let origin = if wanted.starts_with("upsert") { ", whose default follows cleanup.policy" } else { "" };
     Err(TableError::Paused(format!(
-        "the table was written with iceberg.{stored}, but the topic has iceberg.{wanted}; change the config back, or run \
+        "the table was written with iceberg.{stored}, but the topic has iceberg.{wanted}{origin}; set iceberg.{stored}, or run \
          `chronik table rebuild`"
     )))
 }

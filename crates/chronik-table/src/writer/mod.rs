@@ -69,6 +69,7 @@ pub struct Writer {
     summary: Option<Summary>,
     /// The highest version that has been seen.
     known_version: u64,
+    is_expected: bool,
     expiry: Expiry,
     pace: Pace,
 }
@@ -101,12 +102,19 @@ type Facts = (TopicId, Arc<str>, u64, Config);
 impl Writer {
     /// Creates a writer, without any request.
     pub fn new(context: Context) -> Self {
-        Self { context, summary: None, known_version: 0, expiry: Expiry::default(), pace: Pace::default() }
+        Self {
+            context,
+            summary: None,
+            known_version: 0,
+            is_expected: false,
+            expiry: Expiry::default(),
+            pace: Pace::default(),
+        }
     }
 
     /// Declares that the table was created. If its directory is empty, it then pauses instead of starting again.
     pub fn expect_table(&mut self) {
-        self.known_version = self.known_version.max(1);
+        self.is_expected = true;
     }
 
     /// The version that was last loaded or committed, also while the table is paused.
@@ -186,8 +194,11 @@ impl Writer {
         }
         table.files.clear();
         if cleans {
-            defer(table.clean_up().await)?;
-            self.pace.cleaned_at = Some(self.now());
+            let result = Box::pin(table.clean_up()).await;
+            // Every step reports a lost file, so that the table's state shows it.
+            let is_damaged = matches!(result, Err(TableError::Unreadable { .. }));
+            defer(result)?;
+            self.pace.cleaned_at = (!is_damaged).then(|| self.now());
         } else {
             defer(table.delete_versions(STALE_VERSIONS_MAX).await)?;
         }

@@ -280,3 +280,16 @@ fn changed_digit_of_an_offset_is_detected() {
     node.restart();
     assert!(matches!(node.step(), Err(TableError::Unreadable { .. })));
 }
+
+#[test]
+fn lost_data_file_fails_every_step_until_a_rebuild() {
+    let mut node = Node::with_rows(APPEND, 2);
+    node.remove(&node.files(&node.current())[0].name);
+    node.restart();
+    for _ in 0..2 {
+        assert!(matches!(node.step(), Err(TableError::Unreadable { .. })));
+    }
+    node.rebuild().unwrap();
+    node.step().unwrap();
+    assert_eq!(node.offsets(&node.current()), [0, 1]);
+}

@@ -344,7 +344,7 @@ fn table_whose_directory_is_lost_pauses_until_a_rebuild() {
     set_config(&setup, "iceberg.mode", "text");
     setup.pass(COMMIT_MS);
     assert_eq!((shown(&setup), files(&setup)), (vec!["a paused 0".to_owned()], vec![]));
-    assert_eq!(alter(&setup, &list(&setup).remove(0), REBUILD, false), Ok(0));
+    assert_eq!(alter(&setup, &list(&setup).remove(0), REBUILD, false), Ok(-1));
     setup.pass(COMMIT_MS);
     assert_eq!(shown(&setup), ["a active 2"]);
 }

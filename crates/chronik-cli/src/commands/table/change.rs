@@ -40,7 +40,8 @@ pub(super) fn run(
             format!("a rebuild loses up to {} that the topic no longer has", counted(count, "row"))
         }
         (TableOperation::Rebuild, None) => {
-            "a rebuild loses the rows that the topic no longer has; their number is unknown".to_owned()
+            "a rebuild deletes the files of this unreadable table at once, and loses the rows that the topic no longer \
+             has; their number is unknown".to_owned()
         }
     });
     let mut table = Table::new(&["TABLE", "ID", ">ROWS", ">LOST ROWS"]);

@@ -13,7 +13,7 @@ use crate::session::Session;
 /// List tables with their state, lag and rows, including those of deleted topics.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "LAG counts the uploaded offsets that a table has not read, and SKIPPED those that the topic deleted \
+    after_help = "LAG counts the uploaded offsets that a table has not read, and GAPS those that the topic deleted \
     first. See docs/tables.md.\n\nExamples:\n  chronik table list\n  chronik table list --format json"
 )]
 pub(crate) struct List {
@@ -55,7 +55,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<Exit, CliE
         } else {
             // Only text columns are truncated, and an id must stay whole.
             let mut table =
-                Table::new(&["TABLE", "STATE", ">LAG", ">ROWS", ">INVALID", ">SKIPPED", ">SIZE", ">ID"]);
+                Table::new(&["TABLE", "STATE", ">LAG", ">ROWS", ">INVALID", ">GAPS", ">SIZE", ">ID"]);
             for it in &found.tables {
                 let state = if it.publish_error.is_some() {
                     format!("{}, unpublished", it.state)
@@ -132,10 +132,9 @@ fn facts(it: &IcebergTable) -> Vec<(&'static str, String)> {
         ("Last commit", dash(commit)),
         (
             "Interval",
-            dash(
-                it.commit_interval_ms
-                    .map(|ms| format!("{} ms (iceberg.commit.interval.ms)", with_separators(ms))),
-            ),
+            dash(it.commit_interval_ms.map(|ms| {
+                format!("{} ms (iceberg.commit.interval.ms); a row takes up to two", with_separators(ms))
+            })),
         ),
         ("Lag", dash(it.lag_records.map(|count| counted(count, "uploaded record")))),
         ("Gaps", dash(it.skipped_count.map(|count| counted(count, "offset")))),
@@ -151,6 +150,12 @@ fn facts(it: &IcebergTable) -> Vec<(&'static str, String)> {
             ),
         )
     }));
+    if Some(0) < it.invalid_row_count {
+        facts.push((
+            "Invalid",
+            "kafka_error has the reasons; 'chronik table rebuild' decodes them again".to_owned(),
+        ));
+    }
     if it.may_lack_tombstones {
         facts.push((
             "Tombstones",

@@ -103,7 +103,10 @@ impl Tables<'_> {
                 let (location, metadata) = (Value::from(version.url), String::from_utf8_lossy(&version.json));
                 Ok(format!(r#"{{"metadata-location":{location},"metadata":{metadata},"config":{{}}}}"#))
             }
-            Ok(Ok(None)) => Err(no_table(NAMESPACE, name)),
+            Ok(Ok(None)) => Err(Failure {
+                kind: "NoSuchTableException",
+                ..failure(404, "the bucket has no metadata for it; see `chronik table describe`")
+            }),
             Ok(Err(error @ TableError::Unreadable { .. })) => Err(failure(500, &error.to_string())),
             Ok(Err(error)) => Err(failure(503, &error.to_string())),
             Err(_) => Err(failure(503, "the bucket has not responded in time; try again")),
