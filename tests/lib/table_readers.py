@@ -113,7 +113,15 @@ class Readers:
         environment |= {"TZ": "UTC", "LC_ALL": "C.UTF-8"}
         with (self.logs / f"readers-{language}.log").open("ab") as log:
             pipe = subprocess.PIPE
-            return subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=log, env=environment, cwd=self.home.name)
+            return subprocess.Popen(
+                command,
+                stdin=pipe,
+                stdout=pipe,
+                stderr=log,
+                env=environment,
+                cwd=self.home.name,
+                start_new_session=True,
+            )
 
     def call(self, program: str, **request: Any) -> Any:
         """Send a request to `java`, or call a function of table_reader_program.py."""

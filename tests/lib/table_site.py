@@ -33,6 +33,8 @@ SECURED = {
     "admin.password": security.PASSWORD,
     "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512",
 }
+# Node configs that lower the idle load of a cluster on the S3 server.
+FEWER_CHECKPOINTS = {"remote.log.manager.task.interval.ms": "500"}
 # Topic configs.
 FAST = {"iceberg.commit.interval.ms": "200", "retention.ms": "-1"}
 UPSERT = {"cleanup.policy": "compact"}

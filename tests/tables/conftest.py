@@ -15,7 +15,7 @@ import pytest
 from remote_storage import Directory, S3Prefix, Storage
 from s3_server import S3Server, forget_cloud_variables
 from table_readers import Readers
-from table_site import TableSite
+from table_site import FEWER_CHECKPOINTS, TableSite
 
 from cluster import CLUSTERS_IN
 
@@ -87,7 +87,7 @@ def single(binary: Path, new_directory: Callable[[], Directory]) -> Iterator[Tab
 @pytest.fixture(scope="module")
 def shared_site(binary: Path, s3: S3Server) -> Iterator[TableSite]:
     """Three nodes on the S3 server."""
-    with TableSite(binary, 3, S3Prefix(s3, s3.port)) as site:
+    with TableSite(binary, 3, S3Prefix(s3, s3.port), FEWER_CHECKPOINTS) as site:
         yield site
 
 

@@ -14,6 +14,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
+from ports import free_port
 from registry_port import PORT, RegistryPort, basic
 from remote_storage import Directory
 from table_readers import READERS, ReaderError, Readers, Source
@@ -195,7 +196,7 @@ def test_denial_is_audited_and_does_not_reveal_a_table(secured: TableSite) -> No
         for method in ("GET", "HEAD"):
             existing, missing = (call(node, path + name, login, method) for name in ("one", "two"))
             assert existing[0] == status and str(existing) == str(missing).replace("two", "one")
-    await_line(node, r'(?m)^(?=.*"class_uid":3002)(?=.*the catalog).*nobody')
+    await_line(node, r'(?m)^(?=.*"class_uid":3002)(?=.*"name":"catalog").*nobody')
     await_line(node, r'(?m)^(?=.*"class_uid":6003)(?=.*/iceberg/v1/)(?=.*secret\.one).*curious')
 
 
@@ -238,8 +239,11 @@ def test_bad_token_requests_get_oauth_errors_and_then_a_delay(secured: TableSite
 def test_token_survives_the_restart_of_a_node_without_a_secret(binary: Path, tmp_path: Path) -> None:
     users = JAAS.format("plain.PlainLoginModule") + ' user_alice="hers";'
     settings = {"CHRONIK_ADMIN_PASSWORD": PASSWORD, "CHRONIK_SASL_ENABLED_MECHANISMS": "PLAIN"}
-    settings["CHRONIK_SASL_JAAS_CONFIG"] = users
-    with broker(binary, tmp_path, settings) as node:
+    port, file = free_port(), tmp_path / "server.properties"
+    file.write_text(
+        f"listeners=SASL_PLAINTEXT://127.0.0.1:{port}\nlistener.name.sasl_plaintext.plain.sasl.jaas.config={users}\n"
+    )
+    with broker(binary, tmp_path, settings | {"CHRONIK_PROPERTIES": str(file)}, port) as node:
         token = bearer(node, basic("alice", "hers"))
         node.kill()
         node.spawn()

@@ -56,8 +56,8 @@ def check_filters(readers: Readers, table: Table, filters: list[Filter], snapsho
         if found is None:
             return comparison == "null"
         if isinstance(found, float) and math.isnan(found):
-            # The other two order NaN above all numbers.
-            return comparison == "nan" or (comparison in (">", ">=") and reader != "pyiceberg")
+            # DuckDB orders NaN above all numbers.
+            return comparison == "nan" or (comparison in (">", ">=") and reader == "duckdb")
         return comparison in COMPARISONS and COMPARISONS[comparison](found, value)
 
     wrong = []
@@ -69,6 +69,12 @@ def check_filters(readers: Readers, table: Table, filters: list[Filter], snapsho
             found = [
                 it["kafka_offset"] for it in readers.rows(reader, table.by_path(), where, ["kafka_offset"], snapshot)
             ]
+            if reader == "java" and where[1][0] in "<>":
+                # Its row filter orders null first and NaN last, while its file filter lets neither match.
+                unordered = [
+                    row for row in rows if any(matches(reader, row[where[0]], it, None) for it in ("null", "nan"))
+                ]
+                found = [it for it in found if it not in {row["kafka_offset"] for row in unordered}]
             if found != expected:
                 wrong.append(f"{reader}, {where!a:.100}: {found}, expected {expected}")
     assert not wrong, "\n".join(wrong)

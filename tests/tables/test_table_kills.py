@@ -15,7 +15,7 @@ from brokers import LATEST
 from remote_storage import S3Prefix
 from table_load import ENVELOPE, PARTITIONS, new_producers
 from table_readers import Readers, Row
-from table_site import UPSERT, Table, TableSite, latest
+from table_site import FEWER_CHECKPOINTS, UPSERT, Table, TableSite, latest
 from table_values import decoded
 
 from cluster import eventually
@@ -29,7 +29,7 @@ pytestmark = [
 ]
 
 KILLS = 100
-CONFIGS = {"min.insync.replicas": "2", "remote.checkpoint.retention.ms": "30000"}
+CONFIGS = FEWER_CHECKPOINTS | {"min.insync.replicas": "2", "remote.checkpoint.retention.ms": "30000"}
 # Expiry, cleanup and compaction run between the kills too.
 TOPIC_CONFIGS = {"iceberg.commit.interval.ms": "500", "iceberg.snapshot.retention.ms": "30000", "segment.ms": "10000"}
 

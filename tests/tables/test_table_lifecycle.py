@@ -142,10 +142,11 @@ def test_table_follows_new_partitions_and_leaders_while_one_node_is_offline(site
 def test_mirror_has_a_table_that_continues_after_its_promotion(
     single: TableSite, site: TableSite, readers: Readers
 ) -> None:
-    origin = single.new_table("text", partitions=2)
+    origin = single.new_table(partitions=2)
     origin.send({"value": str(it), "partition": it % 2} for it in range(10))
     origin.delete_records(2)
-    site.run("link", "create", "old", "--source", single.bootstrap, "--topics", origin.name, "--yes")
+    configs = [f"--topic-config={name}={value}" for name, value in (FAST | {"iceberg.mode": "text"}).items()]
+    site.run("link", "create", "old", "--source", single.bootstrap, "--topics", origin.name, *configs, "--yes")
     mirror = Table(site, origin.name)
     await_value("the mirror's records", mirror.consume, origin.consume())
     mirror.check(readers, as_text(origin.consume()))

@@ -51,7 +51,7 @@ def test_1000_tables_stay_within_memory(limited: TableSite, readers: Readers, sc
     names = [f"table-{number}" for number in range(round(1000 * scale))]
     configs = [{"Name": "iceberg.mode", "Value": "bytes"}, {"Name": "iceberg.commit.interval.ms", "Value": "5000"}]
     topics = [{"Name": name, "NumPartitions": 1, "ReplicationFactor": 1, "Configs": configs} for name in names]
-    assert error_code(limited.call("CreateTopics", 7, {"Topics": topics, "TimeoutMs": 60_000})) == 0
+    assert error_code(limited.call("CreateTopics", 7, {"Topics": topics})) == 0
     tables = [Table(limited, name) for name in names]
     for table in tables:
         table.write_batch()
