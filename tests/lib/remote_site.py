@@ -7,7 +7,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import probes
 from brokers import EARLIEST, LATEST, Brokers, Result, await_value, until_successful
@@ -98,7 +98,7 @@ class Site(Brokers):
             node.settings |= storage.variables | settings_of(configs)
         probes.enable(self.cluster.nodes)
 
-    def __enter__(self) -> Site:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
@@ -108,7 +108,7 @@ class Site(Brokers):
         """Return a node by its id."""
         return self.cluster.nodes[number - 1]
 
-    def start(self, *numbers: int, timeout_s: float = 90.0) -> Site:
+    def start(self, *numbers: int, timeout_s: float = 90.0) -> Self:
         """Start these nodes, and wait until they serve. By default, start all and wait until the cluster is ready."""
         stopped = [node for node in (map(self.node, numbers) if numbers else self.cluster.nodes) if not node.alive()]
         start_counts = [node.log().count(security.READY) if node.log_path.exists() else 0 for node in stopped]

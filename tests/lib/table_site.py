@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 from brokers import LATEST, until_successful
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
@@ -71,10 +71,6 @@ class TableSite(Site):
         super().__init__(binary, Schemas(), count, storage, CONFIGS | RETAINED | (configs or {}))
         for node in self.cluster.nodes:
             node.settings.setdefault(PORT, str(free_port()))
-
-    def start(self, *numbers: int, timeout_s: float = 90.0) -> Self:
-        super().start(*numbers, timeout_s=timeout_s)
-        return self
 
     def client_settings(self) -> dict[str, Any]:
         """Return librdkafka's settings."""

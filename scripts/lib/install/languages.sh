@@ -61,9 +61,6 @@ install_old_kafka_python() {
     install_venv kafka-python-2.0.2 tests/clients/kafka-python/requirements-2.0.2.txt "$python"
 }
 
-# The readers import few of their modules, so compiling all would take most of the time.
-install_iceberg_python() { PIP_COMPILE=0 install_venv iceberg tests/tables/requirements.txt; }
-
 # Java
 
 # Downloads the dependencies of a POM into .cache/NAME/libs: install_jars NAME [POM]
