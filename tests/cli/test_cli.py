@@ -120,11 +120,8 @@ def test_every_help_example_works(tool: Tool) -> None:
         if not any("--format json" in line for line in own):
             lines.append(f"{own[0]} --format json")
     for line in lines:
-        if line.startswith((*ADMIN_COMMANDS, "chronik schema")):
-            # The schema commands need a registry: see tests/registry/test_registry_cli.py.
-            continue
-        if line.startswith("chronik table"):
-            # These need a bucket: see tests/tables/test_table_commands.py.
+        if line.startswith((*ADMIN_COMMANDS, "chronik schema", "chronik table")):
+            # These need a registry or a bucket: see test_registry_cli.py and test_table_commands.py.
             continue
         if line.startswith("chronik node remove"):
             # This needs a cluster: see test_cli_clusters.py and tests/cluster/test_elastic.py.
