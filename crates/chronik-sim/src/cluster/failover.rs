@@ -51,6 +51,7 @@ enum Loss {
 /// Three nodes on a network without delay or loss.
 pub(super) fn quiet() -> Plan {
     Plan {
+        tables: None,
         disk_count: 1,
         age_ms: 0,
         is_old: false,
