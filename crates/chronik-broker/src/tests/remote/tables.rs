@@ -198,10 +198,10 @@ fn recreated_topic_gets_a_new_table_and_the_old_one_stays_until_it_is_dropped() 
 fn undeletion_under_another_name_continues_the_table() {
     let setup = with_rows(3);
     let id = delete(&setup);
-    for (retention_ms, outcome) in [(3_999, ErrorCode::InvalidConfig), (-1, ErrorCode::None)] {
-        assert_eq!(configure(&setup.fixture, "", &format!("log.retention.ms={retention_ms}")), None);
-        assert_eq!(undelete_as(&setup, id, "b"), outcome);
-    }
+    // A default that conflicts with the table must not prevent the undeletion.
+    assert_eq!(configure(&setup.fixture, "", "log.retention.ms=3999"), None);
+    assert_eq!(undelete_as(&setup, id, "b"), ErrorCode::None);
+    assert_eq!(configure(&setup.fixture, "", "log.retention.ms=-1"), None);
     setup.pass(COMMIT_MS);
     setup.fixture.append("b", 0, &[setup.now_ms()], BatchOptions::default());
     setup.pass(COMMIT_MS);
