@@ -17,11 +17,11 @@ const FAN_IN: usize = 8;
 /// The smallest class ends here. That leaves four classes below a full file, and so at most 28 files that are not due.
 const SMALL_BYTES: u64 = 64 << 10;
 /// The most files that become one.
-const MAX_GROUP_FILES: usize = 64;
+const GROUP_FILES_MAX: usize = 64;
 /// A snapshot gets no further group once it replaces this many files.
-const MAX_SNAPSHOT_FILES: usize = 512;
+const SNAPSHOT_FILES_MAX: usize = 512;
 /// The same for their size.
-const MAX_SNAPSHOT_BYTES: u64 = 128 << 20;
+const SNAPSHOT_BYTES_MAX: u64 = 128 << 20;
 
 /// Writes the files of one `replace` snapshot, as a bounded amount of work. `live` has all data and delete files. With
 /// `purges`, a single deleted row is enough to rewrite a file. Returns `None` if nothing is due; without delete files,
@@ -44,7 +44,7 @@ pub async fn merge(
     for group in groups {
         size_bytes += group.iter().map(|file| file.size_bytes).sum::<u64>();
         rewrite(context, attempt, group, &mut deletes, &mut change).await?;
-        if change.removed.len() >= MAX_SNAPSHOT_FILES || size_bytes >= MAX_SNAPSHOT_BYTES {
+        if change.removed.len() >= SNAPSHOT_FILES_MAX || size_bytes >= SNAPSHOT_BYTES_MAX {
             break;
         }
     }
@@ -87,7 +87,7 @@ fn plan(live: &[TableFile], deletes: &Deletes, purges: bool, limit_bytes: u64) -
 /// Removes the first file, and the next ones that fit.
 fn take_group(files: &mut Vec<&TableFile>, limit_bytes: u64) -> Vec<TableFile> {
     let mut size_bytes = 0;
-    let fitting = files.iter().take(MAX_GROUP_FILES).take_while(|file| {
+    let fitting = files.iter().take(GROUP_FILES_MAX).take_while(|file| {
         size_bytes += file.size_bytes;
         size_bytes <= limit_bytes
     });

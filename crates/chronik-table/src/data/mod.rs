@@ -19,9 +19,9 @@ pub use writer::{EncodedFile, FileWriter};
 use crate::context::Context;
 
 /// The largest file that maintenance writes.
-const MAX_FILE_BYTES: usize = 64 << 20;
+const FILE_BYTES_MAX: usize = 64 << 20;
 /// The largest decoded row group that it builds.
-const MAX_GROUP_BYTES: usize = 8 << 20;
+const GROUP_BYTES_MAX: usize = 8 << 20;
 
 fn invalid(cause: &str) -> parquet::errors::ParquetError {
     parquet::errors::ParquetError::General(cause.to_owned())
@@ -29,10 +29,10 @@ fn invalid(cause: &str) -> parquet::errors::ParquetError {
 
 /// The size up to which maintenance fills a file. Finishing one takes twice its size, and row groups take the rest.
 pub(crate) fn file_bytes(context: &Context) -> usize {
-    (context.memory_bytes / 3).clamp(256 << 10, MAX_FILE_BYTES)
+    (context.memory_bytes / 3).clamp(256 << 10, FILE_BYTES_MAX)
 }
 
 /// The decoded size up to which it fills a row group.
 pub(crate) fn group_bytes(context: &Context) -> usize {
-    (file_bytes(context) / 3).min(MAX_GROUP_BYTES)
+    (file_bytes(context) / 3).min(GROUP_BYTES_MAX)
 }

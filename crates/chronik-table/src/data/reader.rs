@@ -22,7 +22,7 @@ use crate::error::TableError;
 /// The first request reads this much of a file's end, so a small file needs no other.
 const TAIL_BYTES: u64 = 256 << 10;
 /// The number of files that are opened at a time.
-const MAX_OPENING: usize = 4;
+const OPENING_MAX: usize = 4;
 
 pub(super) fn unreadable(name: &str, cause: impl Display) -> TableError {
     let cause = cause.to_string().trim_start_matches("Parquet error: ").to_owned();
@@ -88,7 +88,7 @@ impl FileReader {
         files: Vec<TableFile>,
         ids: Option<&'static [i32]>,
     ) -> BoxStream<'a, Result<Self, TableError>> {
-        stream::iter(files).map(move |file| Self::open(context, file, ids)).buffered(MAX_OPENING).boxed()
+        stream::iter(files).map(move |file| Self::open(context, file, ids)).buffered(OPENING_MAX).boxed()
     }
 
     async fn open(

@@ -13,13 +13,13 @@ use super::schema::{FILE_PATH, read_decimal};
 use crate::change::ColumnMetrics;
 
 /// Longer bounds are truncated.
-const MAX_BOUND_BYTES: usize = 32;
+const BOUND_BYTES_MAX: usize = 32;
 /// Manifests describe at most this many columns of a file.
-const MAX_METRICS: usize = 100;
+const METRICS_MAX: usize = 100;
 
 pub(super) fn max_bound_bytes(column: &ColumnDescriptor) -> usize {
     // Readers match delete files with data files by these bounds.
-    if column.get_basic_info().id() == FILE_PATH { usize::MAX } else { MAX_BOUND_BYTES }
+    if column.get_basic_info().id() == FILE_PATH { usize::MAX } else { BOUND_BYTES_MAX }
 }
 
 /// Replaces the bounds that readers disagree on, and those that are too long.
@@ -56,7 +56,7 @@ fn widen<T: Copy + PartialEq>(of: &ValueStatistics<T>, [lower, upper]: [T; 2]) -
 /// Combines the statistics of a file's row groups.
 pub(super) fn metrics(schema: &SchemaDescriptor, groups: &[RowGroupMetaData]) -> Vec<ColumnMetrics> {
     let columns = schema.columns().iter().enumerate().filter(|(_, column)| column.max_rep_level() == 0);
-    columns.take(MAX_METRICS).filter_map(|(index, column)| column_metrics(column, index, groups)).collect()
+    columns.take(METRICS_MAX).filter_map(|(index, column)| column_metrics(column, index, groups)).collect()
 }
 
 fn column_metrics(
