@@ -45,7 +45,9 @@ impl Expiry {
             (self.publication, metadata.state.pins.clone());
         pins.retain_mut(|pin| {
             pin.is_sent |= [confirmed, pending].contains(&Some(pin.version));
-            (pin.is_sent || pin.version <= self.inherited)
+            // If the outcome of this commit stays unknown, the node publishes the version before it.
+            let is_last = pin.version == metadata.state.version.saturating_sub(1);
+            (pin.is_sent || pin.version <= self.inherited || is_last)
                 && confirmed <= Some(pin.version)
                 && !is_older(pin.since_ms, PIN_RETENTION_MS, now_ms)
         });

@@ -244,3 +244,21 @@ fn files_metadata_and_requests_level_off() {
 fn snapshots_are_thinned_if_none_expires() {
     commit_often(300, DAY_MS);
 }
+
+#[test]
+fn version_before_an_unconfirmed_commit_stays_for_its_publication() {
+    let mut node = Node::with_rows(APPEND, 1);
+    node.publication = Publication { is_enabled: true, confirmed: Some(2), pending: None };
+    // The step commits the new generation as version 3, and the row as version 4.
+    node.world.topic.lock().generation += 1;
+    node.produce();
+    node.world.set_faults(|_, key| key.ends_with(&metadata_name(4)).then_some(Fault::LoseResponse));
+    node.step().unwrap_err();
+    node.world.set_faults(|_, _| None);
+    assert_eq!((node.writer.summary().unwrap().version, node.metadata().state.version), (3, 4));
+    node.publication.confirmed = Some(3);
+    node.commit_rows(2);
+    node.run_for(30_000);
+    node.commit_rows(10);
+    assert!(node.names("").contains(&metadata_name(3)));
+}
