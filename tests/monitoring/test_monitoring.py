@@ -137,8 +137,9 @@ def test_every_metric_in_the_dashboard_alerts_and_manual_is_served(cluster: Clus
     def are_served() -> bool:
         served = set(NAME.findall("\n".join(scrape(node).decode() for node in cluster.nodes)))
         for page in (DASHBOARD, ALERTS, MANUAL, DOCS / "troubleshooting.md"):
-            # The manual also mentions prefixes, and the program kafka_exporter.
-            named = {it for it in NAME.findall(page.read_text()) if not it.endswith("_")} - {"kafka_exporter"}
+            # The manual also mentions prefixes, the program kafka_exporter, and the columns of tables.
+            named = {it for it in NAME.findall(page.read_text()) if not it.endswith("_")}
+            named -= {"kafka_exporter", "kafka_error", "kafka_value"}
             # test_link_alerts.py covers the metrics that only a cluster with a link has.
             named = {it for it in named if not it.startswith("chronik_link_")}
             # Only a node in a limited cgroup has these.
