@@ -72,9 +72,10 @@ public final class TransactionLoop {
             for (int partition = 0; partition < partitions; partition++) {
                 producer.send(new ProducerRecord<>(topic, partition, null, Long.toString(number)));
             }
+            // An abort would discard the records that are not sent yet. A commit can overtake them, if the client's
+            // sender thread is descheduled just after it has found no incomplete batch.
+            producer.flush();
             if (!shouldCommit) {
-                // An abort would discard the records that are not sent yet.
-                producer.flush();
                 return false;
             }
             System.out.println("committing " + number);
