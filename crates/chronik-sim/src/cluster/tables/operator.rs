@@ -118,10 +118,20 @@ impl World {
         });
     }
 
+    /// Whether the topic's uploads were turned off concurrently with turning its table on. Both changes are then valid,
+    /// and the table pauses.
+    fn has_conflict(&self, table: &Table) -> bool {
+        let Some(image) = self.checkers.newest_image() else { return false };
+        let topic = ConfigResource::Topic(Arc::clone(&table.name));
+        image.config(&topic, "remote.backup.enable") == Some("false")
+            || image.config(&topic, "remote.log.copy.disable") == Some("true")
+    }
+
     /// Runs until no table that is on and can reach the bucket is missing anything.
     fn wait_for_each(&mut self, rule: Rule, missing: impl Fn(&Self, &Table) -> Option<String>) {
         let mut tables = self.tables();
         tables.retain(|table| table.mode != OFF && self.table_faults.failing != Some(table.id));
+        tables.retain(|table| !self.has_conflict(table));
         for table in &tables {
             if let Some(text) = self.run_while(CATCH_UP_MS_MAX, |world| missing(world, table)) {
                 let status = self.status_of(table).map(|status| TableStatus { summary: None, ..status });
