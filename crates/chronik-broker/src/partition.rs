@@ -15,6 +15,7 @@ mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
 mod mirror;
+mod producer_order;
 mod readers;
 mod recent_reads;
 mod remote;
@@ -39,6 +40,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::clock::SharedClock;
+use crate::first_batches::{FirstBatches, Overflow, Sequence};
 use crate::stats::TrafficCounters;
 
 pub(crate) use follower::{Applied, LeaderResponse, position_in};
@@ -76,6 +78,7 @@ pub(crate) struct PartitionServices {
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) clock: SharedClock,
     pub(crate) worklists: Worklists,
+    pub(crate) first_batches: FirstBatches,
 }
 
 /// One partition of one topic on this broker.
@@ -136,6 +139,7 @@ pub(crate) struct Partition {
     is_offloaded: AtomicBool,
     appends: Mutex<Queued>,
     appending: IoMutex<()>,
+    first_batch_overflow: Overflow,
     replicas: Mutex<Replicas>,
     redirects: Redirects,
     stable_bytes: StableBytes,
@@ -160,6 +164,8 @@ struct AppendJob {
     confirmation: Confirmation,
     /// The only leader epoch in which the batch may be written. `None` allows any.
     only_in: Option<LeaderEpoch>,
+    /// Set for an idempotent producer's batch.
+    sequence: Option<Sequence>,
     done: AppendDone,
 }
 
@@ -195,6 +201,7 @@ impl Partition {
             index,
             traffic: TrafficCounters::default(),
             log,
+            first_batch_overflow: services.first_batches.unopened.clone(),
             services,
             leader_epoch: AtomicI32::new(LeaderEpoch::NONE.get()),
             lifecycle: AtomicLifecycle::default(),
@@ -306,7 +313,7 @@ impl Partition {
 
     /// Like [`Self::append_in`], without disk IO. The caller must [`drain`](Self::drain) the queue afterwards.
     pub(crate) fn queue_in(&self, now: Now, epoch: LeaderEpoch, pending: PendingBatch, done: AppendDone) {
-        self.queue(now, self.validate(now, pending), Confirmation::Committed, Some(epoch), done);
+        self.queue(now, self.validate(now, pending), Confirmation::Committed, Some(epoch), None, done);
     }
 
     /// Queues a batch that has its own buffer.
@@ -331,7 +338,8 @@ impl Partition {
         only_in: Option<LeaderEpoch>,
         done: AppendDone,
     ) {
-        self.enqueue_validated(now, self.validate(now, pending), confirmation, only_in, done);
+        self.queue(now, self.validate(now, pending), confirmation, only_in, None, done);
+        self.drain(now);
     }
 
     fn validate(&self, now: Now, pending: PendingBatch) -> Validation {
@@ -339,16 +347,16 @@ impl Partition {
         (self.log.validate(now, pending), received_bytes)
     }
 
-    /// Like [`Self::enqueue`], for a batch that is validated already.
+    /// Like [`Self::enqueue`], for a producer's batch that is validated already.
     pub(crate) fn enqueue_validated(
         self: &Arc<Self>,
         now: Now,
         validation: Validation,
         confirmation: Confirmation,
-        only_in: Option<LeaderEpoch>,
+        sequence: Option<Sequence>,
         done: AppendDone,
     ) {
-        self.queue(now, validation, confirmation, only_in, done);
+        self.queue(now, validation, confirmation, None, sequence, done);
         self.drain(now);
     }
 
@@ -358,6 +366,7 @@ impl Partition {
         (validated, received_bytes): Validation,
         confirmation: Confirmation,
         only_in: Option<LeaderEpoch>,
+        sequence: Option<Sequence>,
         done: AppendDone,
     ) {
         if self.is_mirror() {
@@ -372,11 +381,13 @@ impl Partition {
                     received_bytes,
                     confirmation,
                     only_in,
+                    sequence,
                     done,
                 });
             }
             Err(error) => {
                 self.traffic.rejected(error.error_code(), received_bytes);
+                self.record_rejection(sequence, error.error_code());
                 done(now, Err(error));
             }
         }
@@ -457,6 +468,7 @@ impl Partition {
             let results = match self.lifecycle.get() {
                 Lifecycle::Deleted => jobs.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect(),
                 Lifecycle::Leading if !self.was_elected_as_mirror() => {
+                    self.reject_early_batches(now, &mut jobs);
                     self.log.append_validated(now, jobs.iter_mut().filter_map(|job| job.batch.take()), epoch)
                 }
                 // This broker was deposed while the batches were queued, or they were queued before it led a mirror.
@@ -464,6 +476,11 @@ impl Partition {
                     jobs.iter().map(|_| Err(deposed(epoch, epoch))).collect()
                 }
             };
+            for (job, result) in jobs.iter().zip(&results) {
+                if let Err(error) = result {
+                    self.record_rejection(job.sequence, error.error_code());
+                }
+            }
             let written = Written::of(&results, &jobs);
             if let Some(written) = &written {
                 // Record this under the append lock, so that end offsets are recorded in order.

@@ -53,7 +53,6 @@ pub struct Partitions {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) logs: Arc<LogManager>,
     pub(crate) deleted_topics: DeletedTopics,
-    pub(crate) first_batches: FirstBatches,
     removals: Mutex<Removals>,
     removal_queue: removal::RemovalQueue,
     /// The partitions whose role changes the apply thread has to try again.
@@ -82,6 +81,7 @@ impl Partitions {
         ));
         let services = Arc::new(PartitionServices {
             isr_batcher,
+            first_batches: FirstBatches::default(),
             worklists: Worklists::default(),
             node_id: cluster.node_id(),
             metadata: Arc::clone(&cluster.metadata),
@@ -92,7 +92,6 @@ impl Partitions {
             cluster,
             logs,
             deleted_topics: DeletedTopics::default(),
-            first_batches: FirstBatches::default(),
             removals: Mutex::default(),
             removal_queue: removal::RemovalQueue::default(),
             postponed: Mutex::default(),
@@ -101,6 +100,10 @@ impl Partitions {
             changing: ReentrantMutex::new(()),
             closed_traffic: Mutex::default(),
         }
+    }
+
+    pub(crate) fn first_batches(&self) -> &FirstBatches {
+        &self.services.first_batches
     }
 
     fn lock_changing(&self) -> ReentrantMutexGuard<'_, ()> {

@@ -3,7 +3,7 @@
 //! Batches that are appended together form a group, which is written with one vectored write. Readers see none of the
 //! group until that write succeeds. If it fails, the group's changes to the producer state are undone.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,14 +11,14 @@ use std::sync::atomic::Ordering;
 use bytes::{Bytes, BytesMut};
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{BatchHeader, patch_append};
-use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, ProducerId, TimestampMs};
+use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use smallvec::SmallVec;
 
 use crate::append::{AppendOrigin, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
 use crate::log::{Log, Writer};
 use crate::marker::marker_of;
 use crate::open_transactions::EndedTransaction;
-use crate::producer_state::{Applied, BatchMetadata, Gap, Prepared, Undo};
+use crate::producer_state::{Applied, BatchMetadata, Gap, Prepared, Undo, is_sequence_ahead};
 use crate::segment::{BatchSummary, Segment};
 use crate::stats::add;
 use crate::tail_ring::{COPY_BELOW_BYTES, TailRing};
@@ -135,7 +135,7 @@ impl Log {
             return validated.map(|batch| Err(batch.err().unwrap_or_else(|| error.clone()))).collect();
         }
         let mut appending = Appending::new(self, &mut writer, &config, now, Tail::Kept);
-        let mut begun = BTreeSet::new();
+        let mut begun = BTreeMap::new();
         for batch in validated {
             let index = appending.next_index();
             let outcome = batch.and_then(|batch| {
@@ -331,16 +331,22 @@ impl<'a> Appending<'a> {
     }
 
     /// Rejects a batch if its producer's first batch has just failed in the same call. Accepting it would leave the
-    /// first batch permanently out of order (ADR 14). `begun` holds the producers whose first batch is in this call.
-    fn check_begun(&self, begun: &mut BTreeSet<ProducerId>, header: &BatchHeader) -> Result<(), AppendError> {
-        let (producer_id, sequence) = (header.producer_id, header.base_sequence);
-        if producer_id.get() >= 0 && sequence == 0 {
-            begun.insert(producer_id);
+    /// first batch permanently out of order (ADR 14). `begun` holds the sequences of this call's first batches.
+    fn check_begun(
+        &self,
+        begun: &mut BTreeMap<(ProducerId, ProducerEpoch), i32>,
+        header: &BatchHeader,
+    ) -> Result<(), AppendError> {
+        let (producer_id, epoch, sequence) =
+            (header.producer_id, header.producer_epoch, header.base_sequence);
+        if producer_id.get() < 0 || sequence < 0 || self.writer.producers.knows_epoch(producer_id, epoch) {
+            return Ok(());
         }
-        let is_known = || self.writer.producers.knows_epoch(producer_id, header.producer_epoch);
-        if sequence > 0 && begun.contains(&producer_id) && !is_known() {
+        let first = begun.entry((producer_id, epoch)).or_insert(sequence);
+        if is_sequence_ahead(sequence, *first) {
             return Err(AppendError::SequenceAhead { producer_id, sequence, last_sequence: -1 });
         }
+        *first = sequence;
         Ok(())
     }
 

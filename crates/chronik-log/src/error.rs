@@ -52,11 +52,11 @@ pub enum AppendError {
         /// The last appended sequence number, or −1 if there is none.
         last_sequence: i32,
     },
-    /// The sequence number leaves a gap shortly after an election. The missing batches may still be in flight to the
-    /// previous leader (ADR 14).
+    /// The sequence number leaves a gap that the producer will fill. The missing batches were rejected, or may still be
+    /// in flight to the previous leader (ADR 14).
     #[error(
-        "producer {producer_id} sent sequence {sequence} after {last_sequence}; earlier batches may still be \
-         in flight to the previous leader, so retry this batch after them"
+        "producer {producer_id} sent sequence {sequence} after {last_sequence}; earlier batches were rejected \
+         or may still be in flight, so retry this batch after them"
     )]
     SequenceAhead {
         /// The producer.

@@ -21,6 +21,7 @@ use crate::txn_index::AbortedTransaction;
 pub use entry::ProducerSummary;
 pub(crate) use entry::{BatchMetadata, ProducerEntry};
 pub(crate) use snapshot::Encoding;
+pub use validation::is_sequence_ahead;
 pub(crate) use validation::{Gap, Prepared};
 
 /// The state to restore if a write fails.

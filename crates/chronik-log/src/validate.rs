@@ -33,11 +33,17 @@ pub struct ValidatedBatch {
 
 impl ValidatedBatch {
     /// Makes the append fail with `error`, unless the batch is a duplicate. Nothing is written in either case.
-    pub fn reject_unless_duplicate(self, error: AppendError) -> Result<Self, AppendError> {
+    pub fn reject(&mut self, error: AppendError) {
+        self.rejection = Some(Box::new(error));
+    }
+
+    /// Like [`Self::reject`], but fails at once if the batch cannot be a duplicate.
+    pub fn reject_unless_duplicate(mut self, error: AppendError) -> Result<Self, AppendError> {
         if self.header.producer_id.get() < 0 {
             return Err(error);
         }
-        Ok(Self { rejection: Some(Box::new(error)), ..self })
+        self.reject(error);
+        Ok(self)
     }
 
     /// Sets the origin of a client's batch, once its transaction has been verified.

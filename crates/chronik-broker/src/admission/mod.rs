@@ -3,9 +3,8 @@
 //! Most batches pass at once, and are never queued. Otherwise a sender has one queue per partition, whose head passes
 //! these checks in turn:
 //!
-//! 1. It must not overtake its producer's rejected first batch (ADR 14).
-//! 2. If it would open a transaction, the coordinator must agree (`transaction`).
-//! 3. If the log's pass over it could not accept its schemas, a worker must (`schemas`).
+//! 1. If it would open a transaction, the coordinator must agree (`transaction`).
+//! 2. If the log's pass over it could not accept its schemas, a worker must (`schemas`).
 //!
 //! A head is owned by whatever it waits for, and the thread that completes it continues with the next batch. A
 //! transaction's marker does not wait here, because an unavailable registry would then block consumers. The log rejects
@@ -20,12 +19,10 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use chronik_controller::ApiError;
 use chronik_log::{AppendError, AppendOrigin, ValidatedBatch, VerificationGuard};
-use chronik_protocol::produce::TopicRef;
-use chronik_types::{ErrorCode, Now, PartitionIndex, ProducerId, TopicId};
+use chronik_types::{Now, PartitionIndex, ProducerId, TopicId};
 
 use crate::config::SchemaRules;
 use crate::connection::ConnectionId;
-use crate::first_batches::Sequence;
 use crate::partition::Partition;
 use crate::partitions::Partitions;
 use crate::registry::Registry;
@@ -60,13 +57,11 @@ impl From<Key> for u64 {
 pub(crate) struct Batch {
     pub(crate) partition: Arc<Partition>,
     pub(crate) sender: Sender,
-    /// An idempotent producer's sequence, and whether its request names topics by id.
-    pub(crate) sequence: Option<(Sequence, bool)>,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) rules: Option<Arc<SchemaRules>>,
     /// The result of the log's pass. `None` for a transaction's offsets, whose batch the group coordinator builds.
     pub(crate) records: Option<Result<ValidatedBatch, AppendError>>,
-    /// The origin to append with, or the error of the first two checks. It precedes an error of the records.
+    /// The origin to append with, or the error of the first check. It precedes an error of the records.
     pub(crate) origin: Result<AppendOrigin, ApiError>,
 }
 
@@ -75,17 +70,22 @@ impl Batch {
         Key(self.sender, self.partition.topic_id, self.partition.index)
     }
 
+    /// Runs the checks in turn, and removes those that pass. Returns `None` once the batch has passed or failed.
+    fn check(&mut self) -> Option<Wait> {
+        self.origin.as_ref().ok()?;
+        if let Some(guard) = self.transaction.as_ref().and_then(|it| it.needed_guard(&self.partition)) {
+            return Some(Wait::Coordinator(guard));
+        }
+        self.transaction = None;
+        (self.rules.is_some() && matches!(self.records, Some(Ok(_)))).then_some(Wait::Worker)
+    }
+
     /// Rejects the records with a retriable error, because they cannot be checked now.
     fn fail(&mut self, cause: &dyn std::fmt::Display) {
         if let Some(records @ Ok(_)) = &mut self.records {
             *records = Err(AppendError::SchemasUnchecked(cause.to_string().into()));
         }
     }
-}
-
-/// A partition's topic as a request names it.
-pub(crate) fn topic_ref(partition: &Partition, is_by_id: bool) -> TopicRef {
-    if is_by_id { TopicRef::Id(partition.topic_id) } else { TopicRef::Name(partition.topic.to_string()) }
 }
 
 /// A queued batch.
@@ -141,7 +141,7 @@ impl Admissions {
         done: impl FnOnce(Now, Batch) + Send + 'static,
     ) -> bool {
         let key = batch.key();
-        if !self.queues.contains(&key) && self.check(now, &mut batch).is_none() {
+        if !self.queues.contains(&key) && batch.check().is_none() {
             done(now, batch);
             return false;
         }
@@ -156,7 +156,7 @@ impl Admissions {
         batch.records = batch.records.map(|records| records.map(ValidatedBatch::with_own_buffer));
         let size_bytes = batch.records.iter().flatten().map(ValidatedBatch::size_bytes).sum();
         if let Some(mut head) = self.queues.push(key, Waiting { batch, done: Box::new(done) }, size_bytes) {
-            match self.check(now, &mut head.batch) {
+            match head.batch.check() {
                 Some(Wait::Coordinator(guard)) => unverified.0.push((head, guard)),
                 Some(Wait::Worker) | None => self.advance(now, Some(head)),
             }
@@ -164,55 +164,10 @@ impl Admissions {
         true
     }
 
-    /// Runs the checks in turn, and removes those that pass. Returns `None` once the batch has passed or failed.
-    fn check(&self, now: Now, batch: &mut Batch) -> Option<Wait> {
-        batch.origin.as_ref().ok()?;
-        if let Some((sequence, is_by_id)) = batch.sequence.take()
-            && let Err(error) = self.check_order(now, &batch.partition, sequence, is_by_id)
-        {
-            batch.origin = Err(error);
-            return None;
-        }
-        if let Some(guard) = batch.transaction.as_ref().and_then(|it| it.needed_guard(&batch.partition)) {
-            return Some(Wait::Coordinator(guard));
-        }
-        batch.transaction = None;
-        (batch.rules.is_some() && matches!(batch.records, Some(Ok(_)))).then_some(Wait::Worker)
-    }
-
-    /// Rejects a producer's later batches while its rejected first batch has not been resent.
-    fn check_order(
-        &self,
-        now: Now,
-        partition: &Partition,
-        sequence: Sequence,
-        is_by_id: bool,
-    ) -> Result<(), ApiError> {
-        let (first_batches, Sequence { producer, epoch, base }) = (&self.partitions.first_batches, sequence);
-        let is_known = || partition.log().knows_producer(producer, epoch);
-        if !first_batches.has_any()
-            || !first_batches.is_early(
-                now.monotonic,
-                &topic_ref(partition, is_by_id),
-                partition.index,
-                sequence,
-                is_known,
-            )
-        {
-            return Ok(());
-        }
-        partition.traffic.rejected(ErrorCode::LeaderNotAvailable, 0);
-        let message = format!(
-            "producer {producer} sent sequence {base} after its first batch was rejected; resend the first batch \
-             before it"
-        );
-        Err(ApiError::new(ErrorCode::LeaderNotAvailable, message))
-    }
-
     /// Completes the batches of a queue, from its head, until one must wait.
     fn advance(self: &Arc<Self>, now: Now, mut next: Option<Waiting>) {
         while let Some(mut head) = next {
-            match self.check(now, &mut head.batch) {
+            match head.batch.check() {
                 Some(Wait::Coordinator(guard)) => return self.verify(now, Unverified(vec![(head, guard)])),
                 Some(Wait::Worker) => return self.check_schemas(head),
                 None => next = self.complete(now, head),

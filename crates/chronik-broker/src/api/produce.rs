@@ -20,14 +20,14 @@ use chronik_metadata::MetadataImage;
 use chronik_protocol::messages;
 use chronik_protocol::produce::{
     NodeEndpoint, ProducePartition, ProducePartitionResponse, ProduceResponse, ProduceTopic,
-    ProduceTopicResponse, RecordError, TOPIC_ID_VERSION, TopicRef,
+    ProduceTopicResponse, RecordError, TopicRef,
 };
 use chronik_protocol::records::{BatchHeader, parse_client_batch};
 use chronik_security::Resource as AclResource;
 use chronik_types::{ErrorCode, NodeId, Now, Offset, PartitionIndex, validate_topic_name};
 use smallvec::SmallVec;
 
-use crate::admission::{Batch, RequestKind, Sender, Transaction, Unverified, topic_ref};
+use crate::admission::{Batch, RequestKind, Sender, Transaction, Unverified};
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::authorization::TopicPermissions;
 use crate::broker::Broker;
@@ -75,13 +75,10 @@ struct Validated {
 
 /// An accepted batch that is being appended, and the slot for its outcome.
 struct PendingAppend {
-    broker: Arc<Broker>,
     outcomes: Outcomes<ProducePartitionResponse>,
     position: usize,
     partition: Arc<Partition>,
     sequence: Option<Sequence>,
-    /// Whether the request names topics by id.
-    is_by_id: bool,
     /// The size before any recompression.
     received_bytes: u64,
     confirmation: Confirmation,
@@ -187,11 +184,13 @@ fn validate(
                         .push(ProducePartitionResponse::error(wanted.index, ErrorCode::RequestTimedOut));
                 }
                 Err(ApiError { code, message }) => {
-                    broker.partitions.count_rejected_batch(image, &topic.topic, wanted.index, code);
-                    let now = context.now.monotonic;
-                    if code.is_retriable() {
-                        broker.partitions.first_batches.rejected(now, &topic.topic, wanted.index, sequence);
-                    }
+                    broker.partitions.record_rejected_batch(
+                        image,
+                        &topic.topic,
+                        wanted.index,
+                        sequence,
+                        code,
+                    );
                     if let (ErrorCode::UnknownTopicOrPartition, TopicRef::Name(name)) = (code, &topic.topic)
                         && may_auto_create(broker, context, image, &topic_permissions, name)
                     {
@@ -261,17 +260,15 @@ fn append(
     let frame_bytes = context.frame_bytes;
     let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
     let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
-    let (mut unverified, is_by_id) = (Unverified::default(), TOPIC_ID_VERSION <= version);
+    let mut unverified = Unverified::default();
     // Whether a batch may still wait in memory: for its admission, or in a partition's queue.
     let mut is_waiting = false;
     for (position, Accepted { partition, records, sequence, mut rules }) in accepted.into_iter().enumerate() {
         let append = PendingAppend {
-            broker: Arc::clone(broker),
             outcomes: outcomes.clone(),
             position,
             partition: Arc::clone(&partition),
             sequence,
-            is_by_id,
             received_bytes: records.len() as u64,
             confirmation,
         };
@@ -291,7 +288,6 @@ fn append(
             )),
             partition: Arc::clone(&partition),
             sender: sequence.map_or(Sender::Connection(connection.id), |it| Sender::Producer(it.producer)),
-            sequence: sequence.zip(Some(is_by_id)),
             transaction,
             rules,
             origin: Ok(AppendOrigin::Client),
@@ -539,7 +535,7 @@ impl PendingAppend {
                 }
             }
             Err(ApiError { code, message }) => {
-                self.record_rejection(now, code);
+                self.partition.record_rejection(self.sequence, code);
                 let mut outcome = ProducePartitionResponse::error(self.partition.index, code);
                 outcome.error_message = Some(message);
                 self.outcomes.set(self.position, outcome);
@@ -549,11 +545,9 @@ impl PendingAppend {
 
     /// Queues a validated batch in its partition, or reports its error.
     fn enqueue(self, now: Now, partition: &Arc<Partition>, validated: Result<ValidatedBatch, AppendError>) {
-        let (validated, confirmation) = ((validated, self.received_bytes), self.confirmation);
-        let done = move |now: Now, result: Result<Appended, AppendError>| {
-            if let Err(error) = &result {
-                self.record_rejection(now, error.error_code());
-            }
+        let (validated, confirmation, sequence) =
+            ((validated, self.received_bytes), self.confirmation, self.sequence);
+        let done = move |_: Now, result: Result<Appended, AppendError>| {
             let mut outcome = ProducePartitionResponse::error(self.partition.index, ErrorCode::None);
             // Check `min.insync.replicas` again. If the ISR has shrunk, the records may or may not be committed.
             if confirmation == Confirmation::Committed
@@ -566,20 +560,7 @@ impl PendingAppend {
             }
             self.outcomes.set(self.position, outcome);
         };
-        partition.enqueue_validated(now, validated, confirmation, None, Box::new(done));
-    }
-
-    /// Records a retriable rejection, so that the producer's later batches cannot overtake this one (ADR 14).
-    fn record_rejection(&self, now: Now, code: ErrorCode) {
-        if !code.is_retriable() {
-            return;
-        }
-        self.broker.partitions.first_batches.rejected(
-            now.monotonic,
-            &topic_ref(&self.partition, self.is_by_id),
-            self.partition.index,
-            self.sequence,
-        );
+        partition.enqueue_validated(now, validated, confirmation, sequence, Box::new(done));
     }
 }
 

@@ -66,7 +66,6 @@ impl Api for TxnOffsetCommit {
         let batch = Batch {
             partition,
             sender: Sender::Producer(header.producer_id),
-            sequence: None,
             transaction: Some(Transaction { id, kind, header }),
             rules: None,
             records: None,

@@ -8,6 +8,7 @@ use chronik_protocol::produce::TopicRef;
 use chronik_types::{ErrorCode, PartitionIndex, TopicId};
 
 use super::Partitions;
+use crate::first_batches::Sequence;
 use crate::stats::{TopicTraffic, Traffic, TrafficCounters};
 
 /// The errors with which Kafka rejects a batch before it counts it.
@@ -59,20 +60,28 @@ impl Partitions {
         sums
     }
 
-    /// Counts a batch that was rejected before it reached its partition.
-    pub(crate) fn count_rejected_batch(
+    /// Counts a batch that was rejected before it reached its partition, and keeps later ones behind it (ADR 14).
+    pub(crate) fn record_rejected_batch(
         &self,
         image: &MetadataImage,
-        topic: &TopicRef,
+        named: &TopicRef,
         index: PartitionIndex,
+        sequence: Option<Sequence>,
         error: ErrorCode,
     ) {
-        let topic = match topic {
+        let topic = match named {
             TopicRef::Name(name) => image.topic(name),
             TopicRef::Id(id) => image.topic_by_id(*id),
         };
+        let partition = topic.and_then(|topic| self.get(topic.id, index));
+        if let Some(partition) = &partition {
+            partition.record_rejection(sequence, error);
+        } else {
+            let (now, first_batches) = (self.cluster.clock.now().monotonic, self.first_batches());
+            first_batches.rejected(now, (named, index), sequence, error, &first_batches.unopened);
+        }
         let Some(topic) = topic.filter(|_| !UNCOUNTED_ERRORS.contains(&error)) else { return };
-        if let Some(partition) = self.get(topic.id, index) {
+        if let Some(partition) = partition {
             partition.traffic.rejected(error, 0);
         } else {
             let counters = TrafficCounters::default();

@@ -368,7 +368,7 @@ impl Expire for ReplicaCheck {
         fetchers.partitions.check_replicas(now);
         fetchers.follow_blocked();
         fetchers.warn_of_unreachable_leaders(now);
-        fetchers.partitions.first_batches.forget_old(now.monotonic);
+        fetchers.partitions.first_batches().forget_old(now.monotonic);
         fetchers.cluster.timers.arm(now.monotonic.plus_ms(self.pause_ms), self);
     }
 }

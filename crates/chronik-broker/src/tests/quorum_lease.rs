@@ -435,3 +435,13 @@ fn a_batch_waits_for_those_that_failed_without_a_lease() {
     assert_eq!(retries.map(|it| produced(&it, 9).0), [ErrorCode::None; 3]);
     assert_eq!(fixture.partition("shared", 0).log().log_end_offset(), Offset(4));
 }
+
+#[test]
+fn a_producer_whose_state_has_expired_keeps_its_order_across_a_lost_lease() {
+    let fixture = leading();
+    let sent = |sequence| produce_batch(&fixture, 9, batch(idempotent_options(sequence)));
+    fixture.advance(1_000);
+    assert_eq!(produced(&sent(100), 9).0, ErrorCode::NotLeaderOrFollower);
+    renew_lease(&fixture);
+    assert_eq!(produced(&sent(101), 9).0, ErrorCode::LeaderNotAvailable);
+}

@@ -474,7 +474,10 @@ fn an_interrupted_check_fails_the_queue_and_later_batches_wait_for_the_first() {
     topic.coordinators.respond(&topic.fixture, NONE);
     drop(topic.only_job());
     assert_eq!(pending.map(|it| outcomes(&it, 11)[0].0), [ErrorCode::NotEnoughReplicas; 2]);
-    assert_eq!(outcomes(&topic.send(2), 11), [(ErrorCode::LeaderNotAvailable, -1)]);
+    let early = topic.send(2);
+    topic.coordinators.respond(&topic.fixture, NONE);
+    topic.only_job()();
+    assert_eq!(outcomes(&early, 11), [(ErrorCode::LeaderNotAvailable, -1)]);
     let retried = topic.send(0);
     topic.coordinators.respond(&topic.fixture, NONE);
     topic.only_job()();

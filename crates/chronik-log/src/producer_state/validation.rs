@@ -162,7 +162,7 @@ impl ProducerState {
         };
         let last_sequence = current.last_sequence();
         let has_gap = if header.producer_epoch.get() == current.producer_epoch {
-            is_ahead(sequence, last_sequence.wrapping_add(1) & i32::MAX)
+            is_sequence_ahead(sequence, last_sequence.wrapping_add(1) & i32::MAX)
         } else {
             current.producer_epoch < header.producer_epoch.get() && sequence != 0
         };
@@ -201,12 +201,12 @@ impl ProducerEntry {
             // If the numbers wrap within the remembered batches, or are about to, a lower number is not necessarily
             // older.
             && oldest <= self.last_sequence()
-            && !is_ahead(first_sequence, oldest)
+            && !is_sequence_ahead(first_sequence, oldest)
     }
 }
 
 /// Whether `sequence` comes after `of`. Sequence numbers wrap, so the shorter distance decides.
-fn is_ahead(sequence: i32, of: i32) -> bool {
+pub fn is_sequence_ahead(sequence: i32, of: i32) -> bool {
     let distance = (i64::from(sequence) - i64::from(of)) & i64::from(i32::MAX);
     (1..SEQUENCES_AHEAD_MAX).contains(&distance)
 }
