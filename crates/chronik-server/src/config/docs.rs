@@ -188,6 +188,11 @@ fn value_name(spec: &SettingDef) -> &'static str {
 pub(super) fn parse_arguments(
     arguments: impl IntoIterator<Item = OsString>,
 ) -> Result<Arguments, ConfigError> {
+    let arguments = Vec::from_iter(arguments);
+    // Building the parser takes most of the time of loading a configuration.
+    if arguments.len() == 1 {
+        return Ok(Arguments::Flags(Flags::default()));
+    }
     let matches = match command().try_get_matches_from(arguments) {
         Ok(matches) => matches,
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {

@@ -656,7 +656,7 @@ fn committed_documentation_matches_the_settings_table() {
     assert!(
         committed == markdown(),
         "docs/configuration.md is out of date; regenerate it with \
-         `cargo run -p chronik-server -- config-docs > docs/configuration.md`"
+         `cargo run -- config-docs > docs/configuration.md`"
     );
 }
 

@@ -352,6 +352,6 @@ fn committed_documentation_matches_the_verdicts() {
     assert!(
         committed.is_ok_and(|text| text == markdown()),
         "docs/kafka-settings.md is out of date; regenerate it with \
-         `cargo run -p chronik-server -- config-docs --kafka > docs/kafka-settings.md`"
+         `cargo run -- config-docs --kafka > docs/kafka-settings.md`"
     );
 }
