@@ -37,7 +37,7 @@ const REBALANCE_POLL: Duration = Duration::from_secs(1);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of all checks, as used in findings.
-pub const CHECKS: [&str; 21] = [
+pub const CHECKS: [&str; 22] = [
     "reach",
     "advertised",
     "quorum",
@@ -59,10 +59,11 @@ pub const CHECKS: [&str; 21] = [
     "clocks",
     "data",
     "exposed",
+    "build",
 ];
 
 /// The checks that need the HTTP ports of Chronik nodes.
-const HTTP_CHECKS: [&str; 4] = ["limits", "clocks", "data", "exposed"];
+const HTTP_CHECKS: [&str; 5] = ["limits", "clocks", "data", "exposed", "build"];
 
 /// The checks that need a second sample.
 const SAMPLED_CHECKS: [&str; 3] = ["disks", "retention", "groups"];

@@ -37,7 +37,7 @@ use chronik_client::Bootstrap;
 pub use commands::dev::SOCKETS_VARIABLE;
 pub use invocation::Invocation;
 pub use local_node::{LocalListener, LocalNode};
-pub use version::{commit, set_commit, version};
+pub use version::{IS_OPTIMIZED, UNOPTIMIZED_NOTICE, commit, set_commit, version};
 
 use arguments::{Arguments, Color, Command};
 use error::{CliError, Exit};

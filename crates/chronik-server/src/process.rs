@@ -486,6 +486,9 @@ fn log_configuration(config: &Config, memory_source: &str) {
         env!("CARGO_PKG_VERSION"),
         config.node_id
     );
+    if !chronik_cli::IS_OPTIMIZED {
+        tracing::info!(name: PROGRESS, "{}", chronik_cli::UNOPTIMIZED_NOTICE);
+    }
     tracing::info!(name: PROGRESS, "Memory budget: {} MiB, from {memory_source}", config.memory().total / MIB);
     match config.values.sources() {
         [] => tracing::info!(name: PROGRESS, "Configuration: the defaults"),

@@ -17,7 +17,8 @@ fn run(program: impl AsRef<Path>, arguments: &[&str]) -> (Option<i32>, String) {
 #[test]
 fn version_names_the_program_the_version_and_the_commit() {
     let commit: Option<&str> = chronik_build_info::commit!();
-    let version = format!("{} ({})\n", env!("CARGO_PKG_VERSION"), commit.unwrap_or("unknown commit"));
+    let suffix = if cfg!(debug_assertions) { " unoptimized" } else { "" };
+    let version = format!("{} ({}){suffix}\n", env!("CARGO_PKG_VERSION"), commit.unwrap_or("unknown commit"));
     assert_eq!(run(SERVER, &["--version"]), (Some(0), format!("chronik-server {version}")));
     assert_eq!(run(LAUNCHER, &["--version"]), (Some(0), format!("chronik {version}")));
 }

@@ -5,6 +5,7 @@ pub(crate) mod acls;
 mod advertised;
 mod audit;
 mod balance;
+mod build;
 mod client_limits;
 mod clusters;
 pub(crate) mod configs;
@@ -182,6 +183,7 @@ pub(crate) fn run_http_checks(
     let scrapes: Vec<(i32, &str)> = scrapes.collect();
     for check in [
         audit::check,
+        build::check,
         client_limits::check,
         data::check,
         data::check_lost,

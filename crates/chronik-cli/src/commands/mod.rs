@@ -118,7 +118,10 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Upgrade(upgrade::Command::Finalize(arguments)) => upgrade::run(session, &arguments),
         Command::Version => {
             if session.is_json() {
-                session.output.json(&serde_json::json!({ "version": crate::version() }))?;
+                let version = crate::version().trim_end_matches(crate::version::UNOPTIMIZED_SUFFIX);
+                session
+                    .output
+                    .json(&serde_json::json!({ "version": version, "is_optimized": crate::IS_OPTIMIZED }))?;
             } else {
                 session.output.line(&format!("chronik {}", crate::version()))?;
             }

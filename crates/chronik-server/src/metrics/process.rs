@@ -17,6 +17,7 @@ pub(super) fn collect(into: &mut Exposition<'_>, telemetry: &Telemetry) -> fmt::
             1_u64,
         )
     })?;
+    into.gauge("chronik_build_optimized", "1 for a release build.", u64::from(chronik_cli::IS_OPTIMIZED))?;
     let is_serving = telemetry.health.phase() == Phase::Serving;
     into.gauge("chronik_serving", "1 once clients are served.", u64::from(is_serving))?;
     for (name, help, state) in [

@@ -91,6 +91,7 @@ fn message(
     let no_bucket = format!("need a bucket: add {remedy}--set remote.storage.url=file:///PATH");
     lines.push(row("Tables", ready.iceberg_catalog_url.as_ref().unwrap_or(&no_bucket)));
     lines.push(row("Data", &format!("{} (with the logs; {fate})", cluster.root.display())));
+    lines.extend((!crate::IS_OPTIMIZED).then(|| row("Note", crate::UNOPTIMIZED_NOTICE)));
     if arguments.command.is_empty() {
         let address = &ready.nodes[0].address;
         let (mut options, variable) = if address.ends_with(&format!(":{KAFKA_PORT}")) {
