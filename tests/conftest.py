@@ -144,7 +144,7 @@ def binary(pytestconfig: pytest.Config) -> Path:
 @pytest.fixture(scope="session")
 def old_binary(pytestconfig: pytest.Config) -> Path:
     """The last release of chronik-server, or the one that `--old-binary` gives."""
-    path = pytestconfig.getoption("old_binary") or prerequisites.CACHE / "old-binary/target/debug/chronik-server"
+    path = pytestconfig.getoption("old_binary") or prerequisites.CACHE / "old-binary/chronik-server"
     return prerequisites.installed(Path(path).resolve(), "old-binary")
 
 
@@ -157,13 +157,13 @@ def optional_old_binary(request: pytest.FixtureRequest, is_long: bool) -> Path |
 @pytest.fixture(scope="session")
 def release_2_binary() -> Path:
     """The chronik-server of release 2, for upgrades from a build that lacks later formats and features."""
-    return prerequisites.installed(prerequisites.CACHE / "release-2/target/debug/chronik-server", "release-2")
+    return prerequisites.installed(prerequisites.CACHE / "release-2/chronik-server", "release-2")
 
 
 @pytest.fixture(scope="session")
 def release_3_binary() -> Path:
     """The chronik-server of release 3, whose upgrade leaves a cluster at data format 8 until it is finalized."""
-    return prerequisites.installed(prerequisites.CACHE / "release-3/target/debug/chronik-server", "release-3")
+    return prerequisites.installed(prerequisites.CACHE / "release-3/chronik-server", "release-3")
 
 
 @pytest.fixture(scope="session")

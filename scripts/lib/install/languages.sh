@@ -147,19 +147,24 @@ build_old_binary() {
     if [ -z "${CHRONIK_OLD_BINARY:-}" ]; then build_release old-binary "$OLD_COMMIT"; fi
 }
 
-# Builds an earlier server to .cache/NAME/target/debug/chronik-server, for upgrade tests: build_release NAME COMMIT
-build_release() (
-    local old=$CACHE/$1 commit
+# Links .cache/NAME/PROGRAM to an earlier build, which all checkouts share: build_release NAME COMMIT [PROGRAM]
+build_release() {
+    local commit program=${3:-chronik-server} releases=${XDG_CACHE_HOME:-$HOME/.cache}/chronik/releases
     commit=$(git rev-parse --verify "$2^{commit}" 2>/dev/null) || commit=unknown
-    begin "$old/target/installed-$commit" "$1" rust cc git "commit:$2"
-    rm -rf "$old/source" "$old"/target/installed-*
-    mkdir -p "$old/source"
-    # Cargo detects changes by modification time, so the files must be newer than the build of another commit.
-    git archive "$commit" | tar --extract --touch --directory "$old/source"
-    cd "$old/source" || exit
-    CARGO_INCREMENTAL=0 cargo build --quiet --locked --bin chronik-server --target-dir "$old/target"
-    touch "$old/target/installed-$commit"
-)
+    (
+        CACHE=$releases begin "$releases/$commit/$program" "$commit" rust cc git "commit:$2"
+        mkdir -p "$releases/$commit/source"
+        git archive "$commit" | tar --extract --directory "$releases/$commit/source"
+        cd "$releases/$commit/source" || exit
+        CARGO_INCREMENTAL=0 cargo build --locked --bin "$program" --target-dir target
+        mv "target/debug/$program" ..
+        rm -rf "$releases/$commit/source"
+    )
+    if [ -z "${is_dry_run:-}" ]; then
+        mkdir -p "$CACHE/$1"
+        ln -sf "$releases/$commit/$program" "$CACHE/$1/$program"
+    fi
+}
 
 # Installs Testcontainers for Python, Java, Node.js and Go.
 install_testcontainers() {
