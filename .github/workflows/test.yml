@@ -1,4 +1,4 @@
-# Runs the default and clients tiers on pushes and pull requests, and the full and long tiers every night.
+# Runs the default, internals and clients tiers on pushes and pull requests, and the full and long tiers every night.
 name: test
 
 on:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import fcntl
+import math
 import os
 import sys
 import textwrap
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-from runner import job, machine
+from runner import cargo, job, machine, processes, steps
 from runner.__main__ import runnable
 from runner.cases import Case, select
 from runner.report import Report
-from runner.scheduler import divide, run_tests
+from runner.scheduler import divide, run_jobs
+from runner.selection import files_defining
 from runner.steps import StepFailed, collect
 
 pytestmark = [pytest.mark.suite("runner"), pytest.mark.default, pytest.mark.no_server]
@@ -33,10 +36,11 @@ def collect_module(source: str, header: str = HEADER) -> list[Case]:
     return collect(Path(sys.executable))
 
 
-def run_module(source: str, *options: str) -> Report:
+def run_module(source: str, *options: str, limit_s: float = math.inf) -> Report:
     cases, report = collect_module(source), Report()
     report.expected_count = len(cases)
-    run_tests(cases, lambda *_: [sys.executable, "-m", "pytest", *options], Path("logs").absolute(), 1, report)
+    command = [sys.executable, "-m", "pytest", *options]
+    run_jobs(divide(cases), lambda *_: command, Path("logs").absolute(), 1, report, limit_s)
     return report
 
 
@@ -107,8 +111,40 @@ def test_hang_at_exit_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_run_passes_only_if_every_selected_test_has_run() -> None:
     source = "def test_one(): pass\ndef test_two(): pass"
     assert not run_module(source, "-k", "one").summarize(Path("times.tsv"))
-    Path("logs").rename("earlier-logs")
     assert run_module(source).summarize(Path("times.tsv"))
+
+
+def test_time_limit_lets_running_jobs_finish_and_fails_the_run() -> None:
+    report = run_module("def test_one(): pass\n@pytest.mark.last\ndef test_two(): pass", limit_s=0)
+    assert outcomes(report) == [("test_one", "passed")]
+    assert not report.summarize(Path("times.tsv"))
+
+
+def test_step_is_limited_by_its_silence_and_not_its_duration(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each poll takes a virtual minute, and the step prints during the first ten."""
+    polls: list[float] = []
+
+    def sleep(seconds: float) -> None:
+        polls.append(seconds)
+        Path("build.log").write_text("." * min(len(polls), 10))
+
+    clock = SimpleNamespace(sleep=sleep, monotonic=lambda: 60.0 * len(polls))
+    monkeypatch.setattr(steps, "time", clock)
+    monkeypatch.setattr(processes, "time", clock)
+    monkeypatch.setattr(steps, "LOGS", Path())
+    monkeypatch.setattr(processes.ProcessTree, "native_stacks", lambda _: f"in minute {len(polls)}")
+    with pytest.raises(StepFailed, match="in minute 13"):
+        steps.run_steps({"build": [["sleep", "900"]]}, Report(), silence_max_s=150)
+
+
+def test_name_needs_only_its_own_file_or_program(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(cargo.ROOT)
+    monkeypatch.setenv(cargo.MODE, cargo.PLAIN)
+    assert files_defining("test_name_needs_only_its_own_file_or_program") == [os.path.relpath(__file__)]
+    assert files_defining("docs") == []
+    targets = cargo.targets_defining("producers::batches_of_one_call_are_checked_against_each_other")
+    commands = cargo.build_commands({"rust-tests"}, set(), [targets])
+    assert commands == [["cargo", "test", "--locked", "--no-run", "--package=chronik-log", "--test=suite"]]
 
 
 @pytest.mark.parametrize("marker", ["full", 'suite("sample")'])

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from runner import cargo
-from runner.cases import ALIASES, TIERS, Case, members
+from runner.cases import ALIASES, PUSH_TIERS, TIERS, Case, members
 from runner.programs import PROGRAMS
 from runner.steps import collect, known_prerequisites
 
@@ -30,6 +30,7 @@ FEATURES = """
 """
 # These need Helm or a Kerberos server, so the clients tier has them.
 WITH_OTHER_PROGRAMS = {"normal chart", "failure chart", "normal kerberos", "failure kerberos"}
+CORE_CRATES = "protocol raft metadata assignment controller replication"
 MISSION = [f"M{number}" for number in range(1, 13)]
 
 
@@ -51,6 +52,7 @@ def test_every_test_file_is_collected_into_the_tiers(cases: list[Case]) -> None:
 def test_default_tier_covers_the_mission_and_each_feature(cases: list[Case]) -> None:
     required = {f"mission {behaviour}" for behaviour in MISSION}
     required |= {f"{kind} {feature}" for feature in FEATURES.split() for kind in ("normal", "failure")}
+    required |= {f"core chronik-{crate}" for crate in CORE_CRATES.split()}
     assert {reason for case in cases for reason in case.covers if case.tier in ("default", "clients")} == required
     covered = {reason for case in cases if case.tier == "default" for reason in case.covers}
     assert required - covered == WITH_OTHER_PROGRAMS
@@ -58,7 +60,7 @@ def test_default_tier_covers_the_mission_and_each_feature(cases: list[Case]) -> 
 
 def test_default_tier_needs_no_privilege_and_only_the_long_tier_needs_root(cases: list[Case]) -> None:
     privileges = {"root", "privileged", "namespaces"}
-    forbidden = {"default": privileges, "clients": privileges, "full": {"root"}, "long": set()}
+    forbidden = dict.fromkeys(PUSH_TIERS, privileges) | {"full": {"root"}, "long": set()}
     assert [case.node_id for case in cases if forbidden[case.tier].intersection(case.markers)] == []
 
 
@@ -71,6 +73,15 @@ def test_nightly_workflow_runs_the_long_tier_of_each_test_once(cases: list[Case]
     listed = re.findall(r'"--long ([^"]+)"', (ROOT / ".github/workflows/test.yml").read_text())
     selected = [case.node_id for name in " ".join(listed).split() for case in members(cases, name)]
     assert sorted(selected) == sorted(case.node_id for case in cases)
+
+
+def test_ci_runs_each_tier_below_the_full_one() -> None:
+    options = re.findall(r"(?m)^scripts/test(?: --(\w+))?$", (ROOT / ".ci/run").read_text())
+    assert tuple(option or "default" for option in options) == PUSH_TIERS
+
+
+def test_no_group_of_tests_is_named_like_a_rust_test(cases: list[Case]) -> None:
+    assert [name for name in {*ALIASES, *(it for case in cases for it in (case.area, case.suite))} if "_" in name] == []
 
 
 def test_every_part_of_an_alias_selects_a_test(cases: list[Case]) -> None:

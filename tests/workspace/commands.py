@@ -1,10 +1,12 @@
-"""Runs a command whose exit code is the result of a test."""
+"""Runs commands whose exit code is the result of a test."""
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -30,3 +32,9 @@ def run(*command: str | Path, cwd: Path = ROOT, variables: dict[str, str] | None
         tail = "\n".join(done.stdout.splitlines()[-FAILURE_LINES_MAX:])
         pytest.fail(f"exit code {done.returncode}: {' '.join(map(str, command))[:200]}\n{tail}", pytrace=False)
     return done.stdout
+
+
+def cargo_messages(command: list[str]) -> list[dict[str, Any]]:
+    """Run a build, and return Cargo's messages. It repeats the warnings of targets that are already built."""
+    done = subprocess.run([*command, "--message-format=json"], cwd=ROOT, stdout=subprocess.PIPE, check=True)
+    return [json.loads(line) for line in done.stdout.splitlines()]

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
-from typing import Any
 
 import pytest
-from commands import run
+from commands import cargo_messages, run
 from runner import cargo
 
 from prerequisites import CACHE, ROOT, installed
@@ -45,9 +43,10 @@ def test_rust_is_formatted() -> None:
 
 @pytest.mark.suite("clippy")
 @pytest.mark.needs("rust-tests", "clippy")
-def test_rustc_and_clippy_have_no_warnings(cargo_messages: list[dict[str, Any]]) -> None:
-    assert os.environ.get(cargo.CLIPPY), f"the build did not use Clippy; set {cargo.CLIPPY}=1"
-    warnings = {it["message"]["rendered"] for it in cargo_messages if it["reason"] == "compiler-message"}
+def test_rustc_and_clippy_have_no_warnings() -> None:
+    assert cargo.is_optimized(), f"the build did not use Clippy; set {cargo.MODE}={cargo.OPTIMIZED}"
+    messages = cargo_messages(cargo.test_build(cargo.ALL_TARGETS))
+    warnings = {it["message"]["rendered"] for it in messages if it["reason"] == "compiler-message"}
     if warnings:
         pytest.fail("".join(sorted(warnings)), pytrace=False)
 

@@ -13,12 +13,14 @@ from __future__ import annotations
 import os
 import re
 import secrets
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 import pytest
-from commands import run
+from commands import cargo_messages, run
+from runner import cargo
+from runner.plugin import rust_targets_of
 
 from prerequisites import ROOT
 
@@ -30,11 +32,14 @@ pytestmark = [
     pytest.mark.needs("rust-tests"),
 ]
 
+# The simulator's tests take longest, so they start first.
 CRATES = [
     crate.name
-    for crate in sorted((ROOT / "crates").iterdir())
+    for crate in sorted((ROOT / "crates").iterdir(), key=lambda it: (it.name != "chronik-sim", it.name))
     if any(re.search(rb"#\[(\w+::)?test\b", path.read_bytes()) for path in crate.rglob("*.rs"))
 ]
+# The default tier runs the tests of these crates, and the internals tier those of the others.
+CORE = [f"chronik-{name}" for name in ("protocol", "raft", "metadata", "assignment", "controller", "replication")]
 WITH_OPENSSL = ("chronik-net", "chronik-tls")
 PLANTED_BUGS = "planted_bugs"
 FUZZ_TARGET = "fuzz::mutated_schemas_and_payloads_break_no_rule"
@@ -58,21 +63,27 @@ class Target:
         return int(re.findall(r"test result: ok\. (\d+) passed", self.run("--quiet", *arguments))[-1])
 
 
-@pytest.fixture(scope="module")
-def targets(cargo_messages: list[dict[str, Any]], is_long: bool) -> list[Target]:
+@pytest.fixture
+def targets(request: pytest.FixtureRequest, is_long: bool) -> list[Target]:
     # The tests of a procedural macro link the standard library dynamically.
     libraries = [run("rustc", "--print=target-libdir").splitlines()[-1], os.environ.get("LD_LIBRARY_PATH")]
     variables = {"LD_LIBRARY_PATH": ":".join(filter(None, libraries)), **(FULL_SIZE if is_long else {})}
     return [
         Target(it["target"]["name"], Path(it["manifest_path"]).parent, it["executable"], variables)
-        for it in cargo_messages
+        for it in cargo_messages(cargo.test_build(rust_targets_of(request.node)))
         if it.get("executable") and it["profile"]["test"] and it["target"]["test"]
     ]
 
 
-@pytest.mark.parametrize(
-    "crate", [pytest.param(it, marks=pytest.mark.needs("openssl") if it in WITH_OPENSSL else ()) for it in CRATES]
-)
+def marks_of(crate: str) -> list[pytest.MarkDecorator]:
+    return [
+        *([] if crate in cargo.BUILD_TIME_CRATES else [pytest.mark.rust_targets(f"--package={crate}")]),
+        *([pytest.mark.default(core=crate)] if crate in CORE else []),
+        *([pytest.mark.needs("openssl")] if crate in WITH_OPENSSL else []),
+    ]
+
+
+@pytest.mark.parametrize("crate", [pytest.param(crate, marks=marks_of(crate)) for crate in CRATES])
 def test_crate_passes(targets: list[Target], crate: str) -> None:
     assert sum(it.count_passed() for it in targets if it.crate.name == crate and it.name != PLANTED_BUGS) > 0
 
@@ -84,12 +95,14 @@ def test_ignored_tests_pass(targets: list[Target]) -> None:
 
 @pytest.mark.full
 @pytest.mark.timeout(3600)
+@pytest.mark.rust_targets("--package=chronik-sim", f"--test={PLANTED_BUGS}")
 def test_planted_bugs_are_detected(targets: list[Target]) -> None:
     assert sum(target.count_passed() for target in targets if target.name == PLANTED_BUGS) > 0
 
 
 @pytest.mark.full
 @pytest.mark.timeout(900)
+@pytest.mark.rust_targets("--package=chronik-table", "--test=tables")
 def test_table_levels_off_in_ten_thousand_commits(targets: list[Target]) -> None:
     target = next(it for it in targets if (it.crate.name, it.name) == ("chronik-table", "tables"))
     variables = target.variables | {"CHRONIK_TABLE_COMMITS": "10000"}
@@ -98,7 +111,10 @@ def test_table_levels_off_in_ten_thousand_commits(targets: list[Target]) -> None
 
 @pytest.mark.long
 @pytest.mark.parametrize("schema_format", ["AVRO", "JSON", "PROTOBUF"])
-def test_mutated_schemas_and_payloads_break_no_rule(targets: list[Target], schema_format: str) -> None:
+@pytest.mark.rust_targets("--package=chronik-schema", "--lib")
+def test_mutated_schemas_and_payloads_break_no_rule(
+    targets: list[Target], schema_format: str, record_property: Callable[[str, object], None]
+) -> None:
     """Run the fuzz target with a new seed, which a failure prints."""
     target = next(it for it in targets if it.name == "chronik_schema")
     variables = {
@@ -106,6 +122,7 @@ def test_mutated_schemas_and_payloads_break_no_rule(targets: list[Target], schem
         "CHRONIK_FUZZ_ITERATIONS": "300000",
         "CHRONIK_FUZZ_SEED": os.environ.get("CHRONIK_FUZZ_SEED", str(secrets.randbits(32))),
     }
+    record_property("seeds", variables["CHRONIK_FUZZ_SEED"])
     assert (
         replace(target, variables=target.variables | variables).count_passed("--ignored", "--exact", FUZZ_TARGET) == 1
     )
@@ -114,7 +131,9 @@ def test_mutated_schemas_and_payloads_break_no_rule(targets: list[Target], schem
 # `scripts/test NAME` sets this variable for single Rust tests.
 if NAMES := os.environ.get("RUST_TEST_NAMES", "").split():
 
-    @pytest.mark.parametrize("name", NAMES)
+    @pytest.mark.parametrize(
+        "name", [pytest.param(it, marks=pytest.mark.rust_targets(*cargo.targets_defining(it))) for it in NAMES]
+    )
     def test_named_test_passes(targets: list[Target], name: str) -> None:
         passed_count = 0
         for target in targets:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import secrets
+from collections.abc import Callable
 
 import pytest
 from commands import run
@@ -41,10 +42,16 @@ GIVEN_SEEDS = os.environ.get("SIMULATION_SEEDS")
     ],
 )
 def test_invariants_hold(
-    simulation: str, count: int, long_count: int, is_long: bool, capsys: pytest.CaptureFixture[str]
+    simulation: str,
+    count: int,
+    long_count: int,
+    is_long: bool,
+    capsys: pytest.CaptureFixture[str],
+    record_property: Callable[[str, object], None],
 ) -> None:
     first = secrets.randbelow(10**12)
     seeds = GIVEN_SEEDS or f"{first}..{first + (long_count if is_long else count)}"
+    record_property("seeds", seeds)
     with capsys.disabled():
-        print(f"Replay with: cargo run --release -p chronik-sim -- {simulation} --seeds {seeds}", flush=True)
+        print(f"Replay with: cargo run --release --bin chronik-sim -- {simulation} --seeds {seeds}", flush=True)
     run(cargo.program("chronik-sim", is_long), *simulation.split(), "--seeds", seeds)

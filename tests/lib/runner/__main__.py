@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
+import math
 import os
 import shutil
 import signal
@@ -13,17 +13,21 @@ from argparse import Namespace
 from collections import Counter
 from pathlib import Path
 
-from . import cargo, machine
+from . import cargo, machine, worktree
 from .arguments import parse_arguments
-from .cases import ALIASES, COMMON_PROGRAMS, TIERS, Case, members, select
+from .cases import ALIASES, COMMON_PROGRAMS, TIERS, Case
+from .journal import Journal, clean_tree, latest_passes
 from .programs import BENCHMARKS, PROGRAMS, run_program
 from .report import Report, Result, totals
-from .scheduler import run_tests
+from .scheduler import divide, ordered, run_jobs
+from .selection import collect_named
 from .steps import (
     INSTALLER,
     LOGS,
     StepFailed,
+    UsageError,
     check_toolchains,
+    claim,
     collect,
     install,
     known_prerequisites,
@@ -38,16 +42,18 @@ RUNS = CACHE / "runs"
 ALL_TOOLCHAINS = ("clippy", "rustfmt", "python", "kafka", "kafkajs", "go", "minio", "console", "prometheus")
 # What a run of the default tier leaves out.
 LEFT_OUT = {
+    "internals": "the other crates' Rust tests, the simulator, other stored formats and structure checks",
     "clients": "linters, Kafka's tools, other clients, the chart and Kerberos; needs Java, Go, Node.js and micromamba",
     "full": "all other cases of each feature, chaos and upgrades",
     "long": "full sizes, Docker and packages",
 }
 # The defaults of these variables with --long.
 LONG_ROUNDS = {"FAILOVER_ROUNDS": "3", "KILL_ROUNDS": "5"}
-
-
-class UsageError(Exception):
-    """The command line selects no test, or cannot run now."""
+# With one of these variables, a result is not that of the tree.
+OVERRIDES = """
+    CHRONIK_BINARY CHRONIK_OLD_BINARY OLD_COMMIT SIMULATION_SEEDS CRASH_ROUNDS FAILOVER_ROUNDS KILL_ROUNDS CHAOS_FAULTS
+    CHAOS_RECORDS CHAOS_SEED CRASH_SEED ROLLING_RESTARTS TABLES_SCALE
+"""
 
 
 def pytest_options(arguments: Namespace) -> list[str]:
@@ -55,37 +61,13 @@ def pytest_options(arguments: Namespace) -> list[str]:
     return [*(["--long"] if arguments.tier == "long" else []), *(["--kafka"] if arguments.kafka else [])]
 
 
-def resolve(cases: list[Case], names: list[str], tier: str | None) -> list[Case]:
-    """Return the tests that the names refer to, in the order of their collection."""
-    if not names:
-        return [case for case in cases if case.is_in(tier or "default")]
-    selected, rust_tests = [], []
-    for name in (name for name in names if name not in PROGRAMS):
-        if found := select(cases, name, tier):
-            selected += found
-        elif members(cases, name):
-            raise UsageError(f"'{name}' has no test in the {tier or 'full'} tier; try --clients, --full or --long")
-        elif cargo.defines_test(name):
-            rust_tests.append(name)
-        else:
-            raise UsageError(f"no area, suite or test is named '{name}'; --list shows the areas and suites")
-    keys = {(case.suite, case.node_id) for case in selected}
-    selected = [case for case in cases if (case.suite, case.node_id) in keys]
-    if rust_tests:
-        # This variable adds a case for each name.
-        os.environ["RUST_TEST_NAMES"] = " ".join(rust_tests)
-        rust_cases = collect(python_of("tests"), ["tests/workspace/test_rust.py"])
-        selected += [case for case in rust_cases if any(map(case.is_named, rust_tests))]
-    return selected
-
-
 def list_suites(cases: list[Case]) -> None:
     """Print the number of tests that each tier adds to each suite."""
     counts = Counter((case.area, case.suite, case.tier) for case in cases)
-    print(f"{'area':14}{'suite':30}" + "".join(f"{tier:>8}" for tier in TIERS))
+    print(f"{'area':14}{'suite':30}" + "".join(f"{tier:>10}" for tier in TIERS))
     for area, suite in sorted({(case.area, case.suite) for case in cases}):
-        print(f"{area:14}{suite:30}" + "".join(f"{counts[area, suite, tier] or '':>8}" for tier in TIERS))
-    print(f"{'total':44}" + "".join(f"{sum(case.tier == tier for case in cases):>8}" for tier in TIERS))
+        print(f"{area:14}{suite:30}" + "".join(f"{counts[area, suite, tier] or '':>10}" for tier in TIERS))
+    print(f"{'total':44}" + "".join(f"{sum(case.tier == tier for case in cases):>10}" for tier in TIERS))
     print("\nAliases:", *(f"{alias:14}{names}" for alias, names in ALIASES.items()), sep="\n")
     print("\nOther names: mission, figures,", ", ".join(PROGRAMS))
 
@@ -98,13 +80,13 @@ def needs_of(cases: list[Case], programs: list[str], is_kafka: bool) -> set[str]
     needs |= {need for name in programs for need in PROGRAMS[name].needs}
     if os.environ.get("CHRONIK_BINARY"):
         needs.discard("server")
-    return needs | {"python"} | ({"rust"} if needs & cargo.BUILDS else set())
+    return needs | {"python"} | ({"clippy" if cargo.is_optimized() else "rust"} if needs & cargo.BUILDS else set())
 
 
 def runnable(cases: list[Case], report: Report) -> list[Case]:
     """Return the tests for which this user has the privileges and programs, and report the others."""
     # The other tiers install these programs, or fail without them.
-    is_default = all(case.tier == "default" for case in cases)
+    is_default = all(case.tier in ("default", "internals") for case in cases)
     missing = {name for name in COMMON_PROGRAMS if is_default and not shutil.which(name)}
     missing |= {"git"} if is_default and not (ROOT / ".git").exists() else set()
     kept = []
@@ -122,22 +104,58 @@ def describe_left_out(cases: list[Case]) -> None:
     counts = Counter(case.tier for case in cases)
     print("Left out:")
     for tier, text in LEFT_OUT.items():
-        print(f"  scripts/test --{tier:8}{counts[tier]:5} tests: {text}")
+        print(f"  scripts/test --{tier:10}{counts[tier]:5} tests: {text}")
 
 
-def claim_logs() -> None:
-    """Reserve the log directory until this process exits, and empty it."""
-    try:
-        fcntl.flock(os.open(CACHE / "run.lock", os.O_WRONLY | os.O_CREAT), fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        raise UsageError(f"another run is using {LOGS}; wait for it, or use another checkout") from None
+def claim_logs(is_resumed: bool) -> None:
+    """Reserve the log directory until this process exits. Only a resumed run keeps the earlier logs."""
+    claim(CACHE / "run.lock", LOGS)
     for directory in (LOGS, RUNS):
-        shutil.rmtree(directory, ignore_errors=True)
+        if not is_resumed:
+            shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True, exist_ok=True)
+
+
+def choose_build(arguments: Namespace, cases: list[Case]) -> None:
+    """Select the build for this process and its jobs."""
+    if any("clippy" in case.needs for case in cases):
+        os.environ[cargo.MODE] = cargo.OPTIMIZED
+    elif not os.environ.get(cargo.MODE):
+        is_large = arguments.tier not in (None, "default") or arguments.update_seeds
+        os.environ[cargo.MODE] = cargo.OPTIMIZED if is_large else cargo.PLAIN
+
+
+def open_journal(arguments: Namespace, programs: list[str]) -> Journal | None:
+    """Return the journal of the checked-out tree, unless this run tests something else."""
+    overrides = [name for name in OVERRIDES.split() if os.environ.get(name)] + ["--kafka"] * arguments.kafka + programs
+    if not overrides and (tree := clean_tree()):
+        return Journal(tree, "release" if arguments.tier == "long" else os.environ[cargo.MODE])
+    cause = f"with {overrides[0]}; run without it" if overrides else "without a clean Git checkout; commit your changes"
+    if arguments.resume:
+        raise UsageError(f"cannot resume, because no results are recorded {cause}")
+    if arguments.tier in ("full", "long"):
+        print(f"No results are recorded {cause}")
+    return None
+
+
+def execute_and_record(arguments: Namespace, cases: list[Case], programs: list[str], report: Report) -> bool:
+    """Run the tests, or those that remain, and record their results. Return whether all have passed."""
+    if not (journal := open_journal(arguments, programs)):
+        return execute(arguments, cases, programs, report)
+    report.on_result = journal.add
+    remaining = journal.unpassed(cases) if arguments.resume else cases
+    has_passed = not remaining or execute(arguments, remaining, programs, report)
+    if arguments.resume or arguments.tier in ("full", "long"):
+        print(summary := journal.describe(cases))
+        if remaining:
+            journal.attach(f"scripts/test {' '.join(sys.argv[1:])}\n{summary}")
+    return has_passed
 
 
 def execute(arguments: Namespace, cases: list[Case], programs: list[str], report: Report) -> bool:
     """Install and build, and then run the tests and the programs. Return whether all have passed."""
+    if arguments.tier == "long":
+        os.environ.update(LONG_ROUNDS | dict(os.environ))
     is_release = arguments.tier == "long" or any(name in BENCHMARKS for name in programs)
     binary = Path(os.environ.get("CHRONIK_BINARY") or cargo.program("chronik-server", is_release)).absolute()
     report.expected_count = len(cases) + len(programs)
@@ -148,11 +166,9 @@ def execute(arguments: Namespace, cases: list[Case], programs: list[str], report
     cases = [case for case in cases if not (arguments.kafka and "chronik_only" in case.markers)]
     cases = runnable(cases, report)
     needs = needs_of(cases, programs, arguments.kafka)
-    if "clippy" in needs:
-        os.environ[cargo.CLIPPY] = "1"
     prerequisites = sorted(needs - cargo.BUILDS)
     check_toolchains(prerequisites)
-    claim_logs()
+    claim_logs(arguments.resume)
 
     def pytest_command(case: Case, logs: Path) -> list[str | Path]:
         wrapper = [machine.AS_NAMESPACE_ROOT] if "privileged" in case.markers else []
@@ -161,54 +177,63 @@ def execute(arguments: Namespace, cases: list[Case], programs: list[str], report
 
     report.progress(f"Preparing {', '.join(sorted(needs))}")
     released = {"server", "simulator"} if arguments.tier == "long" else {"server"} if is_release else set()
-    run_steps({"build": cargo.build_commands(needs, released), "install": [[INSTALLER, *prerequisites]]}, report)
+    builds = cargo.build_commands(needs, released, [case.rust_targets for case in cases if "rust-tests" in case.needs])
+    run_steps({"build": builds, "install": [[INSTALLER, *prerequisites]]}, report)
+    if len(jobs := divide(cases)) > 1:
+        jobs = ordered(jobs, latest_passes(), is_limited=bool(arguments.minutes))
     # The summary of an interrupted run counts the unfinished tests, and fails.
     with contextlib.suppress(KeyboardInterrupt):
         with machine.data_directories(arguments.cores, may_use_memory=not is_release):
-            run_tests(cases, pytest_command, LOGS, arguments.cores, report)
+            run_jobs(jobs, pytest_command, LOGS, arguments.cores, report, 60 * (arguments.minutes or math.inf))
         for name in programs:
             run_program(name, binary, report)
-    shutil.rmtree(RUNS, ignore_errors=True)
+    if len(report.results) >= report.expected_count:
+        shutil.rmtree(RUNS, ignore_errors=True)
     return report.summarize(LOGS / "times.tsv")
 
 
 def main(arguments: Namespace) -> bool:
     """Carry out the command line, and return whether it has succeeded."""
+    os.environ["PATH"] += f":/usr/sbin:/sbin:{CACHE}/bin"
+    os.environ["KAFKA_LIBS"] = os.environ.get("KAFKA_LIBS") or f"{CACHE}/kafka/libs"
     report = Report()
     names = [it for name in arguments.names for it in (BENCHMARKS if name == "figures" else [name])]
     if arguments.update_seeds:
         os.environ["CHRONIK_UPDATE_SEEDS"] = "1"
         names.append("test_planted_bugs_are_detected")
-    if arguments.tier == "long":
-        os.environ.update(LONG_ROUNDS | dict(os.environ))
     if arguments.install and names and set(names) <= known_prerequisites():
         install(["python", *names])
         return True
 
     is_default_tier = not names and arguments.tier in (None, "default")
     if not arguments.list:
-        check_toolchains(["python"] if names else ["python", "rust"] if is_default_tier else ALL_TOOLCHAINS)
+        needs_little = is_default_tier or arguments.tier == "internals"
+        check_toolchains(["python"] if names else ["python", "rust"] if needs_little else ALL_TOOLCHAINS)
         report.progress("Installing pytest and collecting the tests")
     install(["python"])
-    cases = collected = collect(python_of("tests"), pytest_options(arguments))
-    if arguments.list and not names and not arguments.tier:
-        list_suites(cases)
-        return True
     programs = [name for name in dict.fromkeys(names) if name in PROGRAMS]
-    cases = resolve(cases, names, arguments.tier)
+    if names:
+        cases = collect_named([it for it in names if it not in PROGRAMS], arguments.tier, pytest_options(arguments))
+    else:
+        collected = collect(python_of("tests"), pytest_options(arguments))
+        if arguments.list and not arguments.tier:
+            list_suites(collected)
+            return True
+        cases = [case for case in collected if case.is_in(arguments.tier or "default")]
     if not cases and not programs:
         raise UsageError("no test is selected; check PYTEST_ADDOPTS")
 
+    choose_build(arguments, cases)
     if arguments.list:
         for case in cases:
             print(case.tier, case.suite, case.node_id, ", ".join(case.covers), sep="\t")
     elif arguments.install:
         install(sorted(needs_of(cases, programs, arguments.kafka) - cargo.BUILDS))
     else:
-        has_passed = execute(arguments, cases, programs, report)
+        has_passed = execute_and_record(arguments, cases, programs, report)
         if is_default_tier:
             describe_left_out(collected)
-        print(totals(report.results), flush=True)
+        print(totals(result.outcome for result in report.results), flush=True)
         return has_passed
     return True
 
@@ -219,7 +244,9 @@ if __name__ == "__main__":
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)
     try:
-        sys.exit(0 if main(parse_arguments()) else 1)
+        if (parsed := parse_arguments()).detach:
+            worktree.run_detached([word for word in sys.argv[1:] if word != "--detach"])
+        sys.exit(0 if main(parsed) else 1)
     except (UsageError, StepFailed, subprocess.TimeoutExpired) as error:
         print(f"scripts/test: {error}", file=sys.stderr)
         sys.exit(2 if isinstance(error, UsageError) else 1)

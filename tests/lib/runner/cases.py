@@ -6,9 +6,10 @@ import os
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
-# Each tier includes those before it, except that `clients` runs alone: CI runs it after `default`.
-TIERS = ("default", "clients", "full", "long")
-# Programs that nearly every machine has. The default tier skips the tests of a missing one.
+# CI runs these on each push, one after another. The other tiers include all before them.
+PUSH_TIERS = ("default", "internals", "clients")
+TIERS = (*PUSH_TIERS, "full", "long")
+# Programs that nearly every machine has. The default and internals tiers skip the tests of a missing one.
 COMMON_PROGRAMS = frozenset({"git", "openssl", "ps"})
 # A test that is marked `default` and needs anything else is in the `clients` tier.
 DEFAULT_NEEDS = COMMON_PROGRAMS | {"rust", "server", "simulator", "rust-tests"}
@@ -25,7 +26,7 @@ ALIASES = {
     "tests/tls docker testcontainers",
     "production": "cluster-compaction cluster-disks cluster-fetch-window cluster-identity cluster-limits "
     "cluster-many-partitions cluster-mixed-load cluster-overload log-dirs",
-    "rust": "cargo-test simulation",
+    "rust": "builds cargo-test simulation",
     "transactions": "tests/transactions transactions-*",
     "upgrade": "tests/stored semver",
 }
@@ -44,6 +45,8 @@ class Case:
     markers: list[str] = field(default_factory=list)
     # Prerequisites, and the names in `cargo.BUILDS`.
     needs: list[str] = field(default_factory=list)
+    # The Cargo options that select its Rust tests, if it does not need all.
+    rust_targets: list[str] = field(default_factory=list)
     # The reasons for its place in the default tier, such as "mission M1" or "failure links".
     covers: list[str] = field(default_factory=list)
     # The number of processes among which its suite may be split.
@@ -53,13 +56,18 @@ class Case:
     timeout_s: float = 0
 
     @property
+    def key(self) -> tuple[str, str]:
+        """The test's identity. Its node id alone is repeated if it runs in several environments."""
+        return self.suite, self.node_id
+
+    @property
     def area(self) -> str:
         """The directory in `tests` that contains this test."""
         return self.node_id.removeprefix("tests/").partition("/")[0]
 
     def is_in(self, tier: str) -> bool:
         """Return whether a run of `tier` includes this test."""
-        return self.tier == tier if tier == "clients" else TIERS.index(self.tier) <= TIERS.index(tier)
+        return self.tier == tier if tier in PUSH_TIERS else TIERS.index(self.tier) <= TIERS.index(tier)
 
     def is_named(self, name: str) -> bool:
         """Return whether `name` is this test's node id or function, with or without parameters, or its parameters."""

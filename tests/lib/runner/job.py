@@ -59,9 +59,9 @@ class Job:
             self._save_logs()
             self._abort(f"pytest exited unexpectedly with code {code}\n{self.tree.log_tail()}")
         self.tree.kill()
-        has_passed = any(result.outcome == "passed" for result in self._results)
-        verdict = "FAIL" if self._has_failed() else "PASS" if has_passed else "SKIP"
-        self._report.progress(f"{verdict} {self.directory.name} ({self.tree.duration()}; {totals(self._results)})")
+        outcomes = [result.outcome for result in self._results]
+        verdict = "FAIL" if self._has_failed() else "PASS" if "passed" in outcomes else "SKIP"
+        self._report.progress(f"{verdict} {self.directory.name} ({self.tree.duration()}; {totals(outcomes)})")
         return True
 
     def _has_failed(self) -> bool:
@@ -80,11 +80,12 @@ class Job:
             elif event["kind"] == "detail":
                 self._details.append(event["text"])
             else:
-                self._finish(event["outcome"], event["wall_s"], event["cpu_s"])
+                self._finish(event["outcome"], event["wall_s"], event["cpu_s"], event["seeds"])
 
-    def _finish(self, outcome: str, wall_s: float, cpu_s: float = 0) -> None:
+    def _finish(self, outcome: str, wall_s: float, cpu_s: float = 0, seeds: str = "") -> None:
         name = self._current.node_id if self._current else f"{self.directory.name}, outside its tests"
-        result = Result(self.cases[0].suite, name, outcome, "\n".join(self._details), wall_s, cpu_s, self.directory)
+        detail = "\n".join(self._details)
+        result = Result(self.cases[0].suite, name, outcome, detail, wall_s, cpu_s, self.directory, seeds)
         self._current, self._details = None, []
         self._results.append(result)
         self._report.add(result)

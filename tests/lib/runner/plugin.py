@@ -41,6 +41,11 @@ def tier_of(item: pytest.Item) -> str | None:
     return next((marker.name for marker in reversed(markers) if marker.name in TIERS), None)
 
 
+def rust_targets_of(item: pytest.Item) -> list[str]:
+    """Return the Cargo options that select a test's Rust programs."""
+    return [option for marker in item.iter_markers("rust_targets") for option in marker.args]
+
+
 def describe(item: pytest.Item) -> list[Case]:
     """Return the test, once for each Python environment that runs it. Fail if it lacks a suite or a tier."""
     suite = item.get_closest_marker("suite")
@@ -55,7 +60,14 @@ def describe(item: pytest.Item) -> list[Case]:
     needs += own_needs.args if own_needs else ()
     for node, marker in item.iter_markers_with_node("needs"):
         needs += marker.args if node is item or not own_needs else ()
-    is_moved = tier == "default" and not DEFAULT_NEEDS.issuperset(needs)
+    covers = [
+        f"{kind} {subject}"
+        for marker in item.iter_markers(tier)
+        for kind, subjects in marker.kwargs.items()
+        for subject in subjects.split()
+    ]
+    if tier == "default":
+        tier = "clients" if not DEFAULT_NEEDS.issuperset(needs) else "default" if covers else "internals"
     for marker in item.iter_markers("needs"):
         needs += marker.kwargs.get("long", ()) if tier == "long" or item.config.getoption("long", False) else ()
         needs += marker.kwargs.get("kafka", ()) if item.config.getoption("kafka", False) else ()
@@ -63,16 +75,12 @@ def describe(item: pytest.Item) -> list[Case]:
     case = Case(
         node_id=item.nodeid,
         suite=suite.args[0],
-        tier="clients" if is_moved else tier,
+        tier=tier,
         has_own_tier=any(marker.name in TIERS for marker in item.own_markers),
         markers=sorted({marker.name for marker in item.iter_markers()}),
         needs=needs,
-        covers=[
-            f"{kind} {subject}"
-            for marker in item.iter_markers(tier)
-            for kind, subjects in marker.kwargs.items()
-            for subject in subjects.split()
-        ],
+        rust_targets=rust_targets_of(item),
+        covers=covers,
         processes=suite.kwargs.get("processes", 1),
         timeout_s=float(timeout.args[0] if timeout else item.config.getini("timeout")),
     )
@@ -110,7 +118,8 @@ class JobReporter:
         self._send("start", node_id=item.nodeid)
         self.outcome, started, cpu_s = "passed", time.monotonic(), sum(os.times()[:4])
         result = yield
-        self._send("end", outcome=self.outcome, wall_s=time.monotonic() - started, cpu_s=sum(os.times()[:4]) - cpu_s)
+        wall_s, seeds = time.monotonic() - started, str(dict(item.user_properties).get("seeds", ""))
+        self._send("end", outcome=self.outcome, wall_s=wall_s, cpu_s=sum(os.times()[:4]) - cpu_s, seeds=seeds)
         return result
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -120,7 +129,7 @@ class JobReporter:
             for title, text in report.sections:
                 lines += [f"--- {title}", *text.splitlines()[-SECTION_LINES_MAX:]]
             self._send("detail", text="\n".join(lines))
-        elif report.skipped:
+        elif report.skipped and self.outcome != "failed":
             self.outcome = "skipped"
             reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longreprtext
             self._send("detail", text=reason.removeprefix("Skipped: "))

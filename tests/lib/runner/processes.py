@@ -38,7 +38,8 @@ class ProcessTree:
         # Descendants inherit this variable, which identifies them after their parent has exited.
         self._tag = f"TEST_TREE_{uuid.uuid4().hex}"
         self.log = log
-        self.started = time.monotonic()
+        self.started = self._printed = time.monotonic()
+        self._log_bytes = 0
         self.cpu_s = 0.0
         with log.open("ab") as output:
             self._process = subprocess.Popen(
@@ -62,6 +63,12 @@ class ProcessTree:
     def duration(self) -> str:
         """Describe the wall and CPU time of a command that has just exited."""
         return f"{time.monotonic() - self.started:.0f} s, CPU {self.cpu_s:.0f} s"
+
+    def silence_s(self) -> float:
+        """Return for how long repeated calls have seen no new output."""
+        if (size := self.log.stat().st_size) != self._log_bytes:
+            self._log_bytes, self._printed = size, time.monotonic()
+        return time.monotonic() - self._printed
 
     def log_tail(self, line_count: int = 40) -> str:
         """Return the end of the output."""

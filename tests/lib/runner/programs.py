@@ -12,7 +12,7 @@ from .report import Report, Result
 from .steps import LOGS, StepFailed, python_of, run_steps
 from prerequisites import CACHE
 
-TIMEOUT_S = 8 * 3600
+SILENCE_MAX_S = 8 * 3600
 
 
 @dataclass
@@ -60,7 +60,7 @@ def run_program(name: str, binary: Path, report: Report) -> None:
     try:
         for line in PROGRAMS[name].commands:
             command = [word.format(python=python_of("tests"), binary=binary) for word in shlex.split(line)]
-            run_steps({name: [command]}, report, TIMEOUT_S)
+            run_steps({name: [command]}, report, SILENCE_MAX_S)
     except StepFailed as error:
         report.add(Result(name, name, "failed", str(error), time.monotonic() - started))
         return

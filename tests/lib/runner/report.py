@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -28,6 +28,8 @@ class Result:
     # Includes a child process once it has exited, so a shared broker counts toward its last test.
     cpu_s: float = 0
     logs: Path | None = None
+    # The seeds that it drew, from `record_property("seeds", ...)`.
+    seeds: str = ""
 
 
 def _print_indented(lines: list[str]) -> None:
@@ -35,9 +37,9 @@ def _print_indented(lines: list[str]) -> None:
         print(f"    {line[:LINE_CHARS_MAX]}", flush=True)
 
 
-def totals(results: list[Result]) -> str:
+def totals(outcomes: Iterable[str]) -> str:
     """Count the outcomes."""
-    counts = Counter(result.outcome for result in results)
+    counts = Counter(outcomes)
     return ", ".join(f"{counts[outcome]} {outcome}" for outcome in ("passed", "failed", "skipped"))
 
 
@@ -47,6 +49,7 @@ class Report:
     def __init__(self) -> None:
         self.results: list[Result] = []
         self.expected_count = 0
+        self.on_result: Callable[[Result], None] = lambda _: None
         self._started = self._printed = time.monotonic()
 
     def progress(self, text: str) -> None:
@@ -64,6 +67,7 @@ class Report:
     def add(self, result: Result) -> None:
         """Record a result, and print it at once if it is a failure."""
         self.results.append(result)
+        self.on_result(result)
         if result.outcome == "failed":
             self.progress(f"FAILED {result.name}")
             _print_indented(result.detail.splitlines()[:DETAIL_LINES_MAX])

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import time
-from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from .cases import Case
 from .job import Job
+from .journal import Entry
 from .processes import POLL_INTERVAL_S, terminate
 from .report import Report
 
@@ -25,10 +27,7 @@ PytestCommand = Callable[[Case, Path], Sequence[str | Path]]
 
 
 def divide(cases: list[Case]) -> list[list[Case]]:
-    """Return the tests of each job. Neighbours stay together, because they share fixtures.
-
-    Suites that can be split are the slow ones. They come first, so that none of them is left running alone.
-    """
+    """Return the tests of each job. Neighbours stay together, because they share fixtures."""
     groups = defaultdict(list)
     for case in cases:
         groups[case.suite, JOB_MARKERS.intersection(case.markers)].append(case)
@@ -36,14 +35,28 @@ def divide(cases: list[Case]) -> list[list[Case]]:
     for group in groups.values():
         size = max(JOB_TESTS_MIN, math.ceil(len(group) / group[0].processes))
         jobs += [group[start : start + size] for start in range(0, len(group), size)]
-    return sorted(jobs, key=lambda job: (-job[0].processes, -len(job)))
+    return jobs
 
 
-def run_tests(cases: list[Case], command: PytestCommand, logs: Path, core_count: int, report: Report) -> None:
-    """Run each test once."""
-    queue = divide(cases)
+def ordered(jobs: list[list[Case]], passes: Mapping[tuple[str, str], Entry], is_limited: bool) -> list[list[Case]]:
+    """Put the longest jobs first, so that none is left running alone. If time is limited, the stalest precede them."""
+
+    def rank(job: list[Case]) -> tuple[float, ...]:
+        if any(case.key not in passes for case in job):
+            # Suites that can be split are the slow ones.
+            return 0, -math.inf, -job[0].processes, -len(job)
+        entries = [passes[case.key] for case in job]
+        return min(it.finished_at for it in entries) if is_limited else 0, -sum(it.wall_s for it in entries)
+
+    return sorted(jobs, key=rank)
+
+
+def run_jobs(
+    jobs: list[list[Case]], command: PytestCommand, logs: Path, core_count: int, report: Report, limit_s: float
+) -> None:
+    """Run each test once. After `limit_s`, only the running jobs finish."""
+    queue, deadline = list(jobs), time.monotonic() + limit_s
     running: list[Job] = []
-    job_counts: Counter[str] = Counter()
 
     def may_start(case: Case) -> bool:
         if "last" in case.markers:
@@ -57,8 +70,8 @@ def run_tests(cases: list[Case], command: PytestCommand, logs: Path, core_count:
             while tests := next((job for job in queue if may_start(job[0])), None):
                 queue.remove(tests)
                 suite = tests[0].suite
-                job_counts[suite] += 1
-                directory = logs / (suite if job_counts[suite] == 1 else f"{suite}.{job_counts[suite]}")
+                names = (f"{suite}.{number}" if number > 1 else suite for number in itertools.count(1))
+                directory = next(logs / name for name in names if not (logs / name).exists())
                 running.append(Job(command(tests[0], directory), tests, directory, report))
             report.progress_if_silent(lambda: "Running " + ", ".join(job.directory.name for job in running))
             time.sleep(POLL_INTERVAL_S)
@@ -66,5 +79,7 @@ def run_tests(cases: list[Case], command: PytestCommand, logs: Path, core_count:
                 running.remove(job)
                 if job.waiting:
                     queue.insert(0, list(job.waiting.values()))
+            if time.monotonic() >= deadline:
+                queue.clear()
     finally:
         terminate([job.tree for job in running])

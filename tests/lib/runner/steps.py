@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
+import os
 import subprocess
 import tempfile
 import time
@@ -17,13 +19,27 @@ from prerequisites import CACHE, ROOT
 LOGS = CACHE / "logs"
 INSTALLER = str(ROOT / "scripts/install-test-tools")
 # These limits only catch hangs: they are far above what a busy machine takes.
-STEP_TIMEOUT_S, COLLECTION_TIMEOUT_S = 3600, 600
+STEP_SILENCE_MAX_S, COLLECTION_TIMEOUT_S = 3600, 600
 # pytest's exit code if options such as `-k` leave no test.
 NO_TESTS_COLLECTED = 5
 
 
 class StepFailed(Exception):
     """A step has failed, so no test can run."""
+
+
+class UsageError(Exception):
+    """The command line selects no test, or cannot run now."""
+
+
+def claim(lock: Path, directory: Path) -> int:
+    """Reserve a directory until this process exits, and return the descriptor of its lock."""
+    descriptor = os.open(lock, os.O_WRONLY | os.O_CREAT)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise UsageError(f"another run is using {directory}; wait for it, or use another checkout") from None
+    return descriptor
 
 
 def python_of(environment: str) -> Path:
@@ -58,7 +74,7 @@ def collect(python: Path, options: Sequence[str] = ()) -> list[Case]:
         return [Case(**fields) for fields in json.loads(described.read_text())]
 
 
-def run_steps(steps: Mapping[str, list[list[str]]], report: Report, timeout_s: float = STEP_TIMEOUT_S) -> None:
+def run_steps(steps: Mapping[str, list[list[str]]], report: Report, silence_max_s: float = STEP_SILENCE_MAX_S) -> None:
     """Run the named steps in parallel, and the commands of each step in order. Stop at the first failure."""
     remaining = {name: iter(commands) for name, commands in steps.items()}
     running: dict[str, ProcessTree] = {}
@@ -82,7 +98,8 @@ def run_steps(steps: Mapping[str, list[list[str]]], report: Report, timeout_s: f
                     advance(name)
                 elif code is not None:
                     raise StepFailed(f"{name} failed with exit code {code}; see {tree.log}\n{tree.log_tail(60)}")
-                elif time.monotonic() - tree.started > timeout_s:
-                    raise StepFailed(f"{name} timed out after {timeout_s} s; see {tree.log}\n{tree.native_stacks()}")
+                elif tree.silence_s() > silence_max_s:
+                    stacks = tree.native_stacks()
+                    raise StepFailed(f"{name} has printed nothing for {silence_max_s} s; see {tree.log}\n{stacks}")
     finally:
         terminate(list(running.values()))
