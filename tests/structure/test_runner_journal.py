@@ -30,6 +30,10 @@ def pytest_addoption(parser):
     "tests/test_sample.py": """
 import os, pytest
 pytestmark = [pytest.mark.suite("sample"), pytest.mark.full, pytest.mark.no_server]
+@pytest.fixture(scope="module", autouse=True)
+def shared():
+    yield
+    assert not os.environ.get("FAIL_TEARDOWN")
 def test_steady(record_property): record_property("seeds", "7..9")
 def test_flaky(): assert not os.environ.get("FAIL")
 """,
@@ -89,7 +93,7 @@ def test_passes_count_only_for_their_tree_and_build() -> None:
 
 
 def test_detached_run_follows_the_commit_and_shares_its_results() -> None:
-    assert "\n2 passed" in run("--detach")
+    assert "\n2 passed" in run("--detach", str(Path("tests/test_sample.py").absolute()))
     edit()
     assert "commit your changes" in run("--detach", code=2)
     git("commit", "-am", "second")
@@ -108,6 +112,18 @@ def test_pass_is_void_after_an_edit_or_if_its_process_fails() -> None:
     edit()
     Journal(tree, "plain").add(Result(*case.key, "passed"))
     assert journal.unpassed([case]) == [case]
+
+
+def test_failed_teardown_repeats_the_whole_module() -> None:
+    run(code=1, FAIL_TEARDOWN="1")
+    assert "\n2 passed" in run("--resume")
+
+
+def test_neither_a_skip_nor_other_seeds_refute_a_failure() -> None:
+    case, journal = Case("file::test", "suite", "full"), Journal(str(clean_tree()), "plain")
+    for outcome, seeds in (("failed", "1"), ("skipped", "1"), ("passed", "2")):
+        journal.add(Result(*case.key, outcome, seeds=seeds))
+        assert journal.has_failed([case])
 
 
 def test_longest_jobs_start_first_or_the_stalest_if_time_is_limited() -> None:

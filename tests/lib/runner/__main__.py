@@ -14,7 +14,7 @@ from collections import Counter
 from pathlib import Path
 
 from . import cargo, machine, worktree
-from .arguments import parse_arguments
+from .arguments import parse_arguments, relative
 from .cases import ALIASES, COMMON_PROGRAMS, TIERS, Case
 from .journal import Journal, clean_tree, latest_passes
 from .programs import BENCHMARKS, PROGRAMS, run_program
@@ -52,7 +52,8 @@ LONG_ROUNDS = {"FAILOVER_ROUNDS": "3", "KILL_ROUNDS": "5"}
 # With one of these variables, a result is not that of the tree.
 OVERRIDES = """
     CHRONIK_BINARY CHRONIK_OLD_BINARY OLD_COMMIT SIMULATION_SEEDS CRASH_ROUNDS FAILOVER_ROUNDS KILL_ROUNDS CHAOS_FAULTS
-    CHAOS_RECORDS CHAOS_SEED CRASH_SEED ROLLING_RESTARTS TABLES_SCALE
+    CHAOS_RECORDS CHAOS_SEED CRASH_SEED ROLLING_RESTARTS TABLES_SCALE CHRONIK_FUZZ_SEED REJOIN_SEEDS
+    CHRONIK_UPDATE_SEEDS CHRONIK_RECORD_ORACLE PYTEST_ADDOPTS
 """
 
 
@@ -142,14 +143,14 @@ def execute_and_record(arguments: Namespace, cases: list[Case], programs: list[s
     """Run the tests, or those that remain, and record their results. Return whether all have passed."""
     if not (journal := open_journal(arguments, programs)):
         return execute(arguments, cases, programs, report)
-    report.on_result = journal.add
+    report.on_result, report.on_poll = journal.add, journal.check
     remaining = journal.unpassed(cases) if arguments.resume else cases
     has_passed = not remaining or execute(arguments, remaining, programs, report)
     if arguments.resume or arguments.tier in ("full", "long"):
         print(summary := journal.describe(cases))
         if remaining:
             journal.attach(f"scripts/test {' '.join(sys.argv[1:])}\n{summary}")
-    return has_passed
+    return has_passed and not (arguments.resume and journal.has_failed(cases))
 
 
 def execute(arguments: Namespace, cases: list[Case], programs: list[str], report: Report) -> bool:
@@ -187,9 +188,9 @@ def execute(arguments: Namespace, cases: list[Case], programs: list[str], report
             run_jobs(jobs, pytest_command, LOGS, arguments.cores, report, 60 * (arguments.minutes or math.inf))
         for name in programs:
             run_program(name, binary, report)
-    if len(report.results) >= report.expected_count:
+    if has_passed := report.summarize(LOGS / "times.tsv"):
         shutil.rmtree(RUNS, ignore_errors=True)
-    return report.summarize(LOGS / "times.tsv")
+    return has_passed
 
 
 def main(arguments: Namespace) -> bool:
@@ -245,7 +246,7 @@ if __name__ == "__main__":
             signal.signal(number, signal.default_int_handler)
     try:
         if (parsed := parse_arguments()).detach:
-            worktree.run_detached([word for word in sys.argv[1:] if word != "--detach"])
+            worktree.run_detached([relative(word) for word in sys.argv[1:] if word != "--detach"])
         sys.exit(0 if main(parsed) else 1)
     except (UsageError, StepFailed, subprocess.TimeoutExpired) as error:
         print(f"scripts/test: {error}", file=sys.stderr)

@@ -52,6 +52,12 @@ def _positive(text: str) -> int:
     return int(text)
 
 
+def relative(name: str) -> str:
+    """Make the path at the start of a name relative to the checkout."""
+    path, separator, rest = name.partition("::")
+    return os.path.relpath(path) + separator + rest if path.startswith(("/", "./")) else name
+
+
 def parse_arguments() -> argparse.Namespace:
     """Parse the command line, or exit with code 2."""
     parser = argparse.ArgumentParser(
@@ -62,7 +68,7 @@ def parse_arguments() -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("names", nargs="*", metavar="NAME", help="aliases, suites, paths, areas (directories in tests/) or tests")
+    add("names", nargs="*", type=relative, metavar="NAME", help="aliases, suites, paths, areas (in tests/) or tests")
     tiers = parser.add_mutually_exclusive_group()
     for tier, text in TIER_HELP.items():
         tiers.add_argument(f"--{tier}", dest="tier", action="store_const", const=tier, help=text)

@@ -80,12 +80,12 @@ class Job:
             elif event["kind"] == "detail":
                 self._details.append(event["text"])
             else:
-                self._finish(event["outcome"], event["wall_s"], event["cpu_s"], event["seeds"])
+                self._finish(event["outcome"], event["wall_s"], event["cpu_s"], event["seeds"], event["teardown"])
 
-    def _finish(self, outcome: str, wall_s: float, cpu_s: float = 0, seeds: str = "") -> None:
+    def _finish(self, outcome: str, wall_s: float, cpu_s: float = 0, seeds: str = "", teardown: str = "failed") -> None:
         name = self._current.node_id if self._current else f"{self.directory.name}, outside its tests"
         detail = "\n".join(self._details)
-        result = Result(self.cases[0].suite, name, outcome, detail, wall_s, cpu_s, self.directory, seeds)
+        result = Result(self.cases[0].suite, name, outcome, detail, wall_s, cpu_s, self.directory, seeds, teardown)
         self._current, self._details = None, []
         self._results.append(result)
         self._report.add(result)

@@ -72,16 +72,33 @@ class Journal:
         self._path = _directory() / f"{tree}-{build}.jsonl"
         self._checked = -CHECK_INTERVAL_S
         self._is_recording = True
+        # The passes whose module is still running, by job.
+        self._pending: dict[Path | None, list[Result]] = {}
 
-    def add(self, result: Result) -> None:
-        """Append a result, unless the checkout has changed during this run."""
-        if not self._is_recording:
-            return
-        if time.monotonic() - self._checked >= CHECK_INTERVAL_S:
+    def check(self) -> bool:
+        """Return whether the checkout has stayed unchanged, as far as repeated calls have seen."""
+        if self._is_recording and time.monotonic() - self._checked >= CHECK_INTERVAL_S:
             self._checked = time.monotonic()
             if clean_tree() != self._tree:
                 self._stop("the checkout has changed; --detach allows edits during a run")
-                return
+        return self._is_recording
+
+    def add(self, result: Result) -> None:
+        """Record a result. A pass counts once its module's fixtures have made their final checks."""
+        pending = self._pending.setdefault(result.logs, [])
+        if result.outcome == "passed":
+            pending.append(result)
+        else:
+            self._append(result)
+        if result.teardown == "passed":
+            for passed in pending:
+                self._append(passed)
+        if result.teardown != "pending":
+            pending.clear()
+
+    def _append(self, result: Result) -> None:
+        if not self.check():
+            return
         entry = Entry(result.suite, result.name, result.outcome, round(result.wall_s, 2), result.seeds, time.time())
         try:
             self._path.parent.mkdir(exist_ok=True)
@@ -99,9 +116,18 @@ class Journal:
         for entry in _read(self._path):
             if entry.outcome == "failed" and "::" not in entry.name:
                 # A process failed outside its tests, and any of them may be the cause.
-                latest = {key: it for key, it in latest.items() if it.suite != entry.suite}
-            latest[entry.suite, entry.name] = entry
+                latest = {key: it for key, it in latest.items() if it.suite != entry.suite or it.outcome == "failed"}
+            earlier = latest.get((entry.suite, entry.name))
+            # Neither a skip nor other seeds refute a failure.
+            is_repeated = entry.outcome != "skipped" and (not earlier or earlier.seeds in ("", entry.seeds))
+            if not earlier or earlier.outcome != "failed" or is_repeated:
+                latest[entry.suite, entry.name] = entry
         return latest
+
+    def has_failed(self, cases: list[Case]) -> bool:
+        """Return whether one of these tests has a failure that no later run has refuted."""
+        latest = self._latest()
+        return any(latest[case.key].outcome == "failed" for case in cases if case.key in latest)
 
     def unpassed(self, cases: list[Case]) -> list[Case]:
         """Return the tests that have not run, or did not pass in their latest run."""

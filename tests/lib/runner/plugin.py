@@ -98,7 +98,7 @@ class JobReporter:
     def __init__(self, directory: Path) -> None:
         self.node_ids = set(json.loads((directory / "tests.json").read_text()))
         self.events = (directory / "events").open("a", buffering=1)
-        self.outcome = "passed"
+        self.outcome = self.teardown = "passed"
         # This handler does not need the GIL, which a blocked extension module may hold. It stays until the exit.
         faulthandler.register(signal.SIGUSR1, os.open(directory / "stacks.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND))
 
@@ -114,17 +114,22 @@ class JobReporter:
         return True
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
+    def pytest_runtest_protocol(
+        self, item: pytest.Item, nextitem: pytest.Item | None
+    ) -> Generator[None, object, object]:
         self._send("start", node_id=item.nodeid)
         self.outcome, started, cpu_s = "passed", time.monotonic(), sum(os.times()[:4])
+        self.teardown = "pending" if nextitem and nextitem.path == item.path else "passed"
         result = yield
         wall_s, seeds = time.monotonic() - started, str(dict(item.user_properties).get("seeds", ""))
-        self._send("end", outcome=self.outcome, wall_s=wall_s, cpu_s=sum(os.times()[:4]) - cpu_s, seeds=seeds)
+        cpu_s = sum(os.times()[:4]) - cpu_s
+        self._send("end", outcome=self.outcome, wall_s=wall_s, cpu_s=cpu_s, seeds=seeds, teardown=self.teardown)
         return result
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if report.failed:
             self.outcome = "failed"
+            self.teardown = "failed" if report.when == "teardown" else self.teardown
             lines = [report.longreprtext]
             for title, text in report.sections:
                 lines += [f"--- {title}", *text.splitlines()[-SECTION_LINES_MAX:]]

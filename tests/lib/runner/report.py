@@ -30,6 +30,8 @@ class Result:
     logs: Path | None = None
     # The seeds that it drew, from `record_property("seeds", ...)`.
     seeds: str = ""
+    # The teardown of its module's fixtures: passed, failed or pending.
+    teardown: str = "passed"
 
 
 def _print_indented(lines: list[str]) -> None:
@@ -50,6 +52,7 @@ class Report:
         self.results: list[Result] = []
         self.expected_count = 0
         self.on_result: Callable[[Result], None] = lambda _: None
+        self.on_poll: Callable[[], object] = lambda: None
         self._started = self._printed = time.monotonic()
 
     def progress(self, text: str) -> None:
@@ -60,7 +63,8 @@ class Report:
         print(f"[{minutes:02}:{seconds:02}{finished}] {text[:LINE_CHARS_MAX]}", flush=True)
 
     def progress_if_silent(self, describe: Callable[[], str]) -> None:
-        """Print the current activity if nothing was printed recently."""
+        """Print the current activity if nothing was printed recently. Each loop that waits calls this."""
+        self.on_poll()
         if time.monotonic() - self._printed >= SILENCE_MAX_S:
             self.progress(describe())
 
