@@ -19,14 +19,14 @@
 #   docker volume rm "$(docker volume ls -q -f name=chronik-data-4)"
 version: "3.8"
 
-x-node: &node
+x-image: &image
   image: ${CHRONIK_IMAGE:-chronik}
-  build:
-    context: .
-    args:
-      BASE: ${CHRONIK_BASE:-debian:bookworm-slim}
-      BUILD_BASE: ${CHRONIK_BUILD_BASE:-rust:1.95-slim-bookworm}
-      BINARY: ${CHRONIK_IMAGE_BINARY:-}
+  pull_policy: never
+
+x-node: &node
+  <<: *image
+  depends_on:
+    chronik-image: {condition: service_completed_successfully}
   restart: unless-stopped
   stop_grace_period: 30s
   networks: [chronik]
@@ -40,6 +40,21 @@ x-environment: &environment
   CHRONIK_CLUSTER_SECRET: ${CHRONIK_CLUSTER_SECRET:-}
 
 services:
+  # Builds the image, and exits at once. If each node had a `build`, Compose without buildx would compile for each node.
+  # With `scale: 0` there would be no container, but `up` in docker-compose 1.29 would recreate every stopped node.
+  chronik-image:
+    <<: *image
+    build:
+      context: .
+      args:
+        BASE: ${CHRONIK_BASE:-debian:bookworm-slim}
+        BUILD_BASE: ${CHRONIK_BUILD_BASE:-rust:1.95-slim-bookworm}
+        BINARY: ${CHRONIK_IMAGE_BINARY:-}
+    entrypoint: ["true"]
+    network_mode: none
+    # Prevents an anonymous volume.
+    tmpfs: [/var/lib/chronik]
+
   chronik-node-1:
     <<: *node
     container_name: chronik-node-1

@@ -157,8 +157,11 @@ install_system_wide() (
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$1"
 )
 
-# Installs a Docker engine, and debootstrap to build a base image. The Docker tests report anything that is missing.
+# Installs Docker, each major version of Compose, and debootstrap for a base image. The tests report what is missing.
 install_docker() {
+    install_conda docker-compose-2 docker-compose=2.40.1
+    install_conda docker-compose-5 docker-compose=5.5
+    install_conda docker-buildx docker-buildx=0.29
     can_install_system_wide || return 0
     install_system_wide docker.io docker || true
     install_system_wide docker.io dockerd || true
