@@ -1,17 +1,19 @@
-"""A pytest plugin that keeps clusters stable on a busy machine, and saves the servers' logs if a test fails.
+"""A pytest plugin that keeps clusters stable on a busy machine, and checks and saves the servers' logs.
 
 Each `cluster.Node` gets a long broker session, unless its settings have another one. The marker `failure_detection`
 turns that off. For a shared cluster, it must be on the fixture's class or module. Benchmarks run without pytest, and
 therefore with the server's defaults.
 
-The logs go to `failed/TEST` in the `--logs` directory: those of the test's own servers, and of all shared ones.
+A test fails if a server logs a panic during its setup, call or teardown, because a handler's panic only closes the
+connection. Servers log asynchronously, so a shared server's panic may instead fail the next test.
+
+A failed test's logs go to `failed/TEST` in the `--logs` directory: those of its own servers, and of all shared ones.
 """
 
 from __future__ import annotations
 
 import re
 import shutil
-import subprocess
 import zlib
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
@@ -28,7 +30,14 @@ from daemon import settings_of
 # A test, or the class, module or session of a shared fixture.
 Scope = pytest.Item | pytest.Collector
 NAME_CHARS_MAX = 180
-OLD_BINARY_FIXTURES = {"old_binary", "optional_old_binary", "release_2_binary", "release_3_binary"}
+OLD_BINARY_FIXTURES = {"old_binary", "optional_old_binary", "release_2_binary", "release_3_binary", "release_4_binary"}
+# Matches the start of a text or JSON message, which a client cannot forge: the server escapes line breaks, and quotes
+# in JSON. Dropped lines may have included a panic. Rust's own message appears if logging has not started yet.
+PANIC = re.compile(
+    rb"""(\[[^]]*\] [A-Z]+ |\{.*"message":")(Thread '[^']*' panicked|\d+ lines were dropped here)"""
+    rb"|thread '.* panicked at "
+)
+PANICS_SHOWN_MAX = 5
 
 
 @dataclass
@@ -37,8 +46,19 @@ class Log:
 
     path: Path
     file: BinaryIO
-    process: subprocess.Popen[bytes]
+    process: process_logs.Process | None
     scope: Scope
+    searched_bytes: int = 0
+
+    def read_panics(self) -> Iterator[str]:
+        """Yield the panics that the server has logged since the last call."""
+        self.file.seek(self.searched_bytes)
+        for line in self.file:
+            if PANIC.match(line):
+                yield f"{self.path}: {line.decode(errors='replace').rstrip()}"
+            elif not line.endswith(b"\n"):
+                break
+            self.searched_bytes += len(line)
 
 
 def default_settings(scope: Scope) -> dict[str, str]:
@@ -53,6 +73,14 @@ def failure_directory(item: pytest.Item) -> Path:
     name = re.sub(r"[^\w.-]+", "-", f"{item.path.stem}-{item.name}")[:NAME_CHARS_MAX].rstrip("-")
     # The checksum separates tests whose names differ only in the characters that were dropped.
     return Path(item.config.getoption("logs")).absolute() / "failed" / f"{name}-{zlib.crc32(item.nodeid.encode()):08x}"
+
+
+def fail_report(report: pytest.TestReport, reason: str) -> None:
+    """Turn any outcome into a failure, and keep the text of an earlier failure."""
+    report.longrepr = f"{reason}\n\n{report.longreprtext}" if report.failed else reason
+    report.outcome = "failed"
+    # pytest's exit code ignores a failure with this attribute.
+    vars(report).pop("wasxfail", None)
 
 
 class ClusterPlugin:
@@ -72,7 +100,7 @@ class ClusterPlugin:
         finally:
             self.scope, Node.default_settings = outer
 
-    def track(self, path: Path, process: subprocess.Popen[bytes]) -> None:
+    def track(self, path: Path, process: process_logs.Process | None) -> None:
         """Hold a log open. After a restart, it still belongs to the scope of the first start."""
         status = path.stat()
         if (key := (status.st_dev, status.st_ino)) in self.logs:
@@ -97,7 +125,7 @@ class ClusterPlugin:
             result = yield
         remaining_scopes = nextitem.listchain() if nextitem else []
         for key, log in list(self.logs.items()):
-            if log.scope not in remaining_scopes and log.process.poll() is not None:
+            if log.scope not in remaining_scopes and (log.process is None or log.process.poll() is not None):
                 self.logs.pop(key).file.close()
         return result
 
@@ -109,6 +137,8 @@ class ClusterPlugin:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         report = yield
+        if panics := [panic for log in list(self.logs.values()) for panic in log.read_panics()]:
+            fail_report(report, "\n".join(["A server panicked, or dropped log lines:", *panics[:PANICS_SHOWN_MAX]]))
         if report.failed and self.logs:
             directory = failure_directory(item)
             try:

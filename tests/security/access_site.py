@@ -137,7 +137,7 @@ class Site:
                 text = node.log_path.read_text()
                 if node.audit_path.is_file():
                     text += str(audit_events.read(node.audit_path))
-                assert [it for it in (*SECRETS, "panicked") if it in text] == []
+                assert [it for it in SECRETS if it in text] == []
 
     def await_brokers(self) -> None:
         """Wait until all brokers are unfenced, and their HTTP ports serve too."""

@@ -74,7 +74,6 @@ def broker(new_broker: Callable[[Path], Daemon], is_kafka: bool, share_logs: Pat
             assert daemon.alive(), f"the broker exited during the tests\n{daemon.log_tail()}"
             if isinstance(daemon, Chronik):
                 expect(f"exit code after SIGTERM (see {daemon.log_path})", daemon.stop(), 0)
-                assert "panicked" not in daemon.log_path.read_text(errors="replace"), daemon.log_path
         finally:
             daemon.kill()
 
