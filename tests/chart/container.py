@@ -10,6 +10,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import process_logs
 from control_plane import Object
 
 # The variables that the Dockerfile sets.
@@ -73,6 +74,7 @@ class Container:
         with log.open("a") as output:
             script = "\n".join(map(shlex.join, steps))
             self.process = subprocess.Popen([*isolate, script], stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        process_logs.announce(log, self.process)
 
     def _as_user(self, command: list[str]) -> list[str]:
         return [*self.user, "env", "-i", *(f"{name}={value}" for name, value in self.variables.items()), *command]

@@ -19,6 +19,7 @@ from http.cookiejar import CookieJar
 from pathlib import Path
 from typing import Any
 
+import process_logs
 import pytest
 from namespaces import unshare
 from processes_below import Descendants
@@ -81,6 +82,8 @@ class Run:
     def __init__(self, machine: Machine, process: subprocess.Popen[str]) -> None:
         self.machine, self.process = machine, process
         self.ready = json.loads(next_line(process))
+        for log in Path(self.ready["directory"]).glob("node-*.log"):
+            process_logs.announce(log, process)
         self.variables = {
             "CHRONIK_BOOTSTRAP": self.ready["bootstrap_servers"],
             "CHRONIK_DEV_DIR": self.ready["directory"],

@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 
 import confluent_kafka as kafka
+import process_logs
 import pytest
 from namespaces import unshare
 from ports import free_port_range
@@ -75,6 +76,8 @@ class Launcher:
             timeout=1_800,
             check=False,
         )
+        for log in self.directory.glob("node-*.log"):
+            process_logs.announce(log)
         return done.returncode, done.stdout
 
     def ok(self, *arguments: str, **settings: str) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import process_logs
 import pytest
 
 from cluster import eventually
@@ -61,6 +62,7 @@ def in_terminal(binary: Path, directory: Path, script: str) -> Iterator[Session]
         pid = int((directory / "pid").read_text())
         try:
             eventually("the node serves", lambda: responds(node.host, node.port))
+            process_logs.announce(directory / "log")
             yield Session(node, leader, terminal, pid)
         finally:
             with contextlib.suppress(ProcessLookupError):

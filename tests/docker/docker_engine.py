@@ -12,6 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import process_logs
 import pytest
 
 from prerequisites import ROOT, MissingPrerequisite, program
@@ -85,6 +86,8 @@ class Engine:
 
     def run(self, *command: str, check: bool = True, timeout_s: float = 300) -> str:
         """Run a command against this engine, and return its output."""
+        if not {"down", "rm"}.isdisjoint(command):
+            self._announce_logs()
         done = subprocess.run(
             command,
             env=self.environment,
@@ -98,6 +101,13 @@ class Engine:
         if check and done.returncode != 0:
             raise RuntimeError(f"{' '.join(command)} failed with {done.returncode}:\n{done.stdout[-3000:]}")
         return done.stdout
+
+    def _announce_logs(self) -> None:
+        """Copy the logs of the nodes, so that they are searched for panics although the containers are removed."""
+        for name in self.run("docker", "ps", "-a", f"--filter=ancestor={NODE_IMAGE}", "--format={{.Names}}").split():
+            with tempfile.NamedTemporaryFile("w", prefix=f"{name}-", suffix=".log", dir=self.directory) as log:
+                log.write(self.run("docker", "logs", name, check=False))
+                process_logs.announce(Path(log.name))
 
     def compose(self, *arguments: str, check: bool = True) -> str:
         """Run docker-compose on the file under test."""

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import process_logs
 import pytest
 from ports import free_port
 from script_classes import CLASSES, Run
@@ -232,7 +233,11 @@ def test_format_passes_the_cluster_id_and_users_to_the_first_start(
         "with the flag", run(*formatting, "other", "-g")[:2], (0, "All of the log directories are already formatted.\n")
     )
     variables = {name: value for name, value in os.environ.items() if not name.startswith("CHRONIK_")}
-    with subprocess.Popen(["kafka-server-start.sh", server], executable=binary, env=variables) as node:
+    with (
+        (tmp_path / "node.log").open("wb") as log,
+        subprocess.Popen(["kafka-server-start.sh", server], executable=binary, env=variables, stdout=log) as node,
+    ):
+        process_logs.announce(Path(log.name), node)
         try:
             _, output, errors = run("kafka-cluster", "cluster-id", "-b", f"127.0.0.1:{port}", "-c", str(client))
             assert output == f"Cluster ID: {cluster_id}\n", errors
