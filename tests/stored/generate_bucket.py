@@ -4,7 +4,8 @@
     .cache/venv/tests/bin/python tests/stored/generate_bucket.py CHRONIK-SERVER tests/stored/bucket-COMMIT
 
 `bucket.tar.xz` holds `bucket`, and `contents.json` is what the cluster served. Only static settings keep its records
-and offsets from expiring, and the records of `plain` are years old.
+and offsets from expiring, and the records of `plain` are years old. From release 5 on, the bucket also has the tables
+of `stored_tables.py`.
 """
 
 from __future__ import annotations
@@ -17,11 +18,14 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+import stored_tables
 from batch_client import Client
 from cli_tool import LONG_TIMEOUTS, Tool
 from confluent_kafka import Producer
 from generate import pack
-from generate_remote import fill, with_bucket
+from generate_remote import fill, use_portable_url, with_bucket
+from ports import free_port
+from registry_port import PORT
 from share_client import ACCEPT, RELEASE, ShareMember
 
 from checks import expect
@@ -32,6 +36,7 @@ TOPICS = ("tiered", "paged", "plain", "compacted", "transactions")
 TIERED = ("remote.storage.enable=true", "local.retention.bytes=1", "segment.bytes=1048576")
 PASSWORDS = {"admin": "the-password-of-admin", "alice": "the-password-of-alice"}
 OLD_TIMESTAMP_MS, TIMEOUT_S = 1_600_000_000_000, 90
+TABLE_STEP_COUNT = 3
 
 
 def tool_of(node: Chronik, user: str) -> Tool:
@@ -118,9 +123,21 @@ def write_share_group(node: Chronik, tool: Tool) -> None:
         member.leave(dict.fromkeys(range(6), ACCEPT) | {4: RELEASE})
 
 
+def write_tables(tool: Tool, bucket: Path) -> None:
+    for step in range(TABLE_STEP_COUNT):
+        stored_tables.write(tool, step)
+    summaries = []
+    for hint in bucket.rglob("version-hint.text"):
+        metadata = json.loads(hint.with_name(f"v{int(hint.read_text())}.metadata.json").read_text())
+        summaries.append(metadata["snapshots"][-1]["summary"])
+    expect("the tables with delete files", sum(int(it["total-delete-files"]) > 0 for it in summaries), 1)
+
+
 def generate(binary: Path, directory: Path) -> dict[str, Any]:
     node, bucket = with_bucket(binary, directory, "../data"), directory / "bucket"
     bucket.mkdir(parents=True)
+    use_portable_url(node, directory)
+    node.settings[PORT] = str(free_port())
     node.configs |= {"remote.checkpoint.retention.ms": "2000", "log.cleaner.backoff.ms": "500"}
     node.configs |= {"transaction.state.log.num.partitions": "1", "share.coordinator.state.topic.num.partitions": "1"}
     try:
@@ -129,6 +146,7 @@ def generate(binary: Path, directory: Path) -> dict[str, Any]:
         write_topics(node, tool, bucket)
         write_transactions(node, tool)
         write_share_group(node, tool)
+        write_tables(tool, bucket)
         node.stop()
         node.configs["admin.password"] = PASSWORDS["admin"]
         node.start()

@@ -45,6 +45,11 @@ def with_bucket(binary: Path, directory: Path, name: str = "data") -> Chronik:
     return node
 
 
+def use_portable_url(node: Chronik, directory: Path) -> None:
+    node.configs["remote.storage.url"] = PORTABLE_URL
+    node.working_directory = directory
+
+
 def fill(tool: Tool, topic: str, *configs: str) -> None:
     tool.text("topic", "create", topic, "-p", "1", "retention.ms=-1", *configs)
     for first in range(0, len(VALUES), 500):
@@ -65,8 +70,7 @@ def generate(binary: Path, directory: Path) -> None:
     source, node = Chronik(binary, directory / "source", SOURCE_PORT), with_bucket(binary, directory / "stored")
     try:
         source.start()
-        node.configs["remote.storage.url"] = PORTABLE_URL
-        node.working_directory = directory / "stored"
+        use_portable_url(node, directory / "stored")
         node.start()
         at_source, tool = Tool(binary, source.bootstrap), Tool(binary, node.bootstrap)
         fill(at_source, "mirror")

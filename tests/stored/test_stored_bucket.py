@@ -6,14 +6,19 @@ import json
 from pathlib import Path
 
 import pytest
+import stored_tables
 from archives import unpack
 from cli_tool import LONG_TIMEOUTS
-from generate_bucket import PASSWORDS, contents, tool_of
-from generate_remote import with_bucket
+from generate_bucket import PASSWORDS, TABLE_STEP_COUNT, contents, tool_of
+from generate_remote import use_portable_url, with_bucket
+from ports import free_port
+from registry_port import PORT
+from table_readers import Readers
 
 pytestmark = [pytest.mark.suite("stored"), pytest.mark.default, pytest.mark.chronik_only]
 
 FIXTURES = sorted(Path(__file__).resolve().parent.glob("bucket-*"))
+WITH_TABLES = [path for path in FIXTURES if path.name not in ("bucket-e6809aa", "bucket-2fda79e3")]
 
 
 @pytest.mark.parametrize("fixture", FIXTURES, ids=[path.name for path in FIXTURES])
@@ -31,5 +36,27 @@ def test_released_bucket_is_verified_and_restored_whole(fixture: Path, binary: P
         admin.text("produce", "paged", "new", *LONG_TIMEOUTS)
         admin.text("remote", "flush", *LONG_TIMEOUTS)
         assert admin.json("remote", "verify", url)["object_count"] > report["object_count"]
+    finally:
+        node.kill()
+
+
+@pytest.mark.needs("iceberg-python")
+@pytest.mark.parametrize("fixture", WITH_TABLES, ids=lambda path: path.name)
+def test_released_tables_are_continued(fixture: Path, binary: Path, tmp_path: Path, logs: Path) -> None:
+    unpack(fixture / "bucket.tar.xz", tmp_path)
+    node = with_bucket(binary, tmp_path)
+    admin = tool_of(node, "admin")
+    cluster_id = admin.json("remote", "inspect", node.configs["remote.storage.url"])["cluster_id"]
+    node.configs |= {"restore": cluster_id, "admin.password": PASSWORDS["admin"]}
+    node.settings[PORT] = str(free_port())
+    use_portable_url(node, tmp_path)
+    try:
+        node.start()
+        with Readers(logs) as readers:
+            # A reader resolves the portable URL in its own working directory.
+            Path(readers.home.name, "bucket").symlink_to(tmp_path / "bucket")
+            stored_tables.check(admin, readers, TABLE_STEP_COUNT)
+            stored_tables.write(admin, TABLE_STEP_COUNT)
+            stored_tables.check(admin, readers, TABLE_STEP_COUNT + 1)
     finally:
         node.kill()
