@@ -19,6 +19,8 @@ from interface_tour import Queries, tour
 TOUR_COUNT = 3
 # Rates and histories appear only after several samples.
 ROUND_COUNT, ROUND_PAUSE_S = 3, 2
+# These depend on timing too, but a slow machine yields them in every tour.
+UNSTABLE = re.compile(r"produce_p99_ms|warnings\[\]")
 
 
 def settled(queries: Queries) -> Facts:
@@ -29,8 +31,9 @@ def settled(queries: Queries) -> Facts:
     return facts
 
 
-def without_implied(facts: set[str]) -> set[str]:
-    """Drop the path of each field whose type is a fact."""
+def worth_recording(facts: set[str]) -> set[str]:
+    """Drop the unstable facts, and the path of each field whose type is a fact."""
+    facts = {fact for fact in facts if not UNSTABLE.search(fact)}
     return facts - {fact.partition(" is ")[0] for fact in facts if " is " in fact}
 
 
@@ -57,7 +60,7 @@ def main() -> None:
     for _ in range(TOUR_COUNT):
         with tempfile.TemporaryDirectory(prefix="chronik-interfaces-") as directory:
             tours.append(tour(binary, Path(directory), settled))
-    common = {subject: without_implied(set.intersection(*(it[subject] for it in tours))) for subject in tours[0]}
+    common = {subject: worth_recording(set.intersection(*(it[subject] for it in tours))) for subject in tours[0]}
     write_snapshot(into / "responses.txt", common)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 from collections.abc import Iterable, Iterator
@@ -59,6 +60,18 @@ def metric_facts(page: str) -> Iterator[str]:
             yield f"{name} has a sample without labels"
         for label, value in re.findall(r'(\w+)="((?:[^"\\]|\\.)*)"', labels):
             yield f"{name} has {label}={value}" if label in NAMING_LABELS else f"{name} has {label}"
+
+
+def audit_facts(log: str) -> Facts:
+    """Return the fields, types and operations of each class of events."""
+    facts: Facts = {}
+    for event in map(json.loads, log.splitlines()):
+        found = facts.setdefault(f"audit log: class {event['class_uid']}", set())
+        # Only a repeat within a minute has a count.
+        event.pop("count", None)
+        found.update(json_facts(event))
+        found.add(f"type {event['type_uid']} {event.get('api', {}).get('operation', '')}".strip())
+    return facts
 
 
 def setting_facts(binary: Path) -> Facts:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-import base64
 import http.client
 import json
 import ssl
 import subprocess
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
 
 import probes
 import streams_client
@@ -17,10 +20,12 @@ from batch_client import Client
 from cli_tool import LONG_TIMEOUTS, Tool
 from confluent_kafka import Producer
 from group_client import Member
-from interface_facts import Facts, json_facts, metric_facts
+from interface_facts import Facts, audit_facts, json_facts, metric_facts
 from ports import free_port
-from registry_port import PORT, RegistryPort
+from registry_port import PORT, RegistryPort, basic
 from share_client import ACCEPT, ShareMember
+from stored_tables import await_row_count
+from token_issuer import Issuer
 
 import security
 from cluster import LONG_BROKER_SESSION, Cluster
@@ -38,7 +43,11 @@ GROUPS = ("billing", "workers", "counter", "copy")
 ROUTES = """
     overview pulse session topics topics/orders topics/orders/configs topics/orders/records topics/orders/records/0/0
     topics/orders/records/0/0/key topics/orders/records/0/0/value topics/absent groups nodes nodes/1/configs clients
-    events links remote-storage live?want=pulse
+    events links remote-storage live?want=pulse events?summary groups/copy/reset?to=start topics/orders/records?key=k
+"""
+CATALOG_ROUTES = """
+    config namespaces namespaces/kafka namespaces/kafka/tables namespaces/kafka/tables?pageSize=1&pageToken=
+    namespaces/kafka/tables/clicks namespaces/kafka/tables/absent
 """
 ACL = {
     "principal": "User:bob",
@@ -53,6 +62,14 @@ CHANGES: dict[str, object] = {
     "topics": {"topic": "notes", "partitions": 1, "replicas": 1, "is_compacted": False},
     "topics/notes/configs": {"name": "retention.ms", "value": "86400000"},
     "topics/notes/records": {"key": "k", "value": "v"},
+    "topics/notes/records/encoded": {
+        "record": {"value": "edited"},
+        "original": {"topic": "notes", "partition": 0, "offset": 0, "keep": ["key", "headers"]},
+    },
+    "topics/source/records/replay/plan": {"to": "notes"},
+    "topics/source/records/replay": {"to": "notes"},
+    "schemas/check": {"subject": "count", "type": "AVRO", "schema": '"int"'},
+    "schemas": {"subject": "count", "type": "AVRO", "schema": '"int"'},
     "topics/notes/partitions": {"count": 2},
     "topics/notes/replicas": {"count": 1},
     "topics/notes/trim": {"name": "notes", "before": "end"},
@@ -145,29 +162,60 @@ class Target:
         fields = {fact for line in done.stdout.splitlines() for fact in json_facts(json.loads(line))}
         return {f"exit code {done.returncode}", *fields}
 
-    def _request(self, node: Chronik, path: str, body: object = None) -> set[str]:
-        port, headers = int(node.settings["CHRONIK_HTTP_PORT"]), {"Content-Type": "application/json"}
+    @contextmanager
+    def send(
+        self, node: Chronik, request: str, headers: dict[str, str], body: str | None = None
+    ) -> Iterator[http.client.HTTPResponse]:
+        """Send `METHOD PATH` to a node's HTTP port."""
+        port, (method, path) = int(node.settings["CHRONIK_HTTP_PORT"]), request.split()
         connection = http.client.HTTPConnection("localhost", port, timeout=TIMEOUT_S)
         if self.tls:
             connection = http.client.HTTPSConnection("localhost", port, timeout=TIMEOUT_S, context=self.tls)
-            headers["Origin"] = f"https://localhost:{port}"
-            basic = base64.b64encode(f"admin:{PASSWORD}".encode()).decode()
-            headers["Authorization"] = f"Basic {basic}" if path.startswith("/api") else f"Bearer {TOKEN}"
-        try:
-            connection.request(
-                "GET" if body is None else "POST", path, None if body is None else json.dumps(body), headers
-            )
-            response = connection.getresponse()
+            headers = headers | {"Origin": f"https://localhost:{port}"}
+        with closing(connection):
+            connection.request(method, path, body, headers)
+            yield connection.getresponse()
+
+    def _request(self, node: Chronik, path: str, body: object = None) -> set[str]:
+        headers = {"Content-Type": "application/json"}
+        if self.tls:
+            headers["Authorization"] = basic("admin", PASSWORD) if path.startswith("/api") else f"Bearer {TOKEN}"
+        method, text = ("GET", None) if body is None else ("POST", json.dumps(body))
+        with self.send(node, f"{method} {path}", headers, text) as response:
             assert body is None or response.status == 200, f"POST {path}: {response.read()!r}"
-            kind = response.headers.get_content_type()
-            facts = {f"status {response.status} with {kind}"}
-            if kind == "application/json":
-                facts.update(json_facts(json.load(response)))
-            elif path == "/metrics":
+            facts = _response_facts(response)
+            if path == "/metrics":
                 facts.update(metric_facts(response.read().decode()))
             return facts
+
+
+def _response_facts(response: http.client.HTTPResponse) -> set[str]:
+    kind = response.headers.get_content_type()
+    fields = json_facts(json.load(response)) if kind == "application/json" else ()
+    return {f"status {response.status} with {kind}", *fields}
+
+
+@contextmanager
+def _identity_provider(issuer: Issuer) -> Iterator[dict[str, str]]:
+    """Yield the one document that a mock provider returns for discovery, keys and tokens."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.send_response_only(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(document | json.loads(issuer.keys)).encode())
+
+        do_POST = do_GET
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        url = f"http://127.0.0.1:{server.server_port}"
+        document = dict.fromkeys(("issuer", "authorization_endpoint", "token_endpoint", "jwks_uri"), url)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield document
         finally:
-            connection.close()
+            server.shutdown()
 
 
 def tour(binary: Path, directory: Path, observe: Callable[[Queries], Facts]) -> Facts:
@@ -176,13 +224,25 @@ def tour(binary: Path, directory: Path, observe: Callable[[Queries], Facts]) -> 
     bucket.mkdir()
     common = {"CHRONIK_BIND": "127.0.0.1", "CHRONIK_CONSOLE": "write"}
     configs = LONG_BROKER_SESSION | LONG_GROUP_SESSIONS | {"remote.storage.url": bucket.as_uri()}
+    configs["remote.log.manager.task.interval.ms"] = "2000"
     secrets = {"CHRONIK_ADMIN_PASSWORD": PASSWORD, "CHRONIK_METRICS_TOKEN": TOKEN, "CHRONIK_ADVERTISE": "localhost"}
-    with security.certificate_authority("server") as keys:
+    issuer, audit_log, http_port = Issuer(directory), directory / "audit.json", free_port()
+    with security.certificate_authority("server") as keys, _identity_provider(issuer) as provider:
+        access = {
+            "audit.log": str(audit_log),
+            "http.port": str(http_port),
+            "schema.registry.port": str(free_port()),
+            "sasl.oauthbearer.groups.claim.name": "groups",
+            "console.oidc.issuer.url": provider["issuer"],
+            "console.oidc.client.id": "chronik",
+            "console.oidc.client.secret": PASSWORD,
+            "console.oidc.redirect.url": f"https://localhost:{http_port}/api/v1/oidc/callback",
+        }
         secrets |= {"CHRONIK_TLS_CERT": str(keys / "server.pem"), "CHRONIK_TLS_KEY": str(keys / "server.key")}
         printed = subprocess.check_output([binary, "client-properties"], env=secrets, text=True)
         properties.write_text(printed.replace("server.pem", "ca.pem"))
         with (
-            security.broker(binary, directory, common | secrets) as node,
+            security.broker(binary, directory, common | secrets | settings_of(access)) as node,
             Cluster(binary, settings=common | settings_of(configs)) as cluster,
         ):
             address = f"localhost:{node.port}"
@@ -197,7 +257,9 @@ def tour(binary: Path, directory: Path, observe: Callable[[Queries], Facts]) -> 
             target = Target("cluster", Tool(binary, cluster.bootstrap), [*cluster.nodes], values)
             target.after_change = cluster.catch_up
             facts = _tour_secured(secured, observe) | _tour_schemas(target, directory, observe)
-            return facts | _tour_cluster(target, directory, observe)
+            facts |= _tour_logins(secured, issuer, provider)
+            facts |= _tour_cluster(target, directory, observe) | _tour_tables(target, observe)
+    return facts | audit_facts(audit_log.read_text()) | _tour_dev(binary)
 
 
 def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
@@ -208,6 +270,7 @@ def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
         "user create alice",
         "user password alice --yes",
         "acl create --allow-principal alice --operation read --topic source",
+        "acl create --allow-principal Group:payments --operation read --topic source",
         "quota set --user alice produce=10MB",
     )
     module = "org.apache.kafka.common.security.scram.ScramLoginModule"
@@ -215,6 +278,7 @@ def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
     target.tool.raw("topic", "create", "denied", "--command-property", as_alice, code=1)
     facts |= observe(
         target.commands("user list", "acl list", "quota list", "log dump {log}", "log verify {log}", "version")
+        | target.commands("doctor configs acls")
         | target.routes("users", "acls", "quotas", "session", "/metrics")
     )
     facts |= target.post(CHANGES)
@@ -223,6 +287,28 @@ def _tour_secured(target: Target, observe: Callable[[Queries], Facts]) -> Facts:
         "acl delete --principal alice --topic source --yes",
         "user delete alice --yes",
     )
+
+
+def _tour_logins(target: Target, issuer: Issuer, provider: dict[str, str]) -> Facts:
+    """Request a token for the catalog, and use single sign-on as a member of a group."""
+    facts, headers = {}, {"Content-Type": "application/x-www-form-urlencoded"}
+
+    def send(request: str, body: str | None = None) -> http.client.HTTPMessage:
+        with target.send(target.nodes[0], request, headers, body) as response:
+            assert response.status < 400, f"{request}: {response.read()!r}"
+            facts[f"login: {request.partition('?')[0]}"] = _response_facts(response)
+        if cookie := response.headers["Set-Cookie"]:
+            headers["Cookie"] = cookie.partition(";")[0]
+        return response.headers
+
+    send("POST /iceberg/v1/oauth/tokens", f"grant_type=client_credentials&client_id=admin&client_secret={PASSWORD}")
+    query = dict(parse_qsl(urlsplit(send("GET /api/v1/oidc/login")["Location"]).query))
+    claims = {"iss": provider["issuer"], "nonce": query["nonce"], "groups": ["payments"]}
+    provider["id_token"] = issuer.token("carol", "chronik", claims)[0]
+    send(f"GET /api/v1/oidc/callback?code=1&state={query['state']}")
+    send("GET /api/v1/session")
+    send("GET /api/v1/topics/source/records/0/0")
+    return facts
 
 
 def _tour_schemas(target: Target, directory: Path, observe: Callable[[Queries], Facts]) -> Facts:
@@ -286,7 +372,8 @@ def _tour_cluster(target: Target, directory: Path, observe: Callable[[Queries], 
             *("config get --topic orders", "config get --node 1", "remote inspect {bucket}"),
             *("transaction describe open", "transaction producers payments", "transaction find-hanging"),
             *("transaction terminate open --dry-run", "node remove 3 --dry-run", "link resume old --dry-run"),
-            *("remote verify {bucket}", "upgrade finalize --dry-run"),
+            *("remote verify {bucket}", "upgrade finalize --dry-run", "group describe --regex bill.*"),
+            *("replay orders --to applied --dry-run", "topic delete --regex app.* --dry-run"),
         )
         | target.routes("/", "/cluster", "/health/live", "/health/ready", "/health/in-sync", "/metrics")
         | target.routes(*ROUTES.split(), *(f"groups/{group}" for group in GROUPS))
@@ -295,6 +382,9 @@ def _tour_cluster(target: Target, directory: Path, observe: Callable[[Queries], 
         "transaction abort open --yes",
         "group delete-offsets copy --topic orders --dry-run",
         "group delete copy --yes",
+        "group reset billing --to start --remove-members --yes",
+        "group delete --regex bill.* --yes",
+        "replay orders --to applied --yes",
         "config unset retention.ms --topic orders --yes",
         "leader elect orders --dry-run",
         "move cancel --all --yes",
@@ -307,6 +397,38 @@ def _tour_cluster(target: Target, directory: Path, observe: Callable[[Queries], 
         "profile use staging",
         "profile delete staging",
     )
+
+
+def _tour_tables(cluster: Target, observe: Callable[[Queries], Facts]) -> Facts:
+    target = Target("tables", cluster.tool, cluster.nodes, {})
+    target.after_change = cluster.after_change
+    target.change("topic create clicks views -p 1 iceberg.mode=text iceberg.commit.interval.ms=500")
+    target.change("produce clicks", "produce views")
+    for topic in ("clicks", "views"):
+        await_row_count(target.tool, topic, 1)
+    facts = observe(
+        target.commands("table list", "table describe clicks", "doctor tables")
+        | target.routes("tables", "tables/clicks", "/metrics", *(f"/iceberg/v1/{it}" for it in CATALOG_ROUTES.split()))
+    )
+    facts["tables: GET /metrics"] = {it for it in facts["tables: GET /metrics"] if it.startswith("chronik_table")}
+    for path in ("/iceberg/v1/namespaces/kafka", "/iceberg/v1/namespaces/kafka/tables/clicks"):
+        with target.send(target.nodes[0], f"HEAD {path}", {}) as response:
+            facts[f"tables: HEAD {path}"] = {f"status {response.status}"}
+    return facts | target.change("table rebuild clicks --yes", "topic delete views --yes", "table drop views --yes")
+
+
+def _tour_dev(binary: Path) -> Facts:
+    tool = Tool(binary, "")
+    command = [str(tool.path), "dev", "--any-port", "--format", "json"]
+    with subprocess.Popen(command, env=tool.environment, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout
+            started = json.loads(process.stdout.readline())
+            tool.environment["CHRONIK_DEV_DIR"] = started["directory"]
+            controls = (f"dev {it} 1" for it in ("pause", "resume", "kill", "start", "restart", "stop"))
+            return {"dev: chronik dev": set(json_facts(started))} | Target("dev", tool, [], {}).change(*controls)
+        finally:
+            process.terminate()
 
 
 def _join_groups(address: str) -> None:

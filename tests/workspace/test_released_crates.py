@@ -29,6 +29,7 @@ RELEASES = {
     "5908a2b": ("protocol", "raft", "client"),
     "e6809aa": ("protocol", "raft", "assignment", "client"),
     "2fda79e3": ("protocol", "raft", "assignment", "client"),
+    "e4ba0ba0": ("protocol", "raft", "assignment", "client"),
 }
 CRATES = RELEASES | {CURRENT: ("protocol", "raft", "assignment", "client")}
 WORKSPACE = ("Cargo.toml", "Cargo.lock", "rust-toolchain.toml", "crates")
