@@ -33,6 +33,7 @@ FIXTURE_NEEDS = {
     "real_site": pytest.mark.needs("oidc-provider"),
     "release_2_binary": pytest.mark.needs("release-2"),
     "release_3_binary": pytest.mark.needs("release-3"),
+    "release_4_binary": pytest.mark.needs("release-4"),
 }
 # Set on a test, and on its class and module, when the test fails.
 HAS_FAILED = pytest.StashKey[bool]()
@@ -164,6 +165,12 @@ def release_2_binary() -> Path:
 def release_3_binary() -> Path:
     """The chronik-server of release 3, whose upgrade leaves a cluster at data format 8 until it is finalized."""
     return prerequisites.installed(prerequisites.CACHE / "release-3/chronik-server", "release-3")
+
+
+@pytest.fixture(scope="session")
+def release_4_binary() -> Path:
+    """The chronik-server of release 4, whose newest data format is 11."""
+    return prerequisites.installed(prerequisites.CACHE / "release-4/chronik-server", "release-4")
 
 
 @pytest.fixture(scope="session")

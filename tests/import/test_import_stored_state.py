@@ -127,14 +127,13 @@ def test_topics_are_undeleted_although_new_ones_could_not_have_their_configs(sit
 
 
 @pytest.mark.long
-@pytest.mark.needs("old-binary")
 @pytest.mark.parametrize("site", ["3.6"], indirect=True)
 def test_volume_that_release_4_imported_starts_and_accepts_changes(
-    site: Site, schemas: Schemas, old_binary: Path
+    site: Site, schemas: Schemas, release_4_binary: Path
 ) -> None:
     site.load("stopped")
     escape_cluster_id(site)
-    current, site.chronik.binary = site.chronik.binary, old_binary
+    current, site.chronik.binary = site.chronik.binary, release_4_binary
     site.chronik.start()
     imported = old_state(site, schemas)
     site.chronik.stop()

@@ -1,4 +1,4 @@
-"""The GUIDs and texts that release 4 issued, during a rolling upgrade and on the way back."""
+"""The GUIDs and texts that earlier releases issued, during a rolling upgrade and on the way back."""
 
 from __future__ import annotations
 
@@ -21,7 +21,18 @@ NESTED = {
 }
 
 
-def test_guids_and_texts_of_release_4_stay_valid(
+def replace(node: Node, program: Path) -> None:
+    node.kill()
+    node.binary = program
+    node.start()
+
+
+def register(node: Node, subject: str, body: object) -> tuple[int, int, str]:
+    response = demand(node, "POST", f"/subjects/{subject}/versions", body)
+    return response["id"], response["version"], response["guid"]
+
+
+def test_ids_and_guids_of_the_last_release_stay_the_same(
     new_cluster: Callable[..., Cluster], binary: Path, old_binary: Path
 ) -> None:
     cluster = new_cluster()
@@ -29,20 +40,28 @@ def test_guids_and_texts_of_release_4_stay_valid(
     for node in cluster.nodes:
         node.binary = old_binary
     cluster.start()
-    first, _, last = cluster.nodes
+    first, second, last = cluster.nodes
+    issued = [register(first, "owned", OWNED), register(first, "nested", NESTED)]
+    expect("the version with metadata", issued[0], (1, 1, CONFLUENT_GUID))
+    for node, build in ((first, binary), (second, binary), (last, binary), (first, old_binary)):
+        replace(node, build)
+        expect("the versions", [register(node, "owned", OWNED), register(node, "nested", NESTED)], issued)
 
-    def replace(node: Node, program: Path) -> None:
-        node.kill()
-        node.binary = program
-        node.start()
+
+@pytest.mark.long
+def test_guids_and_texts_of_release_4_stay_valid(
+    new_cluster: Callable[..., Cluster], binary: Path, release_4_binary: Path
+) -> None:
+    cluster = new_cluster()
+    enable(cluster.nodes)
+    for node in cluster.nodes:
+        node.binary = release_4_binary
+    cluster.start()
+    first, _, last = cluster.nodes
 
     def check(*guids: str) -> None:
         codes = [call(node, "GET", f"/schemas/guids/{guid}").code for node in cluster.nodes for guid in guids]
         expect(f"the responses for {guids}", set(codes), {200})
-
-    def register(node: Node, subject: str, body: object) -> tuple[int, int, str]:
-        response = demand(node, "POST", f"/subjects/{subject}/versions", body)
-        return response["id"], response["version"], response["guid"]
 
     expect("the version with metadata", register(first, "owned", OWNED), (1, 1, RELEASE_4_GUID))
     nested = register(first, "nested", NESTED)
@@ -59,7 +78,7 @@ def test_guids_and_texts_of_release_4_stay_valid(
     reprinted = register(first, ":.new:nested", NESTED)
     expect("the GUID of the new text", reprinted[2], "3cef166b-fff8-aaba-5922-00dfc5647286")
 
-    replace(last, old_binary)
+    replace(last, release_4_binary)
     eventually("the GUID is release 4's", lambda: register(first, "owned", OWNED) == (1, 1, RELEASE_4_GUID))
     check(RELEASE_4_GUID, nested[2], mixed[2], reprinted[2])
     expect("the new text at release 4", register(last, ":.new:nested", NESTED), reprinted)

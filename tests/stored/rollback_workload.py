@@ -1,4 +1,4 @@
-"""A workload of transactions, all group types, a tiered topic and a link, which checks that nothing is lost."""
+"""A workload of transactions, all group types, a tiered topic, tables and a link, which checks that nothing is lost."""
 
 from __future__ import annotations
 
@@ -7,12 +7,14 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+import stored_tables
 import streams_client
 from batch_client import Client, Record, encode
 from cli_tool import LONG_TIMEOUTS, Tool
 from confluent_kafka import Consumer, Producer, TopicPartition
 from group_client import Member, set_group_config
 from share_client import ACCEPT, ShareMember
+from table_readers import Readers
 
 from checks import expect
 from cluster import Cluster, eventually
@@ -25,8 +27,9 @@ TIERED = ("remote.storage.enable=true", "local.retention.bytes=1", "segment.byte
 class Workload:
     """Each `step` continues from the state that the previous one has left, under whichever build runs now."""
 
-    def __init__(self, cluster: Cluster, tool: Tool, source: Tool) -> None:
-        self.cluster, self.tool, self.source = cluster, tool, source
+    def __init__(self, cluster: Cluster, tool: Tool, source: Tool, readers: Readers | None) -> None:
+        """Without `readers`, the workload has no tables."""
+        self.cluster, self.tool, self.source, self.readers = cluster, tool, source, readers
         self.address = cluster.nodes[0].bootstrap
         self.values: dict[str, list[str]] = {topic: [] for topic in ("load", "ledger", "jobs", "tiered")}
         self.steps = 0
@@ -106,6 +109,9 @@ class Workload:
             lambda: all(evicted < node.segment_files("tiered", 0)[0].name for node in self.cluster.nodes),
         )
         self.check(self.tool, ["tiered"])
+        if self.readers:
+            stored_tables.write(self.tool, self.steps)
+            stored_tables.check(self.tool, self.readers, self.steps + 1)
         self.steps += 1
 
     def _use_groups(self) -> None:

@@ -15,7 +15,10 @@ from cli_tool import LONG_TIMEOUTS, Tool
 from generate import LONG_SESSIONS
 from generate_remote import with_bucket
 from membership import add_node
+from ports import free_port
+from registry_port import PORT
 from rollback_workload import TIMEOUT_S, Workload
+from table_readers import Readers
 
 from checks import expect
 from cluster import LONG_BROKER_SESSION, Cluster, Node, eventually, write_everywhere
@@ -23,7 +26,17 @@ from daemon import Chronik, settings_of
 
 pytestmark = [pytest.mark.suite("cluster-upgrade"), pytest.mark.full, pytest.mark.chronik_only]
 
-NEW_FORMAT = 13
+TABLES_FORMAT = 13
+# Each has the fixture of its binary, its version and its data format. The full tier builds only the last release.
+RELEASES = [
+    pytest.param(("old_binary", "0.5.0", 13), id="release-5", marks=pytest.mark.needs("old-binary")),
+    pytest.param(
+        ("release_4_binary", "0.4.0", 11), id="release-4", marks=[pytest.mark.long, pytest.mark.needs("release-4")]
+    ),
+    pytest.param(
+        ("release_3_binary", "0.1.0", 8), id="release-3", marks=[pytest.mark.long, pytest.mark.needs("release-3")]
+    ),
+]
 SETTINGS = LONG_SESSIONS | settings_of(
     LONG_BROKER_SESSION
     | {
@@ -45,14 +58,7 @@ class Release:
     data_format: int
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(("old_binary", "0.4.0", 11), id="release-4", marks=pytest.mark.needs("old-binary")),
-        pytest.param(
-            ("release_3_binary", "0.1.0", 8), id="release-3", marks=[pytest.mark.long, pytest.mark.needs("release-3")]
-        ),
-    ]
-)
+@pytest.fixture(params=RELEASES)
 def old(request: pytest.FixtureRequest) -> Release:
     fixture, version, data_format = request.param
     return Release(request.getfixturevalue(fixture), version, data_format)
@@ -101,6 +107,12 @@ def data_format(tool: Tool) -> int:
     return int(tool.json("status", "--wait", "1m")["data_format"])
 
 
+def newest_format(node: Node) -> int:
+    newest = probes.metric(node, "chronik_data_format_max")
+    assert newest
+    return int(newest)
+
+
 def flush(tool: Tool) -> bool:
     """Return whether a checkpoint lacks only the load and the open transaction."""
     report = tool.text("remote", "flush", "--wait", "3s", code=10)
@@ -122,26 +134,32 @@ def check_restore(workload: Workload, build: Path, directory: Path, wanted_forma
         node.kill()
 
 
+@pytest.mark.needs("iceberg-python")
 @pytest.mark.parametrize("node_count", [1, 3])
 def test_upgrade_kill_rollback_and_finalization_lose_nothing(
-    old: Release, binary: Path, source: Chronik, tmp_path: Path, node_count: int
+    old: Release, binary: Path, source: Chronik, tmp_path: Path, logs: Path, node_count: int
 ) -> None:
     (tmp_path / "bucket").mkdir()
     remote = with_bucket(binary, tmp_path).configs | {"remote.checkpoint.retention.ms": "3000"}
-    with new_cluster(old.binary, node_count, SETTINGS | settings_of(remote)) as cluster:
+    with new_cluster(old.binary, node_count, SETTINGS | settings_of(remote)) as cluster, Readers(logs) as readers:
+        has_tables = old.data_format >= TABLES_FORMAT
+        if has_tables:
+            for node in cluster.nodes:
+                node.settings[PORT] = str(free_port())
         cluster.start()
         tool = Tool(binary, cluster.bootstrap)
-        workload = Workload(cluster, tool, Tool(old.binary, source.bootstrap))
+        workload = Workload(cluster, tool, Tool(old.binary, source.bootstrap), readers if has_tables else None)
         with workload.load():
             workload.step()
             roll(cluster, binary)
+            new_format = newest_format(cluster.nodes[0])
             workload.step()
             expect("the format", data_format(tool), old.data_format)
             eventually("the idle topics are in the bucket", lambda: flush(tool))
             for node in cluster.nodes:
                 node.kill()
             check_restore(workload, old.binary, tmp_path, old.data_format)
-            check_restore(workload, binary, tmp_path, NEW_FORMAT)
+            check_restore(workload, binary, tmp_path, new_format)
             restart(cluster, cluster.nodes, old.binary)
             workload.step()
             kill_and_restart(cluster, binary)
@@ -150,7 +168,7 @@ def test_upgrade_kill_rollback_and_finalization_lose_nothing(
             tool.text("upgrade", "finalize", *LONG_TIMEOUTS)
             workload.step()
         workload.transactional.abort_transaction(TIMEOUT_S)
-        expect("the format", data_format(tool), NEW_FORMAT)
+        expect("the format", data_format(tool), new_format)
         eventually("nothing is lost", lambda: workload.check(tool, list(workload.values)))
 
 
@@ -174,7 +192,7 @@ def test_unfinalized_node_grows_with_both_builds_replaces_a_disk_and_rolls_back(
         builds = [(it["version"] == old.version, it["data_format"]) for it in through_old.json("node", "list")]
         expect("the builds", builds, [(False, old.data_format), (False, old.data_format), (True, old.data_format)])
         assert re.search(rf"different releases: {old.version}[^,;]* on node 3", through_old.text("doctor", "versions"))
-        if old.data_format < NEW_FORMAT:
+        if old.data_format < newest_format(cluster.nodes[0]):
             assert "node 3 runs an older release" in through_old.error_text("upgrade", "finalize")
         tool.text("topic", "create", "after", "-p", "3")
         write_everywhere(cluster, "after")
@@ -208,10 +226,10 @@ def test_unfinalized_cluster_cleans_its_bucket(release_3_binary: Path, binary: P
         eventually("the objects are deleted", lambda: objects and not any(path.exists() for path in objects))
 
 
-@pytest.mark.needs("old-binary")
+@pytest.mark.parametrize("old", RELEASES[:-1], indirect=True)
 @pytest.mark.parametrize("older", ["server", "tool"])
-def test_own_operations_work_across_releases(old_binary: Path, binary: Path, tmp_path: Path, older: str) -> None:
-    server, client = (old_binary, binary) if older == "server" else (binary, old_binary)
+def test_own_operations_work_across_releases(old: Release, binary: Path, tmp_path: Path, older: str) -> None:
+    server, client = (old.binary, binary) if older == "server" else (binary, old.binary)
     (tmp_path / "bucket").mkdir()
     remote = settings_of(with_bucket(server, tmp_path).configs)
     with new_cluster(server, 1, remote) as cluster, new_cluster(binary, 1, {}) as origin:
