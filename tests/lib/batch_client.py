@@ -124,16 +124,26 @@ class Client:
 
     def offset_at(self, topic: str, index: int, timestamp_ms: int) -> int:
         """Return the first offset at or after a timestamp, `EARLIEST` or `LATEST`. Uses ListOffsets v1."""
-        partitions = wire.array(wire.i32(index) + wire.i64(timestamp_ms))
-        body = wire.i32(-1) + wire.array(wire.string(topic) + partitions)
+        return self.offsets_at(topic, index, {timestamp_ms})[timestamp_ms]
 
-        def list_offsets(leader: wire.Connection) -> tuple[int, int]:
-            reader = leader.request(wire.LIST_OFFSETS, 1, body)
-            reader.i32(), reader.string(), reader.i32(), reader.i32()
-            code, _ = reader.i16(), reader.i64()
-            return code, reader.i64()
+    def offsets_at(self, topic: str, index: int, timestamps_ms: set[int]) -> dict[int, int]:
+        """Return `offset_at` by timestamp. The requests are pipelined, after one lookup of the leader."""
 
-        return self.on_leader(f"offset at {timestamp_ms}", topic, index, list_offsets)
+        def list_offsets(leader: wire.Connection) -> tuple[int, dict[int, int]]:
+            sent, offsets, error = {}, {}, NO_ERROR
+            for timestamp_ms in timestamps_ms:
+                partitions = wire.array(wire.i32(index) + wire.i64(timestamp_ms))
+                body = wire.i32(-1) + wire.array(wire.string(topic) + partitions)
+                sent[leader.send(wire.LIST_OFFSETS, 1, body)] = timestamp_ms
+            while sent:
+                reader = leader.receive()
+                timestamp_ms = sent.pop(reader.i32())
+                reader.i32(), reader.string(), reader.i32(), reader.i32()
+                code, _, offsets[timestamp_ms] = reader.i16(), reader.i64(), reader.i64()
+                error = error or code
+            return error, offsets
+
+        return self.on_leader(f"offsets at {timestamps_ms}", topic, index, list_offsets)
 
     def batches(self, topic: str, index: int) -> Iterator[Any]:
         """Yield all batches of a partition, from its log start offset to its end."""

@@ -146,23 +146,24 @@ def _topic(admin: Any, client: Client, topic: dict[str, Any]) -> Contents:
 
 def _partition(admin: Any, client: Client, topic: str, index: int) -> Contents:
     partition_name = f"{topic}-{index}"
-    start, end = client.offset_at(topic, index, EARLIEST), client.offset_at(topic, index, LATEST)
+    records = [(batch, record) for batch in client.batches(topic, index) for record in batch]
+    times = {record.timestamp for _, record in records if not record.timestamp_type}
+    offsets = client.offsets_at(topic, index, {EARLIEST, LATEST, *times})
+    start, end = offsets[EARLIEST], offsets[LATEST]
     found: Contents = {f"log of {partition_name}": {"log_start_offset": start, "log_end_offset": end}}
-    for batch in client.batches(topic, index):
-        for record in batch:
-            if record.offset < start:
-                continue
-            found[f"record {partition_name} @ {record.offset}"] = {
-                "timestamp_ms": record.timestamp,
-                "timestamp_type": "LogAppendTime" if record.timestamp_type else "CreateTime",
-                "codec": CODECS[batch.compression_type],
-                "key": _text(record.key),
-                "value": _text(record.value),
-                "headers": [[key, _text(value)] for key, value in record.headers],
-            }
-            if not record.timestamp_type:
-                at_time = client.offset_at(topic, index, record.timestamp)
-                found[f"record {partition_name} @ {record.offset}"]["offset_for_its_time"] = at_time
+    for batch, record in records:
+        if record.offset < start:
+            continue
+        found[f"record {partition_name} @ {record.offset}"] = {
+            "timestamp_ms": record.timestamp,
+            "timestamp_type": "LogAppendTime" if record.timestamp_type else "CreateTime",
+            "codec": CODECS[batch.compression_type],
+            "key": _text(record.key),
+            "value": _text(record.value),
+            "headers": [[key, _text(value)] for key, value in record.headers],
+        }
+        if not record.timestamp_type:
+            found[f"record {partition_name} @ {record.offset}"]["offset_for_its_time"] = offsets[record.timestamp]
     partition = TopicPartition(topic, index)
     producers = admin.describe_producers([partition])[partition].active_producers
     for producer in sorted(producers, key=lambda producer: int(producer.producer_id)):
