@@ -9,7 +9,7 @@ use chronik_metadata::MetadataImage;
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
-use crate::config::{ConfigRequest, GroupCapacity, PlannedConfigs, resource_type};
+use crate::config::{ConfigRequest, GroupCapacity, PlannedConfigs, is_condition, resource_type};
 use crate::context::RequestContext;
 
 use super::config_audit::ConfigAudit;
@@ -156,7 +156,10 @@ fn run_on(
 /// Rejects a change that enables schema validation in a cluster without a registry.
 fn check_registry_for(broker: &Broker, image: &MetadataImage, plan: &PlannedConfigs) -> Result<(), ApiError> {
     let PlannedConfigs::Changes(changes) = plan else { return Ok(()) };
-    let set = changes.iter().filter_map(|change| Some((&change.key, change.value.as_ref()?)));
+    let set = changes
+        .iter()
+        .filter(|it| !is_condition(it))
+        .filter_map(|change| Some((&change.key, change.value.as_ref()?)));
     broker.controller.check_registry(image, set)
 }
 

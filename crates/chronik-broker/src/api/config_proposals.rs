@@ -8,7 +8,7 @@ use chronik_metadata::{Command, CommandBatch, CommandError, ProposeError, SetCon
 use chronik_types::ErrorCode;
 
 use crate::broker::Broker;
-use crate::config::{ConfigRequest, PlannedConfigs};
+use crate::config::{ConfigRequest, PlannedConfigs, is_condition};
 
 use super::config_audit::ConfigAudit;
 use super::outcomes::Outcomes;
@@ -17,7 +17,7 @@ use super::outcomes::Outcomes;
 const PROPOSAL_BYTES: usize = 256 * 1024;
 /// The size of a command without its strings.
 const COMMAND_BYTES: usize = 64;
-/// How often a change is planned at most if concurrent requests alter the same configs.
+/// How often a change is planned at most if concurrent requests alter the same or related configs.
 const PLANS_MAX: u32 = 10;
 
 /// The requested change to one resource.
@@ -91,7 +91,7 @@ impl Proposal {
         match error {
             None => {
                 for member in self.members {
-                    for change in &member.changes {
+                    for change in member.changes.iter().filter(|it| !is_condition(it)) {
                         self.audit.log_change(broker, change);
                     }
                     self.outcomes.set(member.position, Ok(()));

@@ -103,9 +103,13 @@ fn is_local_within(local: i64, whole: i64) -> bool {
 }
 
 impl BrokerRule {
+    pub(super) fn all() -> impl Iterator<Item = &'static Self> {
+        BROKER_RULES.iter().copied().flatten()
+    }
+
     /// The rules that these values violate. A rule is skipped if `number` returns `None` for either config.
     pub fn violated(number: impl Fn(&str) -> Option<i64>) -> impl Iterator<Item = &'static Self> {
-        BROKER_RULES.iter().copied().flatten().filter(move |rule| {
+        Self::all().filter(move |rule| {
             let [one, other] = rule.names;
             number(one).zip(number(other)).is_some_and(|(one, other)| !(rule.holds)(one, other))
         })
@@ -119,8 +123,7 @@ mod tests {
     #[test]
     fn the_rules_of_groups_name_configs_of_kafka_and_hold_for_their_defaults() {
         let default = |name: &str| crate::configs::kafka_broker_default(name)?.parse::<i64>().ok();
-        for rule in BROKER_RULES.iter().copied().flatten().filter(|rule| rule.names[0].starts_with("group."))
-        {
+        for rule in BrokerRule::all().filter(|rule| rule.names[0].starts_with("group.")) {
             let [one, other] = rule.names.map(|name| default(name).expect(name));
             assert!((rule.holds)(one, other), "{}", rule.requirement);
         }

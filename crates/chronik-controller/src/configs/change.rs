@@ -12,6 +12,7 @@ use chronik_metadata::{
 use chronik_types::{ErrorCode, NodeId, validate_topic_name};
 
 use super::client_metrics::SUBSCRIPTIONS_MAX;
+use super::conditions::related_names;
 use super::ignored::is_harmful;
 use super::remote_rules::{check_inherited_policy, check_remote_constraints};
 use super::scopes::{check_format, check_record_limit_support};
@@ -70,7 +71,7 @@ pub enum ConfigRequest {
 /// The result of planning a config change.
 #[derive(Debug)]
 pub enum PlannedConfigs {
-    /// The commands to propose; may be empty.
+    /// The commands to propose in one batch; may be empty. Some are only [conditions](super::is_condition).
     Changes(Vec<SetConfig>),
     /// The log levels to set.
     LogLevels(Vec<(String, Option<LogLevel>)>),
@@ -242,16 +243,17 @@ fn split_unchanged(current: &ConfigMap, next: ConfigMap) -> (ConfigMap, ConfigMa
     next.into_iter().partition(|(name, value)| current.get(name) == Some(value))
 }
 
-/// The commands that turn `current` into `next`.
+/// The commands that turn `current` into `next`, followed by the conditions on related configs.
 fn changes(resource: &ConfigResource, current: &ConfigMap, next: &ConfigMap) -> Vec<SetConfig> {
     // Each command is conditional, so a concurrent change is not overwritten: the request is planned again.
-    let set_to = |name: &String, value: Option<&String>| {
-        SetConfig::new(resource, name.clone(), value.cloned()).expecting(current.get(name))
+    let set_to = |name: &str, value: Option<&String>| {
+        SetConfig::new(resource, name, value.cloned()).expecting(current.get(name))
     };
     let removed = current.keys().filter(|name| !next.contains_key(*name)).map(|name| set_to(name, None));
     let set = next.iter().filter(|(name, value)| current.get(*name) != Some(value));
     let set = set.map(|(name, value)| set_to(name, Some(value)));
-    removed.chain(set).collect()
+    let related = related_names(resource, |name| current.get(name) != next.get(name));
+    removed.chain(set).chain(related.into_iter().map(|name| set_to(name, current.get(name)))).collect()
 }
 
 /// Plans a change to a client metrics subscription, which exists while it has a config.

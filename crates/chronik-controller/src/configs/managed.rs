@@ -7,13 +7,13 @@ use super::remote_rules::{BACKUP_ENABLE, SKIP_LOST};
 use super::topic::RECORD_BYTES_MAX;
 use super::{
     BrokerConfigs, ConfigRequest, DEAD_LETTER_TOPIC_ENABLE, PlannedConfigs, TopicOverrides, UPLOAD_FIRST,
-    resource_type,
+    is_condition, resource_type,
 };
 use crate::api_error::ApiError;
 use crate::roles::{TopicOperation, check};
 
 /// The configs that could lose schemas or block their writes, each with the only value that it may be changed to.
-const PROTECTED: &[(&str, Option<&str>)] = &[
+pub(super) const PROTECTED: &[(&str, Option<&str>)] = &[
     ("cleanup.policy", Some("compact")),
     (DEAD_LETTER_TOPIC_ENABLE, Some("false")),
     ("flush.messages", Some("1")),
@@ -60,7 +60,7 @@ impl BrokerConfigs {
     ) -> Result<PlannedConfigs, ApiError> {
         let plan = self.plan(image, kind, name, wanted)?;
         if let (resource_type::TOPIC, PlannedConfigs::Changes(changes)) = (kind, &plan) {
-            for change in changes {
+            for change in changes.iter().filter(|it| !is_condition(it)) {
                 let (key, value) = (change.key.as_str(), change.value.as_deref());
                 check(image, name, TopicOperation::SetConfig(key, value))?;
                 if (key, value) == (SCHEMA_REGISTRY_MANAGED, Some("true")) {

@@ -8,6 +8,7 @@ mod broker;
 mod broker_rules;
 mod change;
 mod client_metrics;
+mod conditions;
 mod group;
 pub mod group_configs;
 mod ignored;
@@ -32,6 +33,7 @@ pub use change::{ConfigChange, ConfigRequest, PlannedConfigs};
 pub use chronik_config::*;
 pub use chronik_metadata::{DELETION_PROTECTION, UPLOAD_FIRST};
 pub use client_metrics::{PUSH_INTERVAL_MS, SUBSCRIPTION_CONFIGS, Subscription};
+pub use conditions::is_condition;
 pub use group::{CONFIGURED_GROUPS_MAX, GroupCapacity, GroupConfigDef};
 pub use group_configs::GROUP_CONFIGS;
 pub use kafka_names::{

@@ -10,8 +10,8 @@ use super::topic::number;
 use super::{BrokerValues, TopicOverrides, UPLOAD_FIRST};
 use crate::roles::{TopicOperation, check};
 
-const ENABLE: &str = "remote.storage.enable";
-const COPY_DISABLE: &str = "remote.log.copy.disable";
+pub(super) const ENABLE: &str = "remote.storage.enable";
+pub(super) const COPY_DISABLE: &str = "remote.log.copy.disable";
 /// The names of the total and the local retention, without their unit.
 const RETENTIONS: &[&str] = &["retention", "local.retention"];
 /// A topic config that Kafka does not have.

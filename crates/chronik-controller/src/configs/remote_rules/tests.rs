@@ -5,7 +5,9 @@ use chronik_types::{ErrorCode, LogIndex, NodeId, Term, TopicId};
 
 use super::*;
 use crate::api_error::ApiError;
-use crate::configs::{BrokerConfigs, ConfigChange, ConfigRequest, PlannedConfigs, resource_type};
+use crate::configs::{
+    BrokerConfigs, ConfigChange, ConfigRequest, PlannedConfigs, is_condition, resource_type,
+};
 
 /// A cluster with the topics `t` and `__meta`.
 struct Cluster {
@@ -241,8 +243,71 @@ fn stored_configs_of_other_resources_block_no_other_change() {
         let plan = |wanted| cluster.configs.plan(&cluster.image, kind, name, &wanted);
         for wanted in [change(valid), ConfigRequest::Replace(pairs(&format!("{stored} {valid}")).collect())] {
             let planned = plan(wanted);
-            assert!(matches!(&planned, Ok(PlannedConfigs::Changes(it)) if it.len() == 1), "{planned:?}");
+            assert!(
+                matches!(&planned, Ok(PlannedConfigs::Changes(it)) if it.iter().filter(|it| !is_condition(it)).count() == 1),
+                "{planned:?}"
+            );
         }
         assert!(plan(change(invalid)).is_err(), "{invalid}");
     }
+}
+
+/// Plans two changes on one image, and applies both. Returns `None` unless each is valid alone, and otherwise whether
+/// the metadata log accepts the second, and whether it is valid after the first.
+fn race(kind: i8, name: &str, [before, first, second]: [&str; 3]) -> Option<(bool, bool)> {
+    let mut cluster =
+        Cluster::new(FORMAT_VERSION_MAX, true, "group.consumer.max.heartbeat.interval.ms=60000");
+    let plan = |cluster: &Cluster, text| {
+        let planned = cluster.configs.plan(&cluster.image, kind, name, &change(text));
+        let Ok(PlannedConfigs::Changes(commands)) = planned else { return None };
+        Some(commands.into_iter().map(Command::from).collect::<Vec<_>>()).filter(|it| !it.is_empty())
+    };
+    cluster.apply(plan(&cluster, before).unwrap());
+    let late = CommandBatch::new(plan(&cluster, second)?);
+    cluster.apply(plan(&cluster, first)?);
+    let index = LogIndex(cluster.image.applied_index().get() + 1);
+    let delta = cluster.image.apply(index, Term(1), &late).unwrap().delta;
+    Some((!delta.configs_changed.is_empty(), plan(&cluster, second).is_some()))
+}
+
+#[test]
+fn change_that_a_concurrent_one_makes_invalid_is_not_applied() {
+    let changes = "iceberg.mode=text remote.backup.enable=false remote.log.copy.disable=true remote.storage.enable=true \
+                   remote.storage.enable=false remote.log.delete.on.disable=false cleanup.policy=compact retention.ms=9 \
+                   retention.ms=3600000 local.retention.ms=50 remote.copy.lag.ms=99 retention.bytes=9 \
+                   local.retention.bytes=50 remote.copy.lag.bytes=99 iceberg.commit.interval.ms=1000000 \
+                   iceberg.upsert=true iceberg.partition.by=hour iceberg.retention.ms=3600000 min.compaction.lag.ms=9 \
+                   max.compaction.lag.ms=5";
+    let mut conflict_count = 0;
+    for before in
+        ["flush.ms=1", "iceberg.mode=bytes", "remote.storage.enable=true remote.log.delete.on.disable=true"]
+    {
+        for first in changes.split(' ') {
+            for second in changes.split(' ').filter(|it| *it != first) {
+                if let Some((is_applied, false)) = race(resource_type::TOPIC, "t", [before, first, second]) {
+                    assert!(!is_applied, "{before}, then {first} and {second}");
+                    conflict_count += 1;
+                }
+            }
+        }
+    }
+    assert!(40 <= conflict_count, "{conflict_count}");
+}
+
+#[test]
+fn concurrent_changes_of_a_broker_or_a_group_cannot_break_a_rule() {
+    let broker = ["log.retention.ms=99", "log.retention.ms=5", "log.local.retention.ms=9"];
+    assert_eq!(race(resource_type::BROKER, "", broker), Some((false, false)));
+    let group = [
+        "consumer.session.timeout.ms=60000",
+        "consumer.session.timeout.ms=45000",
+        "consumer.heartbeat.interval.ms=50000",
+    ];
+    assert_eq!(race(resource_type::GROUP, "g", group), Some((false, false)));
+}
+
+#[test]
+fn concurrent_changes_of_unrelated_configs_are_both_applied() {
+    let changes = ["flush.ms=1", "flush.ms=2", "iceberg.mode=text"];
+    assert_eq!(race(resource_type::TOPIC, "t", changes), Some((true, true)));
 }
