@@ -137,7 +137,8 @@ impl Writer {
     }
 
     /// Commits an empty snapshot with the topic's current layout and this location, from which the next steps start again.
-    /// The former snapshots expire as usual, unless they are unreadable or at another location.
+    /// The former snapshots expire as usual, unless they are unreadable or at another location. A table that does not exist
+    /// yet is created.
     pub async fn rebuild(&mut self, topic: &Topic, publication: Publication) -> Result<(), TableError> {
         self.expiry.publication = publication;
         (self.pace, self.expiry.retention_ms) = (Pace::default(), topic.config.snapshot_retention_ms);
@@ -152,6 +153,7 @@ impl Writer {
         // This exceeds `number` only if versions are lost.
         let last = self.known_version.max(highest.saturating_sub(1));
         let mut table = self.blank(topic, last).await?;
+        let is_new = matches!(found, Found::Nothing) && highest <= number;
         if let Found::Table(mut former) = found
             && number == last
             && (self.is_intact(&former).await? || self.is_intact(&former).await?)
@@ -165,7 +167,12 @@ impl Writer {
             former.state = State { pins: former.state.pins, ..table.metadata.state.clone() };
             table.metadata = former.into();
         }
-        table.commit_snapshot(table.draft(table.attempt()).await, "delete", Change::default()).await?;
+        if is_new {
+            // If a snapshot's commit failed, its manifest list would look like the remains of a lost version.
+            table.commit_empty().await?;
+        } else {
+            table.commit_snapshot(table.draft(table.attempt()).await, "delete", Change::default()).await?;
+        }
         self.remember(&table.metadata);
         Ok(())
     }

@@ -6,7 +6,7 @@ use chronik_table::format::{metadata_name, name_of};
 use chronik_table::{Context, Partitioning, Place, Publication, TableError, Writer, versions};
 
 use crate::node::{HINT, Node};
-use crate::world::{APPEND, Fault, TOPIC_ID, UPSERT, run, try_run};
+use crate::world::{APPEND, Fault, TOPIC_ID, UPSERT, World, run, try_run};
 
 /// A node whose next step appends, merges, expires snapshots and deletes files.
 fn busy_node() -> Node {
@@ -212,6 +212,28 @@ fn changed_layout_pauses_until_a_rebuild_which_keeps_earlier_snapshots() {
         run(versions::newest(&node.place)).unwrap().unwrap().lost_row_count(&node.world.topic()),
         Ok(3)
     );
+}
+
+#[test]
+fn table_is_created_after_a_rebuild_that_precedes_it_fails_at_any_request() {
+    for was_dropped in [false, true] {
+        for index in 0.. {
+            let mut node = Node::start(&World::new(1, APPEND));
+            if was_dropped {
+                node.step().unwrap();
+                run(node.writer.drop_table(1, true)).unwrap();
+            }
+            node.produce();
+            fail_request(&node, index, Fault::Refuse);
+            let result = node.rebuild();
+            node.world.set_faults(|_, _| None);
+            node.restart();
+            node.assert_settles();
+            if result.is_ok() {
+                break;
+            }
+        }
+    }
 }
 
 #[test]
