@@ -11,7 +11,7 @@ use crate::rng::Rng;
 const DENSE_PERCENT: u64 = 4;
 
 impl Options {
-    /// Adds the features that the seed chooses, and those that the others need. A forced feature changes no other choice.
+    /// Adds the features that the seed chooses, and those that the others need. A forced feature changes no other draw.
     pub(super) fn complete(&mut self, seed: u64) {
         let mut rng = Rng::new(seed ^ 0xfea7_0e55);
         let is_dense = rng.chance(DENSE_PERCENT);
@@ -48,6 +48,9 @@ impl Options {
             *is_on |= rng.chance(if is_dense { 60 } else { percent }) && self.mixed;
         }
         self.slow_disks |= rng.chance(if is_dense { 60 } else { 20 }) && self.mixed;
+        let mut rng = Rng::new(seed ^ 0x7ab1_e5e5);
+        self.tables |= rng.chance(if is_dense { 60 } else { 25 }) && self.mixed && self.remote;
+        self.sessions |= rng.chance(if is_dense { 60 } else { 15 }) && self.mixed;
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
         self.remote |= self.restore || self.mistakes || self.undelete || self.schemas || self.tables;
@@ -57,7 +60,7 @@ impl Options {
 /// A feature's name, and whether a plan has it.
 type Feature = (&'static str, fn(&Plan) -> bool);
 
-const FEATURES: [Feature; 21] = [
+const FEATURES: [Feature; 23] = [
     ("transactions", |plan| 0 < plan.transactor_count),
     ("compaction", |plan| plan.is_compacted),
     ("classic group", |plan| 0 < plan.member_count),
@@ -79,6 +82,8 @@ const FEATURES: [Feature; 21] = [
     ("old", |plan| plan.is_old),
     ("missing files", |plan| plan.deletes_files),
     ("slow disks", |plan| plan.has_slow_disks),
+    ("tables", |plan| plan.tables.is_some()),
+    ("console sessions", |plan| plan.has_sessions),
 ];
 
 /// The number of histories with each feature.
