@@ -272,6 +272,13 @@ fn main() -> std::io::Result<ExitCode> {
     }
     writeln!(out, "{}", progress.summary())?;
     let failed = first_failed.into_inner();
+    // The bounds assume that the seeds choose their faults.
+    if let Some(text) = progress.find_excess().filter(|_| arguments.faults.is_empty()) {
+        writeln!(out, "{text}")?;
+        if failed == u64::MAX {
+            return Ok(ExitCode::FAILURE);
+        }
+    }
     if failed == u64::MAX && !arguments.trace {
         writeln!(out, "{count} seeds, no violation")?;
         return Ok(ExitCode::SUCCESS);
@@ -359,6 +366,11 @@ mod progress {
         /// Prints a line to stderr, ignoring errors.
         pub(crate) fn line(line: &str) {
             drop(writeln!(std::io::stderr().lock(), "{line}"));
+        }
+
+        /// Describes a double fault that has exceeded its bound.
+        pub(crate) fn find_excess(&self) -> Option<String> {
+            self.state.lock().ok()?.counts.double_faults.find_excess()
         }
 
         /// Formats the totals of all histories.

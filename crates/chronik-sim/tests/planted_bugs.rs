@@ -257,6 +257,9 @@ planted_bug_tests! {
         detects_table_deletions_during_holds: DeleteDuringHolds under Crash breaks TableHolds "during the hold";
         detects_tables_that_never_catch_up: RejectTableFiles breaks TableProgress;
     }
+    with [tables, mistakes] {
+        detects_rows_lost_after_an_unmount: LoseRowsAfterRemount breaks TableRows "has no row";
+    }
     with [link] {
         detects_batches_that_a_link_skips: SkipSourceBatches breaks Mirrors "differs";
         detects_writes_to_mirrors: PromoteUnderLoad breaks Mirrors "has accepted a record";

@@ -68,10 +68,15 @@ impl World {
         if !self.wait_until(REMOVAL_MS_MAX, "after the faults ended", Self::not_removed) {
             return;
         }
-        if !self.converge()
-            || self.plan.deletes_files && !(self.delete_from_last_in_sync_replica() && self.converge())
-        {
+        if !self.converge() {
             return;
+        }
+        if self.plan.deletes_files {
+            // A double fault may end the history during this deletion.
+            self.checkers.replicas(&self.nodes);
+            if !(self.checkers.is_ok() && self.delete_from_last_in_sync_replica() && self.converge()) {
+                return;
+            }
         }
         if let Some(bug) = self.bug {
             broken_disk::corrupt_logs(&self.nodes[0].disk, bug);
@@ -115,7 +120,11 @@ impl World {
         let has_converged = self.run_while_share_group_advances()
             && self.run_while_consumers_advance()
             && self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked)
-            && self.wait_until(QUORUM_MS_MAX, "after the faults ended", Self::quorum_mismatch)
+            && self.wait_until(QUORUM_MS_MAX, "after the faults ended", Self::quorum_mismatch);
+        if has_converged && all(self) != except_blocked(self) {
+            self.checkers.double_faults.recognize(DoubleFault::LostProducerState);
+        }
+        let has_converged = has_converged
             && self.wait_until(EARLIER_BATCHES_MS_MAX, "after producers waited for earlier batches", all);
         if !has_converged || self.plan.shares.is_none() {
             return has_converged;
@@ -349,7 +358,7 @@ impl World {
                 let positions = self.clients.iter().filter_map(|client| match client {
                     // A lost marker may leave a transaction open.
                     Client::ReadCommittedConsumer(reader)
-                        if &*topic.name == OUTPUT_TOPIC && !self.checkers.is_lossy() =>
+                        if &*topic.name == OUTPUT_TOPIC && !self.checkers.has_lost_output() =>
                     {
                         Some(reader.position(index.get()))
                     }

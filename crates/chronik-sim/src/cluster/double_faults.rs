@@ -19,7 +19,11 @@ use chronik_types::{LeaderEpoch, PartitionIndex, TopicPartition};
 use super::clients::GROUP;
 use super::direct::read;
 use super::effects::position;
+use super::plan::Plan;
 use super::world::World;
+
+/// A run may exceed each rate by this many histories, so that a short one cannot fail by chance.
+const SLACK: u64 = 6;
 
 /// A documented failure that needs two faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,11 +64,24 @@ pub enum DoubleFault {
     ///
     /// An id that the earlier cluster assigned after the skip may name another schema.
     SameSkippedIds,
+    /// A topic allows unclean elections and is not flushed, and its in-sync replicas fail together.
+    ///
+    /// If a replica has recovered less than it had, a leader was elected from outside the ISR, or a producer has given
+    /// up its batches, that partition's records may be missing, replaced or reordered.
+    LostRecords,
+    /// A producer's records are deleted or lost, and a power loss destroys the brokers' state for it (ADR 14).
+    ///
+    /// If a leader keeps asking it to retry after the cluster has converged, C11 waits for another minute.
+    LostProducerState,
+    /// A mistake meets a table's writes: one reaches the wrong bucket, is lost with the bucket, or comes from a clone.
+    ///
+    /// Only TABLE-6 holds for that table.
+    DivergedTable,
 }
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 11] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
@@ -73,41 +90,97 @@ impl DoubleFault {
         Self::ShortenedAfterKill,
         Self::LostFirstSegments,
         Self::SameSkippedIds,
+        Self::LostRecords,
+        Self::LostProducerState,
+        Self::DivergedTable,
     ];
+
+    /// Whether a plan has the features that this double fault needs.
+    fn is_possible_in(self, plan: &Plan) -> bool {
+        let has_mistake = plan.remote.as_ref().is_some_and(|it| it.operator.mistake.is_some());
+        let has_restore = plan.remote.as_ref().is_some_and(|it| it.disaster.is_some());
+        match self {
+            Self::UnwrittenDeparture | Self::LostProducerState => true,
+            Self::UnrepairedManifest | Self::RepairInOlderCopy => has_mistake,
+            Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
+            Self::EarlierCopyLeads => plan.link.is_some(),
+            Self::ShortenedAfterKill => plan.deletes_files,
+            Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
+            Self::DivergedTable => plan.tables.is_some() && has_mistake,
+        }
+    }
+
+    /// The percentage of those histories that may have it.
+    fn percent_max(self) -> u64 {
+        match self {
+            Self::UnwrittenDeparture
+            | Self::UnrepairedManifest
+            | Self::RepairInOlderCopy
+            | Self::EarlierCopyLeads => 2,
+            Self::LostMarker | Self::LostFirstSegments | Self::LostProducerState => 15,
+            Self::ShortenedAfterKill | Self::SameSkippedIds => 20,
+            Self::DivergedTable => 30,
+            Self::LostRecords => 95,
+        }
+    }
 }
 
 /// The number of histories with each double fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DoubleFaultCounts([u64; DoubleFault::ALL.len()]);
+pub struct DoubleFaultCounts {
+    recognized: [u64; DoubleFault::ALL.len()],
+    /// The histories that could have had it.
+    possible: [u64; DoubleFault::ALL.len()],
+}
 
 impl DoubleFaultCounts {
+    /// The counts with which a history begins.
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { possible: DoubleFault::ALL.map(|fault| fault.is_possible_in(plan).into()), ..Self::default() }
+    }
+
+    /// Describes a double fault that is too frequent, so that its allowance may hide a bug.
+    pub fn find_excess(&self) -> Option<String> {
+        DoubleFault::ALL.into_iter().find_map(|fault| {
+            let (count, possible) = (self.of(fault), self.possible[fault as usize]);
+            let bound = SLACK + possible * fault.percent_max() / 100;
+            (bound < count).then(|| {
+                format!(
+                    "{fault:?} was recognized in {count} of {possible} histories, but the bound is {bound}"
+                )
+            })
+        })
+    }
+
     /// Records that this history has a double fault.
     pub(super) fn recognize(&mut self, fault: DoubleFault) {
-        self.0[fault as usize] = 1;
+        self.recognized[fault as usize] = 1;
     }
 
     /// Adds the double faults of another cluster in this history.
     pub(super) fn merge(&mut self, other: Self) {
-        self.0 = std::array::from_fn(|index| self.0[index].max(other.0[index]));
+        self.recognized = std::array::from_fn(|index| self.recognized[index].max(other.recognized[index]));
     }
 
     /// The count for one double fault.
     pub fn of(&self, fault: DoubleFault) -> u64 {
-        self.0[fault as usize]
+        self.recognized[fault as usize]
     }
 }
 
 impl AddAssign for DoubleFaultCounts {
     fn add_assign(&mut self, other: Self) {
-        for (count, more) in self.0.iter_mut().zip(other.0) {
-            *count += more;
+        for index in 0..DoubleFault::ALL.len() {
+            self.recognized[index] += other.recognized[index];
+            self.possible[index] += other.possible[index];
         }
     }
 }
 
 impl fmt::Display for DoubleFaultCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&DoubleFault::ALL.map(|fault| format!("{fault:?} {}", self.of(fault))).join(", "))
+        let describe = |fault| format!("{fault:?} {} of {}", self.of(fault), self.possible[fault as usize]);
+        f.write_str(&DoubleFault::ALL.map(describe).join(", "))
     }
 }
 
@@ -161,5 +234,44 @@ impl World {
                 .flatten()
                 .is_some_and(|it| it < state.leader_epoch)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Options;
+
+    /// The verdict on a run of mixed seeds in which the first `count` histories that can have a double fault have it.
+    fn excess(fault: DoubleFault, count: u64, seed_count: u64) -> Option<String> {
+        let mut total = DoubleFaultCounts::default();
+        for seed in 0..seed_count {
+            let (plan, _) = Plan::of_seed(seed, Options { mixed: true, ..Options::default() });
+            let mut counts = DoubleFaultCounts::new(&plan);
+            if fault.is_possible_in(&plan) && total.of(fault) < count {
+                counts.recognize(fault);
+            }
+            total += counts;
+        }
+        total.find_excess()
+    }
+
+    #[test]
+    fn double_fault_in_every_possible_history_fails_a_long_run_but_not_a_short_one() {
+        for fault in DoubleFault::ALL {
+            assert_eq!(excess(fault, u64::MAX, 6), None);
+            assert!(
+                excess(fault, u64::MAX, 3_000).is_some_and(|it| it.starts_with(&format!("{fault:?} "))),
+                "{fault:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn measured_counts_pass_and_three_times_as_many_fail() {
+        for (fault, count) in [(DoubleFault::ShortenedAfterKill, 76), (DoubleFault::SameSkippedIds, 43)] {
+            assert_eq!(excess(fault, count, 3_000), None);
+            assert!(excess(fault, 3 * count, 3_000).is_some(), "{fault:?}");
+        }
     }
 }

@@ -155,6 +155,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     world.checkers.only = options.only;
     world.configure_checkers();
     world.counts.features = FeatureCounts::of(&world.plan);
+    world.counts.double_faults = DoubleFaultCounts::new(&world.plan);
     world.add_link(options.is_traced);
     let logged = options.is_traced.then(LogLines::default);
     world.logged.clone_from(&logged);

@@ -232,6 +232,8 @@ pub enum PlantedBug {
     ReadOtherContexts,
     /// A commit of a table advances its offsets without its rows.
     LoseAppendedRows,
+    /// The same, but only after the bucket was unmounted and has returned.
+    LoseRowsAfterRemount,
     /// A table's writer reads its topic from the start at each commit.
     ForgetTableOffsets,
     /// A table's cleanup deletes all its Parquet files.
@@ -315,7 +317,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 130] = [
+    pub const ALL: [Self; 131] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -408,6 +410,7 @@ impl PlantedBug {
         Self::SkipCompatibilityChecks,
         Self::ReadOtherContexts,
         Self::LoseAppendedRows,
+        Self::LoseRowsAfterRemount,
         Self::ForgetTableOffsets,
         Self::DeleteLiveTableFiles,
         Self::LoseMergedRows,

@@ -570,7 +570,7 @@ impl World {
                     "{now_ms} node {} starts, incarnation {}",
                     node.id, process.incarnation.number
                 ));
-                self.checkers.logs_recovered(&process.logs);
+                self.checkers.logs_recovered(node.id, &process.logs);
                 node.process = Some(process);
                 self.counts.registry.compacted_starts +=
                     u64::from(self.plan.registry.is_some() && has_compacted_schemas(node));
@@ -604,6 +604,7 @@ impl World {
         };
         self.counts.exits += 1;
         let incarnation = process.incarnation;
+        self.checkers.logs_closed(node.id, &process.logs);
         // Destructors must not be able to write to the disk.
         node.disk.stop_after(0);
         self.ended.push(Arc::downgrade(&process.broker.cluster));

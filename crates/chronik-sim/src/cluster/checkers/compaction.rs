@@ -51,14 +51,14 @@ impl Checkers {
             let text = format!(
                 "{key}: {value:?} was rejected as out of order, but its producer has no later record"
             );
-            self.report(Rule::Order, text);
+            self.report_unless_lost(key, Rule::Order, text);
         }
     }
 
     /// Checks that each record that consumers skipped was superseded by a later record with its key.
     pub(super) fn final_gaps(&mut self, key: PartitionKey, log_start_offset: i64, newest: &Newest) {
         let known = self.known.get(&key).cloned().unwrap_or_default();
-        for (from, to) in self.skipped.remove(&key).unwrap_or_default() {
+        for (from, to) in self.skipped.get(&key).cloned().unwrap_or_default() {
             let missed = known
                 .range(from.max(log_start_offset)..to.max(log_start_offset))
                 .find(|(offset, value)| !newest.is_superseded(**offset, **value));
@@ -66,7 +66,7 @@ impl Checkers {
                 let text = format!(
                     "{key}: {value:?} at offset {offset} is the latest record of its key, but was skipped"
                 );
-                self.report(Rule::Skips, text);
+                self.report_unless_lost(key, Rule::Skips, text);
                 return;
             }
         }
@@ -77,7 +77,7 @@ type Record = (Option<Bytes>, Option<Bytes>);
 
 /// Describes a difference between two replicas of a compacted log, from offset `begin` on: different records at the
 /// same offset, or different latest offsets of a key. A deleted key counts as missing, because each replica drops its
-/// tombstones in its own time. A replica that still has a value for such a key differs. In a lossy history, a replica may
+/// tombstones in its own time. A replica that still has a value for such a key differs. After a loss, a replica may
 /// have compacted a record in favour of one that is lost since, so only the first comparison applies.
 pub(super) fn difference(one: &[Stored], other: &[Stored], begin: i64, is_lossy: bool) -> Option<String> {
     let (one, other) = (records(one, begin), records(other, begin));

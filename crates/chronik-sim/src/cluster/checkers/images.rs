@@ -6,7 +6,7 @@ use chronik_metadata::{MetadataImage, PartitionImage};
 use chronik_types::{PartitionIndex, TopicId};
 
 use super::super::effects::{Incarnation, node_id};
-use super::{Checkers, Rule};
+use super::{Checkers, PartitionKey, Rule};
 
 impl Checkers {
     pub(super) fn partition_image(
@@ -48,6 +48,10 @@ impl Checkers {
         } else {
             None
         };
+        let assigned = before.filter(|(_, before)| !before.replicas.is_empty());
+        if state.leader.zip(assigned).is_some_and(|(leader, (_, before))| !before.isr.contains(&leader)) {
+            self.records_lost(PartitionKey { topic, partition: index.get() });
+        }
         if let Some(what) = what {
             self.report(Rule::Images, format!("{}-{index} on node {node}: {what}: {state:?}", name()));
         }

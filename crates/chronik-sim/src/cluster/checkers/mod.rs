@@ -6,6 +6,7 @@ mod compaction;
 mod groups;
 mod heartbeat_groups;
 mod images;
+mod lost_records;
 mod mirrors;
 mod periodic;
 mod reassignments;
@@ -388,6 +389,7 @@ pub(super) struct Checkers {
     mirror_copies: BTreeMap<(TopicId, PartitionIndex, NodeId), (i64, NodeId)>,
     /// The double faults that were recognized.
     pub(super) double_faults: DoubleFaultCounts,
+    lost: lost_records::LostRecords,
     watermarks: BTreeMap<(u64, PartitionKey, LeaderEpoch), (i64, i64)>,
     leaders: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), NodeId>,
     partitions: BTreeMap<(TopicId, PartitionIndex, i32), Arc<PartitionImage>>,
@@ -447,7 +449,7 @@ impl Checkers {
 
     /// Reports a violation. Only the first is kept, because later ones may be its consequences.
     pub(super) fn report(&mut self, rule: Rule, text: String) {
-        if self.is_ok() && self.only.is_none_or(|only| only == rule) && !self.remote.suspends(rule) {
+        if self.is_ok() && self.only.is_none_or(|only| only == rule) {
             self.finding = Some(Finding { rule, text });
         }
     }

@@ -94,8 +94,11 @@ impl Checkers {
                              member {member} ends at {end}",
                             node.id
                         );
-                        self.report(Rule::InSync, text);
-                        return;
+                        self.report_unless_lost(
+                            PartitionKey { topic_id: topic.id, index }.into(),
+                            Rule::InSync,
+                            text,
+                        );
                     }
                 }
             }

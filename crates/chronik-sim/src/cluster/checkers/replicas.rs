@@ -68,7 +68,7 @@ impl Checkers {
                 && !self.is_compacted
                 && let Some(text) = log.as_ref().and_then(|log| aborts::find_mismatch(log, &stored))
             {
-                self.report(Rule::Transactions, format!("{name} on node {id}: {text}"));
+                self.report_unless_lost(key, Rule::Transactions, format!("{name} on node {id}: {text}"));
             }
             let (begin, stored) = match log {
                 Some(log) => self.with_evicted(nodes, key, &log, stored),
@@ -88,12 +88,9 @@ impl Checkers {
             };
             let begin = begin.max(*other_begin);
             if self.is_compacted {
-                if let Some(text) = compaction::difference(
-                    &stored,
-                    batches,
-                    begin,
-                    self.is_lossy() && !topic.name.starts_with("__"),
-                ) {
+                if let Some(text) =
+                    compaction::difference(&stored, batches, begin, self.has_lost_records(key))
+                {
                     self.report(Rule::SameBytes, format!("{name} on nodes {id} and {other}: {text}"));
                 }
                 continue;

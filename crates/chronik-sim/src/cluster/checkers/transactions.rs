@@ -109,9 +109,8 @@ impl Checkers {
 
     /// Checks the final outcome of all transactions.
     pub(super) fn final_transactions(&mut self) {
-        let history = std::mem::take(&mut self.transactions);
-        if let Some(text) = history.find_violation() {
-            self.report(Rule::Transactions, text);
+        if let Some(text) = self.transactions.find_violation() {
+            self.report_unless_output_lost(text);
         }
     }
 }

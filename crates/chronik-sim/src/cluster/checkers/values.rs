@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use chronik_log::LogManager;
 use chronik_metadata::MetadataImage;
-use chronik_types::TopicId;
+use chronik_types::{NodeId, TopicId};
 
 use super::{Checkers, PartitionKey, Rule, Value};
 
@@ -42,7 +42,7 @@ impl Checkers {
         let known = *self.known.entry(key).or_default().entry(offset).or_insert(value);
         if known != value {
             let text = format!("{key} offset {offset} was {known:?}, but {value:?} is {how} there");
-            self.report(Rule::OneValue, text);
+            self.report_unless_lost(key, Rule::OneValue, text);
         }
     }
 
@@ -89,7 +89,8 @@ impl Checkers {
 
     /// If committed records may be lost, lets a partition start after the first segments that a recovery has reported as
     /// lost. An unclean election may choose that replica (ADR 61).
-    pub(in crate::cluster) fn logs_recovered(&mut self, logs: &LogManager) {
+    pub(in crate::cluster) fn logs_recovered(&mut self, node: NodeId, logs: &LogManager) {
+        self.compare_recovered(node, logs);
         for log in logs.logs() {
             let (name, start) = (log.topic_partition(), log.log_start_offset());
             if !self.is_lossy() || log.hole().is_none_or(|hole| start <= hole) {
@@ -162,9 +163,9 @@ impl Checkers {
     ) {
         if !self.may_start_at(key, log_start_offset) {
             let text = format!("{key} starts at {log_start_offset}, beyond any requested deletion");
-            self.report(Rule::Acknowledged, text);
+            self.report_unless_lost(key, Rule::Acknowledged, text);
         }
-        let acknowledged = self.acknowledged.remove(&key).unwrap_or_default();
+        let acknowledged = self.acknowledged.get(&key).cloned().unwrap_or_default();
         let newest = self.newest(found);
         for (offset, value) in acknowledged.range(log_start_offset..) {
             match found.get(offset) {
@@ -174,7 +175,7 @@ impl Checkers {
                     let text = format!(
                         "{key} offset {offset}: {value:?} was acknowledged, but the log has {other:?}"
                     );
-                    self.report(Rule::Acknowledged, text);
+                    self.report_unless_lost(key, Rule::Acknowledged, text);
                     break;
                 }
             }
@@ -201,7 +202,7 @@ impl Checkers {
                     "{key}: record {} of producer {} at offset {offset} comes after its record {number} at {at}",
                     value.number, value.producer
                 );
-                self.report(Rule::Order, text);
+                self.report_unless_lost(key, Rule::Order, text);
                 break;
             }
         }
@@ -211,7 +212,11 @@ impl Checkers {
             !is_there && !self.may_be_gone(key, log_start_offset, *value, found)
         });
         if let Some(value) = missing {
-            self.report(Rule::Acknowledged, format!("{key}: {value:?} was acknowledged, but is missing"));
+            self.report_unless_lost(
+                key,
+                Rule::Acknowledged,
+                format!("{key}: {value:?} was acknowledged, but is missing"),
+            );
         }
     }
 

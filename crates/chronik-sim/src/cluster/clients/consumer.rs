@@ -341,8 +341,8 @@ impl Consumer {
                 return;
             }
             // An unclean election may have lost the first records.
-            if context.checkers.is_lossy() {
-                expected = expected.max(*offset);
+            if expected < *offset && context.checkers.attribute_to_loss(key) {
+                expected = *offset;
             }
             if *offset != expected {
                 let text = format!("{key}: expected offset {expected}, but read {offset}");
@@ -382,7 +382,7 @@ impl Consumer {
             return;
         }
         let Some(position) = self.out_of_range.remove(&key) else { return };
-        if part.offset <= position && !context.checkers.is_lossy() {
+        if part.offset <= position && !context.checkers.attribute_to_loss(key) {
             // As in Kafka, the log start offset is persisted only with the next checkpoint, so a power loss can bring
             // deleted records back.
             if !context.checkers.may_start_at(key, position + 1) {
@@ -396,7 +396,7 @@ impl Consumer {
         }
         if !context.checkers.may_start_at(key, part.offset) {
             let text = format!("{key} starts at {}, beyond any requested deletion", part.offset);
-            context.checkers.report(Rule::Skips, text);
+            context.checkers.report_unless_lost(key, Rule::Skips, text);
         }
         self.positions.insert(key, part.offset);
     }

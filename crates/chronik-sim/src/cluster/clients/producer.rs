@@ -347,9 +347,13 @@ impl Producer {
                 return;
             }
             // Earlier batches are lost. The application starts over with a new producer.
-            _ if is_rejected && context.checkers.is_lossy()
+            _ if is_rejected && context.checkers.attribute_to_loss(partition)
                 || queue.is_blocked && self.is_impatient && self.is_finishing =>
             {
+                // The batches that it gives up may still arrive, after those of the new producer.
+                for (&(topic, partition), _) in self.queues.iter().filter(|(_, it)| !it.batches.is_empty()) {
+                    context.checkers.records_lost(PartitionKey { topic, partition });
+                }
                 (self.id, self.queues, self.sent) = Default::default();
                 return;
             }

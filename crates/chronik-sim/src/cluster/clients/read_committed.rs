@@ -182,7 +182,10 @@ impl ReadCommittedConsumer {
                     .value
                     .and_then(Value::decode)
                     .ok_or("a record has a value that no producer wrote")?;
-                context.checkers.attempt_is_read(partition, Attempt::of(value))?;
+                if let Err(text) = context.checkers.attempt_is_read(partition, Attempt::of(value)) {
+                    context.checkers.report_unless_output_lost(format!("{OUTPUT_TOPIC}-{partition}: {text}"));
+                    return Ok(());
+                }
                 context.counts.read += 1;
             }
             next_offset = next_offset.max(last_offset.get() + 1);

@@ -124,6 +124,7 @@ impl World {
         if link.destination.plan.remote.is_some() {
             link.destination.checkers.follow_deletions(&self.checkers);
         }
+        link.destination.checkers.inherit_losses(&self.checkers);
         link.destination.logged.clone_from(&self.logged);
         link.destination.run_until(self.now_ms);
         self.report_destination(&mut link);

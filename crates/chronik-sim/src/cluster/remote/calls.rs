@@ -230,6 +230,9 @@ impl World {
         if let Some(writes) = self.bucket.writes.as_mut().filter(|_| operation.is_write() && result.is_ok()) {
             writes.push(operation.clone());
         }
+        if operation.is_write() && result.is_ok() && self.is_wrong_bucket_mounted() {
+            self.checkers.table_file_diverged(operation.key());
+        }
         let is_late = !self.bucket.waiting.contains_key(&id) || self.process(Some(incarnation)).is_none();
         let (faults, counts) = (self.bucket_faults(), &mut self.counts.remote);
         counts.late_writes += u64::from(is_late && operation.is_write());

@@ -1,4 +1,4 @@
-//! The Iceberg tables of a history with `--tables`: their parameters, their keys and their statistics.
+//! The Iceberg tables of a history: their parameters, their keys and their statistics.
 
 mod avro;
 pub(super) mod files;

@@ -95,7 +95,7 @@ impl World {
     /// Checks TABLE-4, that all tables catch up, and TABLE-5. A failing table has kept failing so far, so producers, uploads
     /// and evictions have converged without it.
     pub(in crate::cluster) fn wait_for_tables(&mut self) {
-        if self.plan.tables.is_none() || self.checkers.tables.is_disturbed || !self.checkers.is_ok() {
+        if self.plan.tables.is_none() || !self.checkers.is_ok() {
             return;
         }
         for table in self.tables().iter().filter(|table| table.mode == OFF) {
@@ -118,20 +118,11 @@ impl World {
         });
     }
 
-    /// Whether the topic's uploads were turned off concurrently with turning its table on. Both changes are then valid,
-    /// and the table pauses.
-    fn has_conflict(&self, table: &Table) -> bool {
-        let Some(image) = self.checkers.newest_image() else { return false };
-        let topic = ConfigResource::Topic(Arc::clone(&table.name));
-        image.config(&topic, "remote.backup.enable") == Some("false")
-            || image.config(&topic, "remote.log.copy.disable") == Some("true")
-    }
-
     /// Runs until no table that is on and can reach the bucket is missing anything.
     fn wait_for_each(&mut self, rule: Rule, missing: impl Fn(&Self, &Table) -> Option<String>) {
         let mut tables = self.tables();
         tables.retain(|table| table.mode != OFF && self.table_faults.failing != Some(table.id));
-        tables.retain(|table| !self.has_conflict(table));
+        tables.retain(|table| self.checkers.tables.is_checked(table.id));
         for table in &tables {
             if let Some(text) = self.run_while(CATCH_UP_MS_MAX, |world| missing(world, table)) {
                 let status = self.status_of(table).map(|status| TableStatus { summary: None, ..status });

@@ -21,6 +21,9 @@ impl World {
         mut operation: Operation,
     ) -> Operation {
         let Some(id) = table_of(operation.key()) else { return operation };
+        if bug == PlantedBug::LoseRowsAfterRemount && self.is_remounted() {
+            return self.alter_table_operation(PlantedBug::LoseAppendedRows, operation);
+        }
         let mut objects = self.bucket.store().objects();
         match (bug, &mut operation) {
             (

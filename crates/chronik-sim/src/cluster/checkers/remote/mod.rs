@@ -20,14 +20,10 @@ use chronik_types::PartitionIndex;
 
 use super::super::remote::RemotePlan;
 use super::super::remote::contents::{Catalog, Contents, Record};
-use super::{Checkers, PartitionKey, Rule};
+use super::{Checkers, PartitionKey};
 
 pub(in crate::cluster) use checkpoints::is_checkpoint;
 pub(super) use reads::decided_records;
-
-/// The rules that do not hold if committed records may be lost.
-const LOSSY_RULES: [Rule; 6] =
-    [Rule::Acknowledged, Rule::OneValue, Rule::Order, Rule::Skips, Rule::InSync, Rule::Transactions];
 
 /// What was uploaded of one partition.
 #[derive(Default)]
@@ -75,14 +71,6 @@ pub(in crate::cluster) struct RemoteHistory {
 }
 
 impl RemoteHistory {
-    pub(super) fn is_lossy(&self) -> bool {
-        self.is_lossy
-    }
-
-    pub(super) fn suspends(&self, rule: Rule) -> bool {
-        self.is_lossy() && LOSSY_RULES.contains(&rule)
-    }
-
     /// Records that a tiered replica starts at an offset because it has lost the earlier segments, not by eviction.
     pub(super) fn first_segments_lost(&mut self, key: PartitionKey, start: i64) {
         let uploads = self.uploads.entry(key).or_default();
@@ -97,7 +85,7 @@ impl RemoteHistory {
 impl Checkers {
     /// Whether committed records may be lost in this history.
     pub(in crate::cluster) fn is_lossy(&self) -> bool {
-        self.remote.is_lossy()
+        self.remote.is_lossy
     }
 
     /// The newest image that any node has applied, in a history with remote storage.

@@ -41,7 +41,7 @@ impl Checkers {
     /// Checks the error `OFFSET_OUT_OF_RANGE` for an offset that a leader has returned before.
     pub(in crate::cluster) fn out_of_range(&mut self, image: &MetadataImage, key: PartitionKey, offset: i64) {
         let is_uploaded = image.remote_head(key.into()).is_some_and(|head| offset < head.end_offset());
-        if (is_uploaded || !self.is_lossy()) && !self.may_start_at(key, offset + 1) {
+        if !self.may_start_at(key, offset + 1) && (is_uploaded || !self.attribute_to_loss(key)) {
             let text = format!("{} offset {offset} is retained, but out of range", self.name_of(key));
             self.report(Rule::RemoteReads, text);
         }
@@ -94,13 +94,13 @@ impl Checkers {
         let mut records = decided_records(&stored);
         records.retain(|(offset, _)| start <= *offset);
         // If a marker was lost before its upload, only the object's trailer has the outcome of an evicted transaction.
-        if self.is_lossy() || self.remote.plan.as_ref().is_some_and(|plan| plan.origin.is_some()) {
+        if self.has_lost_records(key) || self.remote.plan.as_ref().is_some_and(|plan| plan.origin.is_some()) {
             for (offset, record) in records.iter_mut().filter(|(offset, _)| *offset < local_start) {
                 record.is_aborted = uploads.records.get(offset).map_or(record.is_aborted, |it| it.is_aborted);
             }
         }
         // A leader that has lost a marker and skipped its transaction cannot end it for its followers (ADR 61).
-        let (is_lossy, mut double_faults) = (self.is_lossy(), self.double_faults);
+        let (is_lossy, mut double_faults) = (self.has_lost_records(key), self.double_faults);
         let mut lacks_marker = |offset: Offset| {
             let is_lost = is_lossy && follows_leader_without(nodes, log, offset);
             if is_lost {

@@ -35,6 +35,7 @@ impl Checkers {
     pub(in crate::cluster) fn restored_from(&mut self, lost: &mut Self, store: &MemoryBucket) {
         let Some(checkpoint) = lost.newest_checkpoint() else { return };
         self.expect_offsets(lost, &checkpoint, store);
+        self.inherit_losses(lost);
         self.producer_ids = std::mem::take(&mut lost.producer_ids);
         self.tables = std::mem::take(&mut lost.tables);
         self.tables.restore(&checkpoint, lost.newest_image().map_or(0, |image| image.remote_generation()));
@@ -52,7 +53,7 @@ impl Checkers {
             let contents = self.remote.catalog.read(store, stored_key, head).unwrap_or_default();
             let records: BTreeMap<_, _> = contents.records(start).cloned().collect();
             let mut known = lost.known.remove(&key).unwrap_or_default();
-            known.retain(|offset, _| *offset < head.end_offset() && !lost.is_lossy());
+            known.retain(|offset, _| *offset < head.end_offset() && !lost.has_lost_records(key));
             if topic.name.starts_with('t') {
                 let values =
                     records.iter().filter_map(|(at, it)| Some((*at, Value::decode(it.value.as_ref()?)?)));

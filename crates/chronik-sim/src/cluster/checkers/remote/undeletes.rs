@@ -38,12 +38,14 @@ impl Checkers {
         let found = image.deleted_topics().find_map(|it| Some((it, it.undeleted_as?.get())));
         let Some((deleted, new_id)) = found.filter(|_| !self.remote.undeletion.is_seen) else { return };
         self.remote.undeletion.is_seen = true;
-        let is_complete = missing(deleted).is_empty() && !self.is_lossy();
+        let is_complete = missing(deleted).is_empty();
         for (partition, stored) in (0..).zip(&deleted.partitions) {
             let [old, new] = [deleted.topic_id.get(), new_id].map(|topic| PartitionKey { topic, partition });
             let (offsets, before) = (stored.offsets(), self.remote.undeletion.before.get(&old).copied());
             if !self.may_start_at(old, offsets.start)
-                || is_complete && before.is_some_and(|(end, _)| offsets.end < end)
+                || is_complete
+                    && before.is_some_and(|(end, _)| offsets.end < end)
+                    && !self.attribute_to_loss(old)
             {
                 self.report(Rule::Undeletes, format!("{old} is undeleted with only the offsets {offsets:?}"));
             }
@@ -53,7 +55,8 @@ impl Checkers {
                     .offsets
                     .insert(partition, commit.min(offsets.end)..=commit.clamp(offsets.start, offsets.end));
             }
-            let mut known = self.known.get(&old).filter(|_| !self.is_lossy()).cloned().unwrap_or_default();
+            let mut known =
+                self.known.get(&old).filter(|_| !self.has_lost_records(old)).cloned().unwrap_or_default();
             known.retain(|offset, _| *offset < offsets.end);
             self.known.insert(new, known);
             let mut uploads = Uploads {

@@ -172,7 +172,7 @@ impl Checkers {
             return;
         }
         let has_tombstones = self.names.get(&key.topic).is_some_and(|name| name == KEYS_TOPIC);
-        let Some(known) = self.known.get(&key).filter(|_| !self.remote.is_lossy()) else { return };
+        let Some(known) = self.known.get(&key).filter(|_| !self.has_lost_records(key)) else { return };
         let found: BTreeMap<_, _> =
             records.filter_map(|(offset, it)| Some((it.key.as_deref()?, *offset))).collect();
         let written = known.range(offsets.clone()).map(|(offset, value)| {

@@ -13,6 +13,7 @@ use chronik_types::TopicId;
 
 use self::rows::Source;
 use super::{Checkers, Finding, Rule};
+use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::effects::Incarnation;
 use crate::cluster::remote::contents::Contents;
 use crate::cluster::tables::files::{self, Decoded, Objects, Rows, key_of};
@@ -50,8 +51,8 @@ impl fmt::Display for Version {
 #[derive(Default)]
 pub(in crate::cluster) struct TableHistory {
     pub(in crate::cluster) plan: Option<TablePlan>,
-    /// Whether a mistake has replaced the bucket, or a clone has written to a table. Only TABLE-6 holds then.
-    pub(in crate::cluster) is_disturbed: bool,
+    /// The tables with [`DoubleFault::DivergedTable`].
+    diverged: BTreeSet<TopicId>,
     /// The tables whose rebuild was requested.
     pub(in crate::cluster) rebuilt: BTreeSet<TopicId>,
     pub(in crate::cluster) counts: TableCounts,
@@ -72,8 +73,8 @@ pub(in crate::cluster) struct TableHistory {
 }
 
 impl TableHistory {
-    fn is_checked(&self) -> bool {
-        self.plan.is_some() && !self.is_disturbed
+    pub(in crate::cluster) fn is_checked(&self, id: TopicId) -> bool {
+        self.plan.is_some() && !self.diverged.contains(&id)
     }
 
     fn first_id(&self, id: TopicId) -> TopicId {
@@ -88,7 +89,8 @@ impl TableHistory {
         contents: &Contents,
         may_lack_records: bool,
     ) {
-        if self.is_checked() && image.topic_by_id(key.topic_id).is_some_and(|it| !it.name.starts_with('_')) {
+        if self.plan.is_some() && image.topic_by_id(key.topic_id).is_some_and(|it| !it.name.starts_with('_'))
+        {
             let undeleted =
                 image.deleted_topics().filter_map(|it| Some((it.undeleted_as?.get(), it.topic_id.get())));
             self.first_ids.extend(undeleted);
@@ -166,6 +168,14 @@ impl TableHistory {
 }
 
 impl Checkers {
+    /// Records that a mistake has lost, misplaced or changed an object, and stops checking its table, if it has one.
+    pub(in crate::cluster) fn table_file_diverged(&mut self, key: &str) {
+        if let Some(id) = table_of(key) {
+            self.tables.diverged.insert(id);
+            self.double_faults.recognize(DoubleFault::DivergedTable);
+        }
+    }
+
     /// Checks an object that the bucket has stored, if it is a version of a table.
     pub(in crate::cluster) fn table_file_written(
         &mut self,
@@ -175,7 +185,7 @@ impl Checkers {
         wall_ms: i64,
     ) {
         let tables = &mut self.tables;
-        let Some((id, number)) = version_at(key).filter(|_| tables.is_checked()) else { return };
+        let Some((id, number)) = version_at(key).filter(|(id, _)| tables.is_checked(*id)) else { return };
         if tables.newest.get(&id).is_some_and(|newest| number <= newest.metadata.state.version) {
             // A deposed writer, or a late request, has recreated a deleted version.
             tables.counts.stale_versions += 1;
@@ -209,7 +219,7 @@ impl Checkers {
     pub(in crate::cluster) fn table_files_deleted(&mut self, keys: &[String]) {
         for key in keys {
             let tables = &mut self.tables;
-            let Some(id) = table_of(key).filter(|_| tables.is_checked()) else { continue };
+            let Some(id) = table_of(key).filter(|id| tables.is_checked(*id)) else { continue };
             let Some(version) = tables.newest.get(&id) else { continue };
             tables.counts.deleted += 1;
             let text = if version.needed_keys().any(|needed| needed == key) {

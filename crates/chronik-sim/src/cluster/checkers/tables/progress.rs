@@ -16,8 +16,7 @@ impl TableHistory {
     /// Whether a table has a reason to pause: its mode has changed, or it has read records that a restore has lost.
     /// It cannot rule that out if compaction has removed the last one.
     pub(in crate::cluster) fn may_pause(&self, table: &Table) -> bool {
-        // A failed rebuild of a table that does not exist yet leaves a file without metadata, and must be repeated.
-        let Some(version) = self.newest.get(&table.id) else { return self.rebuilt.contains(&table.id) };
+        let Some(version) = self.newest.get(&table.id) else { return false };
         let (state, topic) = (&version.metadata.state, self.first_id(table.id));
         let mut ends = self.restored_ends.range((topic, 0)..=(topic, i32::MAX));
         (state.layout.mode == Mode::Text) != (table.mode == "text")

@@ -86,11 +86,9 @@ impl World {
         let mut has_checkpoint = false;
         for write in writes {
             self.trace.record(format_args!("{} CLONE {write}", self.now_ms));
-            if table_of(write.key()).is_some() {
-                self.checkers.tables.is_disturbed = true;
-                if clone.is_outdated {
-                    self.checkers.report(Rule::TableHolds, format!("an outdated clone sends {write}"));
-                }
+            self.checkers.table_file_diverged(write.key());
+            if clone.is_outdated && table_of(write.key()).is_some() {
+                self.checkers.report(Rule::TableHolds, format!("an outdated clone sends {write}"));
             }
             match write {
                 Operation::Delete { keys } => {

@@ -120,7 +120,7 @@ impl World {
         self.trace.record(format_args!("{} OPERATOR notices {mistake:?}", self.now_ms));
         self.operator.mistake.stage = Stage::Reverted;
         self.operator.clone = None;
-        if matches!(mistake, Mistake::Unmounted | Mistake::OlderCopyMounted) {
+        if mistake.is_mount() {
             self.exchange_buckets();
         }
         if let Some((range, _)) = &mut self.operator.mistake.misconfigured {
@@ -172,7 +172,24 @@ impl World {
         let aside = &mut self.operator.mistake.aside;
         std::mem::swap(aside, &mut *self.bucket.store.objects());
         self.checkers.objects_lost(&self.bucket.store, aside.clone());
-        self.checkers.tables.is_disturbed = true;
+        if !self.operator_plan().mistake.is_some_and(Mistake::is_mount) {
+            let present = self.bucket.store.objects();
+            for key in self.operator.mistake.aside.keys().filter(|key| !present.contains_key(*key)) {
+                self.checkers.table_file_diverged(key);
+            }
+        }
+    }
+
+    /// Whether writes reach a bucket that the right one will replace.
+    pub(in crate::cluster) fn is_wrong_bucket_mounted(&self) -> bool {
+        self.operator_plan().mistake.is_some_and(Mistake::is_mount)
+            && matches!(self.operator.mistake.stage, Stage::Made { .. })
+    }
+
+    /// Whether the right bucket has returned.
+    pub(in crate::cluster) fn is_remounted(&self) -> bool {
+        self.operator_plan().mistake.is_some_and(Mistake::is_mount)
+            && self.operator.mistake.stage == Stage::Reverted
     }
 
     /// Loses a random object that a head refers to.

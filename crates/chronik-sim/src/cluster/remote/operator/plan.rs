@@ -71,6 +71,11 @@ impl Mistake {
         matches!(self, Self::RestoreWithoutUrl | Self::RestoreWithOtherUrl)
     }
 
+    /// Whether it replaces the bucket only for a while.
+    pub(super) fn is_mount(self) -> bool {
+        matches!(self, Self::Unmounted | Self::OlderCopyMounted)
+    }
+
     /// Whether it concerns the settings of one node.
     pub(super) fn is_of_one_node(self) -> bool {
         self.is_in_restore() || matches!(self, Self::NoUrl | Self::OtherUrl | Self::OtherBucket)

@@ -1,0 +1,134 @@
+//! The evidence that a partition may have lost committed records, in a history whose topics allow that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_log::LogManager;
+use chronik_types::{NodeId, Offset};
+
+use super::{Checkers, PartitionKey, Rule};
+use crate::cluster::clients::OUTPUT_TOPIC;
+use crate::cluster::double_faults::DoubleFault;
+use crate::cluster::remote::UNDELETED_TOPIC;
+
+/// The end offset and the hole of each log.
+type Ends = BTreeMap<PartitionKey, (Offset, Option<Offset>)>;
+
+#[derive(Default)]
+pub(super) struct LostRecords {
+    /// By topic name and index, because a mirror has another topic id than its source.
+    partitions: BTreeSet<(String, i32)>,
+    /// The logs with which each node's last process exited.
+    ends: BTreeMap<NodeId, Ends>,
+}
+
+fn ends_of(logs: &LogManager) -> Ends {
+    let ends = logs.logs().into_iter().map(|log| {
+        let key = PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
+        (key, (log.log_end_offset(), log.hole()))
+    });
+    ends.collect()
+}
+
+impl Checkers {
+    /// Records evidence of a loss. The internal topics allow none.
+    pub(in crate::cluster) fn records_lost(&mut self, key: PartitionKey) {
+        if let Some(name) =
+            self.names.get(&key.topic).filter(|name| self.is_lossy() && !name.starts_with('_'))
+        {
+            self.lost.partitions.insert((name.clone(), key.partition));
+            if name == "t0" {
+                self.lost.partitions.insert((UNDELETED_TOPIC.to_owned(), key.partition));
+            }
+        }
+    }
+
+    /// Adds the evidence of a link's source, or of the cluster from which this one is restored.
+    pub(in crate::cluster) fn inherit_losses(&mut self, origin: &Self) {
+        self.lost.partitions.extend(origin.lost.partitions.iter().cloned());
+    }
+
+    /// Records the logs of a process that exits.
+    pub(in crate::cluster) fn logs_closed(&mut self, node: NodeId, logs: &LogManager) {
+        self.lost.ends.insert(node, ends_of(logs));
+    }
+
+    /// Records the logs that a node has not recovered as it left them.
+    pub(super) fn compare_recovered(&mut self, node: NodeId, logs: &LogManager) {
+        let (before, after) = (self.lost.ends.remove(&node).unwrap_or_default(), ends_of(logs));
+        for key in before.keys().chain(after.keys()).filter(|key| before.get(key) != after.get(key)) {
+            self.records_lost(*key);
+        }
+    }
+
+    pub(super) fn has_lost_records(&self, key: PartitionKey) -> bool {
+        self.names
+            .get(&key.topic)
+            .is_some_and(|name| self.lost.partitions.contains(&(name.clone(), key.partition)))
+    }
+
+    /// Whether any partition that transactions write to has lost records.
+    pub(in crate::cluster) fn has_lost_output(&self) -> bool {
+        self.lost.partitions.iter().any(|(name, _)| name == OUTPUT_TOPIC)
+    }
+
+    /// Attributes an anomaly to the loss of a partition's records, if there is evidence of one.
+    pub(in crate::cluster) fn attribute_to_loss(&mut self, key: PartitionKey) -> bool {
+        let is_lost = self.has_lost_records(key);
+        if is_lost {
+            self.double_faults.recognize(DoubleFault::LostRecords);
+        }
+        is_lost
+    }
+
+    /// Reports a violation that the loss of this partition's records would explain.
+    pub(in crate::cluster) fn report_unless_lost(&mut self, key: PartitionKey, rule: Rule, text: String) {
+        if !self.attribute_to_loss(key) {
+            self.report(rule, text);
+        }
+    }
+
+    /// The same for a transaction, which spans partitions.
+    pub(in crate::cluster) fn report_unless_output_lost(&mut self, text: String) {
+        if self.has_lost_output() {
+            self.double_faults.recognize(DoubleFault::LostRecords);
+        } else {
+            self.report(Rule::Transactions, text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::TopicId;
+
+    use super::*;
+    use crate::cluster::checkers::Value;
+
+    const LOST: PartitionKey = PartitionKey { topic: TopicId(1), partition: 0 };
+
+    fn violation_after_loss(act: impl Fn(&mut Checkers)) -> Option<Rule> {
+        let mut checkers = Checkers::default();
+        checkers.remote.is_lossy = true;
+        checkers.topic_created("t0", LOST.topic);
+        checkers.records_lost(LOST);
+        act(&mut checkers);
+        checkers.finding().map(|finding| finding.rule)
+    }
+
+    #[test]
+    fn loss_explains_a_replaced_record_only_in_its_partition() {
+        let replace = |key| {
+            violation_after_loss(|it| {
+                (0..2).for_each(|number| it.read(key, 0, Value { producer: 0, number, topic: LOST.topic }));
+            })
+        };
+        assert_eq!([LOST, PartitionKey { partition: 1, ..LOST }].map(replace), [None, Some(Rule::OneValue)]);
+    }
+
+    #[test]
+    fn loss_explains_neither_a_shared_producer_id_nor_a_record_in_the_wrong_topic() {
+        assert_eq!(violation_after_loss(|it| (0..2).for_each(|_| it.producer_id(7, 0))), Some(Rule::Order));
+        let foreign = Value { producer: 0, number: 0, topic: TopicId(2) };
+        assert_eq!(violation_after_loss(|it| it.read(LOST, 0, foreign)), Some(Rule::OneValue));
+    }
+}
