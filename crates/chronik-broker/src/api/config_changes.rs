@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_controller::ApiError;
-use chronik_metadata::MetadataImage;
-use chronik_types::ErrorCode;
+use chronik_metadata::{Command, CommandBatch, MetadataImage};
+use chronik_types::{ErrorCode, LogIndex};
 
 use crate::broker::Broker;
 use crate::config::{ConfigRequest, GroupCapacity, PlannedConfigs, is_condition, resource_type};
@@ -79,7 +79,7 @@ fn run_on(
         // A duplicate resource gets a single result, so that repetition cannot inflate the response.
         match by_resource.entry((kind, name)) {
             std::collections::btree_map::Entry::Vacant(entry) => {
-                order.push(entry.key().clone());
+                order.push((order.len(), entry.key().clone()));
                 entry.insert(Some(wanted));
             }
             std::collections::btree_map::Entry::Occupied(mut entry) => *entry.get_mut() = None,
@@ -88,15 +88,22 @@ fn run_on(
     let audit = ConfigAudit::of(&context);
     let permissions = broker.access_control.permissions(&context);
     let is_too_large = RESOURCES_PER_REQUEST_MAX < order.len();
-    // All resources of a request are validated against the same image.
+    // Topics inherit from brokers, so those are validated last, against the topics as this request leaves them.
+    order.sort_by_key(|(_, (kind, _))| *kind == resource_type::BROKER);
+    let (mut topic_commands, mut altered) = (Vec::new(), None);
     let mut proposals = Vec::new();
     let mut group_capacity = GroupCapacity::of(image);
-    let planned: Vec<Planned> = order
+    let planned: BTreeMap<usize, Planned> = order
         .into_iter()
-        .map(|(kind, name)| {
-            let key = (kind, name);
+        .map(|(position, key)| {
             let wanted = by_resource.remove(&key).flatten();
             let (kind, name) = key;
+            if kind == resource_type::BROKER && !topic_commands.is_empty() {
+                let batch = CommandBatch::new(std::mem::take(&mut topic_commands));
+                let index = LogIndex(image.applied_index().get() + 1);
+                altered = image.apply(index, image.applied_term(), &batch).ok().map(|it| it.image);
+            }
+            let image = altered.as_ref().unwrap_or(image);
             let plan = match wanted {
                 None => {
                     Err(ApiError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
@@ -119,6 +126,9 @@ fn run_on(
                         .and_then(|plan| group_capacity.reserve(&plan).map(|()| (plan, wanted)))
                 }
             };
+            if let (resource_type::TOPIC, Ok((PlannedConfigs::Changes(changes), _))) = (kind, &plan) {
+                topic_commands.extend(changes.iter().cloned().map(Command::from));
+            }
             let result = plan.map(|(plan, wanted)| match plan {
                 _ if validate_only => None,
                 PlannedConfigs::Changes(changes) if changes.is_empty() => None,
@@ -137,7 +147,7 @@ fn run_on(
                     None
                 }
             });
-            Planned { kind, name, result }
+            (position, Planned { kind, name, result })
         })
         .collect();
     let outcomes = Outcomes::new(
@@ -145,7 +155,7 @@ fn run_on(
         context,
         proposals.len(),
         Box::new(move |context, mut outcomes: Vec<Option<Result<(), ApiError>>>| {
-            let results = planned.into_iter().map(|planned| to_result(planned, &mut outcomes)).collect();
+            let results = planned.into_values().map(|planned| to_result(planned, &mut outcomes)).collect();
             finish(context, results);
         }),
     );

@@ -73,20 +73,37 @@ fn files(setup: &Setup) -> Vec<String> {
 
 /// Sets configs of a topic, or of all brokers. Returns the message of `INVALID_CONFIG`.
 fn configure(fixture: &Fixture, topic: &str, configs: &str) -> Option<String> {
+    configure_all(fixture, &[(topic, configs)]).remove(0)
+}
+
+fn configure_all(fixture: &Fixture, changes: &[(&str, &str)]) -> Vec<Option<String>> {
     let config = |(name, value): (&str, &str)| AlterableConfig {
         name: name.to_owned(),
         config_operation: 0,
         value: Some(value.to_owned()),
     };
-    let resources = vec![AlterConfigsResource {
+    let resource = |&(topic, configs): &(&str, &str)| AlterConfigsResource {
         resource_type: if topic.is_empty() { resource_type::BROKER } else { resource_type::TOPIC },
         resource_name: topic.to_owned(),
         configs: configs.split(' ').filter_map(|it| it.split_once('=')).map(config).collect(),
-    }];
+    };
+    let resources = changes.iter().map(resource).collect();
     let request = m::IncrementalAlterConfigsRequest { resources, validate_only: false };
-    let result = fixture.call::<_, m::IncrementalAlterConfigsResponse>(1, &request).responses.remove(0);
-    assert!([ErrorCode::None, ErrorCode::InvalidConfig].contains(&code(result.error_code)), "{result:?}");
-    (result.error_code != 0).then(|| result.error_message.unwrap())
+    let results = fixture.call::<_, m::IncrementalAlterConfigsResponse>(1, &request).responses;
+    let messages = results.into_iter().map(|result| {
+        assert!([ErrorCode::None, ErrorCode::InvalidConfig].contains(&code(result.error_code)), "{result:?}");
+        (result.error_code != 0).then(|| result.error_message.unwrap())
+    });
+    messages.collect()
+}
+
+#[test]
+fn one_request_cannot_give_a_table_a_conflict_through_a_broker_default() {
+    let (table, default) = ((TOPIC, "iceberg.mode=text"), ("", "log.retention.ms=1000"));
+    for changes in [[table, default], [default, table]] {
+        let messages = configure_all(&setup_in(TABLE_FORMAT, &[]).fixture, &changes);
+        assert_eq!(messages.iter().map(Option::is_some).collect::<Vec<_>>(), changes.map(|it| it == default));
+    }
 }
 
 #[test]
