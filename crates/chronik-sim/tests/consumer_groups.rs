@@ -16,7 +16,7 @@ fn check_share(share: u64) {
         if let Err(violation) = run(seed, None, false) {
             let found = &violation.finding;
             panic!(
-                "seed {seed}: {found}\nreplay with: cargo run -p chronik-sim -- consumer-groups --seeds {seed} --trace"
+                "seed {seed}: {found}\nreplay with: cargo run --bin chronik-sim -- consumer-groups --seeds {seed} --trace"
             );
         }
     }
