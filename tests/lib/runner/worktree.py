@@ -33,4 +33,4 @@ def run_detached(arguments: list[str]) -> NoReturn:
     print(f"Running in {directory}", flush=True)
     # A build in this checkout must not replace the binaries under test.
     os.environ.pop("CARGO_TARGET_DIR", None)
-    os.execv(directory / "scripts/test", [directory / "scripts/test", *arguments])
+    os.execv(directory / "scripts/test", [f"{directory}/scripts/test", *arguments])
