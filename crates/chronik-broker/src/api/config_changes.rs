@@ -88,9 +88,10 @@ fn run_on(
     let audit = ConfigAudit::of(&context);
     let permissions = broker.access_control.permissions(&context);
     let is_too_large = RESOURCES_PER_REQUEST_MAX < order.len();
-    // Topics inherit from brokers, so those are validated last, against the topics as this request leaves them.
+    // Topics inherit from brokers, so a broker's change comes last. It must be valid with and without this request's
+    // changes of topics, which may still fail.
     order.sort_by_key(|(_, (kind, _))| *kind == resource_type::BROKER);
-    let (mut topic_commands, mut altered) = (Vec::new(), None);
+    let (mut topic_commands, mut altered) = (Vec::new(), None::<MetadataImage>);
     let mut proposals = Vec::new();
     let mut group_capacity = GroupCapacity::of(image);
     let planned: BTreeMap<usize, Planned> = order
@@ -103,7 +104,6 @@ fn run_on(
                 let index = LogIndex(image.applied_index().get() + 1);
                 altered = image.apply(index, image.applied_term(), &batch).ok().map(|it| it.image);
             }
-            let image = altered.as_ref().unwrap_or(image);
             let plan = match wanted {
                 None => {
                     Err(ApiError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
@@ -120,6 +120,12 @@ fn run_on(
                             // Clients of the controller listener send the changes for all brokers to the controller.
                             let must_be_own = is_for_one && !context.connection.access.is_controller_listener;
                             if must_be_own { broker.cluster.configs.check_own_id(&name) } else { Ok(()) }
+                        })
+                        .and_then(|()| match &altered {
+                            Some(next) => {
+                                broker.cluster.configs.plan_for_client(next, kind, &name, &wanted).map(drop)
+                            }
+                            None => Ok(()),
                         })
                         .and_then(|()| broker.cluster.configs.plan_for_client(image, kind, &name, &wanted))
                         .and_then(|plan| check_registry_for(broker, image, &plan).map(|()| plan))
