@@ -73,7 +73,7 @@ pub enum DoubleFault {
     ///
     /// If a leader keeps asking it to retry after the cluster has converged, C11 waits for another minute.
     LostProducerState,
-    /// A mistake meets a table's writes: one reaches the wrong bucket, is lost with the bucket, or comes from a clone.
+    /// A mistake affects a table's writes: one reaches the wrong bucket, is lost with the bucket, or comes from a clone.
     ///
     /// Only TABLE-6 holds for that table.
     DivergedTable,

@@ -52,7 +52,7 @@ impl Checkers {
         self.lost.ends.insert(node, ends_of(logs));
     }
 
-    /// Records the logs that a node has not recovered as it left them.
+    /// Records the logs that differ after recovery.
     pub(super) fn compare_recovered(&mut self, node: NodeId, logs: &LogManager) {
         let (before, after) = (self.lost.ends.remove(&node).unwrap_or_default(), ends_of(logs));
         for key in before.keys().chain(after.keys()).filter(|key| before.get(key) != after.get(key)) {
@@ -61,9 +61,11 @@ impl Checkers {
     }
 
     pub(super) fn has_lost_records(&self, key: PartitionKey) -> bool {
-        self.names
-            .get(&key.topic)
-            .is_some_and(|name| self.lost.partitions.contains(&(name.clone(), key.partition)))
+        self.is_lossy()
+            && self
+                .names
+                .get(&key.topic)
+                .is_some_and(|name| self.lost.partitions.contains(&(name.clone(), key.partition)))
     }
 
     /// Whether any partition that transactions write to has lost records.
