@@ -3,7 +3,7 @@
 //! Commands modify a draft, which becomes an image only if every command succeeds, so a rejected batch has no effect.
 //! Commands make no decisions and read no clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_types::{BrokerEpoch, LogIndex, PartitionIndex, ProducerId, Term, TopicId};
@@ -111,6 +111,7 @@ impl MetadataImage {
             topics: BTreeMap::new(),
             names: BTreeMap::new(),
             touched: Touched::default(),
+            synced_topics: BTreeSet::new(),
         };
         let mut outputs = Vec::with_capacity(batch.commands.len());
         for (command_position, command) in batch.commands.iter().enumerate() {
@@ -202,6 +203,8 @@ pub(crate) struct Draft<'a> {
     /// The topic names that the batch has assigned (`Some`) or freed (`None`).
     pub(crate) names: BTreeMap<Arc<str>, Option<TopicId>>,
     pub(crate) touched: Touched,
+    /// The topics that `KeepSyncedReplicas` has named for the batch's registration.
+    pub(crate) synced_topics: BTreeSet<TopicId>,
 }
 
 impl Draft<'_> {

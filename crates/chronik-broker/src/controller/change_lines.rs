@@ -516,6 +516,8 @@ mod tests {
             leader: leader.map(NodeId),
             is_recovering: false,
             recovery_count: 0,
+            recovery_epoch: None,
+            reports: std::sync::Arc::default(),
             last_in_sync: None,
             moving: None,
             wanted: None,

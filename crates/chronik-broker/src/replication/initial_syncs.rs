@@ -287,6 +287,8 @@ mod tests {
             leader: Some(NodeId(1)),
             is_recovering: false,
             recovery_count: 0,
+            recovery_epoch: None,
+            reports: std::sync::Arc::default(),
             last_in_sync: None,
             moving: Some(Arc::new(Reassignment { origin, target, is_automatic: false })),
             wanted: None,

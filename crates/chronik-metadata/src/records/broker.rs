@@ -1,5 +1,6 @@
 //! Broker records: registration, fencing and controlled shutdown.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_types::{BrokerEpoch, NodeId};
@@ -148,11 +149,15 @@ impl Record for RegisterBroker {
             // An older disk also lacks the partitions for which its replacement was the last ISR member.
             let lacks_all = self.has_nothing || known.emptied_at.as_ref().is_some_and(is_older);
             let known_epoch = known.epoch;
-            draft.handle_lost_records(id, Some(known_epoch).filter(|_| lacks_all))?;
+            // A disk that has missed a registration may have missed records too.
+            let is_current = !lacks_all && of_disk == Some(known_epoch.get());
+            let synced = if is_current { std::mem::take(&mut draft.synced_topics) } else { BTreeSet::new() };
+            draft.handle_lost_records(id, Some(known_epoch).filter(|_| lacks_all), &synced)?;
             if let Some(epoch) = of_disk {
                 draft.handle_returned_disk(id, BrokerEpoch(epoch))?;
             }
         }
+        draft.remove_reports(id)?;
         let epoch = BrokerEpoch(i64::try_from(draft.next.applied_index.get()).unwrap_or(i64::MAX));
         // A broker still counts as emptied after a restart, unless it returns with an older disk.
         let emptied_at = match draft.next.registration(id) {

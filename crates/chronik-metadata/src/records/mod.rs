@@ -23,6 +23,7 @@ mod partition;
 mod producer_ids;
 mod quota;
 mod reassignment;
+mod recovery;
 mod remote;
 mod remote_flush;
 mod remote_head;
@@ -71,6 +72,7 @@ pub use partition::{AssignPartition, PartitionImage, SetPartitionLeader, UpdateI
 pub use producer_ids::AllocateProducerIds;
 pub use quota::{QuotaEntityMessage, QuotaMap, QuotaNameMessage, SetClientQuota};
 pub use reassignment::{Reassignment, SetReplicas};
+pub use recovery::{KeepSyncedReplicas, LogGap, LogReport, RECOVERY_FORMAT, ReportLog};
 pub use remote::{NoteCheckpoint, REMOTE_FORMAT, RemoteState, SetRemoteLocation, SetRemoteState};
 pub use remote_flush::{NoteFlush, ReportFlush};
 pub use remote_head::{
@@ -263,6 +265,11 @@ records! {
     format 13 {
         80 AddTable,
         81 RemoveTable,
+    }
+    // Also the recovery epoch of a partition.
+    format 14 {
+        90 ReportLog,
+        91 KeepSyncedReplicas,
     }
 }
 

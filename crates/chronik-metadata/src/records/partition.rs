@@ -21,7 +21,7 @@ use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionI
 use prost::Message;
 
 use super::reassignment::REPLICA_COUNT_FORMAT;
-use super::{PartitionKey, Reassignment, Record, SCHEMA_REGISTRY_FORMAT, split};
+use super::{LogReport, PartitionKey, RECOVERY_FORMAT, Reassignment, Record, SCHEMA_REGISTRY_FORMAT, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::snapshot::{SnapshotError, inconsistent};
@@ -102,6 +102,8 @@ impl Record for AssignPartition {
             leader: None,
             is_recovering: false,
             recovery_count: 0,
+            recovery_epoch: None,
+            reports: Arc::default(),
             last_in_sync: None,
             moving: None,
             wanted: self.wanted,
@@ -380,13 +382,22 @@ impl Draft<'_> {
     /// If it is the only replica known to have had all records, it stays in the ISR as the last known leader, because
     /// no candidate is better. A broker with an empty disk is the exception: the other replicas would truncate their
     /// logs to match it. For such a broker, `emptied` is the last broker epoch in which it had data.
+    ///
+    /// In the `synced` topics, it only loses its leaderships.
     pub(super) fn handle_lost_records(
         &mut self,
         node: NodeId,
         emptied: Option<BrokerEpoch>,
+        synced: &BTreeSet<TopicId>,
     ) -> Result<(), CommandError> {
         let is_affected = |state: &PartitionImage| state.isr.contains(&node) || state.elr.contains(&node);
-        self.change_partitions(is_affected, |partition| lose_replica(partition, node, emptied))
+        self.change_partitions(is_affected, |topic_id, partition| {
+            if synced.contains(&topic_id) {
+                end_leadership(partition, node)
+            } else {
+                lose_replica(partition, node, emptied)
+            }
+        })
     }
 
     /// Does the same for one replica, whose log directory has failed. The partition may no longer exist.
@@ -414,7 +425,7 @@ impl Draft<'_> {
     ) -> Result<(), CommandError> {
         self.change_partitions(
             |state| state.last_in_sync == Some(epoch),
-            |partition| {
+            |_, partition| {
                 partition.isr = Arc::new([node]);
                 partition.last_in_sync = None;
                 Some(true)
@@ -437,7 +448,7 @@ impl Draft<'_> {
     fn change_partitions(
         &mut self,
         is_affected: impl Fn(&PartitionImage) -> bool,
-        change: impl Fn(&mut PartitionImage) -> Option<bool>,
+        change: impl Fn(TopicId, &mut PartitionImage) -> Option<bool>,
     ) -> Result<(), CommandError> {
         let affected: Vec<(TopicId, Vec<PartitionIndex>)> = self
             .base
@@ -451,7 +462,7 @@ impl Draft<'_> {
         for (topic_id, partitions) in affected {
             for index in partitions {
                 self.change_partition(topic_id, index, None, |topic, partition| {
-                    change(partition).ok_or_else(|| CommandError::EpochExhausted {
+                    change(topic_id, partition).ok_or_else(|| CommandError::EpochExhausted {
                         topic: topic.to_owned(),
                         partition: index,
                     })
@@ -470,6 +481,7 @@ impl Draft<'_> {
         change: impl FnOnce(&str, &mut PartitionImage) -> Result<bool, CommandError>,
     ) -> Result<CommandOutput, CommandError> {
         let counts_recoveries = SCHEMA_REGISTRY_FORMAT <= self.base.format_version();
+        let has_recovery_epochs = RECOVERY_FORMAT <= self.base.format_version();
         let topic = self.topic_mut(topic_id)?;
         let name = Arc::clone(&topic.name);
         let slot = usize::try_from(index.get()).ok().and_then(|place| topic.partitions.get_mut(place));
@@ -483,10 +495,16 @@ impl Draft<'_> {
             return Err(CommandError::StalePartitionEpoch { topic, partition: index, proposed, current });
         }
         let partition = Arc::make_mut(slot);
-        let was_recovering = partition.is_recovering;
+        let (was_recovering, leader_epoch) = (partition.is_recovering, partition.leader_epoch);
         if change(&name, partition)? {
             if counts_recoveries && partition.is_recovering && !was_recovering {
                 partition.recovery_count = partition.recovery_count.wrapping_add(1);
+            }
+            if partition.leader_epoch != leader_epoch {
+                partition.reports = Arc::default();
+                if has_recovery_epochs && partition.is_recovering && partition.leader.is_some() {
+                    partition.recovery_epoch = Some(partition.leader_epoch);
+                }
             }
             // META-2.
             partition.partition_epoch =
@@ -505,7 +523,7 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
     let others = |nodes: &[NodeId]| -> Arc<[NodeId]> {
         nodes.iter().copied().filter(|other| *other != node).collect()
     };
-    let mut changed = partition.elr.contains(&node);
+    let mut changed = partition.remove_report(node) || partition.elr.contains(&node);
     partition.elr = others(&partition.elr);
     if partition.isr.contains(&node) {
         let in_sync = others(&partition.isr);
@@ -528,14 +546,18 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
             partition.is_recovering = true;
         }
     }
-    if partition.leader == Some(node) {
-        // Even if the node stays in the ISR, its next writes must belong to a new leader epoch.
+    Some(end_leadership(partition, node)? || changed)
+}
+
+/// Even if a node that has lost records stays in the ISR, its next writes must belong to a new leader epoch.
+fn end_leadership(partition: &mut PartitionImage, node: NodeId) -> Option<bool> {
+    let leads = partition.leader == Some(node);
+    if leads {
         partition.leader = None;
         partition.leader_epoch = LeaderEpoch(partition.leader_epoch.get().checked_add(1)?);
         partition.dropped = Arc::default();
-        changed = true;
     }
-    Some(changed)
+    Some(leads)
 }
 
 /// Lists up to this length are compared pairwise, which needs no allocation.
@@ -567,6 +589,11 @@ pub struct PartitionImage {
     pub is_recovering: bool,
     /// How many such recoveries have begun, from [`SCHEMA_REGISTRY_FORMAT`] on.
     pub recovery_count: u32,
+    /// The leader epoch of the last recovery's election, from [`RECOVERY_FORMAT`] on. Records of earlier epochs may
+    /// have been committed even if the leader lacks them.
+    pub recovery_epoch: Option<LeaderEpoch>,
+    /// What the replicas have reported about their logs since the partition lost its leader.
+    pub reports: Arc<[LogReport]>,
     /// Set if the ISR is empty because its last member returned with an empty disk: the broker epoch in which that
     /// member had all records. It identifies the old disk, which may still come back.
     pub last_in_sync: Option<BrokerEpoch>,
@@ -658,6 +685,10 @@ pub(super) struct PartitionMessage {
     is_automatic: bool,
     #[prost(uint32, tag = "14")]
     recovery_count: u32,
+    #[prost(int32, optional, tag = "15")]
+    recovery_epoch: Option<i32>,
+    #[prost(message, repeated, tag = "16")]
+    reports: Vec<LogReport>,
 }
 
 impl PartitionImage {
@@ -670,6 +701,8 @@ impl PartitionImage {
             leader: self.leader.map(NodeId::get),
             is_recovering: self.is_recovering,
             recovery_count: self.recovery_count,
+            recovery_epoch: self.recovery_epoch.map(LeaderEpoch::get),
+            reports: self.reports.to_vec(),
             last_in_sync: self.last_in_sync.map(BrokerEpoch::get),
             origin: self.moving.as_ref().map_or_else(Vec::new, |moving| numbers(&moving.origin)),
             target: self.moving.as_ref().map_or_else(Vec::new, |moving| numbers(&moving.target)),
@@ -701,6 +734,12 @@ impl PartitionImage {
             leader: message.leader.map(NodeId),
             is_recovering: message.is_recovering,
             recovery_count: message.recovery_count,
+            recovery_epoch: message.recovery_epoch.map(LeaderEpoch),
+            reports: if message.reports.is_empty() {
+                Arc::default()
+            } else {
+                message.reports.as_slice().into()
+            },
             last_in_sync: message.last_in_sync.map(BrokerEpoch),
             moving: (!moving.target.is_empty()).then(|| Arc::new(moving)),
             wanted: message.wanted,

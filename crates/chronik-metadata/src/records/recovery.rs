@@ -1,0 +1,148 @@
+//! The records with which replicas compare their logs before an election that may lose records (ADR 94).
+//!
+//! A report is part of its partition's state. It is removed when the leader epoch changes, its broker registers again,
+//! or its replica goes offline. So an election that expects a partition epoch fails if a report is no longer valid.
+
+use std::sync::Arc;
+
+use chronik_types::{BrokerEpoch, LeaderEpoch, NodeId, TopicId};
+use prost::Message;
+
+use super::{EpochStart, PartitionImage, PartitionKey, PartitionMessage, Record, TopicIdMessage};
+use crate::apply::{CommandOutput, Draft};
+use crate::error::CommandError;
+
+/// The format in which elections compare logs, and replicas set records aside.
+pub const RECOVERY_FORMAT: u32 = 14;
+
+/// Offsets that a log lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct LogGap {
+    /// The first one.
+    #[prost(int64, tag = "1")]
+    pub start_offset: i64,
+    /// The offset after the last one.
+    #[prost(int64, tag = "2")]
+    pub end_offset: i64,
+}
+
+/// The synced contents of a replica whose partition has no leader.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LogReport {
+    /// The replica's broker.
+    #[prost(int32, tag = "1")]
+    pub broker_id: i32,
+    /// The log start offset.
+    #[prost(int64, tag = "2")]
+    pub start_offset: i64,
+    /// The log end offset.
+    #[prost(int64, tag = "3")]
+    pub end_offset: i64,
+    /// The newest leader epochs that have records, in order.
+    #[prost(message, repeated, tag = "4")]
+    pub epochs: Vec<EpochStart>,
+    /// The lost offsets, in order. They may precede the start offset.
+    #[prost(message, repeated, tag = "5")]
+    pub gaps: Vec<LogGap>,
+}
+
+/// Adds or replaces a replica's report. An outdated one is ignored, so that it does not fail the rest of its batch.
+#[derive(Clone, PartialEq, Message)]
+pub struct ReportLog {
+    #[prost(message, required, tag = "1")]
+    partition: PartitionMessage,
+    #[prost(int32, tag = "2")]
+    leader_epoch: i32,
+    #[prost(int64, tag = "3")]
+    broker_epoch: i64,
+    #[prost(message, required, tag = "4")]
+    report: LogReport,
+}
+
+impl ReportLog {
+    /// Creates the command for a report that was made in these epochs.
+    pub fn new(
+        key: PartitionKey,
+        leader_epoch: LeaderEpoch,
+        broker_epoch: BrokerEpoch,
+        report: LogReport,
+    ) -> Self {
+        Self {
+            partition: key.into(),
+            leader_epoch: leader_epoch.get(),
+            broker_epoch: broker_epoch.get(),
+            report,
+        }
+    }
+}
+
+impl Record for ReportLog {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        let (key, node) = (self.partition.key(), NodeId(self.report.broker_id));
+        let exists = draft.base.topic_by_id(key.topic_id).and_then(|it| it.partition(key.index)).is_some();
+        if draft.broker(node, Some(self.broker_epoch))?.is_offline(key) || !exists {
+            return Ok(CommandOutput::Done);
+        }
+        draft.change_partition(key.topic_id, key.index, None, |_, partition| {
+            let is_new = partition.leader.is_none()
+                && partition.leader_epoch.get() == self.leader_epoch
+                && partition.replicas.contains(&node)
+                && partition.report_of(node) != Some(&self.report);
+            if is_new {
+                partition.remove_report(node);
+                partition.reports = partition.reports.iter().chain([&self.report]).cloned().collect();
+            }
+            Ok(is_new)
+        })
+    }
+}
+
+/// Precedes a registration after a reboot, in its batch. The broker has acknowledged only synced records of these
+/// topics, so their replicas stay in the ISR and the ELR.
+#[derive(Clone, PartialEq, Message)]
+pub struct KeepSyncedReplicas {
+    #[prost(message, repeated, tag = "1")]
+    topics: Vec<TopicIdMessage>,
+}
+
+impl KeepSyncedReplicas {
+    /// Creates the command for these topics.
+    pub fn new(topics: impl IntoIterator<Item = TopicId>) -> Self {
+        Self { topics: topics.into_iter().map(Into::into).collect() }
+    }
+}
+
+impl Record for KeepSyncedReplicas {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
+        draft.synced_topics = self.topics.iter().map(|topic| topic.get()).collect();
+        Ok(CommandOutput::Done)
+    }
+}
+
+impl PartitionImage {
+    /// What this replica has reported in the current leader epoch and its current broker epoch.
+    pub fn report_of(&self, node: NodeId) -> Option<&LogReport> {
+        self.reports.iter().find(|report| report.broker_id == node.get())
+    }
+
+    /// Returns whether this replica had a report.
+    pub(super) fn remove_report(&mut self, node: NodeId) -> bool {
+        let has_report = self.report_of(node).is_some();
+        if has_report {
+            let others = self.reports.iter().filter(|report| report.broker_id != node.get());
+            self.reports = others.cloned().collect::<Arc<_>>();
+        }
+        has_report
+    }
+}
+
+impl Draft<'_> {
+    /// Removes the reports of a broker's earlier process.
+    pub(super) fn remove_reports(&mut self, node: NodeId) -> Result<(), CommandError> {
+        let reported = self.base.leaderless().filter(|(_, _, state)| state.report_of(node).is_some());
+        for (topic, index, _) in reported {
+            self.change_partition(topic.id, index, None, |_, partition| Ok(partition.remove_report(node)))?;
+        }
+        Ok(())
+    }
+}
