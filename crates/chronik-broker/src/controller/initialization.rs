@@ -1,4 +1,4 @@
-//! The controller task's main loop, and the initial partition assignment by a new Raft leader.
+//! The initial partition assignment by a new Raft leader.
 //!
 //! | state | event | next state |
 //! |---|---|---|
@@ -20,7 +20,7 @@ use chronik_types::log_event::PROGRESS;
 use chronik_types::{MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
-use super::Controller;
+use super::{CHECK_MS, Controller};
 
 use super::log_lines::list;
 
@@ -31,9 +31,6 @@ const NODES_AWAITED_MS: u64 = 3_000;
 /// The least replication factor of `__meta` under Kafka's quorum settings. With their default of 1, stopping a broker
 /// would take a partition offline that the operator never created.
 const KRAFT_META_REPLICAS_MIN: i16 = 3;
-
-/// The polling interval, in milliseconds.
-const CHECK_MS: u64 = 50;
 
 /// The state of the initial partition assignment.
 #[derive(Debug, Default)]
@@ -60,53 +57,8 @@ enum Phase {
 }
 
 impl Controller {
-    /// Runs all controller work that is due. Returns when to run again unless the metadata changes first.
-    pub fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
-        let security = self.persist_secured_flag(now);
-        let directories = self.report_directories(now);
-        let fingerprint = self.record_fingerprint(now);
-        let gaps = self.check_gaps(now);
-        if !self.cluster.is_in_cluster() {
-            return [security, directories, fingerprint, gaps].into_iter().flatten().min();
-        }
-        let registration = self.check_registration(now, &self.cluster.metadata.image());
-        let withdrawn = self.withdraw(now);
-        let initialized = self.initialize(now);
-        // After a full outage, only a broker that has not returned still looks active. Elections wait until it sends a
-        // heartbeat or is fenced; otherwise it would be left as the only member of every ISR.
-        let elections = if self.unheard_brokers(&self.cluster.metadata.image()).is_empty() {
-            self.run_elections(now)
-        } else {
-            Some(now.monotonic.plus_ms(CHECK_MS))
-        };
-        let returned = self.return_coordinators(now);
-        let moved = self.complete_reassignments(now);
-        let balanced = self.balance(now);
-        let members = self.maintain_membership(now);
-        let quorum = self.maintain_quorum(now);
-        let finalized = self.finalize_automatically(now);
-        [
-            security,
-            directories,
-            fingerprint,
-            registration,
-            gaps,
-            withdrawn,
-            initialized,
-            elections,
-            returned,
-            moved,
-            balanced,
-            members,
-            quorum,
-            finalized,
-        ]
-        .into_iter()
-        .flatten()
-        .min()
-    }
-
-    fn initialize(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+    /// Advances the initial partition assignment. Returns when to run again.
+    pub(super) fn initialize(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
         let soon = Some(now.monotonic.plus_ms(CHECK_MS));
         if quorum.term < image.applied_term()

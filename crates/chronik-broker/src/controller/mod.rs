@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use chronik_metadata::{ConfigResource, Delta, MetadataImage};
-use chronik_types::{BrokerEpoch, LogIndex, NodeId, Term};
+use chronik_types::{BrokerEpoch, LogIndex, MonotonicMs, NodeId, Now, Term};
 
 use crate::cluster::Cluster;
 use crate::groups::Groups;
@@ -54,6 +54,9 @@ use membership::Membership;
 use quorum::QuorumMaintenance;
 use reassignments::Reassignments;
 pub(crate) use topic_creation::{CreationTrigger, MANAGED_SCHEMA_TOPIC_CONFIGS};
+
+/// The polling interval, in milliseconds.
+const CHECK_MS: u64 = 50;
 
 /// The state left by this node's earlier incarnations.
 pub(crate) struct RestartState {
@@ -117,6 +120,52 @@ impl Controller {
             has_registered: AtomicBool::new(false),
             is_registering: AtomicBool::new(false),
         }
+    }
+
+    /// Runs all controller work that is due. Returns when to run again unless the metadata changes first.
+    pub fn run(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        let security = self.persist_secured_flag(now);
+        let directories = self.report_directories(now);
+        let fingerprint = self.record_fingerprint(now);
+        let gaps = self.check_gaps(now);
+        if !self.cluster.is_in_cluster() {
+            return [security, directories, fingerprint, gaps].into_iter().flatten().min();
+        }
+        let registration = self.check_registration(now, &self.cluster.metadata.image());
+        let withdrawn = self.withdraw(now);
+        let initialized = self.initialize(now);
+        // After a full outage, only a broker that has not returned still looks active. Elections wait until it sends a
+        // heartbeat or is fenced; otherwise it would be left as the only member of every ISR.
+        let elections = if self.unheard_brokers(&self.cluster.metadata.image()).is_empty() {
+            self.run_elections(now)
+        } else {
+            Some(now.monotonic.plus_ms(CHECK_MS))
+        };
+        let returned = self.return_coordinators(now);
+        let moved = self.complete_reassignments(now);
+        let balanced = self.balance(now);
+        let members = self.maintain_membership(now);
+        let quorum = self.maintain_quorum(now);
+        let finalized = self.finalize_automatically(now);
+        [
+            security,
+            directories,
+            fingerprint,
+            registration,
+            gaps,
+            withdrawn,
+            initialized,
+            elections,
+            returned,
+            moved,
+            balanced,
+            members,
+            quorum,
+            finalized,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Sets the index and term of the metadata log's last entry at startup. Later entries are new, not replayed.
