@@ -2,15 +2,18 @@
 //!
 //! A leader comes from the ISR or the ELR (KIP-966), so no committed record is lost. An inactive broker is removed from
 //! the ISR unless it is the last member. In that case the partition stays leaderless until it returns, because no other
-//! replica is known to have all records.
+//! replica is known to have all records. If it may have lost records meanwhile, the logs are compared.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_metadata::{Command, MetadataImage, PartitionImage, PartitionRef, SetPartitionLeader, UpdateIsr};
+use chronik_metadata::{
+    Command, MetadataImage, PartitionImage, PartitionKey, PartitionRef, SetPartitionLeader, UpdateIsr,
+};
 use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
+use crate::log_comparison::{Awaited, Comparison, compares_logs};
 use crate::successors::{Failover, shortlist};
 
 /// The maximum number of partitions that one proposal changes. The next proposal handles the rest.
@@ -38,6 +41,8 @@ pub struct BrokerChanges {
     /// The brokers that are active in the image, but have sent no heartbeat since this controller was elected. They may
     /// be dead, so no ISR shrinks to only them.
     pub awaiting_heartbeat: BTreeSet<NodeId>,
+    /// The partitions whose elections no longer wait for brokers to report their logs.
+    pub overdue: BTreeSet<PartitionKey>,
 }
 
 /// The brokers that can be elected, and those that can only keep their leaderships.
@@ -47,6 +52,7 @@ struct Candidates<'a> {
     stopping: BTreeSet<NodeId>,
     returned: &'a BTreeMap<NodeId, MonotonicMs>,
     unheard: &'a BTreeSet<NodeId>,
+    overdue: &'a BTreeSet<PartitionKey>,
 }
 
 impl<'a> Candidates<'a> {
@@ -56,7 +62,14 @@ impl<'a> Candidates<'a> {
             let is_active = broker.is_active() && !changes.stopping.contains(&broker.id);
             if is_active { &mut active } else { &mut stopping }.insert(broker.id);
         }
-        Self { image, active, stopping, returned: &changes.returned, unheard: &changes.awaiting_heartbeat }
+        Self {
+            image,
+            active,
+            stopping,
+            returned: &changes.returned,
+            unheard: &changes.awaiting_heartbeat,
+            overdue: &changes.overdue,
+        }
     }
 }
 
@@ -126,16 +139,34 @@ fn elect(
                 && !state.is_copying(*node)
                 && !awaits_records(candidates.image, state, *node)
         };
-        let unclean = || any_replica(candidates.image, state, live).filter(may_lead);
+        let (image, key) = (candidates.image, PartitionKey { topic_id, index });
+        let comparison =
+            compares_logs(image, state).then_some(Comparison { image, key, state, online: live });
+        let awaited = match (candidates.overdue.contains(&key), rules.is_unclean_allowed) {
+            (true, _) => Awaited::None,
+            (false, true) => Awaited::Active,
+            (false, false) => Awaited::All,
+        };
+        let winner = |it: &Comparison<'_>, base| it.winner(base).filter(|_| it.is_complete(awaited));
+        let member = match &comparison {
+            Some(comparison) if state.is_recovering => clean.and_then(|base| winner(comparison, Some(base))),
+            Some(_) | None => clean,
+        };
+        let unclean = || {
+            comparison
+                .as_ref()
+                .map_or_else(|| any_replica(image, state, live), |it| winner(it, None))
+                .filter(may_lead)
+        };
         // A broker in controlled shutdown keeps leading until it exits if no other replica is in sync.
         let staying = || state.leader.filter(|leader| candidates.stopping.contains(leader));
-        let candidate = clean.or_else(staying).or_else(unclean);
+        let candidate = member.or_else(staying).or_else(unclean);
         if candidate != state.leader {
             let mut command = SetPartitionLeader::new(topic_id, index, candidate);
-            // An unclean leader becomes the only ISR member, and records that only other replicas had are lost.
-            command.unclean = clean.is_none() && candidate.is_some();
+            // A leader from outside the ISR and the ELR becomes the only member.
+            command.unclean = candidate.is_some() && candidate != clean;
             command.partition_epoch = Some(epoch.get());
-            failover.push_election(command.into(), &successors);
+            failover.push_election(command.into(), if candidate == clean { &successors } else { &[] });
             epoch = PartitionEpoch(epoch.get().saturating_add(1));
         }
     }

@@ -8,6 +8,7 @@ pub mod balance;
 pub mod configs;
 mod elections;
 mod fencing;
+mod log_comparison;
 mod placement;
 mod quorum;
 mod reassignment;
@@ -22,6 +23,7 @@ pub use api_error::ApiError;
 pub use chronik_metadata::{META_TOPIC, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 pub use elections::{BrokerChanges, TopicRules, elections, preferred_elections};
 pub use fencing::fencing_commands;
+pub use log_comparison::{REPORT_WAIT_MS, ReportDeadlines, compares_logs};
 pub use placement::{Placer, Replicas};
 pub use quorum::{
     ALIVE_TIMEOUT_MS, LEARNER_ACTIVE_MS, MemberStatus, NodeHealth, QuorumView, VOTER_OFFLINE_MS, next_change,

@@ -9,13 +9,14 @@ use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use thiserror::Error;
 
 use crate::elections::{any_replica, online_among};
+use crate::log_comparison::{Awaited, Comparison, compares_logs};
 
 /// The type of a requested election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
     /// The first replica, if it is in sync.
     Preferred,
-    /// For a leaderless partition, any active replica, preferably an in-sync one.
+    /// For a leaderless partition, an in-sync replica, or else the active one with the best log.
     Unclean,
 }
 
@@ -78,13 +79,21 @@ pub struct RequestedElections<'a> {
     /// A partition that is listed twice gets one election, and both entries succeed.
     planned: BTreeSet<(TopicId, PartitionIndex)>,
     commands: Vec<Command>,
+    awaits_reports: bool,
 }
 
 impl<'a> RequestedElections<'a> {
     /// Creates an empty plan.
     pub fn new(image: &'a MetadataImage, election: ElectionType) -> Self {
         let active = image.active_brokers().map(|broker| broker.id).collect();
-        Self { image, election, active, planned: BTreeSet::new(), commands: Vec::new() }
+        Self {
+            image,
+            election,
+            active,
+            planned: BTreeSet::new(),
+            commands: Vec::new(),
+            awaits_reports: false,
+        }
     }
 
     /// Plans the election of one partition.
@@ -104,6 +113,11 @@ impl<'a> RequestedElections<'a> {
         Ok(())
     }
 
+    /// Whether an active replica has not reported its log yet, so that a later plan may find a better leader.
+    pub fn awaits_reports(&self) -> bool {
+        self.awaits_reports
+    }
+
     /// The commands to propose.
     pub fn into_commands(self) -> Vec<Command> {
         self.commands
@@ -111,7 +125,7 @@ impl<'a> RequestedElections<'a> {
 
     /// Returns the new leader, and whether the election is unclean.
     fn leader_of(
-        &self,
+        &mut self,
         (topic_id, index): (TopicId, PartitionIndex),
         state: &PartitionImage,
     ) -> Result<(NodeId, bool), ElectionError> {
@@ -122,7 +136,11 @@ impl<'a> RequestedElections<'a> {
             let mut replicas = state.replicas.iter().copied();
             replicas.clone().find(in_sync).or_else(|| replicas.find(eligible))
         };
+        let must_compare = compares_logs(self.image, state)
+            && state.leader.is_none()
+            && (state.is_recovering || clean().is_none());
         match self.election {
+            ElectionType::Preferred if must_compare => Err(ElectionError::PreferredLeaderNotAvailable),
             ElectionType::Preferred => {
                 let preferred = state.replicas.first().copied();
                 if state.leader.is_some() && state.leader == preferred {
@@ -136,6 +154,14 @@ impl<'a> RequestedElections<'a> {
             ElectionType::Unclean => {
                 if state.leader.is_some() {
                     return Err(ElectionError::NotNeeded);
+                }
+                if must_compare {
+                    let key = PartitionKey { topic_id, index };
+                    let comparison = Comparison { image: self.image, key, state, online: &online };
+                    self.awaits_reports |= !comparison.is_complete(Awaited::Active);
+                    if let Some(winner) = comparison.winner(clean()).or_else(|| comparison.winner(None)) {
+                        return Ok((winner, Some(winner) != clean()));
+                    }
                 }
                 // A lost replica starts with an empty log, so it is the last resort.
                 let is_lost = |node: &NodeId| {

@@ -1,5 +1,6 @@
 //! The broker's interface to the metadata log.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_types::{ErrorCode, LogIndex, MonotonicMs, NodeId, Term};
@@ -53,6 +54,12 @@ pub trait MetadataLog: Send + Sync {
     /// lease of an unreplicated log never expires.
     fn contact_until(&self) -> MonotonicMs {
         MonotonicMs(u64::MAX)
+    }
+
+    /// On the leader, the unfenced brokers whose registered process has sent no heartbeat in this term. Each does so, or
+    /// is fenced, within the session timeout.
+    fn unheard_brokers(&self) -> BTreeSet<NodeId> {
+        BTreeSet::new()
     }
 
     /// The newest image that this node has applied.

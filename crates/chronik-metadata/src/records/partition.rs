@@ -383,7 +383,8 @@ impl Draft<'_> {
     /// no candidate is better. A broker with an empty disk is the exception: the other replicas would truncate their
     /// logs to match it. For such a broker, `emptied` is the last broker epoch in which it had data.
     ///
-    /// In the `synced` topics, it only loses its leaderships.
+    /// In the `synced` topics, it only loses its leaderships, unless it is the last member. Logs are then compared
+    /// anyway, which also covers a disk that has lost synced records.
     pub(super) fn handle_lost_records(
         &mut self,
         node: NodeId,
@@ -392,7 +393,7 @@ impl Draft<'_> {
     ) -> Result<(), CommandError> {
         let is_affected = |state: &PartitionImage| state.isr.contains(&node) || state.elr.contains(&node);
         self.change_partitions(is_affected, |topic_id, partition| {
-            if synced.contains(&topic_id) {
+            if synced.contains(&topic_id) && 1 < partition.isr.len().saturating_add(partition.elr.len()) {
                 end_leadership(partition, node)
             } else {
                 lose_replica(partition, node, emptied)

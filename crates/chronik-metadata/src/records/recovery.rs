@@ -38,7 +38,7 @@ pub struct LogReport {
     /// The log end offset.
     #[prost(int64, tag = "3")]
     pub end_offset: i64,
-    /// The newest leader epochs that have records, in order.
+    /// The newest leader epochs, in order.
     #[prost(message, repeated, tag = "4")]
     pub epochs: Vec<EpochStart>,
     /// The lost offsets, in order. They may precede the start offset.
