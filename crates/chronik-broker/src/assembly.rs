@@ -131,6 +131,8 @@ impl Recovered {
             previous_registration: previous_registration.clone(),
             is_first_incarnation: registration_file.is_first(),
             disk_epoch,
+            synced_topics: registration_file.synced_topics(),
+            registration_file: registration_file.clone(),
             on_failure,
         };
         let broker = Broker::new(parts, logs, restart_state);

@@ -298,6 +298,7 @@ impl Broker {
         self.groups.record_topic_changes(image, delta);
         self.share_states.record_topic_changes(image, delta);
         self.controller.follow_image(image, delta);
+        self.controller.follow_flush_configs(image, delta, broker_configs_changed);
         self.remote.wake_if_in_use(image);
         self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
     }

@@ -13,15 +13,18 @@
 //! With several log directories, each has a copy, and the epoch is reported only if all copies agree. A disk that has
 //! been away, or was restored from a backup, then counts as data loss too.
 //!
+//! From format 14, it lists the topics of which this process acknowledges only synced records (ADR 94).
+//!
 //! On a full disk the file is overwritten in place. Otherwise nodes that fill up together and restart repeatedly would
 //! all report possible data loss.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use chronik_disk::{Disk, OpenMode, is_disk_full};
-use chronik_types::BrokerEpoch;
+use chronik_types::{BrokerEpoch, TopicId};
 use parking_lot::Mutex;
 
 /// The file's name in the data directory. It cannot collide with a partition directory.
@@ -63,6 +66,10 @@ struct Process {
     incarnation: Option<u128>,
     /// Whether the file was permanently invalidated, so that this process must not write it again.
     is_invalidated: bool,
+    /// The last epoch that was persisted.
+    epoch: Option<BrokerEpoch>,
+    /// Whether the file has recorded a loss or a graceful shutdown in that epoch.
+    is_final: bool,
 }
 
 impl RegistrationFile {
@@ -123,6 +130,32 @@ impl RegistrationFile {
         Record::parse(&self.disk.read_file(&self.path).ok()?).map(|record| record.registration.epoch)
     }
 
+    /// Returns the topics that all copies list as synced.
+    pub(crate) fn synced_topics(&self) -> BTreeSet<TopicId> {
+        let read = |path: &Path| {
+            let record = Record::parse(&self.disk.read_file(path).ok()?)?;
+            Some((record.registration.epoch, record.synced_topics))
+        };
+        let own = read(&self.path);
+        let do_agree = self.copies.iter().all(|(path, is_known)| !is_known || read(path) == own);
+        own.filter(|_| do_agree).map(|(_, topics)| topics).unwrap_or_default()
+    }
+
+    /// Replaces the synced topics. Every other change of the file removes them.
+    pub(crate) fn set_synced_topics(&self, epoch: BrokerEpoch, topics: &BTreeSet<TopicId>) -> io::Result<()> {
+        let process = self.process.lock();
+        if process.epoch != Some(epoch) {
+            return Err(io::Error::other("this registration is not persisted yet"));
+        }
+        if process.is_invalidated || process.is_final {
+            return Ok(());
+        }
+        let registration =
+            PreviousRegistration { epoch, incarnations: process.incarnation.into_iter().collect() };
+        let (boot_id, synced_topics) = (self.boot_id.clone(), topics.clone());
+        self.write_record(&Record { registration, boot_id, is_clean: false, synced_topics })
+    }
+
     /// Returns whether no registration was ever confirmed on this disk.
     pub fn is_first(&self) -> bool {
         self.disk.exists(&self.path).is_ok_and(|exists| !exists)
@@ -144,7 +177,7 @@ impl RegistrationFile {
             }
             // There is nothing to invalidate, and the next process must also find no file.
             None if self.is_first() => Ok(()),
-            None => self.invalidate(),
+            None => self.invalidate_files(),
         }
     }
 
@@ -165,11 +198,17 @@ impl RegistrationFile {
     pub fn invalidate_permanently(&self) -> io::Result<()> {
         let mut process = self.process.lock();
         process.is_invalidated = true;
-        self.invalidate()
+        self.invalidate_files()
     }
 
     /// Invalidates the file until the next registration, which reports the possible data loss.
     pub fn invalidate(&self) -> io::Result<()> {
+        let mut process = self.process.lock();
+        process.is_final = true;
+        self.invalidate_files()
+    }
+
+    fn invalidate_files(&self) -> io::Result<()> {
         // One invalid file suffices, because all must agree.
         let in_copy = || self.copies.iter().any(|(path, _)| self.invalidate_at(path).is_ok());
         self.invalidate_at(&self.path).or_else(|error| if in_copy() { Ok(()) } else { Err(error) })
@@ -179,7 +218,8 @@ impl RegistrationFile {
         // An empty boot id matches no boot. The epoch is kept if space allows, because it still identifies the disk.
         let known = self.disk.read_file(path).ok().and_then(|contents| Record::parse(&contents));
         let text = known.map_or_else(String::new, |known| {
-            Record { boot_id: String::new(), is_clean: false, ..known }.to_text()
+            Record { boot_id: String::new(), is_clean: false, synced_topics: BTreeSet::new(), ..known }
+                .to_text()
         });
         let written = self.disk.replace_file(path, text.as_bytes());
         // An empty file survives a power loss. If nothing can be written, a missing file has the same effect.
@@ -194,7 +234,8 @@ impl RegistrationFile {
     /// Persists the registration under which the logs are being written, or were closed if `is_clean`. Includes this
     /// incarnation's id, because it may be registered again without learning of it.
     pub fn persist(&self, epoch: BrokerEpoch, is_clean: bool) -> io::Result<()> {
-        let process = self.process.lock();
+        let mut process = self.process.lock();
+        (process.epoch, process.is_final) = (Some(epoch), is_clean);
         if process.is_invalidated {
             return Ok(());
         }
@@ -205,7 +246,15 @@ impl RegistrationFile {
     }
 
     fn write(&self, registration: PreviousRegistration, is_clean: bool) -> io::Result<()> {
-        let record = Record { registration, boot_id: self.boot_id.clone(), is_clean };
+        self.write_record(&Record {
+            registration,
+            boot_id: self.boot_id.clone(),
+            is_clean,
+            synced_topics: BTreeSet::new(),
+        })
+    }
+
+    fn write_record(&self, record: &Record) -> io::Result<()> {
         let text = record.to_text();
         self.write_at(&self.path, &text)?;
         for (path, _) in &*self.copies {
@@ -259,6 +308,7 @@ struct Record {
     registration: PreviousRegistration,
     boot_id: String,
     is_clean: bool,
+    synced_topics: BTreeSet<TopicId>,
 }
 
 impl Record {
@@ -270,7 +320,7 @@ impl Record {
         let epoch = lines.next()?.strip_prefix("broker.epoch=")?.parse().ok().map(BrokerEpoch)?;
         let boot_id = lines.next()?.strip_prefix("boot.id=")?.to_owned();
         let is_clean = lines.next()?.strip_prefix("clean=")? == "true";
-        let mut incarnations = Vec::new();
+        let (mut incarnations, mut synced_topics) = (Vec::new(), BTreeSet::new());
         loop {
             match lines.next()? {
                 // The end marker shows that the file is complete.
@@ -279,18 +329,29 @@ impl Record {
                         registration: PreviousRegistration { epoch, incarnations },
                         boot_id,
                         is_clean,
+                        synced_topics,
                     });
                 }
                 line => {
-                    let digits = line.strip_prefix("incarnation=")?;
-                    incarnations.push(u128::from_str_radix(digits, 16).ok()?);
+                    let (name, digits) = line.split_once('=')?;
+                    let id = u128::from_str_radix(digits, 16).ok()?;
+                    match name {
+                        "incarnation" => incarnations.push(id),
+                        "synced.topic" => _ = synced_topics.insert(TopicId(id)),
+                        _ => return None,
+                    }
                 }
             }
         }
     }
 
     fn to_text(&self) -> String {
-        let Self { registration: PreviousRegistration { epoch, incarnations }, boot_id, is_clean } = self;
+        let Self {
+            registration: PreviousRegistration { epoch, incarnations },
+            boot_id,
+            is_clean,
+            synced_topics,
+        } = self;
         let mut lines = vec![
             VERSION.to_owned(),
             format!("broker.epoch={epoch}"),
@@ -298,6 +359,7 @@ impl Record {
             format!("clean={is_clean}"),
         ];
         lines.extend(incarnations.iter().map(|incarnation| format!("incarnation={incarnation:032x}")));
+        lines.extend(synced_topics.iter().map(|topic| format!("synced.topic={:032x}", topic.0)));
         lines.push("end\n".to_owned());
         lines.join("\n")
     }

@@ -83,12 +83,17 @@ pub fn elections(
 ) -> Vec<Command> {
     let candidates = Candidates::of(image, changes);
     let is_inactive = |node: &NodeId| !candidates.active.contains(node);
-    if !image.replica_holders().any(|(node, counts)| 0 < counts.in_sync && is_inactive(&node)) {
+    if !image
+        .replica_holders()
+        .any(|(node, counts)| 0 < counts.rebooted || 0 < counts.in_sync && is_inactive(&node))
+    {
         return elect_all(&candidates, image.leaderless(), rules_of);
     }
     let all =
         image.topics().flat_map(|topic| topic.partitions().map(move |(index, state)| (topic, index, state)));
-    let affected = all.filter(|(_, _, state)| state.leader.is_none() || state.isr.iter().any(is_inactive));
+    let affected = all.filter(|(_, _, state)| {
+        state.leader.is_none() || !state.rebooted.is_empty() || state.isr.iter().any(is_inactive)
+    });
     elect_all(&candidates, affected, rules_of)
 }
 
@@ -125,12 +130,18 @@ fn elect(
     }
     let live = &*online_among(candidates.image, &candidates.active, (topic_id, index), state);
     let mut epoch = state.partition_epoch;
-    let active_isr: Vec<NodeId> = state.isr.iter().copied().filter(|node| live.contains(node)).collect();
+    let (image, key) = (candidates.image, PartitionKey { topic_id, index });
+    let comparison = compares_logs(image, state).then_some(Comparison { image, key, state, online: live });
+    // A recovery compares the base's log anyway.
+    let is_rebooted =
+        |node: &NodeId| comparison.is_some() && !state.is_recovering && state.rebooted.contains(node);
+    let is_trusted = |node: &NodeId| live.contains(node) && !is_rebooted(node);
+    let active_isr: Vec<NodeId> = state.isr.iter().copied().filter(is_trusted).collect();
     let leads = state.leader.is_some_and(|leader| live.contains(&leader));
     if !leads {
         let complete: &[NodeId] = if active_isr.is_empty() { &state.elr } else { &active_isr };
         let eligible =
-            state.replicas.iter().copied().filter(|node| complete.contains(node) && live.contains(node));
+            state.replicas.iter().copied().filter(|node| complete.contains(node) && is_trusted(node));
         let successors = shortlist(state, eligible, candidates.returned);
         let clean = successors.first().copied();
         // A replica in its initial sync may have almost no data.
@@ -139,9 +150,6 @@ fn elect(
                 && !state.is_copying(*node)
                 && !awaits_records(candidates.image, state, *node)
         };
-        let (image, key) = (candidates.image, PartitionKey { topic_id, index });
-        let comparison =
-            compares_logs(image, state).then_some(Comparison { image, key, state, online: live });
         let awaited = match (candidates.overdue.contains(&key), rules.is_unclean_allowed) {
             (true, _) => Awaited::None,
             (false, true) => Awaited::Active,
@@ -150,6 +158,12 @@ fn elect(
         let winner = |it: &Comparison<'_>, base| it.winner(base).filter(|_| it.is_complete(awaited));
         let member = match &comparison {
             Some(comparison) if state.is_recovering => clean.and_then(|base| winner(comparison, Some(base))),
+            Some(comparison) if clean.is_none() => match awaited {
+                Awaited::All => comparison.rebooted_winner(rules.min_insync.max(2)),
+                Awaited::Active | Awaited::None => {
+                    comparison.rebooted_winner(1).filter(|_| comparison.is_complete(awaited))
+                }
+            },
             Some(_) | None => clean,
         };
         let unclean = || {
@@ -164,7 +178,8 @@ fn elect(
         if candidate != state.leader {
             let mut command = SetPartitionLeader::new(topic_id, index, candidate);
             // A leader from outside the ISR and the ELR becomes the only member.
-            command.unclean = candidate.is_some() && candidate != clean;
+            command.unclean =
+                candidate.is_some_and(|it| !state.isr.contains(&it) && !state.elr.contains(&it));
             command.partition_epoch = Some(epoch.get());
             failover.push_election(command.into(), if candidate == clean { &successors } else { &[] });
             epoch = PartitionEpoch(epoch.get().saturating_add(1));

@@ -60,6 +60,17 @@ impl Comparison<'_> {
         self.participants().filter(is_awaited).all(|node| self.report_of(node).is_some())
     }
 
+    /// The best of the members that have rebooted, once `count` of them have reported, or all members have.
+    ///
+    /// Each should have all committed records. But a disk may lose synced ones without a trace, and one such disk must
+    /// not cost a record.
+    pub(crate) fn rebooted_winner(&self, count: usize) -> Option<NodeId> {
+        let reported: BTreeSet<_> =
+            self.state.rebooted.iter().copied().filter(|it| self.report_of(*it).is_some()).collect();
+        let has_enough = count.min(self.state.isr.len() + self.state.elr.len()) <= reported.len();
+        Comparison { online: &reported, ..*self }.winner(None).filter(|_| has_enough)
+    }
+
     /// The best replica that has reported. There is none before the base has.
     pub(crate) fn winner(&self, base: Option<NodeId>) -> Option<NodeId> {
         let base_log = match base {

@@ -130,8 +130,10 @@ impl<'a> RequestedElections<'a> {
         state: &PartitionImage,
     ) -> Result<(NodeId, bool), ElectionError> {
         let online = online_among(self.image, &self.active, (topic_id, index), state);
-        let in_sync = |node: &NodeId| online.contains(node) && state.isr.contains(node);
-        let eligible = |node: &NodeId| online.contains(node) && state.elr.contains(node);
+        let is_trusted =
+            |node: &NodeId| online.contains(node) && (state.is_recovering || !state.rebooted.contains(node));
+        let in_sync = |node: &NodeId| is_trusted(node) && state.isr.contains(node);
+        let eligible = |node: &NodeId| is_trusted(node) && state.elr.contains(node);
         let clean = || {
             let mut replicas = state.replicas.iter().copied();
             replicas.clone().find(in_sync).or_else(|| replicas.find(eligible))
@@ -159,7 +161,9 @@ impl<'a> RequestedElections<'a> {
                     let key = PartitionKey { topic_id, index };
                     let comparison = Comparison { image: self.image, key, state, online: &online };
                     self.awaits_reports |= !comparison.is_complete(Awaited::Active);
-                    if let Some(winner) = comparison.winner(clean()).or_else(|| comparison.winner(None)) {
+                    let member = clean()
+                        .map_or_else(|| comparison.rebooted_winner(1), |base| comparison.winner(Some(base)));
+                    if let Some(winner) = member.or_else(|| comparison.winner(None)) {
                         return Ok((winner, Some(winner) != clean()));
                     }
                 }

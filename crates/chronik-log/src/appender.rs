@@ -129,8 +129,8 @@ impl Log {
         validated: &mut dyn Iterator<Item = Result<ValidatedBatch, AppendError>>,
         leader_epoch: LeaderEpoch,
     ) -> Vec<Result<Appended, AppendError>> {
-        let config = self.config();
         let mut writer = self.writer.lock();
+        let config = self.config();
         if let Err(error) = self.prepare_append(&mut writer, leader_epoch) {
             return validated.map(|batch| Err(batch.err().unwrap_or_else(|| error.clone()))).collect();
         }
@@ -176,9 +176,9 @@ impl Log {
         records: Bytes,
         leader_epoch: LeaderEpoch,
     ) -> Result<ReplicaAppended, AppendError> {
-        let config = self.config();
         let batches = split_batches(records)?;
         let mut writer = self.writer.lock();
+        let config = self.config();
         self.check_usable()?;
         self.journal_append(&mut writer)?;
         let before = self.log_end_offset();

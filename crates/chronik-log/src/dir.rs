@@ -27,6 +27,7 @@ use crate::names;
 use crate::producer_state::limits::ProducerLimits;
 use crate::removal::RemovalQueue;
 use crate::stats::{LogCounters, add};
+use crate::synced_topics::SyncedTopics;
 use crate::tail_ring::MemoryBudget;
 
 /// The maximum number of queued corruption reports. Further ones are dropped; the next failed read reports them again.
@@ -64,6 +65,8 @@ pub(crate) struct Shared {
     pub(crate) dir_waker: OnceLock<Waker>,
     pub(crate) change_listeners: ChangeListeners,
     pub(crate) placement: Placement,
+    /// Held while a log's config is replaced.
+    pub(crate) synced_topics: Mutex<SyncedTopics>,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
     /// The source of file generations, which keep a cached file of a deleted log from being mistaken for one of its
@@ -93,6 +96,7 @@ impl Shared {
             dir_waker: OnceLock::new(),
             change_listeners: ChangeListeners::default(),
             placement,
+            synced_topics: Mutex::default(),
             has_lost_records: AtomicBool::new(false),
             next_file_generation: AtomicU64::new(0),
             renamed_count: AtomicU64::new(0),

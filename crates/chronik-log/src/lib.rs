@@ -62,6 +62,7 @@ mod repair;
 mod retention;
 mod scrub;
 mod segment;
+mod synced_topics;
 mod tail_ring;
 mod topic_id_sync;
 mod truncate;

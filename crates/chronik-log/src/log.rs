@@ -432,8 +432,7 @@ impl Log {
         Arc::clone(&self.config.read())
     }
 
-    /// Replaces the settings.
-    pub fn update_config(&self, config: Arc<LogConfig>) {
+    pub(crate) fn set_config(&self, config: Arc<LogConfig>) {
         *self.config.write() = config;
         self.mark_for(&[Visitor::Activity, Visitor::Retention, Visitor::Cleaner]);
     }
@@ -564,6 +563,13 @@ impl Log {
     /// The epoch of the last record below `end_offset`, at which the log ends or will end.
     pub fn epoch_before(&self, end_offset: Offset) -> Option<LeaderEpoch> {
         self.view.lock().epochs.epoch_for_offset(end_offset.get().saturating_sub(1)).map(LeaderEpoch)
+    }
+
+    /// The last `count` leader epochs with their start offsets, in order.
+    pub fn newest_epochs(&self, count: usize) -> Vec<(LeaderEpoch, Offset)> {
+        let view = self.view.lock();
+        let newest = view.epochs.entries().iter().rev().take(count).rev();
+        newest.map(|entry| (LeaderEpoch(entry.epoch), Offset(entry.start_offset))).collect()
     }
 
     /// The end of `leader_epoch`, or `None` if the log does not know the epoch.

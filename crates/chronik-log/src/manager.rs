@@ -157,6 +157,8 @@ impl LogManager {
         logs.insert(log.partition.clone(), Arc::clone(log));
         log.dir.changes.add(&log.partition);
         log.dir.mark_changed();
+        drop(logs);
+        log.join_synced_topic();
     }
 
     /// Returns an existing log if it belongs to this topic. A log without a topic id is adopted, unless it is

@@ -35,6 +35,8 @@ pub struct NodeCounts {
     pub out_of_sync: usize,
     /// It is in the ISR, and the partition has other replicas.
     pub replicated_in_sync: usize,
+    /// It is in the ISR, but has not caught up since a power loss.
+    pub rebooted: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -108,6 +110,7 @@ impl Indexes {
                 (&mut counts.preferred, state.replicas.first() == Some(node)),
                 (&mut counts.in_sync, is_in_sync && state.leader.is_some()),
                 (&mut counts.out_of_sync, !is_in_sync && state.leader.is_some()),
+                (&mut counts.rebooted, is_in_sync && state.rebooted.contains(node)),
                 (&mut counts.replicated_in_sync, is_in_sync && 1 < state.replicas.len()),
             ] {
                 if has_role {

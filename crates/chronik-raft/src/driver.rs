@@ -4,7 +4,7 @@
 //! The server's Raft thread runs `loop { handle.wait(…); driver.poll(now) }`; a simulation calls only
 //! [`RaftDriver::poll`]. All events that arrive between two polls, or during one write, share one write and one sync.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -101,6 +101,7 @@ struct Shared {
     alone: AtomicBool,
     /// See [`RaftNode::contact_until`].
     contact_until: AtomicU64,
+    unheard_brokers: Mutex<BTreeSet<NodeId>>,
     inbox: Mutex<Inbox>,
     arrived: Condvar,
 }
@@ -176,6 +177,7 @@ impl RaftDriver {
             cluster_id: Mutex::new(None),
             alone: AtomicBool::new(false),
             contact_until: AtomicU64::new(0),
+            unheard_brokers: Mutex::default(),
             inbox: Mutex::new(Inbox::default()),
             arrived: Condvar::new(),
         });
@@ -260,6 +262,7 @@ impl RaftDriver {
             }
         }
         self.node.advance(now)?;
+        *self.shared.unheard_brokers.lock() = self.node.unheard_brokers();
         self.report_liveness(now);
         let quorum = self.node.quorum();
         if **self.shared.quorum.load() != quorum {
@@ -542,6 +545,10 @@ impl MetadataLog for RaftHandle {
 
     fn image(&self) -> Arc<MetadataImage> {
         self.shared.image.load_full()
+    }
+
+    fn unheard_brokers(&self) -> BTreeSet<NodeId> {
+        self.shared.unheard_brokers.lock().clone()
     }
 
     fn contact_until(&self) -> MonotonicMs {

@@ -3,25 +3,32 @@
 //!
 //! All elections of a request form one proposal to the metadata log. It is planned on the newest image, and again if
 //! partitions change concurrently. The broker responds once it has applied the proposal or the request has timed out.
+//!
+//! An unclean election waits until the active replicas have reported their logs, for at most half of the timeout.
 
 use std::sync::Arc;
 
-use chronik_controller::{ApiError, ElectionError, ElectionType, RequestedElections, is_listed_topic};
-use chronik_metadata::{Command, MetadataImage, ProposeError};
+use chronik_controller::{
+    ApiError, ElectionError, ElectionType, REPORT_WAIT_MS, RequestedElections, is_listed_topic,
+};
+use chronik_metadata::{MetadataImage, ProposeError};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use chronik_types::{ErrorCode, PartitionIndex};
+use chronik_types::{ErrorCode, MonotonicMs, PartitionIndex};
 
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
-use crate::cluster::Planned;
+use crate::cluster::{Cluster, Planned};
 use crate::context::RequestContext;
 
 use super::outcomes::{Deadline, Outcomes};
 
 /// The maximum number of elections per request (Kafka's `MAX_RECORDS_PER_USER_OP`).
 const ELECTIONS_PER_REQUEST_MAX: usize = 10_000;
+
+/// The polling interval while reports are awaited, in milliseconds.
+const REPORT_CHECK_MS: u64 = 100;
 
 type Done = Box<dyn FnOnce(Result<Vec<ReplicaElectionResult>, ApiError>) + Send>;
 
@@ -82,9 +89,11 @@ impl Api for ElectLeaders {
         let done: Done = Box::new(move |outcome| pending.set(0, outcome));
         let broker_then = Arc::clone(broker);
         let wanted = request.topic_partitions;
+        let wait_ms = u64::try_from(timeout_ms / 2).unwrap_or(0).min(REPORT_WAIT_MS);
+        let wait_until = broker.cluster.clock.now().monotonic.plus_ms(wait_ms);
         broker.cluster.with_fresh_image(move |image| match image {
             Ok(_) if deadline.is_over(&broker_then) => done(Err(too_late())),
-            Ok(image) => elect(&broker_then, &image, election, wanted, done),
+            Ok(image) => elect(&broker_then.cluster, &image, election, wanted, wait_until, done),
             Err(error) => done(Err(ApiError::from(&error))),
         });
         outcomes.wait(timeout_ms);
@@ -92,14 +101,25 @@ impl Api for ElectLeaders {
 }
 
 fn elect(
-    broker: &Broker,
+    cluster: &Arc<Cluster>,
     image: &MetadataImage,
     election: ElectionType,
     wanted: Option<Vec<TopicPartitions>>,
+    wait_until: MonotonicMs,
     done: Done,
 ) {
+    let now = cluster.clock.now().monotonic;
+    if now < wait_until && plan(image, election, wanted.as_deref()).1.awaits_reports() {
+        let weak = Arc::downgrade(cluster);
+        return cluster.timers.run_at(now.plus_ms(REPORT_CHECK_MS), move |_| {
+            if let Some(cluster) = weak.upgrade().filter(|cluster| !cluster.is_stopping()) {
+                elect(&cluster, &cluster.metadata.image(), election, wanted, wait_until, done);
+            }
+        });
+    }
     let plan = move |image: &MetadataImage, _is_last| {
-        let (results, commands) = plan(image, election, wanted.as_deref());
+        let (results, elections) = plan(image, election, wanted.as_deref());
+        let commands = elections.into_commands();
         if ELECTIONS_PER_REQUEST_MAX < commands.len() {
             let message = format!("More than {ELECTIONS_PER_REQUEST_MAX} elections in one request.");
             let outcome = Err(ApiError::new(ErrorCode::PolicyViolation, message));
@@ -110,16 +130,16 @@ fn elect(
     let elected = |outcome: Result<Result<_, ApiError>, ProposeError>| {
         done(outcome.unwrap_or_else(|error| Err(ApiError::from(&error))));
     };
-    broker.cluster.propose_planned(None, image, Box::new(plan), Box::new(elected));
+    cluster.propose_planned(None, image, Box::new(plan), Box::new(elected));
 }
 
-/// Returns the result for each partition and the commands to propose. If the request covers all partitions, those that
+/// Returns the result for each partition and the elections to propose. If the request covers all partitions, those that
 /// need no election are omitted.
-fn plan(
-    image: &MetadataImage,
+fn plan<'a>(
+    image: &'a MetadataImage,
     election: ElectionType,
     wanted: Option<&[TopicPartitions]>,
-) -> (Vec<ReplicaElectionResult>, Vec<Command>) {
+) -> (Vec<ReplicaElectionResult>, RequestedElections<'a>) {
     let mut orders = RequestedElections::new(image, election);
     let mut results = Vec::new();
     if let Some(wanted) = wanted {
@@ -143,7 +163,7 @@ fn plan(
             }
         }
     }
-    (results, orders.into_commands())
+    (results, orders)
 }
 
 fn result(partition_id: i32, outcome: Result<(), ElectionError>) -> PartitionResult {

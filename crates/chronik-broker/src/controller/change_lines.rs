@@ -47,6 +47,8 @@ pub(super) enum Cause {
     NoEligibleReplica,
     /// The leader was elected from outside the ISR, so records may be lost.
     Unclean,
+    /// The leader was elected from outside the ISR after the last known leader had reported its log.
+    BestLog,
     Preferred,
     Returned(NodeId),
     /// The leader is the last known complete replica, but may have lost records since (KIP-704).
@@ -69,6 +71,7 @@ impl fmt::Display for Cause {
             Self::MayHaveLostRecords(node) => write!(f, "broker {node} may have lost records"),
             Self::NoEligibleReplica => f.write_str("no eligible replica is active"),
             Self::Unclean => f.write_str("unclean election, records may be lost"),
+            Self::BestLog => f.write_str("its log is the most complete"),
             Self::Preferred => f.write_str("it is the preferred leader"),
             Self::Returned(node) => write!(f, "broker {node} is active again"),
             Self::MayLackRecords => f.write_str("it may lack records"),
@@ -392,6 +395,12 @@ fn leader_causes(
     [cause].into_iter().chain(may_lack.then_some(Cause::MayLackRecords)).collect()
 }
 
+/// Why a replica from outside the ISR and the ELR was elected.
+fn outside_cause(old: &PartitionImage) -> Cause {
+    let has_base = old.is_recovering && old.isr.iter().any(|base| old.report_of(*base).is_some());
+    if has_base { Cause::BestLog } else { Cause::Unclean }
+}
+
 fn leader_cause(
     unavailable: &impl Fn(NodeId) -> Option<Cause>,
     old: &PartitionImage,
@@ -402,7 +411,7 @@ fn leader_cause(
         && !old.isr.contains(&leader)
         && !old.elr.contains(&leader)
     {
-        return Cause::Unclean;
+        return outside_cause(old);
     }
     let removed = old.leader.filter(|leader| !new.replicas.contains(leader)).map(Cause::Removed);
     let left = removed.or_else(|| old.leader.and_then(unavailable));
@@ -428,7 +437,7 @@ fn isr_causes(
     if !left.is_empty()
         && new.leader.is_some_and(|leader| !old.isr.contains(&leader) && !old.elr.contains(&leader))
     {
-        return vec![Cause::Unclean];
+        return vec![outside_cause(old)];
     }
     let all_left = left.len() == old.isr.len();
     let why_joined = |node: NodeId| {
@@ -517,7 +526,8 @@ mod tests {
             is_recovering: false,
             recovery_count: 0,
             recovery_epoch: None,
-            reports: std::sync::Arc::default(),
+            rebooted: Arc::default(),
+            reports: Arc::default(),
             last_in_sync: None,
             moving: None,
             wanted: None,

@@ -39,15 +39,6 @@ impl Controller {
         self.cluster.propose_planned(Some(term), &image, Box::new(plan), Box::new(done));
     }
 
-    /// Returns the unfenced brokers that have not contacted this controller in its term. Each does so, or is fenced,
-    /// within the session timeout.
-    pub(super) fn unheard_brokers(&self, image: &MetadataImage) -> BTreeSet<NodeId> {
-        let replicas = self.cluster.metadata.quorum().replicas;
-        let unheard =
-            replicas.iter().filter(|replica| replica.last_fetch.is_none()).map(|replica| replica.node);
-        unheard.filter(|node| image.broker(*node).is_some_and(|broker| !broker.fenced)).collect()
-    }
-
     /// On the last attempt, only fences the brokers. The controller's next election then moves their leaderships.
     fn plan_fencing(&self, image: &MetadataImage, changes: &[LivenessChange], is_last: bool) -> Vec<Command> {
         let mut commands = fencing_commands(image, changes);
@@ -64,7 +55,7 @@ impl Controller {
         let broker_changes = BrokerChanges {
             fenced,
             returned: self.just_returned(),
-            awaiting_heartbeat: self.unheard_brokers(image),
+            awaiting_heartbeat: self.cluster.metadata.unheard_brokers(),
             ..BrokerChanges::default()
         };
         let moves = elections(image, &broker_changes, &|topic| self.cluster.topic_rules(image, topic));

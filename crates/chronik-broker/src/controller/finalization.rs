@@ -56,7 +56,9 @@ impl Controller {
             node.build().filter(|build| build.auto_finalizes).map_or(0, |build| build.format_max)
         });
         let format = wanted.min().filter(|format| image.format_version() < *format)?;
-        if self.unheard_brokers(&image).is_empty() && self.finalization_blockers(&image, format).is_empty() {
+        if self.cluster.metadata.unheard_brokers().is_empty()
+            && self.finalization_blockers(&image, format).is_empty()
+        {
             let done = Box::new(move |outcome: Result<_, _>| match outcome {
                 Ok(_) => tracing::info!("Finalized the upgrade: the cluster uses data format {format}"),
                 Err(error) => tracing::debug!("Cannot finalize the upgrade; will retry: {error}"),

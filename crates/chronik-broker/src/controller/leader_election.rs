@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller::{BrokerChanges, OFFSETS_TOPIC, elections, preferred_elections};
+use chronik_controller::{BrokerChanges, OFFSETS_TOPIC, ReportDeadlines, elections, preferred_elections};
 use chronik_metadata::{Command, CommandBatch, MetadataImage, PartitionKey, ReplicaFault};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
@@ -50,6 +50,7 @@ pub(crate) struct LeaderElection(Mutex<State>);
 struct State {
     /// The inputs for which no election is needed.
     settled: Option<ElectionInputs>,
+    report_deadlines: ReportDeadlines,
     is_proposing: bool,
     preferred_at: Option<MonotonicMs>,
     /// The active brokers with their epochs, and their return if this process observed one.
@@ -144,6 +145,11 @@ impl LeaderElection {
         self.0.lock().settled = None;
     }
 
+    /// When the next election stops waiting for reports.
+    pub(super) fn report_deadline(&self, now: Now) -> Option<MonotonicMs> {
+        self.0.lock().report_deadlines.next().filter(|at| now.monotonic < *at)
+    }
+
     /// Calls `access` with the coordinator return state locked.
     pub(super) fn with_coordinators<T>(&self, access: impl FnOnce(&mut CoordinatorReturns) -> T) -> T {
         access(&mut self.0.lock().coordinators)
@@ -166,9 +172,13 @@ impl Controller {
             return again;
         }
         let inputs = ElectionInputs::of(quorum.term, &image);
-        if state.settled.as_ref() != Some(&inputs) {
+        if state.settled.as_ref() != Some(&inputs)
+            || state.report_deadlines.next().is_some_and(|at| at <= now.monotonic)
+        {
+            state.settled = None;
+            let overdue = state.report_deadlines.update(&image, now.monotonic);
             let returned = state.returned_within(RECONNECT_BACKOFF_MS, now.monotonic);
-            let broker_changes = BrokerChanges { returned, ..BrokerChanges::default() };
+            let broker_changes = BrokerChanges { returned, overdue, ..BrokerChanges::default() };
             let commands =
                 elections(&image, &broker_changes, &|topic| self.cluster.topic_rules(&image, topic));
             if commands.is_empty() {

@@ -18,12 +18,14 @@ mod finalization;
 mod initialization;
 mod leader_election;
 mod log_lines;
+mod log_reports;
 mod membership;
 mod new_partitions;
 mod quorum;
 mod reassignments;
 mod registration;
 mod secured;
+mod synced_topics;
 mod topic_creation;
 
 use std::collections::BTreeSet;
@@ -31,12 +33,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use chronik_metadata::{ConfigResource, Delta, MetadataImage};
-use chronik_types::{BrokerEpoch, LogIndex, MonotonicMs, NodeId, Now, Term};
+use chronik_types::{BrokerEpoch, LogIndex, MonotonicMs, NodeId, Now, Term, TopicId};
 
 use crate::cluster::Cluster;
 use crate::groups::Groups;
 use crate::partitions::Partitions;
-use crate::registration_file::PreviousRegistration;
+use crate::registration_file::{PreviousRegistration, RegistrationFile};
 use crate::replication::ReplicaFetchers;
 
 use balance::Balance;
@@ -50,9 +52,11 @@ use disk_failover::DiskFailover;
 use initialization::Initialization;
 use leader_election::LeaderElection;
 use log_lines::AssignmentLines;
+use log_reports::LogReports;
 use membership::Membership;
 use quorum::QuorumMaintenance;
 use reassignments::Reassignments;
+use synced_topics::SyncedTopics;
 pub(crate) use topic_creation::{CreationTrigger, MANAGED_SCHEMA_TOPIC_CONFIGS};
 
 /// The polling interval, in milliseconds.
@@ -66,6 +70,9 @@ pub(crate) struct RestartState {
     pub(crate) is_first_incarnation: bool,
     /// The last broker epoch recorded in these log directories, even if records were lost since.
     pub(crate) disk_epoch: Option<BrokerEpoch>,
+    /// The topics of which the previous process has acknowledged only synced records.
+    pub(crate) synced_topics: BTreeSet<TopicId>,
+    pub(crate) registration_file: RegistrationFile,
     /// Called if the broker cannot continue after a disk failure.
     pub(crate) on_failure: Arc<dyn Fn() + Send + Sync>,
 }
@@ -82,6 +89,8 @@ pub struct Controller {
     directory_reports: DirectoryReports,
     initialization: Initialization,
     leader_election: LeaderElection,
+    log_reports: LogReports,
+    synced_topics: SyncedTopics,
     reassignments: Reassignments,
     balance: Balance,
     membership: Membership,
@@ -111,6 +120,8 @@ impl Controller {
             directory_reports: DirectoryReports::default(),
             initialization: Initialization::default(),
             leader_election: LeaderElection::default(),
+            log_reports: LogReports::default(),
+            synced_topics: SyncedTopics::default(),
             reassignments: Reassignments::default(),
             balance: Balance::new(&partitions.cluster.metadata.image()),
             membership: Membership::default(),
@@ -133,10 +144,12 @@ impl Controller {
         }
         let registration = self.check_registration(now, &self.cluster.metadata.image());
         let withdrawn = self.withdraw(now);
+        let synced = self.record_synced_topics(now);
+        let reported = self.report_logs(now);
         let initialized = self.initialize(now);
         // After a full outage, only a broker that has not returned still looks active. Elections wait until it sends a
         // heartbeat or is fenced; otherwise it would be left as the only member of every ISR.
-        let elections = if self.unheard_brokers(&self.cluster.metadata.image()).is_empty() {
+        let elections = if self.cluster.metadata.unheard_brokers().is_empty() {
             self.run_elections(now)
         } else {
             Some(now.monotonic.plus_ms(CHECK_MS))
@@ -155,7 +168,10 @@ impl Controller {
             gaps,
             withdrawn,
             initialized,
+            synced,
+            reported,
             elections,
+            self.leader_election.report_deadline(now),
             returned,
             moved,
             balanced,

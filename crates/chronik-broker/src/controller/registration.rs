@@ -133,6 +133,7 @@ impl Controller {
             commands.extend(self.initial_user_commands());
         }
         commands.extend(self.format_at_registration(is_new_cluster));
+        commands.extend(self.keep_synced_replicas());
         commands.push(registration.into());
         commands.extend(self.first_directory_report());
         commands.extend(self.skip_ids_of_original());

@@ -47,6 +47,8 @@ struct Completions {
     wake: Wake,
     /// Appends may have been queued while `appending` was held.
     drains: bool,
+    /// The end of the records whose sync the new role waits for.
+    sync_up_to: Option<Offset>,
 }
 
 /// Which parked fetches are woken.
@@ -89,7 +91,10 @@ impl Partition {
         self.schedule(Check::Transactions);
         self.schedule(Check::Remote);
         self.subscribers.mark_changed();
-        let Completions { waiting, trimming, deferred, wake, drains } = completions;
+        let Completions { waiting, trimming, deferred, wake, drains, sync_up_to } = completions;
+        if let Some(up_to) = sync_up_to {
+            self.sync_fetched(up_to);
+        }
         fail(now, waiting, trimming);
         self.run(now, deferred);
         match wake {
@@ -195,6 +200,7 @@ impl Partition {
         }
         // Nothing would repeat the first role change, which opens the partition.
         let is_open = self.leader_epoch() != LeaderEpoch::NONE;
+        self.await_unsynced_records(completions);
         if self.is_syncing_fetched() || is_open && !self.log.wait_for_writer(self.role_change_wait()) {
             return Err(RoleChangeError::Postponed);
         }
@@ -238,6 +244,21 @@ impl Partition {
         Ok(())
     }
 
+    /// A new role acknowledges the whole log. With `flush.messages=1`, it therefore waits for the sync of the records
+    /// that this replica has appended as leader.
+    fn await_unsynced_records(&self, completions: &mut Completions) {
+        let end = self.log.log_end_offset();
+        if self.log.recovery_point() < end
+            && self.log.config().flush_messages == Some(1)
+            && self.leader_epoch() != LeaderEpoch::NONE
+            && !self.is_syncing_fetched()
+            && self.log.check_usable().is_ok()
+        {
+            self.follower_syncs.begin_record_sync();
+            completions.sync_up_to = Some(end);
+        }
+    }
+
     /// Applies a change within the current leader epoch. Returns `None` unless this broker leads in that epoch.
     fn update_leader_state(
         &self,
@@ -276,6 +297,7 @@ impl Partition {
         if leader_epoch < self.leader_epoch() {
             return Ok(());
         }
+        self.await_unsynced_records(completions);
         self.may_truncate.store(may_truncate, Ordering::Release);
         if self.leader_epoch() < leader_epoch {
             self.fetches_from_hole.store(self.log.hole().is_some(), Ordering::Release);

@@ -204,6 +204,10 @@ impl MetadataLog for MetadataQueue {
         self.log.set_broker_incarnation(incarnation);
     }
 
+    fn unheard_brokers(&self) -> BTreeSet<NodeId> {
+        self.log.unheard_brokers()
+    }
+
     fn contact_until(&self) -> MonotonicMs {
         self.log.contact_until()
     }

@@ -51,6 +51,7 @@ mod markers;
 mod missing_logs;
 mod offload;
 mod placement;
+mod power_loss;
 mod produce;
 mod producers;
 mod quorum;

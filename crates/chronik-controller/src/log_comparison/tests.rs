@@ -276,16 +276,41 @@ fn only_an_unclean_request_ends_the_wait() {
 
 #[test]
 fn rebooted_replicas_lead_without_the_third_only_with_the_synced_marker() {
-    for (restart, leader) in [(PowerLoss, None), (Synced, Some(1))] {
+    for (restart, leader) in [(PowerLoss, None), (Synced, Some(2))] {
         let mut world = World::new(&[1, 2, 3]);
         world.stop(3);
         world.restart(&[1, 2], restart);
+        // This disk has lost a synced record.
+        world.report(1, "0");
+        assert_eq!(world.elect_after(0), None);
+        world.report(2, "00");
         assert_eq!(world.elect_after(0), leader);
         assert!(
             LeaderEpoch(0) < world.state().leader_epoch,
             "the leader may have lost unacknowledged records"
         );
     }
+}
+
+#[test]
+fn single_rebooted_member_leads_after_the_wait() {
+    let mut world = World::new(&[1, 2, 3]);
+    (2..=3).for_each(|id| world.stop(id));
+    world.restart(&[1], Synced);
+    world.report(1, "0");
+    assert_eq!([0, REPORT_WAIT_MS].map(|ms| world.elect_after(ms)), [None, Some(1)]);
+    assert_eq!((world.state().rebooted.len(), world.state().recovery_epoch), (0, None));
+}
+
+#[test]
+fn rebooted_member_is_trusted_again_once_it_has_rejoined_the_isr() {
+    let mut world = World::new(&[1, 2]);
+    world.restart(&[2], Synced);
+    assert_eq!(world.elect_after(0), Some(1));
+    assert_eq!((&*world.state().elr, &*world.state().rebooted), (&[NodeId(2)][..], &[NodeId(2)][..]));
+    assert!(world.apply(vec![UpdateIsr::new(KEY.topic_id, KEY.index, &[1, 2].map(NodeId), None).into()]));
+    world.stop(1);
+    assert_eq!(world.elect_after(0), Some(2));
 }
 
 #[test]

@@ -104,6 +104,7 @@ impl Record for AssignPartition {
             recovery_count: 0,
             recovery_epoch: None,
             reports: Arc::default(),
+            rebooted: Arc::default(),
             last_in_sync: None,
             moving: None,
             wanted: self.wanted,
@@ -363,6 +364,7 @@ impl Record for UpdateIsr {
             if *partition.isr == *isr && *partition.elr == *elr && partition.is_recovering == is_recovering {
                 return Ok(false);
             }
+            partition.retain_rebooted(|old, node| old.isr.contains(node) || !isr.contains(node));
             partition.is_recovering = is_recovering;
             partition.last_in_sync = None;
             if *partition.elr != *elr {
@@ -394,7 +396,9 @@ impl Draft<'_> {
         let is_affected = |state: &PartitionImage| state.isr.contains(&node) || state.elr.contains(&node);
         self.change_partitions(is_affected, |topic_id, partition| {
             if synced.contains(&topic_id) && 1 < partition.isr.len().saturating_add(partition.elr.len()) {
-                end_leadership(partition, node)
+                let others = partition.rebooted.iter().copied().filter(|other| *other != node);
+                partition.rebooted = others.chain([node]).collect();
+                end_leadership(partition, node).map(|_| true)
             } else {
                 lose_replica(partition, node, emptied)
             }
@@ -507,6 +511,9 @@ impl Draft<'_> {
                     partition.recovery_epoch = Some(partition.leader_epoch);
                 }
             }
+            partition.retain_rebooted(|new, node| {
+                new.leader != Some(*node) && (new.isr.contains(node) || new.elr.contains(node))
+            });
             // META-2.
             partition.partition_epoch =
                 PartitionEpoch(current.checked_add(1).ok_or_else(|| CommandError::EpochExhausted {
@@ -595,6 +602,9 @@ pub struct PartitionImage {
     pub recovery_epoch: Option<LeaderEpoch>,
     /// What the replicas have reported about their logs since the partition lost its leader.
     pub reports: Arc<[LogReport]>,
+    /// The members of the ISR and the ELR that have kept their place after a power loss because they sync every record,
+    /// until they lead or rejoin the ISR.
+    pub rebooted: Arc<[NodeId]>,
     /// Set if the ISR is empty because its last member returned with an empty disk: the broker epoch in which that
     /// member had all records. It identifies the old disk, which may still come back.
     pub last_in_sync: Option<BrokerEpoch>,
@@ -690,6 +700,8 @@ pub(super) struct PartitionMessage {
     recovery_epoch: Option<i32>,
     #[prost(message, repeated, tag = "16")]
     reports: Vec<LogReport>,
+    #[prost(int32, repeated, tag = "17")]
+    rebooted: Vec<i32>,
 }
 
 impl PartitionImage {
@@ -704,6 +716,7 @@ impl PartitionImage {
             recovery_count: self.recovery_count,
             recovery_epoch: self.recovery_epoch.map(LeaderEpoch::get),
             reports: self.reports.to_vec(),
+            rebooted: numbers(&self.rebooted),
             last_in_sync: self.last_in_sync.map(BrokerEpoch::get),
             origin: self.moving.as_ref().map_or_else(Vec::new, |moving| numbers(&moving.origin)),
             target: self.moving.as_ref().map_or_else(Vec::new, |moving| numbers(&moving.target)),
@@ -743,6 +756,7 @@ impl PartitionImage {
             },
             last_in_sync: message.last_in_sync.map(BrokerEpoch),
             moving: (!moving.target.is_empty()).then(|| Arc::new(moving)),
+            rebooted: if message.rebooted.is_empty() { Arc::default() } else { nodes(&message.rebooted) },
             wanted: message.wanted,
             dropped: nodes(&message.dropped),
             leader_epoch: LeaderEpoch(message.leader_epoch),

@@ -125,6 +125,12 @@ impl PartitionImage {
         self.reports.iter().find(|report| report.broker_id == node.get())
     }
 
+    pub(super) fn retain_rebooted(&mut self, stays: impl Fn(&Self, &NodeId) -> bool) {
+        if !self.rebooted.is_empty() {
+            self.rebooted = self.rebooted.iter().copied().filter(|node| stays(self, node)).collect();
+        }
+    }
+
     /// Returns whether this replica had a report.
     pub(super) fn remove_report(&mut self, node: NodeId) -> bool {
         let has_report = self.report_of(node).is_some();

@@ -49,6 +49,8 @@ pub(super) struct Liveness {
     /// The current term, and when this node learned of it.
     term_since: (Term, MonotonicMs),
     last_heartbeats: BTreeMap<NodeId, LastHeartbeat>,
+    /// The term and the broker epoch of each broker's last heartbeat, also from before the tracking began.
+    heard: BTreeMap<NodeId, (Term, BrokerEpoch)>,
     /// The brokers whose processes have exited, with the broker epoch and the time of detection. The epoch keeps an old
     /// observation, made under another leader, from applying to a later process.
     gone: BTreeMap<NodeId, (BrokerEpoch, MonotonicMs)>,
@@ -152,6 +154,7 @@ impl RaftNode {
         else {
             return;
         };
+        self.liveness.heard.insert(node, (self.term(), registered.epoch));
         let first = LastHeartbeat {
             at: self.now,
             incarnation,
@@ -170,6 +173,17 @@ impl RaftNode {
         }
         self.liveness.gone.remove(&node);
         self.liveness.stale = true;
+    }
+
+    /// See [`MetadataLog::unheard_brokers`](chronik_metadata::MetadataLog::unheard_brokers). Other messages do not
+    /// count, because a later process with an empty disk may have sent them.
+    pub(crate) fn unheard_brokers(&self) -> BTreeSet<NodeId> {
+        let is_heard = |broker: &BrokerImage| {
+            self.own_registration().is_some_and(|own| own.id == broker.id)
+                || self.liveness.heard.get(&broker.id) == Some(&(self.term(), broker.epoch))
+        };
+        let brokers = self.is_leader().then(|| self.image.live_brokers()).into_iter().flatten();
+        brokers.filter(|broker| !is_heard(broker)).map(|broker| broker.id).collect()
     }
 
     /// Records the time of a message from the leader, for use after a leader change.
@@ -266,6 +280,7 @@ impl RaftNode {
         let mut next_silence: Option<MonotonicMs> = None;
         let (image, session_ms) = (&self.image, self.timeouts.session_ms());
         self.liveness.last_heartbeats.retain(|node, _| image.registration(*node).is_some());
+        self.liveness.heard.retain(|node, _| image.registration(*node).is_some());
         self.liveness.gone.retain(|node, (epoch, _)| {
             image.registration(*node).is_some_and(|broker| broker.epoch == *epoch)
         });

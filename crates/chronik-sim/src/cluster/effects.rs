@@ -1,6 +1,7 @@
 //! The interfaces through which nodes affect the world. A node queues effects while it runs, and the world applies them
 //! afterwards, in order.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -279,6 +280,10 @@ impl MetadataLog for Metadata {
             effects.push(Effect::Image { incarnation, image: Arc::clone(image), changed, deleted });
             listener(image, delta);
         }));
+    }
+
+    fn unheard_brokers(&self) -> BTreeSet<NodeId> {
+        self.handle.unheard_brokers()
     }
 
     fn quorum(&self) -> QuorumState {

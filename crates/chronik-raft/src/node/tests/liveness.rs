@@ -241,3 +241,16 @@ fn a_leader_with_a_slow_disk_still_detects_a_silent_broker() {
     }
     panic!("node 2 was silent for 30 s, and was never reported");
 }
+
+#[test]
+fn messages_of_an_unregistered_process_do_not_show_that_its_broker_is_alive() {
+    let mut cluster = unfenced_cluster();
+    (0..3).for_each(|at| cluster.stop(at));
+    (0..3).for_each(|at| cluster.start(at).unwrap());
+    cluster.pass_ms(5_000);
+    cluster.register(1, 99, true);
+    cluster.pass_ms(HEARTBEAT_MS);
+    let leader = cluster.node(cluster.leaders()[0]);
+    assert!(leader.quorum().replicas.iter().all(|replica| replica.last_fetch.is_some()));
+    assert_eq!(leader.unheard_brokers(), [node(0), node(2)].into());
+}
