@@ -114,6 +114,12 @@ struct Arguments {
     /// Delete segments, other files and directories of logs, on stopped and running nodes.
     #[arg(long, conflicts_with = "truncation")]
     missing_files: bool,
+    /// Cut the power of any number of machines, with topics that are not flushed.
+    #[arg(long, conflicts_with_all = [
+        "missing_files", "shares", "link", "truncation", "destination_remote", "remote", "restore", "mistakes", "undelete",
+        "schemas", "tables",
+    ])]
+    power_cuts: bool,
     /// Delay metadata writes and log syncs, and stall them for up to four seconds.
     #[arg(long)]
     slow_disks: bool,
@@ -216,6 +222,7 @@ impl Arguments {
                     disks: self.disks,
                     old: self.old,
                     missing_files: self.missing_files,
+                    power_cuts: self.power_cuts,
                     slow_disks: self.slow_disks,
                     sessions: self.sessions,
                     is_traced,

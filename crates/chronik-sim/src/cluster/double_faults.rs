@@ -53,8 +53,7 @@ pub enum DoubleFault {
     EarlierCopyLeads,
     /// A node is killed, and loses a log's newest segment before a checkpoint has listed it.
     ///
-    /// If recovery finds no trace of the segment, or the node knows only its checkpointed part and leads, the history
-    /// ends, because committed records may be lost.
+    /// If recovery finds no trace of the segment, the history ends, because committed records may be lost.
     ShortenedAfterKill,
     /// Committed records may be lost, and a partition ends up starting after segments that a power loss has destroyed.
     ///
@@ -64,7 +63,7 @@ pub enum DoubleFault {
     ///
     /// An id that the earlier cluster assigned after the skip may name another schema.
     SameSkippedIds,
-    /// A topic allows unclean elections and is not flushed, and its in-sync replicas fail together.
+    /// A topic is not flushed, and its in-sync replicas fail together.
     ///
     /// If a replica has recovered less than it had, a leader was elected from outside the ISR, or a producer has given
     /// up its batches, that partition's records may be missing, replaced or reordered.

@@ -56,6 +56,7 @@ pub(super) fn quiet() -> Plan {
         age_ms: 0,
         is_old: false,
         deletes_files: false,
+        cuts_power: false,
         has_slow_disks: false,
         has_sessions: false,
         node_count: 3,

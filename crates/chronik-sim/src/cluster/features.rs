@@ -27,6 +27,9 @@ impl Options {
         for (is_on, percent) in choices {
             *is_on |= self.mixed && rng.chance(if is_dense { 85 } else { percent });
         }
+        if self.power_cuts {
+            (self.remote, self.link, self.shares) = (false, false, false);
+        }
         // A link would lose a source whose nodes all change their addresses.
         self.link &= !self.new_addresses;
         // It would also mirror the operator's topics.
@@ -54,6 +57,12 @@ impl Options {
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
         self.remote |= self.restore || self.mistakes || self.undelete || self.schemas || self.tables;
+        self.power_cuts |= Rng::new(seed ^ 0x0ff_c075).chance(25)
+            && self.mixed
+            && self.faults.is_empty()
+            && !self.missing_files;
+        // Histories with a bucket or a link choose such losses themselves, together with unclean elections.
+        self.power_cuts &= !self.remote && !self.link && !self.shares;
     }
 }
 

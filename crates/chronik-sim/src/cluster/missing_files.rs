@@ -106,8 +106,6 @@ struct Damaged {
     unnoticed_from: Option<Offset>,
     /// Until then, a running node may not have noticed that an index is missing.
     scrubbed_at_ms: u64,
-    /// Whether the node was killed, and knows of only a part of the newest segment that it has lost.
-    has_unknown_end: bool,
 }
 
 impl Damaged {
@@ -252,15 +250,7 @@ impl World {
                 // Few logs have a middle segment, so those are preferred.
                 let weight = segments_of(&self.nodes[node].disk, &name).len().min(WEIGHT_MAX);
                 let (topic_id, end) = (topic.id, Offset::ZERO);
-                let damaged = Damaged {
-                    node,
-                    name,
-                    topic_id,
-                    end,
-                    unnoticed_from: None,
-                    scrubbed_at_ms: 0,
-                    has_unknown_end: false,
-                };
+                let damaged = Damaged { node, name, topic_id, end, unnoticed_from: None, scrubbed_at_ms: 0 };
                 candidates.extend(std::iter::repeat_n(damaged, weight));
             }
         }
@@ -310,7 +300,6 @@ impl World {
             && let Some(log) = damaged.log_on(node)
         {
             let is_reported = node.process.as_ref().is_some_and(|process| process.logs.has_lost_records());
-            damaged.has_unknown_end = log.hole().is_some() && log.log_end_offset() < damaged.end;
             if !is_reported && ends_before(&log, base_offset) {
                 self.checkers.double_faults.recognize(DoubleFault::ShortenedAfterKill);
                 self.checkers.is_abandoned = true;
@@ -338,11 +327,6 @@ impl World {
             && !damaged.is_uploaded(&image)
             && state.leader.is_some()
         {
-            if damaged.has_unknown_end && state.leader == Some(node.id) {
-                self.checkers.double_faults.recognize(DoubleFault::ShortenedAfterKill);
-                self.checkers.is_abandoned = true;
-                return;
-            }
             let Damaged { name, end, .. } = damaged;
             let text =
                 format!("only node {} has lost files of {name}, but no replica reaches {end} now", node.id);

@@ -42,6 +42,8 @@ mod network;
 mod network_partitions;
 mod node;
 mod old;
+#[cfg(test)]
+mod outages;
 mod plan;
 mod planted_bugs;
 mod quorum;
@@ -122,6 +124,8 @@ pub struct Options {
     pub old: bool,
     /// Whether to delete files and directories of logs.
     pub missing_files: bool,
+    /// Whether any number of machines lose power, and the topics are not flushed.
+    pub power_cuts: bool,
     /// Whether disks are slow, and sometimes stall.
     pub slow_disks: bool,
     /// Whether to store and end console sessions, with frequent metadata snapshots.

@@ -137,6 +137,8 @@ pub(super) struct Plan {
     pub(super) is_old: bool,
     /// Whether files and directories of logs are deleted.
     pub(super) deletes_files: bool,
+    /// Whether any number of machines lose power, while the topics are not flushed and allow no unclean elections.
+    pub(super) cuts_power: bool,
     /// Whether metadata writes and log syncs are slow, and sometimes stall.
     pub(super) has_slow_disks: bool,
     /// Whether console sessions are stored and ended, with frequent metadata snapshots.
@@ -237,6 +239,10 @@ impl Plan {
             plan.remote.insert(remote).disaster = disaster;
             OperatorPlan::add_to(&mut plan, seed, &options);
         }
+        if options.power_cuts {
+            plan.cuts_power = true;
+            plan.make_lossy(options.faults.is_empty());
+        }
         if options.new_addresses {
             plan.changes_addresses = true;
             plan.faults.push(Fault::Crash);
@@ -255,7 +261,7 @@ impl Plan {
         (plan, rng)
     }
 
-    /// Lets power losses destroy committed records, but only in the topics with [`lossy_configs`].
+    /// Lets power losses destroy committed records, but only in the topics that override `flush.messages`.
     pub(super) fn make_lossy(&mut self, may_change_faults: bool) {
         self.is_flushed = true;
         self.faults.retain(|fault| !fault.destroys_synced_data());
@@ -264,7 +270,8 @@ impl Plan {
 
     /// Whether committed records may be lost.
     pub(super) fn is_lossy(&self) -> bool {
-        self.link.is_some_and(|link| link.truncates)
+        self.cuts_power
+            || self.link.is_some_and(|link| link.truncates)
             || self.remote.as_ref().is_some_and(|remote| remote.is_lossy)
     }
 
@@ -279,6 +286,9 @@ impl Plan {
         // A lost marker would leave a transaction open, which rightly blocks a promotion.
         if self.link.is_some_and(|link| link.truncates) && name.starts_with('t') {
             configs.extend(lossy_configs());
+        }
+        if self.cuts_power && name.starts_with('t') {
+            configs.push(("flush.messages", i64::MAX.to_string()));
         }
         configs
     }
@@ -349,6 +359,7 @@ impl Plan {
             age_ms: 0,
             is_old: false,
             deletes_files: false,
+            cuts_power: false,
             has_slow_disks: false,
             has_sessions: false,
             bootstrap_count: node_count,
