@@ -1,7 +1,8 @@
 // Preloaded into a node: makes its writes and syncs hang, fail or slow down, while the file system shows free space.
 //
-// The file named by DISK_FAULT_FILE holds "hang", "fsync-hang", "quota" or "slow", a space, and a substring. While that
-// file exists, the fault applies to every file below DISK_FAULT_DIR whose path contains the substring.
+// The file named by DISK_FAULT_FILE holds "hang", "fsync-hang", "quota", "slow" or "delayed-fsync", a space, and a
+// substring. While that file exists, the fault applies to every file below DISK_FAULT_DIR whose path contains the
+// substring. The last two faults add DISK_FAULT_DELAY_MS to each call.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -13,7 +14,6 @@
 #include <unistd.h>
 
 #define POLL_US 20000
-#define SLOW_US 150000
 
 // Returns the first letter of the fault that currently applies to a descriptor, or 0.
 static char fault_of(int descriptor) {
@@ -32,7 +32,7 @@ static char fault_of(int descriptor) {
 static int apply_fault(int descriptor, int is_sync) {
     char fault;
     while ((fault = fault_of(descriptor)) == 'h' || (fault == 'f' && is_sync)) usleep(POLL_US);
-    if (fault == 's') usleep(SLOW_US);
+    if (fault == 's' || (fault == 'd' && is_sync)) usleep(1000 * atoi(getenv("DISK_FAULT_DELAY_MS")));
     return fault == 'q';
 }
 

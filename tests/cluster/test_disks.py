@@ -19,6 +19,7 @@ from pathlib import Path
 import confluent_kafka
 import probes
 import pytest
+from disk_faults import Fault, injected
 from small_disk import SmallDisk
 from workload import PARTITIONS, Member, Producer, read_all
 
@@ -53,8 +54,6 @@ STABLE_S = 6
 # Longer than a broker's session, and shorter than the default stall timeout.
 METADATA_STALL_S = 4
 DELETE_RECORDS = 21
-
-Fault = Callable[[Node], contextlib.AbstractContextManager[None]]
 
 
 class Transactions:
@@ -249,32 +248,6 @@ def filled(disk: SmallDisk) -> Iterator[None]:
             file.write(bytes(1 << 16))
     yield
     ballast.unlink()
-
-
-def injected(cluster: Cluster, fault: str, path_contains: str) -> Fault:
-    """Preload `disk_faults.c` into the nodes, and return a context manager that enables the fault on one node."""
-    library = cluster.directory / "disk_faults.so"
-    source = Path(__file__).with_name("disk_faults.c")
-    subprocess.run(
-        [prerequisites.program("gcc"), "-shared", "-fPIC", "-o", str(library), str(source), "-ldl"], check=True
-    )
-    for node in cluster.nodes:
-        node.settings |= {
-            "LD_PRELOAD": str(library),
-            "DISK_FAULT_DIR": str(node.data_dir.resolve()),
-            "DISK_FAULT_FILE": str(cluster.directory / f"fault-{node.node_id}"),
-        }
-
-    @contextlib.contextmanager
-    def turned_on(node: Node) -> Iterator[None]:
-        control = Path(node.settings["DISK_FAULT_FILE"])
-        control.write_text(f"{fault} {path_contains}")
-        try:
-            yield
-        finally:
-            control.unlink()
-
-    return turned_on
 
 
 def test_hung_writes_of_one_topic_delay_no_other_request(binary: Path) -> None:
