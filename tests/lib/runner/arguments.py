@@ -33,6 +33,7 @@ variables (default; default with --long):
   CHAOS_FAULTS         faults to inject (8; 47)
   CHAOS_RECORDS        records that must be acknowledged before the faults stop (0)
   CHAOS_SEED           seed of the fault schedule (the current time)
+  POWER_CUT_SEED       seed of the choice of nodes in repeated power cuts (a new one in each run)
   PYTEST_ADDOPTS       more options for pytest, such as "-k headers"
 
 The logs of the last run are in .cache/logs.
