@@ -49,7 +49,8 @@ def test_small_batches_do_not_overtake_a_large_one(binary: Path, tmp_path: Path,
                     producer.produce(TOPIC, bytes(size), partition=index, on_delivery=lambda it, _: errors.append(it))
                     # The next batch arrives during this one's write.
                     time.sleep(0.001)
-            failure = re.compile(rf"cannot append to \S+/{TOPIC}-(\d+)/")
+            # A partition logs only its first failure, which may concern any of its files.
+            failure = re.compile(rf"rejecting records until disk space is available: .* topic={TOPIC} partition=(\d+)")
             eventually(
                 "each partition fails", lambda: len(set(failure.findall(node.log_path.read_text()))) == PARTITIONS
             )
