@@ -69,6 +69,19 @@ def compile_text(text: str) -> tuple[Any, str]:
     return None, re.sub(r'"[^"]*"|\b\d+', "_", first.partition(": ")[2]).split(". ")[0].rstrip(".")
 
 
+def shifts_indexes(message: Any) -> bool:
+    """Whether a map's entry type precedes a nested message, whose index then differs from that in the source text."""
+    # A group has no index in either form, because the registry stores it as a field.
+    groups = {it.type_name.split(".")[-1] for it in [*message.field, *message.extension] if it.type == it.TYPE_GROUP}
+    are_entries = [nested.options.map_entry for nested in message.nested_type if nested.name not in groups]
+    return are_entries != sorted(are_entries) or any(map(shifts_indexes, message.nested_type))
+
+
+def compile_result(text: str) -> dict[str, Any]:
+    files, error = compile_text(text)
+    return result(files, error) | {"shifts_indexes": bool(files) and any(map(shifts_indexes, files[-1].message_type))}
+
+
 def scalar(rng: Random, field: Any) -> Any:
     if field.enum_type:
         return rng.choice(field.enum_type.values).number
@@ -182,7 +195,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         os.chdir(directory)
         if sys.argv[1] == "compile":
-            lines: Iterator[dict[str, Any]] = (result(*compile_text(text)) for text in json.load(sys.stdin))
+            lines: Iterator[dict[str, Any]] = map(compile_result, json.load(sys.stdin))
         else:
             lines = file_results() if sys.argv[1] == "files" else pair_results(sys.argv[2])
         for line in lines:

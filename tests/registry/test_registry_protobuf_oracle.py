@@ -55,11 +55,11 @@ def test_protoc_compiles_each_returned_text_to_a_descriptor_that_finds_it(binary
     settings = {"CHRONIK_BIND": "127.0.0.1", PORT: str(free_port())}
     with broker(binary, tmp_path, settings) as node, RegistryPort(node) as registry:
 
-        def post(path: str, text: str) -> int:
+        def post(path: str, text: str, status: int = 200) -> int | None:
             references = [] if "/common/" in path else [{"name": "common.proto", "subject": "common", "version": 1}]
             reply = registry.call("POST", path, {"schemaType": "PROTOBUF", "schema": text, "references": references})
-            assert reply.status == 200, (reply.body, text)
-            return int(reply.body["id"])
+            assert reply.status == status, (reply.body, text)
+            return int(reply.body["id"]) if status == 200 else None
 
         post("/subjects/common/versions", (RECORDINGS / "common.proto").read_text())
         for normalize in ("false", "true"):
@@ -70,4 +70,11 @@ def test_protoc_compiles_each_returned_text_to_a_descriptor_that_finds_it(binary
             results = map(json.loads, oracle("compile", texts=returned))
             for subject, schema_id, text, result in zip(subjects, ids, returned, results, strict=True):
                 assert "descriptor" in result, (result, text)
-                assert post(subject, result["descriptor"]) == schema_id
+                descriptor = result["descriptor"]
+                if result["shifts_indexes"]:
+                    # With a shared id, records would be read as another message.
+                    post(subject, descriptor, status=404)
+                    own_id = post(f"{subject}/versions?normalize={normalize}", descriptor)
+                    assert post(subject, descriptor) == own_id != schema_id
+                else:
+                    assert post(subject, descriptor) == schema_id
