@@ -11,13 +11,24 @@ from prerequisites import kafka_libs
 # Files per invocation: a command line has a limited length, and each invocation is expensive.
 FILES_PER_RUN = 400
 SUFFIXES = [".log", ".index", ".timeindex", ".txnindex", ".snapshot"]
-# The tool prints no payloads, so any match is its own message. It reports every segment that does not start at offset 0
-# as non-consecutive ("-1 is followed by 20"), so only a gap between two real offsets counts.
+# The tool prints no payloads, so any match is its own message.
 ERROR_LINE = re.compile(
-    r"isvalid: false|timestamp mismatch|out of order|Mismatches in|^\s*\d+ is followed by|"
+    r"isvalid: false|timestamp mismatch|out of order|Mismatches in|"
     r"Exception|corrupt|Unexpected|invalid bytes|does not match|not found",
     re.IGNORECASE,
 )
+# The tool reports every segment that does not start at offset 0 as non-consecutive ("-1 is followed by 20"), so only a
+# gap between two real offsets counts.
+GAP_LINE = re.compile(r"\s*\d+ is followed by")
+# Gaps are listed after the last file, under headings of their own.
+HEADING = re.compile(r"(?:Dumping|Non-consecutive offsets in) (.+)")
+
+
+def is_compacted(partition: Path) -> bool:
+    """Whether the cleaner has compacted the log in this directory, which leaves gaps between its offsets."""
+    checkpoint = partition.with_name("cleaner-offset-checkpoint")
+    entries = map(str.split, checkpoint.read_text().splitlines()[2:] if checkpoint.exists() else [])
+    return any(f"{topic}-{index}" == partition.name for topic, index, _ in entries)
 
 
 def dump(files: list[Path]) -> str:
@@ -49,9 +60,9 @@ def check(directories: list[Path]) -> list[str]:
     for files in groups:
         about = "?"
         for line in dump(files).splitlines():
-            if line.startswith("Dumping "):
-                about = line.removeprefix("Dumping ")
-            elif ERROR_LINE.search(line):
+            if heading := HEADING.match(line):
+                about = heading[1]
+            elif ERROR_LINE.search(line) or (GAP_LINE.match(line) and not is_compacted(Path(about).parent)):
                 complaints.append(f"{about}: {line[:300]}")
     if not any(group for group in groups):
         complaints.append(f"no log file under {', '.join(map(str, directories))}")
