@@ -80,12 +80,14 @@ def test_deadlock_that_holds_the_gil_is_killed_with_stacks_and_logs() -> None:
             subprocess.run(["sh", "-c", "echo started; setsid sleep 900 &"], stdout=log)
             pathlib.Path(os.environ["TEST_LOG_INDEX"]).write_text(os.path.abspath("broker.log"))
         @pytest.mark.timeout(5)
-        def test_deadlocks():
+        def test_deadlocks(record_property):
+            record_property("seeds", "7..9")
             mutex, libc = ctypes.create_string_buffer(64), ctypes.PyDLL(None)
             libc.pthread_mutex_lock(mutex), libc.pthread_mutex_lock(mutex)
         def test_passes(): pass
     """)
     assert outcomes(report)[1:] == [("test_deadlocks", "failed"), ("test_passes", "passed")]
+    assert [result.seeds for result in report.results] == ["", "7..9", ""]
     for expected in ("timed out after 5 s", "in test_deadlocks", "sleep 900"):
         assert expected in report.results[1].detail
     assert [path.read_text() for path in Path("logs/sample").glob("*broker.log")] == ["started\n"]

@@ -32,6 +32,7 @@ class Job:
         self._results: list[Result] = []
         self._current: Case | None = None
         self._details: list[str] = []
+        self._seeds = ""
         self._changed = time.monotonic()
         self._events_read = 0
         directory.mkdir(parents=True)
@@ -79,14 +80,16 @@ class Job:
                 self._current = self.waiting.pop(event["node_id"])
             elif event["kind"] == "detail":
                 self._details.append(event["text"])
+            elif event["kind"] == "seeds":
+                self._seeds = event["text"]
             else:
-                self._finish(event["outcome"], event["wall_s"], event["cpu_s"], event["seeds"], event["teardown"])
+                self._finish(event["outcome"], event["wall_s"], event["cpu_s"], event["teardown"])
 
-    def _finish(self, outcome: str, wall_s: float, cpu_s: float = 0, seeds: str = "", teardown: str = "failed") -> None:
+    def _finish(self, outcome: str, wall_s: float, cpu_s: float = 0, teardown: str = "failed") -> None:
         name = self._current.node_id if self._current else f"{self.directory.name}, outside its tests"
-        detail = "\n".join(self._details)
+        detail, seeds = "\n".join(self._details), self._seeds
         result = Result(self.cases[0].suite, name, outcome, detail, wall_s, cpu_s, self.directory, seeds, teardown)
-        self._current, self._details = None, []
+        self._current, self._details, self._seeds = None, [], ""
         self._results.append(result)
         self._report.add(result)
 

@@ -8,7 +8,7 @@ import json
 import os
 import signal
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from pathlib import Path
 
 import pytest
@@ -105,6 +105,17 @@ class JobReporter:
     def _send(self, kind: str, **fields: object) -> None:
         self.events.write(json.dumps({"kind": kind, **fields}) + "\n")
 
+    @pytest.fixture
+    def record_property(self, record_property: Callable[[str, object], None]) -> Callable[[str, object], None]:
+        """Extend pytest's fixture to report seeds at once, because a test that times out is killed."""
+
+        def record(name: str, value: object) -> None:
+            record_property(name, value)
+            if name == "seeds":
+                self._send("seeds", text=str(value))
+
+        return record
+
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         items[:] = [item for item in items if item.nodeid in self.node_ids]
 
@@ -121,9 +132,8 @@ class JobReporter:
         self.outcome, started, cpu_s = "passed", time.monotonic(), sum(os.times()[:4])
         self.teardown = "pending" if nextitem and nextitem.path == item.path else "passed"
         result = yield
-        wall_s, seeds = time.monotonic() - started, str(dict(item.user_properties).get("seeds", ""))
-        cpu_s = sum(os.times()[:4]) - cpu_s
-        self._send("end", outcome=self.outcome, wall_s=wall_s, cpu_s=cpu_s, seeds=seeds, teardown=self.teardown)
+        wall_s, cpu_s = time.monotonic() - started, sum(os.times()[:4]) - cpu_s
+        self._send("end", outcome=self.outcome, wall_s=wall_s, cpu_s=cpu_s, teardown=self.teardown)
         return result
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
