@@ -24,7 +24,8 @@ GIVEN_SEEDS = os.environ.get("SIMULATION_SEEDS")
 @pytest.mark.parametrize(
     ("simulation", "count", "long_count"),
     [
-        pytest.param("cluster", 100, 5000, id="mixed"),
+        # This takes three CPU minutes, and may get less than a fifth of a core beside other suites.
+        pytest.param("cluster", 100, 5000, id="mixed", marks=pytest.mark.timeout(3600)),
         pytest.param("cluster --shares --transactions", 6, 300, id="shares"),
         pytest.param("cluster --restore", 6, 300, id="remote"),
         pytest.param("cluster --link", 6, 300, id="link"),
