@@ -143,7 +143,8 @@ def test_synced_topic_loses_no_record_in_repeated_cuts_under_load(
         finally:
             producer.stopping.set()
             producer.thread.join()
-        found = read_all(cluster.bootstrap, TOPIC)
-        assert (producer.errors, producer.missing_from(found)) == ([], {})
-        assert sorted(map(int, found.values())) == list(range(producer.sent_count))
+        assert producer.errors == []
+        # librdkafka reports no offset for a batch that a later one acknowledges, but the order implies each offset.
+        wanted = {(it % PARTITIONS, it // PARTITIONS): str(it).encode() for it in range(producer.sent_count)}
+        assert read_all(cluster.bootstrap, TOPIC) == wanted
         topic.check()
