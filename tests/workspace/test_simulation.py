@@ -33,6 +33,7 @@ GIVEN_SEEDS = os.environ.get("SIMULATION_SEEDS")
         pytest.param("cluster --old --transactions", 6, 300, id="old"),
         pytest.param("cluster --missing-files", 6, 300, id="missing-files"),
         pytest.param("cluster --slow-disks", 6, 300, id="slow-disks"),
+        pytest.param("cluster --pipelining", 4, 300, id="pipelining"),
         pytest.param("cluster --sessions", 6, 300, id="sessions"),
         pytest.param("cluster --new-addresses --cancels", 10, 300, id="moves", marks=pytest.mark.long),
         *(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_executor::Pool;
 use chronik_log::LogManager;
@@ -47,6 +48,22 @@ use crate::transactions::{Coordinators, Transactions};
 /// The delay before the apply thread retries a postponed role change, in milliseconds.
 const ROLE_CHANGE_RETRY_MS: u64 = 20;
 
+/// The threads for work that takes too long for a network thread or a background task.
+pub struct Pools {
+    /// Hashes passwords.
+    pub passwords: Pool,
+    /// Parses and compares schemas. Every node needs it, because it may lead the registry's topic.
+    pub schemas: Pool,
+    /// Validates payloads and serves the registry's GET requests, which therefore never wait for a comparison.
+    pub payloads: Pool,
+    /// Converts, validates and appends the records of links.
+    pub links: Pool,
+    /// Builds objects for remote storage, and appends downloaded records.
+    pub remote: Pool,
+    /// Converts records for Iceberg tables.
+    pub tables: Pool,
+}
+
 /// The inputs of [`Broker::new`] other than the recovered state.
 pub(crate) struct BrokerParts {
     /// The broker's settings.
@@ -59,6 +76,10 @@ pub(crate) struct BrokerParts {
     pub(crate) clock: SharedClock,
     /// Seeds every random choice: topic ids, fetch session ids and the incarnation id.
     pub(crate) seed: [u8; 32],
+    /// The threads for long jobs.
+    pub(crate) pools: Pools,
+    /// How long the apply thread waits for the deletion of logs.
+    pub(crate) removal_wait: Duration,
 }
 
 /// A Kafka broker. Each component owns its state and depends only on the components listed before it. Request handlers
@@ -113,12 +134,13 @@ pub struct Broker {
     changes: PartitionChangeCounters,
     pub(crate) requests: RequestCounters,
     metadata_queue: Arc<MetadataQueue>,
+    removal_wait: Duration,
 }
 
 impl Broker {
     /// Creates a broker, which serves the current metadata image from its first request.
     pub(crate) fn new(parts: BrokerParts, logs: Arc<LogManager>, restart_state: RestartState) -> Arc<Self> {
-        let BrokerParts { config, metadata, peers, clock, seed } = parts;
+        let BrokerParts { config, metadata, peers, clock, seed, pools, removal_wait } = parts;
         let random = Random::new(seed);
         let session_seed = random.next_u32();
         let metadata_queue = Arc::clone(&metadata);
@@ -126,7 +148,7 @@ impl Broker {
         let partitions = Arc::new(Partitions::new(Arc::clone(&cluster), logs));
         partitions.follow_dir_settings(&cluster.metadata.image());
         let requests = Peers::new(&cluster, Arc::clone(&peers));
-        let remote = Remote::new(&partitions, &requests);
+        let remote = Remote::new(&partitions, &requests, pools.remote);
         let share_states = ShareStates::new(&partitions, Arc::clone(&requests), Groups::catalog(&cluster));
         let groups = Arc::new(Groups::new(&partitions, &share_states));
         let producer_ids = Arc::new(ProducerIds::new(Arc::clone(&cluster)));
@@ -144,10 +166,18 @@ impl Broker {
             }
         }));
         let access_control = Arc::new(AccessControl::new(&cluster));
-        let registry = Registry::new(&partitions, &remote, &controller, &access_control, &requests);
+        let registry = Registry::new(
+            &partitions,
+            &remote,
+            &controller,
+            &access_control,
+            &requests,
+            pools.schemas,
+            pools.payloads,
+        );
         Arc::new(Self {
             admissions: Admissions::new(&partitions, &registry, coordinators),
-            tables: Tables::new(&remote, &registry),
+            tables: Tables::new(&remote, &registry, pools.tables),
             registry,
             deletions: Deletions::new(&partitions, &remote, &groups, &share_states),
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),
@@ -155,11 +185,11 @@ impl Broker {
             links: Links::new(
                 &partitions,
                 &remote,
-                &groups,
-                &share_states,
+                (&groups, &share_states),
                 &controller,
                 &requests,
                 &fetchers.windows,
+                pools.links,
             ),
             share_states,
             controller,
@@ -172,7 +202,7 @@ impl Broker {
             ),
             record_memory: RecordMemory::new(cluster.config.response_record_bytes_max),
             telemetry: Telemetry::new(&cluster),
-            authenticator: Arc::new(Authenticator::new(&cluster, &seed)),
+            authenticator: Arc::new(Authenticator::new(&cluster, &seed, pools.passwords)),
             access_control,
             quotas: Quotas::new(&cluster),
             marker_receiver,
@@ -182,6 +212,7 @@ impl Broker {
             changes: PartitionChangeCounters::default(),
             requests: RequestCounters::new(),
             metadata_queue,
+            removal_wait,
             groups,
             partitions,
             cluster,
@@ -209,12 +240,6 @@ impl Broker {
     pub fn set_values_listener(&self, listener: ValuesListener) {
         let is_first = self.cluster.configs.set_listener(listener);
         debug_assert!(is_first, "the config listener is set once");
-    }
-
-    /// Sets the worker that hashes passwords off the network threads. Call it once.
-    pub fn set_password_worker(&self, worker: Pool) {
-        let is_first = self.authenticator.set_worker(worker);
-        debug_assert!(is_first, "the password worker is set once");
     }
 
     /// Sets the validator for the OAUTHBEARER tokens of a listener; `None` is the main listener.
@@ -319,7 +344,7 @@ impl Broker {
             self.remote.apply(&changes.image, delta);
             self.tables.apply(&changes.image, delta, changes.broker_configs_changed);
             // Last, because it takes longest and no other partition waits for it.
-            self.partitions.remove(delta);
+            self.partitions.remove(delta, self.removal_wait);
             self.deletions.apply(&changes.image, delta);
         });
         if self.partitions.has_postponed() {

@@ -61,7 +61,7 @@ pub use assembly::{Recovered, Recovery};
 pub use audit::{AuditLog, DETAIL_EVENT, Login, LoginOutcome, RecentLines};
 pub use authentication::{KerberosAcceptor, TokenCheck, TokenChecked};
 pub use authorization::DenialCounts;
-pub use broker::Broker;
+pub use broker::{Broker, Pools};
 pub use chronik_coordinator::GroupStats;
 pub use chronik_executor::Pool;
 pub use chronik_share::SharePartitionId;

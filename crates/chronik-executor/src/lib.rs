@@ -18,10 +18,15 @@ pub struct Executor {
     /// The unfinished tasks by their serial number, and the next number. Dropping a task cancels it.
     tasks: Mutex<(BTreeMap<u64, Task<()>>, u64)>,
     waker: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    pool: OnceLock<Pool>,
+    pool: Option<Pool>,
 }
 
 impl Executor {
+    /// Creates an executor with a pool for [`offload`](Self::offload). Stop the pool after the last run.
+    pub fn with_pool(pool: Pool) -> Arc<Self> {
+        Arc::new(Self { pool: Some(pool), ..Self::default() })
+    }
+
     /// Sets the callback that any thread calls when [`run`](Self::run) has work. Only the first call has an effect.
     pub fn set_waker(&self, waker: Box<dyn Fn() + Send + Sync>) {
         self.waker.get_or_init(|| waker);
@@ -34,11 +39,6 @@ impl Executor {
         }
     }
 
-    /// Sets the pool for [`offload`](Self::offload). Only the first call has an effect. Stop it after the last run.
-    pub fn set_pool(&self, pool: Pool) {
-        self.pool.get_or_init(|| pool);
-    }
-
     /// Starts a job in the pool, or runs it at once if no pool accepts it. A panic continues in the task that awaits the
     /// result. Dropping the result cancels a job that has not started.
     pub fn offload<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Task<T> {
@@ -47,7 +47,7 @@ impl Executor {
             Builder::new().propagate_panic(true).spawn(|()| async { job() }, drop::<Runnable>);
         let slot = Arc::new(Mutex::new(Some(runnable)));
         let run = move || _ = slot.lock().take().map(Runnable::run);
-        if !self.pool.get().is_some_and(|pool| pool(Box::new(run.clone()))) {
+        if !self.pool.as_ref().is_some_and(|pool| pool(Box::new(run.clone()))) {
             run();
         }
         result
@@ -117,16 +117,16 @@ mod tests {
     fn job_runs_at_once_if_no_pool_accepts_it() {
         let executor = Executor::default();
         assert!(executor.offload(|| ()).is_finished());
-        executor.set_pool(Box::new(|_| false));
+        let executor = Executor::with_pool(Box::new(|_| false));
         assert!(executor.offload(|| ()).is_finished());
     }
 
     #[test]
     #[should_panic(expected = "the job has a bug")]
     fn panic_in_the_pool_continues_in_the_executor() {
-        let executor = Arc::<Executor>::default();
-        executor
-            .set_pool(Box::new(|job| std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).is_ok()));
+        let executor = Executor::with_pool(Box::new(|job| {
+            std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).is_ok()
+        }));
         executor.spawn(executor.offload(|| panic!("the job has a bug")));
         executor.run();
     }

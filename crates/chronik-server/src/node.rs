@@ -13,12 +13,12 @@ use chronik_broker::node::{
     open_metadata_with_timeouts,
 };
 use chronik_broker::{
-    Broker, Connection, Connections, ControllerChannel, Login, LoginOutcome, NoPeerClient, PeerClient,
-    Recovered, Recovery, Responder, is_from_node, waits_for_earlier,
+    Broker, Connection, Connections, ControllerChannel, Login, LoginOutcome, NoPeerClient, PeerClient, Pool,
+    Pools, Recovered, Recovery, Responder, is_from_node, waits_for_earlier,
 };
 use chronik_disk::Disk;
 use chronik_identity::{Process, is_same_cluster_id};
-use chronik_log::{Cleaner, CleanerOptions, ManagerOptions};
+use chronik_log::{Cleaner, CleanerOptions, ManagerOptions, SyncExecutor};
 use chronik_metadata::{MetadataImage, MetadataLog as _, Roles, reported_cluster_id};
 use chronik_net::{Clock, LiveLimits, Service};
 use chronik_raft::{NoPeers, RaftConfig, RaftHandle, RaftTimeouts, Transport};
@@ -63,6 +63,9 @@ const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// The memory that justifies one more thread for links and for remote storage. One conversion of old messages can take
 /// an eighth of it.
 const BYTES_PER_JOB_THREAD: u64 = 256 << 20;
+
+/// How long the apply thread waits for the deletion of logs, so that a response usually follows its end.
+const REMOVAL_WAIT: Duration = Duration::from_millis(100);
 
 /// Why a node that starts on a full disk waits.
 const NEEDS_DISK_SPACE: &str =
@@ -164,7 +167,9 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     config.apply_dynamic_configs(&broker_config.topic_values.with_image(&raft.image(), config.node_id));
 
     let recovered = env.recover_logs(&config, &broker_config, &disk, &raft)?;
-    let sync_pool = env.start_syncing(&config, &recovered)?;
+    let (disk_threads, sync_pool) = env.start_disk_threads(&config)?;
+    let (passwords, password_worker) = start_passwords(Arc::clone(&env.on_panic))?;
+    let (pools, job_pools) = create_pools(passwords, config.memory().total, config.iceberg_threads);
     let process = Process {
         id: system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes),
         registration: recovered.disk_epoch,
@@ -189,13 +194,15 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         clock: Arc::new(BrokerClock(clock)),
         seed: system::random_seed()?,
         wake: wake_callback(Arc::clone(&wakers), channels.clone()),
+        disk_threads,
+        pools,
+        removal_wait: REMOVAL_WAIT,
     }));
     let broker = Arc::clone(&node.broker);
     if let Some(log) = env.telemetry.audit_log() {
         broker.cluster.set_audit_log(Arc::clone(log));
     }
     broker.links.set_connector(Arc::new(LinkConnector::new(config.link_oauthbearer_allowed_urls.clone())));
-    let job_pools = set_job_pools(&broker, config.memory().total, config.iceberg_threads);
     broker.set_tls_reload(listeners.reload_tls());
     if let Some(publisher) = RestPublisher::of(&config) {
         broker.tables.set_publisher(Arc::new(publisher));
@@ -249,7 +256,8 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     let removed = Box::pin(removed(network.clone()));
     let leaving = Box::pin(leave(Arc::clone(&node), clock, network, config.controlled_shutdown_timeout_ms));
 
-    let mut workers = vec![directory_watch, env.start_authentication(&config, &broker)?];
+    env.start_authentication(&config, &broker)?;
+    let mut workers = vec![directory_watch, password_worker];
     workers.extend(disk_workers);
     workers.push(sync_pool);
     workers.extend(env.start_tasks(&node, &wakers)?);
@@ -265,27 +273,21 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     Ok(process::Node { service, ready, removed, leaving, workers, listening, shut_down })
 }
 
-/// Gives the broker its pools, whose threads start on first use.
-fn set_job_pools(broker: &Broker, memory_bytes: u64, table_threads: usize) -> Vec<Arc<JobPool>> {
+/// Creates the broker's pools, whose threads start on first use. Also returns the handles that stop them.
+fn create_pools(passwords: Pool, memory_bytes: u64, table_threads: usize) -> (Pools, [Arc<JobPool>; 5]) {
     let core_count = system::core_count();
     // Even on one core, a job that waits for the disk must not stop all others.
     let disk_threads =
         core_count.min(usize::try_from(memory_bytes / BYTES_PER_JOB_THREAD).unwrap_or(usize::MAX)).max(2);
-    let pools = [
-        ("schemas", 1),
-        ("payloads", core_count),
-        ("link-jobs", disk_threads),
-        ("remote-jobs", disk_threads),
-    ]
-    .map(|(name, threads_max)| JobPool::new(name, threads_max));
-    let [requests, payloads, links, remote] = pools.each_ref().map(JobPool::submitter);
-    // Every node needs them, because it may lead the registry's topic.
-    broker.registry.set_workers(requests, payloads);
-    broker.links.set_pool(links);
-    broker.remote.set_pool(remote);
-    let tables = JobPool::with_setup("table-jobs", table_threads, system::lower_thread_priority);
-    broker.tables.set_pool(tables.submitter());
-    pools.into_iter().chain([tables]).collect()
+    let handles = [
+        JobPool::new("schemas", 1),
+        JobPool::new("payloads", core_count),
+        JobPool::new("link-jobs", disk_threads),
+        JobPool::new("remote-jobs", disk_threads),
+        JobPool::with_setup("table-jobs", table_threads, system::lower_thread_priority),
+    ];
+    let [schemas, payloads, links, remote, tables] = handles.each_ref().map(JobPool::submitter);
+    (Pools { passwords, schemas, payloads, links, remote, tables }, handles)
 }
 
 /// The parts of the process that the phases of [`open`] share.
@@ -386,20 +388,18 @@ impl Environment {
         Ok(recovery.finish(clock.now(), offline_listener(has_others, Arc::clone(&self.on_failure))))
     }
 
-    /// Starts the threads that sync and create logs.
-    fn start_syncing(&self, config: &Config, recovered: &Recovered) -> std::io::Result<Worker> {
+    /// Starts the threads for syncs and other jobs that wait for the disk.
+    fn start_disk_threads(&self, config: &Config) -> std::io::Result<(Arc<dyn SyncExecutor>, Worker)> {
         let open_files_max = config.file_shares(self.open_files_max).logs;
         // Each job may open a file.
         let threads_max = MemoryLimits::detect().sync_threads(config.memory().total).min(open_files_max);
-        let (pool, worker) = start_sync_pool(
+        start_sync_pool(
             threads_max,
             config.network_threads(),
             config.log_dirs().len(),
             self.clock,
             &self.on_panic,
-        )?;
-        recovered.logs.set_sync_executor(pool);
-        Ok(worker)
+        )
     }
 
     /// Builds the client for requests to other brokers.
@@ -464,10 +464,8 @@ impl Environment {
         Some(Arc::new(PeerNetwork::start(cluster.sockets, channels, identity, raft, self.clock, on_failure)))
     }
 
-    /// Starts the password thread, which it returns, and the threads for OAUTHBEARER and Kerberos.
-    fn start_authentication(&self, config: &Config, broker: &Broker) -> Result<Worker, Box<dyn Error>> {
-        let (passwords, worker) = start_passwords(Arc::clone(&self.on_panic))?;
-        broker.set_password_worker(passwords);
+    /// Starts the threads for OAUTHBEARER and Kerberos.
+    fn start_authentication(&self, config: &Config, broker: &Broker) -> Result<(), Box<dyn Error>> {
         for listener in config.all_listener_settings()? {
             if let Some(kerberos) = listener.kerberos {
                 let directory = config.data_dir.join(METADATA_DIR);
@@ -481,7 +479,7 @@ impl Environment {
                 broker.set_token_check(listener.name, start_token_keys(tokens)?);
             }
         }
-        Ok(worker)
+        Ok(())
     }
 
     /// Starts one thread for each of the node's background tasks.

@@ -117,6 +117,9 @@ struct Arguments {
     /// Delay metadata writes and log syncs, and stall them for up to four seconds.
     #[arg(long)]
     slow_disks: bool,
+    /// Pipeline the first batches of new producers, on disks that are sometimes nearly full.
+    #[arg(long)]
+    pipelining: bool,
     /// Store and end console sessions, and take frequent metadata snapshots.
     #[arg(long)]
     sessions: bool,
@@ -217,6 +220,7 @@ impl Arguments {
                     old: self.old,
                     missing_files: self.missing_files,
                     slow_disks: self.slow_disks,
+                    pipelining: self.pipelining,
                     sessions: self.sessions,
                     is_traced,
                     ..Default::default()
@@ -456,8 +460,8 @@ mod progress {
                 report
             } else {
                 format!(
-                    "{report}\nseeds per feature: {}\nrecognized double faults: {}",
-                    counts.features, counts.double_faults
+                    "{report}\ndeferred jobs: {}\nseeds per feature: {}\nrecognized double faults: {}",
+                    counts.jobs, counts.features, counts.double_faults
                 )
             };
             let idle = &state.idle_seeds;

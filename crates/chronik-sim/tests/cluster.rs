@@ -66,6 +66,17 @@ fn c12_same_seed_gives_same_history_and_other_seeds_differ() {
     assert!((0..12).any(differs), "nondeterminism must change the hash");
 }
 
+#[test]
+fn pipelined_batches_keep_their_order_on_nearly_full_disks() {
+    let mut overlapped_count = 0;
+    for seed in 0..4 {
+        let outcome = run(seed, Options { pipelining: true, ..Options::default() });
+        assert_eq!(outcome.finding, None, "chronik-sim cluster --plain --pipelining --seeds {seed} --trace");
+        overlapped_count += outcome.counts.jobs.overlapped;
+    }
+    assert!(overlapped_count > 0);
+}
+
 /// Checks C4 and C5, and that each number is committed exactly once.
 #[test]
 fn transactions_are_atomic() {

@@ -136,6 +136,7 @@ planted_bug_tests! {
         detects_torn_batches: TearLogs breaks Logs "ends in the middle of a batch";
         detects_lost_first_segments: LoseFirstSegments breaks Logs "follows offset None";
         detects_ignored_sync_failures: IgnoreFailedSyncs breaks FailedSync;
+        detects_dropped_append_jobs: DropAppendJobs breaks Convergence "is waiting for responses";
         detects_lost_commits: ForgetCommits breaks Commits;
         detects_partitions_with_two_owners: AssignTwice breaks Groups "belongs to";
         detects_assignments_in_stale_generations: StaleGenerations breaks Groups "received an assignment";
@@ -165,6 +166,9 @@ planted_bug_tests! {
         detects_lost_records_in_compacted_logs: LyingDisk under PowerLoss breaks Acknowledged "was acknowledged, but the log has None";
         detects_skipped_records_in_compacted_logs: SkipRecords breaks Skips "is the latest record of its key, but was skipped";
         detects_diverging_compacted_replicas: StoreOtherBytes breaks SameBytes "holds";
+    }
+    with [pipelining] {
+        detects_overtaken_first_batches: ForgetRejectedBatches breaks Acknowledged "was acknowledged, but is missing";
     }
     with [missing_files] {
         detects_empty_logs_that_replace_complete_ones: HideMissingFiles breaks MissingFiles "no replica reaches";

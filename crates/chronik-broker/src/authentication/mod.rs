@@ -96,20 +96,15 @@ impl Attempt {
 
 impl Authenticator {
     /// Creates the authenticator. `seed` provides keys that last only for this process.
-    pub(crate) fn new(cluster: &Arc<Cluster>, seed: &[u8; 32]) -> Self {
+    pub(crate) fn new(cluster: &Arc<Cluster>, seed: &[u8; 32], worker: Pool) -> Self {
         Self {
-            passwords: Arc::new(Passwords::new(&cluster.config.security, seed)),
+            passwords: Arc::new(Passwords::new(&cluster.config.security, seed, worker)),
             cluster: Arc::clone(cluster),
             token_checks: Mutex::default(),
             kerberos_acceptors: Mutex::default(),
             delegation_tokens: DelegationTokens::new(cluster),
             counts: Mutex::default(),
         }
-    }
-
-    /// Sets the worker that hashes passwords. Returns false if one is already set.
-    pub(crate) fn set_worker(&self, worker: Pool) -> bool {
-        self.passwords.set_worker(worker)
     }
 
     /// Sets a listener's token validator.

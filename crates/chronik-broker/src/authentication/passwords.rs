@@ -35,7 +35,7 @@ pub(crate) struct Passwords {
     cache_key: [u8; 32],
     verified: Mutex<BTreeMap<String, [u8; 32]>>,
     queue: Mutex<HashQueue>,
-    worker: OnceLock<Pool>,
+    worker: Pool,
 }
 
 /// The configured users of one listener.
@@ -86,7 +86,7 @@ pub(super) struct Found {
 }
 
 impl Passwords {
-    pub(super) fn new(security: &SecurityConfig, seed: &[u8; 32]) -> Self {
+    pub(super) fn new(security: &SecurityConfig, seed: &[u8; 32], worker: Pool) -> Self {
         let cache_key = keyed_hash(seed, &[b"passwords"]);
         let listeners = security.listeners.iter();
         Self {
@@ -97,12 +97,8 @@ impl Passwords {
             cache_key,
             verified: Mutex::default(),
             queue: Mutex::default(),
-            worker: OnceLock::new(),
+            worker,
         }
-    }
-
-    pub(super) fn set_worker(&self, worker: Pool) -> bool {
-        self.worker.set(worker).is_ok()
     }
 
     /// Returns the built-in administrator, if it exists and `user` is its name.
@@ -229,8 +225,7 @@ impl Passwords {
             }
             passwords.complete(&id, if matching.is_some() { Ok(()) } else { Err(INVALID_CREDENTIALS) });
         });
-        let Some(worker) = self.worker.get() else { return hash() };
-        if !worker(hash) {
+        if !(self.worker)(hash) {
             self.complete(&id, Err(AuthenticationFailure::temporary("the node is shutting down")));
         }
     }

@@ -158,15 +158,15 @@ impl Links {
     pub(crate) fn new(
         partitions: &Arc<Partitions>,
         remote: &Arc<Remote>,
-        groups: &Arc<Groups>,
-        share_states: &Arc<ShareStates>,
+        (groups, share_states): (&Arc<Groups>, &Arc<ShareStates>),
         controller: &Arc<Controller>,
         peers: &Arc<Peers>,
         windows: &Arc<Windows>,
+        pool: Pool,
     ) -> Arc<Self> {
         Arc::new(Self {
             cluster: Arc::clone(&partitions.cluster),
-            executor: Arc::default(),
+            executor: Executor::with_pool(pool),
             request_count: AtomicUsize::new(0),
             partitions: Arc::clone(partitions),
             remote: Arc::clone(remote),
@@ -187,11 +187,6 @@ impl Links {
     pub fn set_connector(&self, connector: Arc<dyn SourceConnector>) {
         self.connector.get_or_init(|| connector);
         self.wake_if_in_use(&self.image());
-    }
-
-    /// Sets the threads that convert, validate and append records. Without them, the links' task does.
-    pub fn set_pool(&self, pool: Pool) {
-        self.executor.set_pool(pool);
     }
 
     /// Schedules [`run`](Self::run) if an entry has changed a link or a mirror, or if one exists at startup.

@@ -1,14 +1,15 @@
 //! A running node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use chronik_log::{LogError, LogManager};
+use chronik_log::{LogError, LogManager, SyncExecutor};
 use chronik_metadata::{MetadataImage, MetadataLog};
 use chronik_types::{LogIndex, MonotonicMs, Now, Term};
 use thiserror::Error;
 
 use crate::assembly::Recovered;
-use crate::broker::{Broker, BrokerParts};
+use crate::broker::{Broker, BrokerParts, Pools};
 use crate::clock::SharedClock;
 use crate::config::BrokerConfig;
 use crate::partitions::MetadataQueue;
@@ -38,6 +39,12 @@ pub struct NodeParts {
     pub seed: [u8; 32],
     /// Schedules background tasks.
     pub wake: Wake,
+    /// Runs syncs, and other jobs that wait for the disk (ADR 84).
+    pub disk_threads: Arc<dyn SyncExecutor>,
+    /// Runs the other long jobs.
+    pub pools: Pools,
+    /// How long the apply thread waits for a disk thread to delete logs. This is real time, not that of `clock`.
+    pub removal_wait: Duration,
 }
 
 /// A node: a broker with its logs and its replica of the metadata log.
@@ -81,18 +88,39 @@ impl Node {
 
     /// Assembles a node. The caller must run its background tasks from now on.
     pub fn start(parts: NodeParts) -> Self {
-        let NodeParts { config, recovered, raft, metadata, replayed_to, peers, clock, seed, wake } = parts;
+        let NodeParts {
+            config,
+            recovered,
+            raft,
+            metadata,
+            replayed_to,
+            peers,
+            clock,
+            seed,
+            wake,
+            disk_threads,
+            pools,
+            removal_wait,
+        } = parts;
         let (logs, registration_file) = (Arc::clone(&recovered.logs), recovered.registration_file.clone());
         let waker = |task: Task| {
             let wake = Arc::clone(&wake);
             move || wake(task, MonotonicMs(0))
         };
         let metadata = Arc::new(MetadataQueue::new(metadata, Box::new(waker(Task::Apply))));
+        logs.set_sync_executor(disk_threads);
         logs.flush_queue().set_waker(Box::new(waker(Task::Sync)));
         // A topic's retention may have been raised while this node was offline.
         logs.pause_deletions();
-        let parts =
-            BrokerParts { config, metadata: Arc::clone(&metadata), peers, clock: Arc::clone(&clock), seed };
+        let parts = BrokerParts {
+            config,
+            metadata: Arc::clone(&metadata),
+            peers,
+            clock: Arc::clone(&clock),
+            seed,
+            pools,
+            removal_wait,
+        };
         let broker = recovered.into_broker(parts, replayed_to, waker(Task::Controller));
         broker.partitions.record_missed_deletions(raft.take_missed_deletions());
         let fencing = Arc::downgrade(&broker);

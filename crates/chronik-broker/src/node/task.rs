@@ -29,7 +29,7 @@ pub enum Task {
     Tables,
     /// Uploads to remote storage, and the other work that waits for a bucket.
     Remote,
-    /// Syncs the logs with pending flush requests, each file once per run, unless a sync executor does.
+    /// Syncs the logs with pending flush requests, each file once per run, after the disk threads have stopped.
     Sync,
     /// Applies metadata changes to the partitions, and completes the requests that waited for the metadata log.
     Apply,

@@ -13,9 +13,6 @@ use parking_lot::{Condvar, Mutex, MutexGuard, ReentrantMutexGuard};
 
 use super::Partitions;
 
-/// How long the apply thread waits for removals, so that a response usually follows their end.
-const REMOVAL_WAIT: Duration = Duration::from_millis(100);
-
 /// The removals that have not finished. The metadata that they come from bounds them.
 #[derive(Default)]
 pub(super) struct RemovalQueue {
@@ -45,8 +42,8 @@ impl RemovalQueue {
 }
 
 impl Partitions {
-    /// Starts the removals in `delta`. Called on the apply thread.
-    pub(crate) fn remove(self: &Arc<Self>, delta: &Delta) {
+    /// Starts the removals in `delta`, and waits up to `wait` for them. Called on the apply thread.
+    pub(crate) fn remove(self: &Arc<Self>, delta: &Delta, wait: Duration) {
         let queue = &self.removal_queue;
         let mut state = queue.state.lock();
         state.topics.extend(delta.topics_deleted.iter().cloned());
@@ -60,7 +57,7 @@ impl Partitions {
         }
         let partitions = Arc::clone(self);
         MutexGuard::unlocked(&mut state, || self.logs.offload(move || partitions.run_removals()));
-        queue.ended.wait_while_for(&mut state, |state| state.is_running, REMOVAL_WAIT);
+        queue.ended.wait_while_for(&mut state, |state| state.is_running, wait);
     }
 
     /// Cancels the removal of the replicas that `delta` gives back to this broker, or waits for it if it has begun. A fetch

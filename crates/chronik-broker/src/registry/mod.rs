@@ -20,8 +20,8 @@ mod writer;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use chronik_executor::{Executor, Pool};
 use chronik_registry::{Counts, SchemaCache};
@@ -69,12 +69,6 @@ pub struct RegistryStats {
     pub requests: BTreeMap<(&'static str, u16), u64>,
 }
 
-/// The threads for work that may take long.
-struct Workers {
-    requests: Pool,
-    payloads: Pool,
-}
-
 /// The schema registry of one node.
 pub struct Registry {
     cluster: Arc<Cluster>,
@@ -87,7 +81,8 @@ pub struct Registry {
     /// Parsed schemas.
     pub(crate) cache: SchemaCache,
     executor: Arc<Executor>,
-    workers: OnceLock<Workers>,
+    schema_pool: Pool,
+    payload_pool: Pool,
     follower: follower::Follower,
     fetch_channel: Arc<SerialChannel>,
     forward_channel: Arc<SerialChannel>,
@@ -106,6 +101,8 @@ impl Registry {
         controller: &Arc<Controller>,
         access_control: &Arc<AccessControl>,
         peers: &Arc<Peers>,
+        schema_pool: Pool,
+        payload_pool: Pool,
     ) -> Arc<Self> {
         let (cluster, limit) = (&partitions.cluster, Limit::new(LimitKind::Schemas));
         Arc::new(Self {
@@ -118,7 +115,8 @@ impl Registry {
             limit,
             cache: SchemaCache::new(cluster.config.schema_cache_bytes_max),
             executor: executor_on_disk_threads(partitions),
-            workers: OnceLock::new(),
+            schema_pool,
+            payload_pool,
             fetch_channel: SerialChannel::new(peers, PeerChannel::SchemaFetches),
             forward_channel: SerialChannel::new(peers, PeerChannel::SchemaChanges),
             write_turn: Budget::new(1),
@@ -126,13 +124,6 @@ impl Registry {
             in_flight: Mutex::default(),
             request_counts: Mutex::default(),
         })
-    }
-
-    /// Sets the workers. `requests` parses and compares schemas. `payloads` validates payloads and serves GET requests,
-    /// which therefore never wait for a comparison. Without workers, the calling thread does all that. Every node needs
-    /// them, because it may lead the topic. Call it once.
-    pub fn set_workers(&self, requests: Pool, payloads: Pool) {
-        self.workers.get_or_init(|| Workers { requests, payloads });
     }
 
     /// The state of the registry, or `None` if this node has not needed it.
@@ -147,10 +138,7 @@ impl Registry {
 
     /// Runs a job on the worker for payloads.
     pub(crate) fn run_payload_job(&self, job: Box<dyn FnOnce() + Send>) {
-        match self.workers.get() {
-            Some(workers) => _ = (workers.payloads)(job),
-            None => job(),
-        }
+        (self.payload_pool)(job);
     }
 
     /// The result of a job on a worker, or `None` if the worker has stopped or the job has panicked.
@@ -160,11 +148,8 @@ impl Registry {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let (done, result) = callback();
-        let job = Box::new(move || done(job()));
-        match self.workers.get() {
-            Some(workers) if !is_get => _ = (workers.requests)(job),
-            Some(_) | None => self.run_payload_job(job),
-        }
+        let pool = if is_get { &self.payload_pool } else { &self.schema_pool };
+        pool(Box::new(move || done(job())));
         result.await
     }
 

@@ -102,7 +102,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    pub(crate) fn new(partitions: &Arc<Partitions>, peers: &Arc<Peers>) -> Arc<Self> {
+    pub(crate) fn new(partitions: &Arc<Partitions>, peers: &Arc<Peers>, pool: Pool) -> Arc<Self> {
         let (cluster, counters) = (Arc::clone(&partitions.cluster), Arc::<Counters>::default());
         let (config, proof) = (&cluster.config.remote, proof::Proof::new(&cluster));
         let access = config.store.as_ref().map(|store| {
@@ -115,7 +115,7 @@ impl Remote {
             Access { store, reader }
         });
         Arc::new(Self {
-            executor: Arc::default(),
+            executor: Executor::with_pool(pool),
             partitions: Arc::clone(partitions),
             access,
             proof,
@@ -158,11 +158,6 @@ impl Remote {
             || image.remote_state().is_some()
             || image.remote_location_of(self.cluster.node_id()).is_some()
             || chronik_remote::restore::is_pending(image)
-    }
-
-    /// Sets the threads that build objects and append downloaded records. Without them, the task of remote storage does.
-    pub fn set_pool(&self, pool: Pool) {
-        self.executor.set_pool(pool);
     }
 
     /// Schedules [`run`](Self::run) after a change of the metadata.

@@ -63,7 +63,7 @@ pub struct Tables {
 }
 
 impl Tables {
-    pub(crate) fn new(remote: &Arc<Remote>, registry: &Arc<Registry>) -> Arc<Self> {
+    pub(crate) fn new(remote: &Arc<Remote>, registry: &Arc<Registry>, pool: Pool) -> Arc<Self> {
         let cluster = Arc::clone(&remote.cluster);
         let (total_bytes, threads) =
             (cluster.config.remote.table_memory_bytes, cluster.config.iceberg_threads as u64);
@@ -79,7 +79,7 @@ impl Tables {
             remote: Arc::clone(remote),
             registry: Arc::clone(registry),
             registry_failure: Arc::default(),
-            executor: Arc::default(),
+            executor: Executor::with_pool(pool),
             reader,
             schedule: Mutex::default(),
             step_bytes: usize::try_from(step_bytes).unwrap_or(usize::MAX),
@@ -89,11 +89,6 @@ impl Tables {
             publications: Budget::new(PUBLICATIONS_MAX),
             requests: Arc::default(),
         })
-    }
-
-    /// Sets the threads that convert records. Without them, the task of tables does.
-    pub fn set_pool(&self, pool: Pool) {
-        self.executor.set_pool(pool);
     }
 
     /// Sets the client of the other catalog. Call it once, before the node's tasks run.

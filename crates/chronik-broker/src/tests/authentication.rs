@@ -331,7 +331,7 @@ fn with_held_hashes() -> (Fixture, Hashes) {
     fixture.broker.cluster.metadata.propose(batch, Box::new(|outcome| assert!(outcome.is_ok())));
     let hashes = Hashes::default();
     let queue = Arc::clone(&hashes);
-    fixture.broker.set_password_worker(Box::new(move |hash| {
+    fixture.threads.divert_pool_jobs(Box::new(move |hash| {
         queue.lock().push(hash);
         true
     }));

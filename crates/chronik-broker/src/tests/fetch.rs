@@ -227,7 +227,7 @@ fn the_first_miss_starts_the_reads_of_the_other_partitions_that_have_records() {
     }
     // The tail rings are now empty, and every read of a simulated disk is a miss.
     let (fixture, jobs) = (fixture.restart(), Arc::<ReadAheadTopics>::default());
-    fixture.broker.partitions.logs.set_sync_executor(Arc::clone(&jobs) as Arc<dyn SyncExecutor>);
+    fixture.threads.divert_disk_jobs(Arc::clone(&jobs) as Arc<dyn SyncExecutor>);
     let _: FetchResponse =
         fixture.call(11, &request(0, &[("a", &[(0, 0), (1, 0)]), ("b", &[(0, 0), (1, 1)])]));
     // The first region, the two other partitions, and then their regions.

@@ -65,6 +65,7 @@ mod repairs;
 mod replication_address;
 mod shares;
 mod telemetry;
+mod threads;
 mod topic_partitions;
 mod topics;
 mod transaction_coordinator;
@@ -105,6 +106,7 @@ use crate::reply::{Reply, ResponsePart};
 use crate::{PeerClient, PreviousRegistration};
 
 use disk::TestDisk;
+use threads::Threads;
 
 /// The broker under test.
 const NODE: NodeId = NodeId(1);
@@ -366,6 +368,7 @@ impl StoppedNode {
                 logs.flush_queue().sync_queued_topic_ids();
             }
         };
+        let threads = Arc::<Threads>::default();
         let node = Node::start(NodeParts {
             // Each test raises the format as far as it needs.
             config: BrokerConfig { initial_format: 1, ..config },
@@ -377,10 +380,13 @@ impl StoppedNode {
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
             seed,
             wake: Arc::new(wake),
+            disk_threads: Arc::<Threads>::clone(&threads),
+            pools: threads.pools(),
+            removal_wait: Duration::ZERO,
         });
         let broker = Arc::clone(&node.broker);
         *metadata.applying.lock() = Arc::downgrade(&broker);
-        Fixture { broker, node, are_syncs_held, metadata, clock, connection: connection(1), disk }
+        Fixture { broker, node, threads, are_syncs_held, metadata, clock, connection: connection(1), disk }
     }
 }
 
@@ -388,6 +394,7 @@ impl StoppedNode {
 pub(crate) struct Fixture {
     pub(crate) broker: Arc<Broker>,
     node: Node,
+    threads: Arc<Threads>,
     are_syncs_held: Arc<AtomicBool>,
     metadata: Arc<HeldMetadata>,
     clock: Arc<ManualClock>,

@@ -47,7 +47,7 @@ impl DiskThreads {
     pub(super) fn after_a_pause(fixture: &Fixture) -> Arc<Self> {
         fixture.advance(QUIET_MS);
         let threads = Arc::<Self>::default();
-        fixture.broker.partitions.logs.set_sync_executor(Arc::clone(&threads) as Arc<dyn SyncExecutor>);
+        fixture.threads.divert_disk_jobs(Arc::clone(&threads) as Arc<dyn SyncExecutor>);
         threads
     }
 

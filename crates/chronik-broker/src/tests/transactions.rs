@@ -425,7 +425,7 @@ impl Validating {
             queue.lock().push(job);
             true
         };
-        fixture.broker.registry.set_workers(Box::new(|_| false), Box::new(payloads));
+        fixture.threads.divert_pool_jobs(Box::new(payloads));
         Self { fixture, coordinators, jobs }
     }
 

@@ -6,6 +6,7 @@ use std::ops::AddAssign;
 use super::disks::DiskCounts;
 use super::double_faults::DoubleFaultCounts;
 use super::features::FeatureCounts;
+use super::jobs::JobCounts;
 use super::missing_files::MissingFileCounts;
 use super::plan::Fault;
 use super::registry::RegistryCounts;
@@ -25,6 +26,8 @@ pub struct Counts {
     pub faults: FaultCounts,
     /// Faults that affected a single message.
     pub messages: MessageCounts,
+    /// The jobs of the disk threads and pools.
+    pub jobs: JobCounts,
     /// Topics that were deleted and then recreated.
     pub topics_deleted: u64,
     /// Reassignments that were started or cancelled.
@@ -74,6 +77,7 @@ impl AddAssign for Counts {
         self.read += other.read;
         self.faults += other.faults;
         self.messages += other.messages;
+        self.jobs += other.jobs;
         self.topics_deleted += other.topics_deleted;
         self.partitions_moved += other.partitions_moved;
         self.moves_cancelled += other.moves_cancelled;

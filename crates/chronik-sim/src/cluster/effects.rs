@@ -8,6 +8,7 @@ use chronik_broker::node::Task as NodeTask;
 use chronik_broker::{
     ControllerChannel, ForwardCallback, PeerCallback, PeerChannel, PeerClient, Reply, Responder,
 };
+use chronik_log::SyncJob;
 use chronik_metadata::{
     BarrierDone, CommandBatch, MetadataImage, MetadataListener, MetadataLog, PartitionImage, ProposalDone,
     QuorumChange, QuorumChangeDone, QuorumState,
@@ -16,6 +17,7 @@ use chronik_raft::{Dropped, PeerMessage, RaftHandle, Transport};
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
 
+use super::jobs::JobKind;
 use super::link::SourceCall;
 use super::planted_bugs::PlantedBug;
 use super::registry::planted_bugs::disguise_failover;
@@ -77,6 +79,8 @@ pub(super) type PartitionUpdate = (TopicId, PartitionIndex, Arc<PartitionImage>)
 pub(super) enum Effect {
     /// Schedules a task. It runs immediately if the time has passed.
     Due { incarnation: Incarnation, task: Task, at_ms: u64 },
+    /// Queues a job for a disk thread or a pool.
+    Job { incarnation: Incarnation, kind: JobKind, job: SyncJob },
     /// Sends a Raft message.
     Raft { incarnation: Incarnation, to: NodeId, message: PeerMessage },
     /// Sends a request to another broker, such as a follower's fetch.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use chronik_broker::SourceCallback;
 
 use super::effects::{Incarnation, Task};
+use super::jobs::JobKind;
 use super::network::{Endpoint, Network, Response};
 use super::remote::BucketEvent;
 
@@ -11,6 +12,8 @@ use super::remote::BucketEvent;
 pub(super) enum Event {
     /// A background task of a process runs.
     Task { incarnation: Incarnation, task: Task },
+    /// A job of a disk thread or a pool runs, if it is still queued.
+    Job { incarnation: Incarnation, kind: JobKind, serial: u64 },
     /// A Raft message arrives.
     Raft { from: usize, to: usize, bytes: Bytes, is_snapshot: bool },
     /// A node loses its Raft connection to a peer.
@@ -58,6 +61,7 @@ impl Event {
     pub(super) fn node(&self, network: &Network) -> Option<usize> {
         match self {
             Self::Task { incarnation, .. }
+            | Self::Job { incarnation, .. }
             | Self::SourceResponse { incarnation, .. }
             | Self::Bucket(BucketEvent::Response { incarnation, .. }) => Some(incarnation.node),
             Self::Raft { to, .. } => Some(*to),
@@ -87,6 +91,9 @@ impl Event {
         match self {
             Self::Task { incarnation, task } => {
                 100 + incarnation.number * 1_000 + (incarnation.node * 10) as u64 + task.number() as u64
+            }
+            Self::Job { incarnation, kind, serial } => {
+                13_000 + serial * 1_000 + (incarnation.node * 20) as u64 + *kind as u64
             }
             Self::Raft { from, to, bytes, .. } => u64::from(crc32c::crc32c(bytes)) + (from * 10 + to) as u64,
             Self::PeerLost { at, peer } => 1_000 + (at * 10 + peer) as u64,

@@ -58,6 +58,7 @@ pub(super) fn quiet() -> Plan {
         deletes_files: false,
         has_slow_disks: false,
         has_sessions: false,
+        has_pipelining: false,
         node_count: 3,
         bootstrap_count: 3,
         removal: None,

@@ -284,6 +284,7 @@ impl World {
         self.settle();
         let Some(mut process) = self.nodes[position].process.take() else { return };
         self.nodes[position].was_killed = false;
+        process.jobs.stop();
         self.checkers.logs_closed(node_id(position), &process.logs);
         process.cleaner.abandon(now);
         let (incarnation, node) = (process.incarnation, Arc::clone(&process.node));

@@ -51,6 +51,7 @@ impl Options {
         let mut rng = Rng::new(seed ^ 0x7ab1_e5e5);
         self.tables |= rng.chance(if is_dense { 60 } else { 25 }) && self.mixed && self.remote;
         self.sessions |= rng.chance(if is_dense { 60 } else { 15 }) && self.mixed;
+        self.pipelining |= Rng::new(seed ^ 0x0919_e11e).chance(if is_dense { 60 } else { 20 }) && self.mixed;
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
         self.remote |= self.restore || self.mistakes || self.undelete || self.schemas || self.tables;
@@ -60,7 +61,7 @@ impl Options {
 /// A feature's name, and whether a plan has it.
 type Feature = (&'static str, fn(&Plan) -> bool);
 
-const FEATURES: [Feature; 23] = [
+const FEATURES: [Feature; 24] = [
     ("transactions", |plan| 0 < plan.transactor_count),
     ("compaction", |plan| plan.is_compacted),
     ("classic group", |plan| 0 < plan.member_count),
@@ -84,6 +85,7 @@ const FEATURES: [Feature; 23] = [
     ("slow disks", |plan| plan.has_slow_disks),
     ("tables", |plan| plan.tables.is_some()),
     ("console sessions", |plan| plan.has_sessions),
+    ("pipelining", |plan| plan.has_pipelining),
 ];
 
 /// The number of histories with each feature.

@@ -181,7 +181,7 @@ impl World {
             return;
         }
         stream.waiting.push_back((request, None));
-        let connection = Arc::clone(&stream.server);
+        let (connection, from) = (Arc::clone(&stream.server), stream.from);
         self.counts.messages.late_requests += u64::from(!self.network.pending.contains_key(&request));
         self.network.served.insert(request, id);
         let now = chronik_broker::Clock::now(&node.clock);
@@ -190,7 +190,13 @@ impl World {
         self.observe_departure(incarnation.node, frame);
         let altered = self.bug.and_then(|bug| alter_request(bug, frame));
         let body = BytesMut::from(altered.as_ref().unwrap_or(frame).get(LENGTH_BYTES..).unwrap_or_default());
-        broker.handle(now, &connection, body, self.effects.responder(request));
+        let responder = self.effects.responder(request);
+        let handle = move || broker.handle(now, &connection, body, responder);
+        if self.may_overlap(from, frame) {
+            self.overlap_with_append(incarnation, Box::new(handle));
+        } else {
+            handle();
+        }
     }
 
     pub(super) fn on_reply(&mut self, request: u64, reply: Reply) {

@@ -35,6 +35,7 @@ mod event;
 mod failover;
 mod faults;
 mod features;
+mod jobs;
 mod link;
 mod messages;
 mod missing_files;
@@ -42,6 +43,7 @@ mod network;
 mod network_partitions;
 mod node;
 mod old;
+mod pipelining;
 mod plan;
 mod planted_bugs;
 mod quorum;
@@ -62,6 +64,7 @@ pub use counts::{Counts, FaultCounts, MessageCounts, RemoteCounts, ShareCounts};
 pub use disks::DiskCounts;
 pub use double_faults::{DoubleFault, DoubleFaultCounts};
 pub use features::FeatureCounts;
+pub use jobs::JobCounts;
 pub use missing_files::MissingFileCounts;
 pub use plan::Fault;
 pub use planted_bugs::PlantedBug;
@@ -126,6 +129,8 @@ pub struct Options {
     pub slow_disks: bool,
     /// Whether to store and end console sessions, with frequent metadata snapshots.
     pub sessions: bool,
+    /// Whether a producer pipelines its first batches, and disks are sometimes nearly full.
+    pub pipelining: bool,
     /// The bug to plant.
     pub bug: Option<PlantedBug>,
     /// If set, only violations of this rule are reported, and the history continues after any others.

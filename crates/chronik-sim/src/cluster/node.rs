@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use chronik_broker::config::{BrokerValues, ClusterNode};
 use chronik_broker::node::{NodeParts, OpenMetadata, Shutdown, Startup, Task as NodeTask, open_metadata};
@@ -19,6 +20,7 @@ use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartitio
 use super::clients::SESSION_TIMEOUT_MS;
 use super::disks::DiskOutage;
 use super::effects::{Channels, Effect, Effects, Incarnation, Metadata, Outbox, PeersUp, Task, node_id};
+use super::jobs::Jobs;
 use super::link::NodeConnector;
 use super::plan::Plan;
 use super::planted_bugs::PlantedBug;
@@ -71,6 +73,7 @@ pub(super) struct Process {
     pub(super) logs: Arc<LogManager>,
     pub(super) broker: Arc<Broker>,
     pub(super) cleaner: CleanerWorker,
+    pub(super) jobs: Jobs,
     pub(super) startup: Startup,
     /// Set once a graceful shutdown has started.
     pub(super) shutdown: Option<Shutdown>,
@@ -324,6 +327,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let mut seed = [0; 32];
     seed[..8].copy_from_slice(&process_seed.to_be_bytes());
     seed[8..16].copy_from_slice(&start.seed.to_be_bytes());
+    let jobs = Jobs::new(process_seed, incarnation, effects.clone());
     let wakes = effects.clone();
     let running = Arc::new(chronik_broker::node::Node::start(NodeParts {
         config,
@@ -340,6 +344,10 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         clock: Arc::new(node.clock.clone()),
         seed,
         wake: Arc::new(move |task, at| wakes.due(incarnation, Task::Node(task), at.0)),
+        disk_threads: jobs.threads.clone(),
+        pools: jobs.pools(),
+        // No job can run while this thread waits.
+        removal_wait: Duration::ZERO,
     }));
     running.broker.cluster.set_controller_channel(channels);
     running.broker.links.set_connector(Arc::new(NodeConnector { incarnation, effects: effects.clone() }));
@@ -378,6 +386,7 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         broker: Arc::clone(&running.broker),
         node: running,
         cleaner,
+        jobs,
         startup: Startup::default(),
         shutdown: None,
         _lock: lock,

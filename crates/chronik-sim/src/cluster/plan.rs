@@ -141,6 +141,8 @@ pub(super) struct Plan {
     pub(super) has_slow_disks: bool,
     /// Whether console sessions are stored and ended, with frequent metadata snapshots.
     pub(super) has_sessions: bool,
+    /// Whether a producer pipelines its first batches, and disks are sometimes nearly full.
+    pub(super) has_pipelining: bool,
     /// The number of nodes that bootstrap the cluster. The others join once the faults start.
     pub(super) bootstrap_count: usize,
     /// The node to decommission once the faults start.
@@ -249,6 +251,7 @@ impl Plan {
         plan.deletes_files = options.missing_files && !plan.is_lossy();
         plan.has_slow_disks = options.slow_disks;
         plan.has_sessions = options.sessions;
+        plan.has_pipelining = options.pipelining;
         if options.tables {
             plan.tables = TablePlan::draw(seed, &mut plan);
         }
@@ -351,6 +354,7 @@ impl Plan {
             deletes_files: false,
             has_slow_disks: false,
             has_sessions: false,
+            has_pipelining: false,
             bootstrap_count: node_count,
             removal,
             changes_addresses: aside.chance(NEW_ADDRESSES_PERCENT),

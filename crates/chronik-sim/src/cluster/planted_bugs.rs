@@ -288,6 +288,10 @@ pub enum PlantedBug {
     StopMaintenance,
     /// The scrubber stops when the faults end.
     StopScrubbers,
+    /// While faults are injected, disk threads accept append jobs and never run them.
+    DropAppendJobs,
+    /// Some first batches of producers are rejected without their partition's knowledge, so later ones overtake them.
+    ForgetRejectedBatches,
     /// One node is isolated from the start.
     StartIsolated,
     /// A network partition between two nodes never heals.
@@ -317,7 +321,7 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 131] = [
+    pub const ALL: [Self; 133] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
@@ -438,6 +442,8 @@ impl PlantedBug {
         Self::StopControllers,
         Self::StopMaintenance,
         Self::StopScrubbers,
+        Self::DropAppendJobs,
+        Self::ForgetRejectedBatches,
         Self::StartIsolated,
         Self::NeverHeal,
         Self::CorruptDisks,

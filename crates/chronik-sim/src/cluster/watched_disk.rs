@@ -1,10 +1,12 @@
-//! The disk layer given to each node. It flips bits in reads, and counts the faults that took effect.
+//! The disk layer given to each node. It flips bits in reads, interrupts and rejects writes, and
+//! counts the faults that took effect.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
 use chronik_disk::{Disk, DiskFile, DiskLayer, DiskSpace, FileLayer, OpenMode, SimDisk};
+use chronik_log::SyncJob;
 use parking_lot::Mutex;
 
 /// A bit to flip in the next non-empty read of a log segment.
@@ -27,6 +29,10 @@ struct State {
     rejected_count: u64,
     /// A log directory that reports no free space.
     full_dir: Option<&'static str>,
+    /// The largest write to a segment that fits, if the disk is nearly full.
+    write_bytes_max: Option<usize>,
+    /// Runs during the next write to a segment.
+    interruption: Option<SyncJob>,
 }
 
 impl DiskFaults {
@@ -38,10 +44,22 @@ impl DiskFaults {
         self.0.lock().full_dir = Some(dir);
     }
 
+    /// Sets the largest write to a segment that fits, and returns the previous limit.
+    pub(super) fn limit_writes(&self, bytes_max: Option<usize>) -> Option<usize> {
+        std::mem::replace(&mut self.0.lock().write_bytes_max, bytes_max)
+    }
+
+    /// Runs `job`, and `interruption` during its first write to a segment. Returns `interruption` if there is none.
+    pub(super) fn interrupt_write(&self, job: SyncJob, interruption: SyncJob) -> Option<SyncJob> {
+        self.0.lock().interruption = Some(interruption);
+        job();
+        self.0.lock().interruption.take()
+    }
+
     /// Disarms the faults meant for one process, so that they do not hit the next.
     pub(super) fn disarm(&self) {
         let mut state = self.0.lock();
-        (state.armed, state.full_dir) = (Vec::new(), None);
+        (state.armed, state.full_dir, state.write_bytes_max) = (Vec::new(), None, None);
     }
 
     /// The number of bits flipped.
@@ -55,7 +73,7 @@ impl DiskFaults {
     }
 
     fn flip(&self, path: &Path, read: &mut [u8]) {
-        if read.is_empty() || path.extension().is_none_or(|extension| extension != "log") {
+        if read.is_empty() || !is_segment(path) {
             return;
         }
         let mut state = self.0.lock();
@@ -63,6 +81,16 @@ impl DiskFaults {
         let position = flip.position_bytes % read.len();
         read[position] ^= 1 << (flip.bit % 8);
         state.flip_count += 1;
+    }
+
+    fn begin_write(&self, path: &Path, size_bytes: usize) -> io::Result<()> {
+        let interruption = self.0.lock().interruption.take_if(|_| is_segment(path));
+        if let Some(interruption) = interruption {
+            interruption();
+        }
+        let is_too_large =
+            self.0.lock().write_bytes_max.is_some_and(|max| max < size_bytes && is_segment(path));
+        if is_too_large { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn count_rejection<T>(&self, outcome: io::Result<T>) -> io::Result<T> {
@@ -73,6 +101,10 @@ impl DiskFaults {
         }
         outcome
     }
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
 }
 
 pub(super) struct WatchedDisk {
@@ -116,10 +148,12 @@ impl FileLayer for WatchedFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset_bytes: u64) -> io::Result<()> {
+        self.disk_faults.begin_write(&self.path, bytes.len())?;
         self.disk_faults.count_rejection(self.file.write_all_at(bytes, offset_bytes))
     }
 
     fn write_all_vectored_at(&self, slices: &mut [IoSlice<'_>], offset_bytes: u64) -> io::Result<()> {
+        self.disk_faults.begin_write(&self.path, slices.iter().map(|slice| slice.len()).sum())?;
         self.disk_faults.count_rejection(self.file.write_all_vectored_at(slices, offset_bytes))
     }
 }

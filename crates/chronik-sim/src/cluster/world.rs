@@ -243,6 +243,7 @@ impl World {
             .rotate_left(23);
         match event {
             Event::Task { incarnation, task } => self.run_task(incarnation, task),
+            Event::Job { incarnation, kind, serial } => self.run_job(incarnation, kind, serial),
             Event::Raft { from, to, bytes, is_snapshot } => {
                 self.on_raft_message(from, to, bytes, is_snapshot);
             }
@@ -305,6 +306,7 @@ impl World {
                 self.advance_removal();
                 self.advance_disks();
                 self.draw_disk_stall();
+                self.draw_nearly_full_disks();
                 self.advance_missing_files();
                 self.advance_sessions();
                 self.checkers.check_nodes(&self.nodes);
@@ -349,6 +351,7 @@ impl World {
     fn apply_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Due { incarnation, task, at_ms } => self.schedule_task(incarnation, task, at_ms),
+            Effect::Job { incarnation, kind, job } => self.queue_job(incarnation, kind, job),
             Effect::Raft { incarnation, to, message } => {
                 self.send_raft_message(incarnation.node, position(to), &message);
             }
@@ -603,6 +606,7 @@ impl World {
             return;
         };
         self.counts.exits += 1;
+        self.counts.jobs.dropped += process.jobs.queued_count();
         let incarnation = process.incarnation;
         self.checkers.logs_closed(node.id, &process.logs);
         // Destructors must not be able to write to the disk.

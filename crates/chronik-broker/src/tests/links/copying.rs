@@ -230,7 +230,7 @@ impl Setup {
 
     fn with_pool(self) -> (Self, ManualPool) {
         let pool = ManualPool::default();
-        self.fixture.broker.links.set_pool(pool.submitter());
+        self.fixture.threads.divert_pool_jobs(pool.submitter());
         (self, pool)
     }
 

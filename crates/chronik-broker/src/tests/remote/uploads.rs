@@ -14,7 +14,7 @@ use crate::tests::manual_pool::ManualPool;
 #[test]
 fn slow_read_of_one_log_delays_no_other_upload_and_a_deposed_leader_discards_it() {
     let (setup, pool) = (Setup::new(&[]), ManualPool::default());
-    setup.fixture.broker.remote.set_pool(pool.submitter());
+    setup.fixture.threads.divert_pool_jobs(pool.submitter());
     let run_jobs = || {
         for _ in 0..4 {
             setup.pass(UPLOAD_INTERVAL_MS);

@@ -1,5 +1,8 @@
 //! Producers. Like the Java client, an idempotent producer retries each batch until it is acknowledged, keeps the order
 //! within a partition, and has a few batches in flight. The other kind sends each batch once, with `acks=1`.
+//!
+//! A pipelining producer is like librdkafka: it does not wait for its first batch, and takes a batch's acknowledgement
+//! for all earlier ones. It sends bursts, each with a new producer id.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,6 +30,8 @@ const INIT_VERSION: i16 = 4;
 const ROUTING: u64 = 0;
 const INIT: u64 = 1;
 const FIRST_BATCH: u64 = 2;
+/// The record counts of the batches in a burst. Only the small ones fit on a nearly full disk.
+const BURST: [u64; 5] = [4, 1, 1, 1, 1];
 
 struct Batch {
     values: Vec<Value>,
@@ -57,6 +62,9 @@ pub(in crate::cluster) struct Producer {
     /// Whether it drops its last batches instead of waiting a minute for a leader that has lost earlier ones (ADR 14).
     /// One lossy history in eight waits.
     is_impatient: bool,
+    is_pipelining: bool,
+    /// Whether a request has had no response. It may still arrive, so the producer keeps its id.
+    has_lost_request: bool,
     in_flight_max: usize,
     pause_ms: u64,
     partition_count: i32,
@@ -78,13 +86,22 @@ pub(in crate::cluster) struct Producer {
 impl Producer {
     pub(super) fn new(number: usize, plan: &Plan, is_idempotent: bool, bug: Option<PlantedBug>) -> Self {
         let names: Vec<String> = (0..plan.topic_count).map(|topic| format!("t{topic}")).collect();
+        let is_pipelining = plan.has_pipelining && is_idempotent && number == 0;
         Self {
             number: u32::try_from(number).unwrap_or(0),
             is_idempotent: is_idempotent && bug != Some(PlantedBug::DisableIdempotence),
             is_strict: is_idempotent,
             is_impatient: plan.is_lossy() && !plan.load_ms.is_multiple_of(8),
-            in_flight_max: if is_idempotent { 3 } else { 1 },
-            pause_ms: plan.produce_pause_ms,
+            is_pipelining,
+            has_lost_request: false,
+            in_flight_max: if is_pipelining {
+                BURST.len()
+            } else if is_idempotent {
+                3
+            } else {
+                1
+            },
+            pause_ms: plan.produce_pause_ms * if is_pipelining { 3 } else { 1 },
             partition_count: plan.partition_count,
             routing: Routing::new(names.clone()),
             names,
@@ -109,6 +126,7 @@ impl Producer {
             routing: Routing::new(names.clone()),
             names,
             partition_count: 1,
+            is_pipelining: false,
             ..Self::new(0, plan, true, None)
         }
     }
@@ -194,16 +212,23 @@ impl Producer {
         if queue.batches.len() >= 10 {
             return;
         }
-        let count = 1 + context.rng.below(4);
-        let values = (0..count)
-            .map(|_| {
-                self.next_value += 1;
-                Value { producer: self.number, number: self.next_value, topic: topic.id }
-            })
-            .collect();
-        let base_sequence = queue.next_sequence;
-        queue.next_sequence = sequence_after(base_sequence, i32::try_from(count).unwrap_or(0));
-        queue.batches.push_back(Batch { values, base_sequence, created_at_ms: context.now_ms, sent: None });
+        let single = [1 + context.rng.below(4)];
+        for &count in if self.is_pipelining { &BURST[..] } else { &single } {
+            let values = (0..count)
+                .map(|_| {
+                    self.next_value += 1;
+                    Value { producer: self.number, number: self.next_value, topic: topic.id }
+                })
+                .collect();
+            let base_sequence = queue.next_sequence;
+            queue.next_sequence = sequence_after(base_sequence, i32::try_from(count).unwrap_or(0));
+            queue.batches.push_back(Batch {
+                values,
+                base_sequence,
+                created_at_ms: context.now_ms,
+                sent: None,
+            });
+        }
     }
 
     /// Sends waiting batches in order. A batch is never sent while an earlier one is waiting for a retry.
@@ -233,7 +258,9 @@ impl Producer {
             if queue.batches.iter().skip(first).any(|batch| batch.sent.is_some()) {
                 continue;
             }
-            let in_flight_max = if queue.is_known { self.in_flight_max } else { 1 };
+            // A burst goes over one connection, so its first batch arrives first.
+            let in_flight_max =
+                if queue.is_known || self.is_pipelining && first == 0 { self.in_flight_max } else { 1 };
             for position in first..queue.batches.len().min(in_flight_max) {
                 let Some(batch) = queue.batches.get_mut(position) else { break };
                 let token = self.next_token;
@@ -249,6 +276,10 @@ impl Producer {
                     self.routing.topics.values().map(|topic| topic.id).filter(|id| *id != topic_id);
                 let topic_id =
                     others.next().filter(|_| is_misdirected && context.rng.chance(20)).unwrap_or(topic_id);
+                let is_forgotten = context.bug == Some(PlantedBug::ForgetRejectedBatches)
+                    && batch.base_sequence == 0
+                    && context.rng.chance(20);
+                let topic_id = if is_forgotten { TopicId::from_bytes([7; 16]) } else { topic_id };
                 let request = ProduceRequest {
                     acks: if self.is_strict { -1 } else { 1 },
                     timeout_ms: 1_000,
@@ -284,7 +315,11 @@ impl Producer {
             token => {
                 let Some(key) = self.sent.remove(&token) else { return };
                 let response = context.read::<ProduceResponse>(received, VERSION);
+                self.has_lost_request |= response.is_none();
                 self.on_produce_response(context, token, key, response);
+                if self.is_pipelining && !self.has_lost_request && self.sent.is_empty() && self.is_idle() {
+                    (self.id, self.queues) = Default::default();
+                }
             }
         }
         if context.now_ms >= self.retry_at_ms {
@@ -343,6 +378,12 @@ impl Producer {
                         batch.values.first().map_or(0, |value| value.number)
                     ));
                     context.checkers.acknowledged(key, offset, &batch.values);
+                }
+                if self.is_pipelining {
+                    for earlier in queue.batches.drain(..position) {
+                        context.counts.acknowledged += earlier.values.len() as u64;
+                        context.checkers.acknowledged(partition, -1, &earlier.values);
+                    }
                 }
                 return;
             }

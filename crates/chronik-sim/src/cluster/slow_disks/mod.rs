@@ -1,4 +1,4 @@
-//! Slow and stalling disks. A metadata write or a log sync takes effect when its task runs, so delaying the task leaves
+//! Slow and stalling disks. A metadata write or a disk thread's job takes effect when it runs, so a delay leaves
 //! it pending while the node continues, or crashes.
 
 #[cfg(test)]
@@ -26,7 +26,7 @@ pub(super) struct SlowDisks {
 #[derive(Clone, Copy, Default)]
 struct Stall {
     until_ms: u64,
-    /// A task that stalls together with the metadata writes.
+    /// A task that stalls together with the metadata writes. The sync task stands for all disk threads.
     other_task: Option<Task>,
 }
 
