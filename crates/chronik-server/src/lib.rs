@@ -5,6 +5,7 @@
 
 mod client_limits;
 pub mod config;
+pub mod data_dir;
 pub mod health;
 pub mod http;
 pub mod http_client;

@@ -28,14 +28,15 @@ use tokio::time::sleep;
 
 use crate::client_limits::ClientLimits;
 use crate::config::{Config, Directory, ExpectedClusterId, ExternalListeners};
+use crate::data_dir;
+use crate::data_dir::directories::Directories;
+use crate::data_dir::volumes::Volumes;
 use crate::health::{Health, Phase};
 use crate::link_client::LinkConnector;
 use crate::listeners::Listeners;
 use crate::memory::MemoryLimits;
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
-use crate::os::directories::Directories;
-use crate::os::volumes::Volumes;
 use crate::os::{allocator, idle_cores, system};
 use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerNetwork, RaftChannels, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady};
@@ -161,9 +162,9 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     broker_config.disk_id = raft.disk_id();
     broker_config.remote.store = store;
     broker_config.remote.reader_url = reader_url;
-    broker_config.remote.directory_fingerprint = system::directory_fingerprint(&config.data_dir);
+    broker_config.remote.directory_fingerprint = data_dir::directory_fingerprint(&config.data_dir);
     // Unlike the data directory, it is new also if a mount point is emptied and filled from a backup.
-    broker_config.metadata_fingerprint = system::directory_fingerprint(&config.data_dir.join(METADATA_DIR));
+    broker_config.metadata_fingerprint = data_dir::directory_fingerprint(&config.data_dir.join(METADATA_DIR));
     config.apply_dynamic_configs(&broker_config.topic_values.with_image(&raft.image(), config.node_id));
 
     let recovered = env.recover_logs(&config, &broker_config, &disk, &raft)?;
@@ -357,7 +358,7 @@ impl Environment {
             channels.add_known_nodes(config.persisted_members.as_ref(), &raft.image());
         }
         // The metadata log contains the SCRAM credentials.
-        crate::os::permissions::restrict_to_owner(&data_dir.join(METADATA_DIR));
+        crate::data_dir::permissions::restrict_to_owner(&data_dir.join(METADATA_DIR));
         let health = Arc::clone(&self.telemetry.health);
         let on_superseded = Arc::clone(&self.on_failure);
         let thread = MetadataThread { driver, handle: raft.clone(), clock, health, lock, on_superseded };
@@ -376,7 +377,7 @@ impl Environment {
         let (clock, log_dirs) = (self.clock, config.log_dirs());
         let mut options = manager_options(config, self.open_files_max);
         options.dirs.seed = system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes);
-        options.dirs.mount_points = crate::os::log_dirs::mount_points(&log_dirs);
+        options.dirs.mount_points = crate::data_dir::log_dirs::mount_points(&log_dirs);
         let thread_count = config.num_recovery_threads_per_data_dir.saturating_mul(log_dirs.len());
         let dirs = (config.data_dir.as_path(), log_dirs);
         let recovery =
@@ -652,7 +653,7 @@ fn raft_config(
 /// Converts a failure to open the metadata log, reporting a held lock as a data directory in use.
 fn open_error(error: OpenMetadataError) -> Box<dyn Error> {
     match error {
-        OpenMetadataError::InUse { path } => system::DataDirError::Locked { path, holder: None }.into(),
+        OpenMetadataError::InUse { path } => data_dir::DataDirError::Locked { path, holder: None }.into(),
         other @ (OpenMetadataError::Directory { .. }
         | OpenMetadataError::Lock { .. }
         | OpenMetadataError::Log(_)) => other.into(),

@@ -21,6 +21,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{self, Command, Config, ConsoleAccess, Directory, LogFormat, Peer, SecurityMode};
+use crate::data_dir::{self, foreign_data, metadata_dir, permissions};
 use crate::health::Phase;
 use crate::http::{self, HttpPort, RegistryPort, Site};
 use crate::http_client::{HealthCheck, Url};
@@ -30,7 +31,7 @@ use crate::logging::{ProcessLoggers, write_to};
 use crate::memory::{self, MIB, MemoryLimits};
 use crate::metrics::{Host, Telemetry};
 use crate::os::signals::{self, Stop};
-use crate::os::{allocator, foreign_data, metadata_dir, permissions, supervisor, system};
+use crate::os::{allocator, supervisor, system};
 use crate::peers::NodeSecurity;
 use crate::remote_storage::{self, RemoteStartError};
 use crate::threads::{AuditWriter, OnFailure, OnPanic, Worker};
@@ -228,16 +229,16 @@ fn check_directories(config: &Config, import: &mut Import) -> Result<bool, Box<d
         let is_relinked = directories.pair()?;
         *import = import::prepare(config)?;
         if !import.is_due() {
-            crate::os::log_dirs::check(&config.data_dir, &config.log_dirs())?;
+            crate::data_dir::log_dirs::check(&config.data_dir, &config.log_dirs())?;
             foreign_data::check(&config.data_dir)?;
         }
         return Ok(is_relinked);
     }
-    crate::os::log_dirs::check(&config.data_dir, &config.log_dirs())?;
+    crate::data_dir::log_dirs::check(&config.data_dir, &config.log_dirs())?;
     match foreign_data::check(&config.data_dir) {
         Ok(()) => Ok(directories.pair()?),
         // A data directory that took the former path of the metadata directory has a link to itself.
-        Err(system::DataDirError::Unreadable { .. }) if matches!(directories.pair(), Ok(true)) => {
+        Err(data_dir::DataDirError::Unreadable { .. }) if matches!(directories.pair(), Ok(true)) => {
             foreign_data::check(&config.data_dir)?;
             Ok(true)
         }
@@ -361,7 +362,7 @@ fn start_and_wait(
     // It comes first, so that the search for a free HTTP port skips it.
     let registry = RegistryPort::open(&mut config)?;
     let http = bind_http(&mut config)?;
-    let data_dir = system::prepare_data_dir(&config.data_dir)?;
+    let data_dir = data_dir::prepare_data_dir(&config.data_dir)?;
     if let Some(metadata_dir) = &config.metadata_log_dir {
         metadata_dir::link(&data_dir, metadata_dir)?;
     }

@@ -11,7 +11,7 @@ use chronik_raft::QuorumRecovery;
 use chronik_raft::inspect::summarize_log;
 
 use crate::config::Config;
-use crate::os::system::DataDirError;
+use crate::data_dir::DataDirError;
 
 /// Returns the report for the node with these settings.
 pub(crate) fn describe(config: &Config) -> Result<String, Box<dyn Error>> {

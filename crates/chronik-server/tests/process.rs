@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 
-use chronik_server::os::system::DataDirError;
+use chronik_server::data_dir::DataDirError;
 use chronik_server::process::{Context, Node, run};
 use chronik_server::threads::{Waker, Worker};
 use chronik_types::Now;

@@ -5,7 +5,7 @@ use super::contacts::{Contact, Contacts};
 use super::directory::Directory;
 use super::options::Config;
 use super::peers::Peers;
-use crate::os::directories::is_used;
+use crate::data_dir::directories::is_used;
 
 const ENABLED: &str = "cluster.bootstrap.enabled";
 

@@ -12,9 +12,9 @@ use chronik_raft::inspect::summarize_log;
 use chronik_types::NodeId;
 
 use super::options::Config;
-use crate::os::directories::Directories;
-use crate::os::metadata_dir;
-use crate::os::volumes::Volumes;
+use crate::data_dir::directories::Directories;
+use crate::data_dir::metadata_dir;
+use crate::data_dir::volumes::Volumes;
 
 /// The file that marks a directory as created by a release that follows Kafka's cluster settings. Older builds ignore
 /// it.

@@ -5,7 +5,7 @@ use chronik_import::Identity;
 use chronik_security::DelegationTokenKey;
 
 use super::options::Config;
-use crate::os::kafka_volume::{COPY_DIR, CopyState, KafkaVolume};
+use crate::data_dir::kafka_volume::{COPY_DIR, CopyState, KafkaVolume};
 
 impl Config {
     /// Points `data_dir` and `metadata_log_dir` at Chronik's copy. Unless `node.id` is set, the node takes Kafka's.

@@ -8,8 +8,8 @@ use chronik_log::PLACEMENT;
 
 use super::load::Values;
 use super::{Config, ConfigError};
-use crate::os::directories::is_used;
-use crate::os::kafka_volume::COPY_DIR;
+use crate::data_dir::directories::is_used;
+use crate::data_dir::kafka_volume::COPY_DIR;
 
 /// Whether `dir` has a metadata log or the link to one, directly or in the import of a Kafka volume.
 fn has_metadata_log(dir: &Path) -> bool {

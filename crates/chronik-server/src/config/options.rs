@@ -41,7 +41,7 @@ pub struct Config {
     /// Set if Kafka's quorum settings define this node's cluster.
     pub kraft: Option<super::Kraft>,
     /// Kafka's directories, if `data_dir` is a copy inside them.
-    pub(crate) kafka_volume: Option<crate::os::kafka_volume::KafkaVolume>,
+    pub(crate) kafka_volume: Option<crate::data_dir::kafka_volume::KafkaVolume>,
 }
 
 deref_to_settings!(Config);

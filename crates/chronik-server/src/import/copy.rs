@@ -16,9 +16,9 @@ use chronik_types::MonotonicMs;
 use chronik_types::log_event::PROGRESS;
 
 use super::{ImportError, failed};
+use crate::data_dir::kafka_volume::KafkaVolume;
 use crate::health::Health;
 use crate::memory::MIB;
-use crate::os::kafka_volume::KafkaVolume;
 use crate::os::signals;
 
 /// The bytes that are copied between two checks for a signal.

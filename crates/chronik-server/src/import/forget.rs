@@ -17,9 +17,9 @@ use chronik_import::{META_PROPERTIES, METADATA_LOG, Names, is_deleted_log};
 use super::copy::CHECKPOINTS;
 use super::{ImportError, check_unchanged};
 use crate::config::Config;
+use crate::data_dir::kafka_volume::{COPY_DIR, CopyState, KafkaVolume, LOCK, Locks, MARKER, Marker};
+use crate::data_dir::metadata_dir;
 use crate::memory::MIB;
-use crate::os::kafka_volume::{COPY_DIR, CopyState, KafkaVolume, LOCK, Locks, MARKER, Marker};
-use crate::os::metadata_dir;
 
 /// Kafka's own entries in a directory, beside the partitions and the checkpoints that the import copies.
 const KAFKAS_ENTRIES: [&str; 4] =

@@ -20,11 +20,11 @@ use chronik_types::log_event::PROGRESS;
 use thiserror::Error;
 
 use crate::config::{Config, Directory};
+use crate::data_dir::kafka_volume::{COPY_DIR, CopyState, KafkaVolume, Locks, MARKER, Marker, UNFINISHED};
+use crate::data_dir::{DataDirError, name_of, permissions};
 use crate::health::Health;
 use crate::memory::MIB;
-use crate::os::kafka_volume::{COPY_DIR, CopyState, KafkaVolume, Locks, MARKER, Marker, UNFINISHED};
-use crate::os::system::{self, DataDirError, name_of};
-use crate::os::{permissions, signals};
+use crate::os::{signals, system};
 
 pub(crate) use forget::forget_kafka;
 

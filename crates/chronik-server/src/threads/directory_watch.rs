@@ -12,8 +12,8 @@ use chronik_net::Clock;
 use chronik_types::{MonotonicMs, Now};
 
 use super::worker::{BackgroundTask, OnPanic, Waker, Worker};
+use crate::data_dir::metadata_dir::newest_log_file;
 use crate::logging;
-use crate::os::metadata_dir::newest_log_file;
 use crate::os::system::small_thread;
 
 /// The interval between two checks, in milliseconds.

@@ -10,7 +10,7 @@ use chronik_import::META_PROPERTIES;
 
 use super::image::exists;
 use crate::config::load::Values;
-use crate::os::kafka_volume::{COPY_DIR, MARKER};
+use crate::data_dir::kafka_volume::{COPY_DIR, MARKER};
 
 /// The image's own volume.
 pub(super) const OWN_DATA_DIR: &str = "/var/lib/chronik";

@@ -88,6 +88,7 @@ impl Volumes {
             }
             if pending.is_some() {
                 tracing::debug!(
+                    target: "chronik_server::os::volumes",
                     "Cannot record the mount of {}: no state directory is writable",
                     dir.display()
                 );

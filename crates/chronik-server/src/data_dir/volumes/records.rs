@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use chronik_disk::{Disk as _, RealDisk};
 use serde_json::{Value, json};
 
-use crate::os::mounts::{Mounts, resolved};
+use crate::data_dir::mounts::{Mounts, resolved};
 use crate::os::system::read_file;
 
 /// The most records in a store. The record of a disk that was removed permanently looks like that of a missing one.
@@ -116,7 +116,11 @@ impl Store {
         if self.read(dir).is_some()
             && let Err(error) = RealDisk.remove_file(&self.file_of(dir))
         {
-            tracing::warn!("Cannot remove the outdated file {}: {error}", self.file_of(dir).display());
+            tracing::warn!(
+                target: "chronik_server::os::volumes::records",
+                "Cannot remove the outdated file {}: {error}",
+                self.file_of(dir).display()
+            );
         }
     }
 

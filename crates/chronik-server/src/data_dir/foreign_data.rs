@@ -22,7 +22,7 @@ use chronik_broker::node::{METADATA_DIR, METADATA_LOCK};
 use chronik_disk::{DirEntry, Disk, RealDisk};
 use chronik_log::{KAFKA_META_PROPERTIES, is_chronik_file, is_kafka_checkpoint};
 
-use crate::os::system::DataDirError;
+use crate::data_dir::DataDirError;
 
 /// Where Kafka 3.3 and later keep their metadata.
 const KAFKA_METADATA_DIR: &str = "__cluster_metadata-0";

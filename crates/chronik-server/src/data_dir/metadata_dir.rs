@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use chronik_broker::node::METADATA_DIR;
 use chronik_disk::{Disk as _, RealDisk};
 
-use super::{foreign_data, system};
+use super::{DataDirError, foreign_data, prepare_data_dir, sync_dir};
 
 /// The prefix of the metadata log's files.
 const WAL_PREFIX: &str = "wal-";
@@ -46,6 +46,7 @@ pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn E
     if link.exists() {
         if resolved(&link) != resolved(&target) {
             tracing::warn!(
+                target: "chronik_server::os::metadata_dir",
                 "metadata.log.dir is ignored, because the metadata log is in {} already; to change that, stop the \
                  node, move that directory to {} and remove {}",
                 resolved(&link).display(),
@@ -55,23 +56,17 @@ pub(crate) fn link(data_dir: &Path, metadata_dir: &Path) -> Result<(), Box<dyn E
         }
         return Ok(());
     }
-    let in_metadata_dir = |error: system::DataDirError| {
+    let in_metadata_dir = |error: DataDirError| {
         error
             .to_string()
             .replace("data directory", "metadata directory")
             .replace("CHRONIK_DATA_DIR", "metadata.log.dir")
     };
     foreign_data::check(&metadata_dir).map_err(in_metadata_dir)?;
-    system::prepare_data_dir(&target).map_err(in_metadata_dir)?;
-    std::os::unix::fs::symlink(&target, &link).and_then(|()| system::sync_dir(data_dir)).map_err(
-        |error| {
-            format!(
-                "cannot link {} to {}: {error}; remove metadata.log.dir",
-                link.display(),
-                target.display()
-            )
-        },
-    )?;
+    prepare_data_dir(&target).map_err(in_metadata_dir)?;
+    std::os::unix::fs::symlink(&target, &link).and_then(|()| sync_dir(data_dir)).map_err(|error| {
+        format!("cannot link {} to {}: {error}; remove metadata.log.dir", link.display(), target.display())
+    })?;
     Ok(())
 }
 
@@ -82,7 +77,7 @@ mod tests {
     #[test]
     fn new_node_links_its_metadata_log_and_an_existing_log_stays() {
         let root = tempfile::tempdir().unwrap();
-        let dir = |name: &str| system::prepare_data_dir(&root.path().join(name)).unwrap();
+        let dir = |name: &str| prepare_data_dir(&root.path().join(name)).unwrap();
         let (new, metadata) = (dir("new"), root.path().join("metadata"));
         for _start in 0..2 {
             link(&new, &metadata).unwrap();

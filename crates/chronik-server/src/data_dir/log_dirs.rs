@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use chronik_broker::node::METADATA_DIR;
 use chronik_log::{DIR_IDENTITY, NEW_DISK};
 
+use super::DataDirError;
 use super::foreign_data;
 use super::mounts::{Mounts, resolved};
-use super::system::DataDirError;
 
 /// Refuses the data of another system, and a data directory that is empty while the others are in use. A directory
 /// that is only unreadable or locked stays offline instead.

@@ -18,7 +18,8 @@ use chronik_log::NEW_DISK;
 use chronik_types::{DiskId, NodeId};
 use thiserror::Error;
 
-use super::{metadata_dir, system};
+use super::metadata_dir;
+use crate::os::system;
 use id_file::{DIRECTORY_ID, DIRECTORY_LIST, IdFile};
 
 /// Why a node cannot start on its directories.
@@ -157,7 +158,11 @@ impl Directories {
             self.check_cluster(own.as_ref(), cluster)?;
         }
         if let Err(error) = self.write_ids(own, cluster) {
-            tracing::warn!("Cannot record the id of the data directory {}: {error}", self.data.display());
+            tracing::warn!(
+                target: "chronik_server::os::directories",
+                "Cannot record the id of the data directory {}: {error}",
+                self.data.display()
+            );
         }
         Ok(())
     }
@@ -243,7 +248,11 @@ impl Directories {
         file.write(&self.entry.join(DIRECTORY_LIST))?;
         for marker in [self.data.join(NEW_DISK), self.metadata_marker()] {
             if let Some(dir) = marker.parent().filter(|_| marker.exists()) {
-                tracing::warn!("Accepted {} as a new disk", dir.display());
+                tracing::warn!(
+                    target: "chronik_server::os::directories",
+                    "Accepted {} as a new disk",
+                    dir.display()
+                );
                 RealDisk.remove_file(&marker)?;
                 RealDisk.sync_dir(dir)?;
             }

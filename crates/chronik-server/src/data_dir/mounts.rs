@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use chronik_disk::{Disk as _, RealDisk};
 
-use super::system::read_text;
+use crate::os::system::read_text;
 
 const MOUNT_INFO: &str = "/proc/self/mountinfo";
 const FSTAB: &str = "/etc/fstab";

@@ -19,6 +19,7 @@ pub(crate) fn restrict_to_owner(path: &Path) {
         && path.metadata().is_ok_and(|metadata| metadata.mode() & OTHERS != 0)
     {
         tracing::warn!(
+            target: "chronik_server::os::permissions",
             "Cannot restrict access to {shown}, which holds credentials: {error}; {}; as its owner, run: chmod o= {shown}",
             ownership(path),
             shown = path.display()
