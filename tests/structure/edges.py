@@ -48,7 +48,7 @@ SERVER = [
     ["client_limits", "health", "logging", "quorum", "remote_storage"],
     ["import", "metrics", "threads"],
     ["http", "link_client", "peers", "publisher", "replica_client"],
-    ["listeners"],
+    ["directory_checks", "listeners"],
     ["process"],
     ["node"],
 ]

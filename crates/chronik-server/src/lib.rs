@@ -6,6 +6,7 @@
 mod client_limits;
 pub mod config;
 pub mod data_dir;
+mod directory_checks;
 pub mod health;
 pub mod http;
 pub mod http_client;

@@ -1,6 +1,8 @@
 //! Assembles this process's node: a [`chronik_broker::node::Node`] on the real disk and clock, with a thread for each
 //! background task and sockets to the other nodes.
 
+mod readiness;
+
 use std::error::Error;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,28 +11,25 @@ use std::time::Duration;
 use bytes::BytesMut;
 use chronik_broker::config::{BrokerConfig, BrokerValues};
 use chronik_broker::node::{
-    METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, Startup, Task, Wake,
-    open_metadata_with_timeouts,
+    METADATA_DIR, Node, NodeParts, OpenMetadata, OpenMetadataError, Task, Wake, open_metadata_with_timeouts,
 };
 use chronik_broker::{
     Broker, Connection, Connections, ControllerChannel, Login, LoginOutcome, NoPeerClient, PeerClient, Pool,
     Pools, Recovered, Recovery, Responder, is_from_node, waits_for_earlier,
 };
 use chronik_disk::Disk;
-use chronik_identity::{Process, is_same_cluster_id};
+use chronik_identity::Process;
 use chronik_log::{Cleaner, CleanerOptions, ManagerOptions, SyncExecutor};
-use chronik_metadata::{MetadataImage, MetadataLog as _, Roles, reported_cluster_id};
+use chronik_metadata::MetadataLog as _;
 use chronik_net::{Clock, LiveLimits, Service};
 use chronik_raft::{NoPeers, RaftConfig, RaftHandle, RaftTimeouts, Transport};
 use chronik_remote::Store;
 use chronik_types::{DiskId, LogIndex, MonotonicMs, Now, Term};
-use tokio::time::sleep;
 
 use crate::client_limits::ClientLimits;
-use crate::config::{Config, Directory, ExpectedClusterId, ExternalListeners};
+use crate::config::{Config, Directory, ExternalListeners};
 use crate::data_dir;
-use crate::data_dir::directories::Directories;
-use crate::data_dir::volumes::Volumes;
+use crate::directory_checks;
 use crate::health::{Health, Phase};
 use crate::link_client::LinkConnector;
 use crate::listeners::Listeners;
@@ -38,7 +37,7 @@ use crate::memory::MemoryLimits;
 use crate::metrics::Telemetry;
 use crate::node_sources::NodeSources;
 use crate::os::{allocator, idle_cores, system};
-use crate::peers::{self, Disagreement, Identity, KraftSettings, PeerNetwork, RaftChannels, ReplicaGuard};
+use crate::peers::{self, Identity, KraftSettings, PeerNetwork, RaftChannels, ReplicaGuard};
 use crate::process::{self, ClusterContext, Context, NotReady};
 use crate::publisher::RestPublisher;
 use crate::remote_storage;
@@ -49,14 +48,9 @@ use crate::threads::{
     start_sync_pool, start_token_keys,
 };
 
-/// How often a starting node polls for readiness, in milliseconds.
-const READY_CHECK_MS: u64 = 20;
-/// How long a starting node waits before it logs what it is waiting for, in milliseconds. A cluster whose nodes start
-/// together is ready sooner.
-const WAITING_LOGGED_MS: u64 = 3_000;
-/// How long a new node waits for [`is_bootstrapped`], in milliseconds. That takes a few round trips. A cluster with
-/// older nodes never reaches it, so the wait must be short.
-const BOOTSTRAP_MS_MAX: u64 = 1_000;
+/// The logger of this module and its submodules.
+const LOGGER: &str = module_path!();
+
 /// The maximum size of a response from a leader, in bytes. A batch can be as large as a request, and is returned whole
 /// regardless of the fetch size.
 const REPLICA_RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -67,10 +61,6 @@ const BYTES_PER_JOB_THREAD: u64 = 256 << 20;
 
 /// How long the apply thread waits for the deletion of logs, so that a response usually follows its end.
 const REMOVAL_WAIT: Duration = Duration::from_millis(100);
-
-/// Why a node that starts on a full disk waits.
-const NEEDS_DISK_SPACE: &str =
-    "This node cannot join its cluster until it has disk space to recover its logs: free or add disk space";
 
 /// A proposal waits for at least this many election timeouts, so that it outlasts a change of the controller.
 const ELECTIONS_PER_PROPOSAL: u64 = 4;
@@ -243,7 +233,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         network.serve(Arc::clone(&service));
         broker.cluster.set_controller_channel(Arc::clone(network) as Arc<dyn ControllerChannel>);
     }
-    let ready = become_ready(
+    let ready = readiness::become_ready(
         Arc::clone(&node),
         clock,
         network.clone(),
@@ -252,10 +242,14 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
         is_secured,
         Arc::clone(&env.telemetry.health),
     );
-    let ready =
-        Box::pin(record_directories(ready, config.directories(), config.volumes(), Arc::clone(&node)));
-    let removed = Box::pin(removed(network.clone()));
-    let leaving = Box::pin(leave(Arc::clone(&node), clock, network, config.controlled_shutdown_timeout_ms));
+    let (directories, volumes, started) = (config.directories(), config.volumes(), Arc::clone(&node));
+    let ready = Box::pin(async move {
+        ready.await?;
+        directory_checks::record_ids(&directories, &volumes, &started.image()).map_err(NotReady::Failed)
+    });
+    let removed = Box::pin(readiness::removed(network.clone()));
+    let leaving =
+        Box::pin(readiness::leave(Arc::clone(&node), clock, network, config.controlled_shutdown_timeout_ms));
 
     env.start_authentication(&config, &broker)?;
     let mut workers = vec![directory_watch, password_worker];
@@ -340,17 +334,7 @@ impl Environment {
             clock.monotonic(),
         );
         let OpenMetadata { driver, handle: raft, replayed_to, lock } = opened.map_err(open_error)?;
-        if let Some(text) = config.missing_security_error().filter(|_| raft.image().is_secured()) {
-            return Err(text.into());
-        }
-        check_directory(config, directory, &raft)?;
-        if let Some(cluster) = raft.cluster_id() {
-            config.directories().record(&cluster)?;
-        }
-        config.volumes().record();
-        if directory.has_log {
-            remote_storage::check_directory(config, store, &raft.image())?;
-        }
+        directory_checks::check_metadata(config, directory, &raft, store)?;
         if let Some(cluster) = cluster {
             cluster.security.follow(&raft);
         }
@@ -358,7 +342,7 @@ impl Environment {
             channels.add_known_nodes(config.persisted_members.as_ref(), &raft.image());
         }
         // The metadata log contains the SCRAM credentials.
-        crate::data_dir::permissions::restrict_to_owner(&data_dir.join(METADATA_DIR));
+        data_dir::permissions::restrict_to_owner(&data_dir.join(METADATA_DIR));
         let health = Arc::clone(&self.telemetry.health);
         let on_superseded = Arc::clone(&self.on_failure);
         let thread = MetadataThread { driver, handle: raft.clone(), clock, health, lock, on_superseded };
@@ -377,7 +361,7 @@ impl Environment {
         let (clock, log_dirs) = (self.clock, config.log_dirs());
         let mut options = manager_options(config, self.open_files_max);
         options.dirs.seed = system::random_seed()?.first_chunk().copied().map_or(0, u128::from_le_bytes);
-        options.dirs.mount_points = crate::data_dir::log_dirs::mount_points(&log_dirs);
+        options.dirs.mount_points = data_dir::log_dirs::mount_points(&log_dirs);
         let thread_count = config.num_recovery_threads_per_data_dir.saturating_mul(log_dirs.len());
         let dirs = (config.data_dir.as_path(), log_dirs);
         let recovery =
@@ -532,46 +516,6 @@ impl Environment {
     }
 }
 
-/// Checks `cluster.id` and `process.roles` against the metadata that the data directory holds.
-fn check_directory(config: &mut Config, directory: Directory, raft: &RaftHandle) -> Result<(), String> {
-    let (written, path) = (config.values.written("cluster.id"), config.data_dir.display());
-    if !directory.has_log
-        && let Err(error) = Directory::mark_new(config)
-    {
-        tracing::debug!("Cannot record which release has created {path}: {error}");
-    }
-    let identity = raft.cluster_id();
-    if let (Some(configured), Some(stored)) =
-        (&config.cluster_id, identity.as_deref().map(reported_cluster_id))
-        && !is_same_cluster_id(configured, stored)
-    {
-        let text =
-            format!("{written} is '{configured}', but the data directory {path} belongs to cluster {stored}");
-        let is_accepted =
-            identity.as_deref().is_some_and(|it| config.expected_cluster_id().check(it).is_ok());
-        if !directory.is_from_earlier_release && !is_accepted {
-            return Err(format!("{text}; set it to '{stored}', or use an empty directory"));
-        }
-        tracing::warn!(
-            "{text}. That cluster has formed under an earlier release or without this setting, and keeps its id"
-        );
-        config.values.set_effective("cluster.id", stored.to_owned());
-        config.cluster_id = None;
-    }
-    if config.roles() == Roles::Broker
-        && raft.quorum().voters == [config.node_id]
-        && config.quorum_recover.is_none()
-    {
-        return Err(format!(
-            "{} is 'broker', but node {} is the only voter of its cluster; keep the role controller until another \
-             controller votes",
-            config.values.written("process.roles"),
-            config.node_id
-        ));
-    }
-    Ok(())
-}
-
 /// Returns the callback with which the node wakes its background tasks.
 fn wake_callback(wakers: Arc<[Waker]>, channels: Option<RaftChannels>) -> Wake {
     Arc::new(move |task, at| {
@@ -700,159 +644,4 @@ fn offline_listener(
             on_failure();
         }
     })
-}
-
-/// Waits until this broker is registered and unfenced, and its cluster is bootstrapped. It waits for a majority without
-/// a timeout, but fails if the other nodes have a conflicting configuration.
-async fn become_ready(
-    node: Arc<Node>,
-    clock: Clock,
-    network: Option<Arc<PeerNetwork>>,
-    cluster_id: ExpectedClusterId,
-    missing_security_error: Option<String>,
-    is_secured: impl Fn() -> bool,
-    health: Arc<Health>,
-) -> Result<(), NotReady> {
-    let entering = enter_service(&node, clock, network.as_deref(), &cluster_id, &health);
-    let disagreement = async {
-        match &network {
-            Some(network) => network.disagreement().await,
-            None => std::future::pending().await,
-        }
-    };
-    tokio::select! {
-        biased;
-        outcome = entering => {
-            outcome.map_err(NotReady::Failed)?;
-            match missing_security_error.filter(|_| is_secured()) {
-                None => Ok(()),
-                Some(text) => Err(NotReady::Failed(text.into())),
-            }
-        }
-        Disagreement { is_removed, text } = disagreement => {
-            Err(if is_removed { NotReady::Removed(text) } else { NotReady::Failed(text.into()) })
-        }
-    }
-}
-
-/// Records the directory ids before the node serves. A new node knows its cluster only once it is `ready`.
-async fn record_directories(
-    ready: impl Future<Output = Result<(), NotReady>>,
-    directories: Directories,
-    volumes: Volumes,
-    node: Arc<Node>,
-) -> Result<(), NotReady> {
-    ready.await?;
-    if let Some(cluster) = node.image().cluster_identity() {
-        directories.record(cluster)?;
-        volumes.record();
-    }
-    Ok(())
-}
-
-/// Waits until this node has been removed from its cluster, and returns the message for the operator.
-async fn removed(network: Option<Arc<PeerNetwork>>) -> String {
-    match network {
-        Some(network) => network.removal().await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn enter_service(
-    node: &Node,
-    clock: Clock,
-    network: Option<&PeerNetwork>,
-    cluster_id: &ExpectedClusterId,
-    health: &Health,
-) -> Result<(), Box<dyn Error>> {
-    let started = clock.monotonic();
-    let is_new = node.broker.cluster.is_in_cluster() && node.image().cluster_id().is_none();
-    let mut startup = Startup::default();
-    let mut has_logged = false;
-    let mut has_logged_full = false;
-    loop {
-        if let Some(found) = node.image().cluster_identity() {
-            cluster_id.check(found)?;
-        }
-        if node.advance_startup(&mut startup, clock.now())? {
-            break;
-        }
-        if let Some(text) = node.remote_refusal() {
-            return Err(text.into());
-        }
-        if node.is_controller_with_replicas() {
-            let id = node.broker.cluster.node_id();
-            return Err(format!(
-                "process.roles is 'controller', but node {id} holds partition replicas; start it with both roles, and \
-                 reassign its replicas first"
-            )
-            .into());
-        }
-        health.set_wait_reason(wait_reason(node, network));
-        health.set_unconnected(network.map(PeerNetwork::missing_ids).unwrap_or_default());
-        if !has_logged_full && node.broker.controller.waits_for_disk_space() {
-            has_logged_full = true;
-            tracing::warn!("{NEEDS_DISK_SPACE}");
-        }
-        if !has_logged && !node.is_restoring() && WAITING_LOGGED_MS <= clock.monotonic().since_ms(started) {
-            has_logged = true;
-            let missing = network.map(PeerNetwork::missing).unwrap_or_default();
-            tracing::info!(
-                "Waiting for a majority of the cluster's nodes; not connected yet: {}",
-                if missing.is_empty() { "none".to_owned() } else { missing.join(", ") }
-            );
-        }
-        sleep(Duration::from_millis(READY_CHECK_MS)).await;
-    }
-    let deadline = clock.monotonic().plus_ms(BOOTSTRAP_MS_MAX);
-    while is_new && !is_bootstrapped(&node.image()) && clock.monotonic() < deadline {
-        sleep(Duration::from_millis(READY_CHECK_MS)).await;
-    }
-    if let Some(network) = network {
-        network.checked().await;
-        hide_former_addresses(node, network).await;
-    }
-    Ok(())
-}
-
-/// What a starting node is waiting for, if that is known.
-fn wait_reason(node: &Node, network: Option<&PeerNetwork>) -> Option<String> {
-    if node.broker.controller.waits_for_disk_space() {
-        return Some(NEEDS_DISK_SPACE.to_owned());
-    }
-    let restoring = || "The cluster is being restored from remote storage".to_owned();
-    let own =
-        || node.broker.controller.missing_log_wait_reason().or_else(|| node.is_restoring().then(restoring));
-    network.and_then(PeerNetwork::wait_reason).or_else(own)
-}
-
-/// Waits until no client would be sent to an address from before the whole cluster moved. The cluster that this one was
-/// copied from may run there. Each such broker either registers at its new address or is fenced.
-async fn hide_former_addresses(node: &Node, network: &PeerNetwork) {
-    loop {
-        let image = node.image();
-        let former: Vec<_> = image.brokers().filter(|broker| network.is_at_former_address(broker)).collect();
-        if former.iter().all(|broker| broker.fenced) {
-            for broker in former {
-                node.broker.cluster.stop_listing(broker.id);
-            }
-            return;
-        }
-        sleep(Duration::from_millis(READY_CHECK_MS)).await;
-    }
-}
-
-/// Whether a new cluster accepts membership changes. Its first topic appears a few log entries earlier. This stays
-/// false before format 3, so the wait for it needs a deadline.
-fn is_bootstrapped(image: &MetadataImage) -> bool {
-    image.members().len() != 0
-}
-
-/// Hands over this node's leaderships. Does nothing on a single node.
-async fn leave(node: Arc<Node>, clock: Clock, network: Option<Arc<PeerNetwork>>, hand_over_ms_max: u64) {
-    let Some(network) = network.filter(|_| node.broker.cluster.is_in_cluster()) else { return };
-    let mut exit = node.begin_shutdown(clock.now()).with_hand_over_limit(hand_over_ms_max);
-    while let Some(next) = node.advance_shutdown(&mut exit, &network.connected(), clock.now()) {
-        sleep(Duration::from_millis(next.since_ms(clock.monotonic()))).await;
-    }
 }

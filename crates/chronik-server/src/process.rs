@@ -1,41 +1,47 @@
 //! The process lifecycle: startup, serving and graceful shutdown.
 
+mod banner;
+mod commands;
+mod ports;
+mod setup;
+
 use std::error::Error;
-use std::ffi::OsString;
 use std::fmt;
-use std::io::{self, Write as _};
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::io;
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use chronik_metadata::Roles;
-use chronik_net::{Clock, Limits, Listener, LiveLimits, Service, Socket, blocking};
+use chronik_net::{Clock, Limits, Listener, LiveLimits, Service, Socket};
 use chronik_types::Now;
 use chronik_types::log_event::PROGRESS;
 use tokio::net::TcpListener;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinError, JoinHandle};
 
-use crate::config::{self, Command, Config, ConsoleAccess, Directory, LogFormat, Peer, SecurityMode};
-use crate::data_dir::{self, foreign_data, metadata_dir, permissions};
+use crate::config::Config;
+use crate::directory_checks;
 use crate::health::Phase;
-use crate::http::{self, HttpPort, RegistryPort, Site};
-use crate::http_client::{HealthCheck, Url};
-use crate::import::{self, Import, ImportError};
-use crate::listeners::{CONTROLLER_CONNECTIONS_MAX, Listeners};
-use crate::logging::{ProcessLoggers, write_to};
-use crate::memory::{self, MIB, MemoryLimits};
-use crate::metrics::{Host, Telemetry};
-use crate::os::signals::{self, Stop};
-use crate::os::{allocator, supervisor, system};
-use crate::peers::NodeSecurity;
-use crate::remote_storage::{self, RemoteStartError};
-use crate::threads::{AuditWriter, OnFailure, OnPanic, Worker};
-use crate::{logging, peers, quorum};
+use crate::import::Import;
+use crate::listeners::Listeners;
+use crate::logging::{self, ProcessLoggers};
+use crate::metrics::Telemetry;
+use crate::os::signals::Stop;
+use crate::os::supervisor;
+use crate::peers::{self, NodeSecurity};
+use crate::threads::{OnFailure, OnPanic, Worker, initial_topics};
+
+use banner::Banner;
+use commands::print_error;
+pub use commands::{local_node, run};
+use ports::{ControllerListener, Ports};
+use setup::Setup;
+
+/// The logger of this module and its submodules.
+const LOGGER: &str = module_path!();
 
 /// How long requests in flight may take to complete at shutdown. Kafka clients' fetches wait for half a second by
 /// default.
@@ -146,175 +152,6 @@ pub struct Node {
     pub shut_down: ShutDown,
 }
 
-/// Runs the command that the arguments select, by default a node until it is stopped. `open` builds the node from the
-/// data directory.
-pub fn run(
-    arguments: impl IntoIterator<Item = OsString>,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-    open: impl FnOnce(Context) -> Result<Node, Box<dyn Error>>,
-) -> ExitCode {
-    let arguments: Vec<_> = arguments.into_iter().collect();
-    let environment: Vec<_> = environment.into_iter().collect();
-    let load = || config::load(arguments.clone(), environment.clone(), system::read_file);
-    let mut command = load();
-    // It holds Kafka's lock for as long as the node runs.
-    let mut import = Import::default();
-    if let Ok(Command::Run(config)) = &command {
-        match check_directories(config, &mut import) {
-            // The settings depend on files beside the metadata log, which were out of reach.
-            Ok(true) => command = load(),
-            Ok(false) => {}
-            Err(error) => {
-                print_error(error.as_ref());
-                return ExitCode::from(EXIT_FAILURE);
-            }
-        }
-    }
-    // Kafka's volume is not empty, and has a cluster.
-    if let Ok(Command::Run(config)) = &command
-        && !import.is_due()
-        && let Err(error) = check_missing_data(config)
-    {
-        print_error(error.as_ref());
-        return ExitCode::from(EXIT_FAILURE);
-    }
-    let config = match command {
-        Ok(Command::Run(config)) => *config,
-        Ok(Command::Print(text)) => return print(&text),
-        Ok(Command::PrintAndWarn { text, warning }) => {
-            write_to(io::stderr(), format!("chronik-server: {warning}\n").as_bytes());
-            return print(&text);
-        }
-        Ok(Command::Health(url)) => return check_health(&url),
-        Ok(Command::Quorum(config)) => return print_report(quorum::describe(&config)),
-        Ok(Command::ForgetKafka { config, is_confirmed }) => {
-            return print_report(import::forget_kafka(&config, is_confirmed));
-        }
-        Err(error) => {
-            print_error(&error);
-            return ExitCode::from(EXIT_USAGE);
-        }
-    };
-    if let Some(path) = &config.java_security_krb5_conf {
-        system::set_kerberos_config(path);
-    }
-    let data_dir = config.data_dir.clone();
-    let open = |context| open(context).map_err(|error| permissions::explain(error, &data_dir));
-    let code = match start_and_wait(config, &mut import, open) {
-        Ok(code) => code,
-        Err(error) if matches!(error.downcast_ref(), Some(ImportError::Stopped)) => ExitCode::SUCCESS,
-        Err(error) if matches!(error.downcast_ref(), Some(RemoteStartError::Stopped)) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_error(error.as_ref());
-            ExitCode::from(if error.is::<RemoteStartError>() { EXIT_USAGE } else { EXIT_FAILURE })
-        }
-    };
-    logging::flush();
-    code
-}
-
-fn print(text: &str) -> ExitCode {
-    match io::stdout().lock().write_all(text.as_bytes()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) => ExitCode::from(EXIT_FAILURE),
-    }
-}
-
-/// Refuses directories that are not this node's, and returns whether the metadata log had to be linked again. This comes
-/// first: if Kafka runs on the directory, a port conflict would hide the real cause.
-fn check_directories(config: &Config, import: &mut Import) -> Result<bool, Box<dyn Error>> {
-    let directories = config.directories();
-    if config.kafka_volume.is_some() {
-        // A missing disk must not look like a change of Kafka's files.
-        let is_relinked = directories.pair()?;
-        *import = import::prepare(config)?;
-        if !import.is_due() {
-            crate::data_dir::log_dirs::check(&config.data_dir, &config.log_dirs())?;
-            foreign_data::check(&config.data_dir)?;
-        }
-        return Ok(is_relinked);
-    }
-    crate::data_dir::log_dirs::check(&config.data_dir, &config.log_dirs())?;
-    match foreign_data::check(&config.data_dir) {
-        Ok(()) => Ok(directories.pair()?),
-        // A data directory that took the former path of the metadata directory has a link to itself.
-        Err(data_dir::DataDirError::Unreadable { .. }) if matches!(directories.pair(), Ok(true)) => {
-            foreign_data::check(&config.data_dir)?;
-            Ok(true)
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Refuses to start as a new node if the node's data is only missing, or if that is forbidden.
-fn check_missing_data(config: &Config) -> Result<(), Box<dyn Error>> {
-    config.volumes().check()?;
-    if config.own_address.is_none() || config.starts_alone() {
-        config.directories().require_log_if_used()?;
-    }
-    Ok(config.check_bootstrap()?)
-}
-
-/// Finds the node in this process's container, for the CLI.
-pub fn local_node() -> Option<chronik_cli::LocalNode> {
-    config::local_node(std::env::vars_os(), &mut system::read_file)
-}
-
-/// Runs `chronik-server health`, and prints the response body.
-fn check_health(url: &Url) -> ExitCode {
-    match HealthCheck::run(url) {
-        Ok(check) => {
-            // Callers use the exit code, and may have closed standard output.
-            drop(writeln!(io::stdout().lock(), "{}", check.body));
-            if check.is_healthy { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILURE) }
-        }
-        Err(error) => {
-            print_error(&error);
-            ExitCode::from(EXIT_FAILURE)
-        }
-    }
-}
-
-/// Prints the outcome of a subcommand.
-fn print_report(report: Result<String, Box<dyn Error>>) -> ExitCode {
-    let written = report.and_then(|text| Ok(io::stdout().lock().write_all(text.as_bytes())?));
-    match written {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_error(error.as_ref());
-            ExitCode::from(EXIT_FAILURE)
-        }
-    }
-}
-
-/// Flushes the log, then prints the error on one line of standard error, with every cause that its text omits.
-fn print_error(error: &dyn Error) {
-    let mut line = format!("chronik-server: {error}");
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !line.contains(&cause_text) {
-            line.push_str(": ");
-            line.push_str(&cause_text);
-        }
-        source = cause.source();
-    }
-    let line = logging::for_text_line(&line) + "\n";
-    logging::flush();
-    // The write may block if the pipe is not read, so it runs on a thread. The channel closes when that thread ends.
-    let (written, end) = std::sync::mpsc::channel::<()>();
-    let write = move || {
-        write_to(io::stderr(), line.as_bytes());
-        drop(written);
-    };
-    if std::thread::Builder::new().name("last-words".to_owned()).spawn(write).is_ok() {
-        let time_limit = Duration::from_millis(logging::FLUSH_MS_MAX);
-        if end.recv_timeout(time_limit) == Err(RecvTimeoutError::Timeout) {
-            tracing::debug!("Timed out writing to standard error");
-        }
-    }
-}
-
 /// Runs the phases of the process in order: bind, open the node, serve, shut down.
 fn start_and_wait(
     mut config: Config,
@@ -323,147 +160,53 @@ fn start_and_wait(
 ) -> Result<ExitCode, Box<dyn Error>> {
     // Dropped last, which cancels the shutdown watchdog.
     let (_running, finished) = std::sync::mpsc::channel::<()>();
-    system::grow_descriptor_table();
-    let memory_limits = MemoryLimits::detect();
-    let memory_source = fit_to_memory(&mut config, &memory_limits);
-    let memory = config.memory();
-    let clock = Clock::start();
-    let loggers = Some(logging::start(&config.log, config.log_format, clock)?);
-    log_configuration(&config, memory_source);
     let (stop_sender, mut stops) = mpsc::unbounded_channel();
-    signals::start(stop_sender.clone())?;
-    let open_files_max = system::raise_open_files_limit();
-    supervisor::attach()?;
-    // A wrong URL must leave no data directory behind. An existing one tells whether the bucket is new to this node.
-    if !Directory::inspect(&config.data_dir).has_log {
-        remote_storage::probe(&config)?;
-    }
-
-    let blocking_threads = memory_limits.blocking_threads(memory.total);
-    let (runtime, threads) = start_network_runtime(&config, blocking_threads)?;
-    let sockets = match config.roles() {
-        Roles::Controller => Vec::new(),
-        Roles::Combined | Roles::Broker => {
-            runtime.block_on(supervisor::bind(&config.bind.0, config.kafka_port, config.socket_options()))?
-        }
-    };
-    let addresses: Vec<SocketAddr> = sockets.iter().filter_map(|socket| socket.local_addr().ok()).collect();
-    let kafka_port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
-    let security = NodeSecurity::open(&mut config)?;
-    let (mut cluster, cluster_runtimes) =
-        bind_raft_port(&mut config, threads, blocking_threads, &security)?.unzip();
-    let (listeners, sockets) = Listeners::bind(&config, &runtime, sockets, &security)?;
-    let (certificates, listeners) = (listeners.certificates(), Arc::new(listeners));
-    let controller = listeners.controller().zip(cluster.as_mut()).map(|((name, security), cluster)| {
-        let (sender, streams) = mpsc::channel(CONTROLLER_CONNECTIONS_MAX as usize);
-        cluster.admin_clients = Some(sender);
-        (name, security, streams)
-    });
-    // It comes first, so that the search for a free HTTP port skips it.
-    let registry = RegistryPort::open(&mut config)?;
-    let http = bind_http(&mut config)?;
-    let data_dir = data_dir::prepare_data_dir(&config.data_dir)?;
-    if let Some(metadata_dir) = &config.metadata_log_dir {
-        metadata_dir::link(&data_dir, metadata_dir)?;
-    }
-
-    let (on_failure, on_panic) = failure_handlers(stop_sender);
-    let telemetry = Telemetry::new(clock, threads);
-    // It writes the stop event when this function returns.
-    let audit = config
-        .audit_log
-        .as_deref()
-        .map(|path| AuditWriter::start(path, config.node_id, clock))
-        .transpose()?;
-    if let Some(audit) = &audit {
-        telemetry.set_audit_log(Arc::clone(&audit.log));
-    }
-    let host = Host::new(&data_dir, &sockets, &config.listener_settings()?, memory);
-    if let Some(token) = config.token_for_metrics() {
-        telemetry.set_token(token);
-    } else if http.is_some() && host.has_authentication() {
-        tracing::warn!(
-            name: PROGRESS,
-            "Kafka clients must authenticate, but anyone who reaches the HTTP port can read /metrics, /metrics/clients \
-             and /cluster, which name topics, groups and clients. Set CHRONIK_METRICS_TOKEN"
-        );
-    }
-    telemetry.set_host(host, runtime.metrics());
-    for certificate in certificates.iter().chain(&security.certificates) {
-        runtime.spawn(Arc::clone(certificate).follow(clock));
-    }
-    telemetry.set_certificates(certificates);
-    let (http_worker, console_url) =
-        http.map(|http| serve_http(http, &config, &sockets, &telemetry, &on_panic)).transpose()?.unzip();
-    let connections_max = config.file_shares(open_files_max).registry;
-    let serve = |port: RegistryPort| {
-        port.serve(&config, &sockets, connections_max, &telemetry, Arc::clone(&on_panic))
-    };
-    let (registry_worker, registry_url) = registry.map(serve).transpose()?.unzip();
-
-    let (serving, is_serving) = oneshot::channel();
-    let (source, node_id) = (Arc::clone(&telemetry), config.node_id);
-    let explain = move |has_details| source.health.explain_startup(node_id, source.node(), has_details);
-    let files_max = config.file_shares(open_files_max).clients;
-    let explaining = runtime.spawn(chronik_net::explain_startup(sockets, files_max, is_serving, explain));
-    import.run(&config, &telemetry.health, clock)?;
-    if let Some(cluster) = &mut cluster {
-        let finding = peers::find_cluster(&mut config, &cluster.sockets, &security.raft, &telemetry.health);
-        match runtime.block_on(unless_stopped(finding, &mut stops)) {
-            Ok(found) => cluster.found_cluster_id = found?,
-            Err(Stop::Signal(_)) => return Ok(ExitCode::SUCCESS),
-            Err(Stop::Failed | Stop::Removed) => return Ok(ExitCode::from(EXIT_FAILURE)),
-        }
-    }
-    let mut limits = config.limits(open_files_max);
-    limits.cold_reads_max = blocking_threads.div_ceil(COLD_READS_DIVISOR);
-    let stop_ms_max = config.shutdown_timeout_ms;
-    let banner = Banner::new(&config, &addresses, console_url.flatten(), registry_url, data_dir);
-    let initial_topics = config.initial_topics();
-    let node = open(Context {
-        config,
-        kafka_port,
-        clock,
-        open_files_max,
-        on_panic,
-        on_failure,
-        telemetry: Arc::clone(&telemetry),
-        cluster,
-        loggers,
-        listeners,
-    })?;
+    let setup = Setup::start(&mut config, stop_sender)?;
+    let Setup { clock, open_files_max, .. } = setup;
+    directory_checks::probe_bucket(&config)?;
+    let runtime = setup.start_network_runtime(&config)?;
+    let mut ports = Ports::bind(&mut config, &runtime, setup.blocking_threads)?;
+    let data_dir = directory_checks::create(&config)?;
+    let (telemetry, _audit) = setup.start_telemetry(&config, &runtime, &ports, &data_dir)?;
+    let http = ports.start_http(&config, open_files_max, &telemetry, &setup.on_panic)?;
 
     let mut lifecycle = Lifecycle { runtime: &runtime, stops: &mut stops, telemetry: &telemetry, clock };
+    let clients = lifecycle.hold_clients(&config, open_files_max, ports.sockets, ports.controller);
+    import.run(&config, &telemetry.health, clock)?;
+    if let Some(cluster) = &mut ports.cluster
+        && let Some(code) = lifecycle.find_cluster(&mut config, cluster)?
+    {
+        return Ok(code);
+    }
+    let (limits, stop_ms_max) = (setup.listener_limits(&config), config.shutdown_timeout_ms);
+    let banner = Banner::new(&config, &ports.addresses, http.console_url, http.registry_url, data_dir);
+    let announce = announcer(&config, banner);
+    let node = open(Context {
+        config,
+        kafka_port: ports.kafka_port,
+        clock,
+        open_files_max,
+        on_panic: setup.on_panic,
+        on_failure: setup.on_failure,
+        telemetry: Arc::clone(&telemetry),
+        cluster: ports.cluster,
+        loggers: Some(setup.loggers),
+        listeners: ports.listeners,
+    })?;
+
     let (listener, reason) = match lifecycle.wait_until_ready(node.ready) {
         Ok(()) => {
-            drop(serving);
-            let sockets = runtime.block_on(explaining)?;
-            let mut listener = lifecycle.start_serving(sockets, limits, &node.service, node.listening);
-            if let Some((name, security, streams)) = controller {
-                let _runtime = runtime.enter();
-                listener.serve_controller(name, security, streams);
-            }
-            if let Some((topics, addresses)) = initial_topics {
-                crate::threads::initial_topics::start(banner.node_id, topics, addresses);
-            }
-            banner.print();
-            supervisor::report_ready(banner.console_url.as_deref());
+            let listener = lifecycle.start_serving(clients, limits, &node.service, node.listening)?;
+            announce();
             (Some(listener), lifecycle.wait_for_stop(node.removed))
         }
         Err(reason) => (None, reason),
     };
 
     let stop_requested_at = clock.monotonic();
-    let code = match reason {
-        Stop::Signal(_) | Stop::Removed => 0,
-        Stop::Failed => EXIT_FAILURE,
-    };
-    if reason != Stop::Removed {
-        start_shutdown_watchdog(finished, code, stop_ms_max)?;
-        telemetry.health.enter(Phase::Stopping);
-    }
+    let code = lifecycle.begin_stop(reason, finished, stop_ms_max)?;
     lifecycle.stop_serving(reason, listener, &*node.service, node.leaving);
-    drop(registry_worker);
+    drop(http.registry_worker);
     let time_left_ms = stop_ms_max.saturating_sub(clock.monotonic().since_ms(stop_requested_at));
     close_node(time_left_ms, stop_ms_max, node.workers, node.shut_down, clock)
         .map_err(|error| -> Box<dyn Error> { error })?;
@@ -472,141 +215,23 @@ fn start_and_wait(
         runtime.block_on(stops.recv());
     }
     // Until now, health checks have reported that the node is stopping.
-    drop(http_worker);
+    drop(http.http_worker);
     runtime.shutdown_background();
-    cluster_runtimes.into_iter().flatten().for_each(Runtime::shutdown_background);
+    ports.cluster_runtimes.into_iter().flatten().for_each(Runtime::shutdown_background);
     tracing::info!(name: PROGRESS, "Shut down");
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
-/// Logs the version, the memory budget and warnings about the configuration.
-fn log_configuration(config: &Config, memory_source: &str) {
-    tracing::info!(
-        name: PROGRESS,
-        "Chronik {} starts as node {}; all times in this log are UTC",
-        env!("CARGO_PKG_VERSION"),
-        config.node_id
-    );
-    if !chronik_cli::IS_OPTIMIZED {
-        tracing::info!(name: PROGRESS, "{}", chronik_cli::UNOPTIMIZED_NOTICE);
-    }
-    tracing::info!(name: PROGRESS, "Memory budget: {} MiB, from {memory_source}", config.memory().total / MIB);
-    match config.values.sources() {
-        [] => tracing::info!(name: PROGRESS, "Configuration: the defaults"),
-        sources => tracing::info!(name: PROGRESS, "Configuration: {}", sources.join(", overridden by ")),
-    }
-    for note in config.values.notes() {
-        tracing::info!(name: PROGRESS, "{note}");
-    }
-    if config.values.is_set("replication.factor")
-        && config.min_insync_replicas > config.replication_factor.into()
-    {
-        tracing::warn!(
-            name: PROGRESS,
-            "min.insync.replicas is {}, but new topics have a replication factor of {}; as in Kafka, acks=all \
-             requires no more replicas than a partition has",
-            config.min_insync_replicas,
-            config.replication_factor
-        );
-    }
-    for warning in config.values.warnings() {
-        tracing::warn!(name: PROGRESS, "{warning}");
-    }
-    if config.security_mode() != SecurityMode::Off
-        && config.tls_cert.is_none()
-        && config.ssl_keystore_location.is_none()
-    {
-        tracing::warn!(
-            name: PROGRESS,
-            "Clients authenticate without TLS: passwords are not transmitted, but records can be read and \
-             modified in transit. Set CHRONIK_TLS_CERT and CHRONIK_TLS_KEY"
-        );
-    }
-}
-
-/// Starts the runtime for client connections. Returns it with its number of worker threads.
-fn start_network_runtime(config: &Config, blocking_threads: usize) -> io::Result<(Runtime, usize)> {
-    let memory_bytes = config.memory().total;
-    let threads = config.network_threads();
-    let runtime = blocking::start_runtime("network", threads, blocking_threads)?;
-    chronik_log::set_lock_waiter(|wait| blocking::brief(wait));
-    runtime.spawn(memory::trim_near_limit(memory_bytes));
-    Ok((runtime, threads))
-}
-
-/// The runtimes of the Raft port and of replication.
-type ClusterRuntimes = [Runtime; 2];
-
-/// Binds the Raft port and starts the cluster's runtimes. Returns `None` for a single node.
-fn bind_raft_port(
-    config: &mut Config,
-    network_threads: usize,
-    blocking_threads: usize,
-    security: &NodeSecurity,
-) -> Result<Option<(ClusterContext, ClusterRuntimes)>, Box<dyn Error>> {
-    if config.own_address.is_none() {
-        return Ok(None);
-    }
-    let peer_runtime =
-        Builder::new_multi_thread().worker_threads(PEER_THREADS).thread_name("peers").enable_all().build()?;
-    let Some(sockets) = peer_runtime.block_on(peers::bind(config))? else { return Ok(None) };
-    // Followers append on their own threads, because they wait for fsync when a log is truncated.
-    let replica_runtime = blocking::start_runtime("replicas", network_threads, blocking_threads)?;
-    let context = ClusterContext {
-        sockets,
-        runtime: replica_runtime.handle().clone(),
-        peer_runtime: peer_runtime.handle().clone(),
-        found_cluster_id: None,
-        security: security.clone(),
-        admin_clients: None,
-    };
-    Ok(Some((context, [peer_runtime, replica_runtime])))
-}
-
-/// Binds the HTTP port, if there is one, and records it in `config`, where other nodes and tools look it up.
-fn bind_http(config: &mut Config) -> Result<Option<HttpPort>, Box<dyn Error>> {
-    let http = match config.http_port {
-        None if config.console == Some(ConsoleAccess::Off) => None,
-        None => http::open_default(),
-        Some(port) => Some(http::open(&config.http_bind.as_ref().unwrap_or(&config.bind).0, port)?),
-    };
-    if let Some(address) = http.as_ref().and_then(|http| http.addresses().into_iter().next()) {
-        config.values.set_effective("http.port", address.port().to_string());
-    }
-    Ok(http)
-}
-
-/// Returns the callbacks with which a failed or panicked component starts a shutdown.
-fn failure_handlers(stops: mpsc::UnboundedSender<Stop>) -> (OnFailure, OnPanic) {
-    let on_failure: OnFailure = Arc::new(move || {
-        if stops.send(Stop::Failed).is_err() {
-            tracing::debug!("The process is already shutting down");
+/// Returns the last step of startup, which creates the initial topics and reports that the node is ready.
+fn announcer(config: &Config, banner: Banner) -> impl FnOnce() + use<> {
+    let initial_topics = config.initial_topics();
+    move || {
+        if let Some((topics, addresses)) = initial_topics {
+            initial_topics::start(banner.node_id, topics, addresses);
         }
-    });
-    let failed = Arc::clone(&on_failure);
-    let on_panic: OnPanic = Arc::new(move |name, text| {
-        tracing::error!(name: PROGRESS, "Thread '{name}' panicked; shutting down because this node depends on it: {text}");
-        failed();
-    });
-    (on_failure, on_panic)
-}
-
-/// Starts serving HTTP. Returns the thread, and the console's URL if the console is enabled.
-fn serve_http(
-    http: HttpPort,
-    config: &Config,
-    sockets: &[Socket],
-    telemetry: &Arc<Telemetry>,
-    on_panic: &OnPanic,
-) -> Result<(Worker, Option<String>), Box<dyn Error>> {
-    let listening: Vec<String> = http.addresses().iter().map(ToString::to_string).collect();
-    let is_loopback = http.addresses().iter().all(|address| address.ip().is_loopback());
-    let site = Site::of_node(config, is_loopback, sockets, telemetry)?;
-    let key = site.key.as_ref().map(|key| format!("/{}", key.query())).unwrap_or_default();
-    let console_url = http.url().filter(|_| site.console.is_some()).map(|url| url + &key);
-    let worker = http.serve(site, Arc::clone(on_panic))?;
-    tracing::info!(name: PROGRESS, "Health and metrics over HTTP on {}", listening.join(", "));
-    Ok((worker, console_url))
+        banner.print();
+        supervisor::report_ready(banner.console_url.as_deref());
+    }
 }
 
 /// Runs `future` until it completes or a stop is requested. If both are ready, `future` wins.
@@ -621,15 +246,56 @@ async fn unless_stopped<T>(
     }
 }
 
-/// The phases of an open node, from waiting for readiness to closing the last connection.
+/// The Kafka listeners of a node that does not serve yet.
+struct HeldClients {
+    /// Dropping it ends `explaining`, which returns the sockets.
+    serving: oneshot::Sender<()>,
+    explaining: JoinHandle<Vec<Socket>>,
+    controller: Option<ControllerListener>,
+}
+
+/// The phases of a node, from finding its cluster to closing the last connection.
 struct Lifecycle<'a> {
     runtime: &'a Runtime,
     stops: &'a mut mpsc::UnboundedReceiver<Stop>,
-    telemetry: &'a Telemetry,
+    telemetry: &'a Arc<Telemetry>,
     clock: Clock,
 }
 
 impl Lifecycle<'_> {
+    /// Explains to clients why the node does not serve yet.
+    fn hold_clients(
+        &self,
+        config: &Config,
+        open_files_max: Option<u64>,
+        sockets: Vec<Socket>,
+        controller: Option<ControllerListener>,
+    ) -> HeldClients {
+        let (serving, is_serving) = oneshot::channel();
+        let (source, node_id) = (Arc::clone(self.telemetry), config.node_id);
+        let explain = move |has_details| source.health.explain_startup(node_id, source.node(), has_details);
+        let files_max = config.file_shares(open_files_max).clients;
+        let explaining =
+            self.runtime.spawn(chronik_net::explain_startup(sockets, files_max, is_serving, explain));
+        HeldClients { serving, explaining, controller }
+    }
+
+    /// Searches for an existing cluster. Returns the exit code if the process is stopped first.
+    fn find_cluster(
+        &mut self,
+        config: &mut Config,
+        cluster: &mut ClusterContext,
+    ) -> Result<Option<ExitCode>, Box<dyn Error>> {
+        let finding =
+            peers::find_cluster(config, &cluster.sockets, &cluster.security.raft, &self.telemetry.health);
+        match self.runtime.block_on(unless_stopped(finding, self.stops)) {
+            Ok(found) => cluster.found_cluster_id = found?,
+            Err(Stop::Signal(_)) => return Ok(Some(ExitCode::SUCCESS)),
+            Err(Stop::Failed | Stop::Removed) => return Ok(Some(ExitCode::from(EXIT_FAILURE))),
+        }
+        Ok(None)
+    }
+
     /// Waits until the node may serve. A cluster node waits for its peers without a timeout, but can be stopped.
     fn wait_until_ready(&mut self, ready: Ready) -> Result<(), Stop> {
         match self.runtime.block_on(unless_stopped(ready, self.stops))? {
@@ -645,12 +311,14 @@ impl Lifecycle<'_> {
     /// Starts accepting clients.
     fn start_serving(
         &self,
-        sockets: Vec<Socket>,
+        clients: HeldClients,
         limits: Limits,
         service: &Arc<dyn Service>,
         listening: Listening,
-    ) -> Listener {
-        let listener = {
+    ) -> Result<Listener, JoinError> {
+        drop(clients.serving);
+        let sockets = self.runtime.block_on(clients.explaining)?;
+        let mut listener = {
             let _runtime = self.runtime.enter();
             let stats = Arc::clone(&self.telemetry.requests);
             Listener::start(sockets, limits, Arc::clone(service), stats, self.clock)
@@ -658,7 +326,11 @@ impl Lifecycle<'_> {
         listening(Arc::clone(listener.live_limits()));
         self.telemetry.set_sockets(listener.gauges());
         self.telemetry.health.enter(Phase::Serving);
-        listener
+        if let Some((name, security, streams)) = clients.controller {
+            let _runtime = self.runtime.enter();
+            listener.serve_controller(name, security, streams);
+        }
+        Ok(listener)
     }
 
     /// Waits for a signal, a failure or the node's removal from its cluster.
@@ -670,6 +342,24 @@ impl Lifecycle<'_> {
                 text = removed => self.telemetry.health.removed(text),
             }
         })
+    }
+
+    /// Starts the time limit of the shutdown, unless the node was removed. Returns the exit code.
+    fn begin_stop(
+        &self,
+        reason: Stop,
+        finished: std::sync::mpsc::Receiver<()>,
+        stop_ms_max: u64,
+    ) -> io::Result<ExitCode> {
+        let code = match reason {
+            Stop::Signal(_) | Stop::Removed => 0,
+            Stop::Failed => EXIT_FAILURE,
+        };
+        if reason != Stop::Removed {
+            start_shutdown_watchdog(finished, code, stop_ms_max)?;
+            self.telemetry.health.enter(Phase::Stopping);
+        }
+        Ok(ExitCode::from(code))
     }
 
     /// Hands over leaderships, completes parked requests and drains the connections. `listener` is `None` if the node
@@ -697,17 +387,6 @@ impl Lifecycle<'_> {
             }
         }
     }
-}
-
-/// Sizes the settings and the allocator for the available memory, before any thread starts. Returns the name of the
-/// limit that applies.
-fn fit_to_memory(config: &mut Config, limits: &MemoryLimits) -> &'static str {
-    let threads = config.num_network_threads.unwrap_or_else(system::core_count);
-    let (available_bytes, limit_name) = limits.available(threads.max(memory::LIMITED_BLOCKING_THREADS_MAX));
-    let source = if config.memory_bytes.is_some() { "memory.bytes" } else { limit_name };
-    config.fit_to_memory(available_bytes);
-    allocator::configure(config.memory().total, limits.address_space_bytes(), threads);
-    source
 }
 
 /// Exits the process if it is still running shortly after `stop_ms_max`. Threads that are blocked in a disk write keep
@@ -755,115 +434,5 @@ fn close_node(
             );
             Ok(())
         }
-    }
-}
-
-/// The threads for the Raft port. Network threads write to the disk and stall while the kernel throttles dirty pages;
-/// heartbeats must not stall with them. There are two, because one may be busy with a forwarded request.
-const PEER_THREADS: usize = 2;
-
-/// Reads of record data may take this fraction of the blocking threads. The others replace network threads that wait
-/// for an index or a batch header.
-const COLD_READS_DIVISOR: usize = 4;
-
-/// The message that is printed when the node is ready.
-struct Banner {
-    node_id: i32,
-    format: LogFormat,
-    listening: String,
-    /// An address that a client on this machine can use.
-    address: String,
-    /// The console's URL.
-    console_url: Option<String>,
-    /// The schema registry's URL.
-    registry_url: Option<String>,
-    data_dir: PathBuf,
-    /// The Raft address of a controller-only node.
-    controller: Option<String>,
-}
-
-impl Banner {
-    fn new(
-        config: &Config,
-        addresses: &[SocketAddr],
-        console_url: Option<String>,
-        registry_url: Option<String>,
-        data_dir: PathBuf,
-    ) -> Self {
-        let everywhere = addresses.iter().any(|address| address.ip().is_unspecified());
-        let port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
-        let first = addresses.first().map(ToString::to_string).unwrap_or_default();
-        let address = match &config.advertise {
-            Some(advertise) if advertise.port.is_some() => advertise.to_string(),
-            Some(advertise) => format!("{advertise}:{port}"),
-            None if everywhere => format!("localhost:{port}"),
-            None => first,
-        };
-        let listening = if everywhere {
-            format!("{address} (port {port} of all addresses of this machine)")
-        } else {
-            addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-        };
-        Self {
-            node_id: config.node_id.0,
-            format: config.log_format,
-            listening,
-            address,
-            console_url,
-            registry_url,
-            data_dir,
-            controller: config
-                .own_address
-                .as_ref()
-                .filter(|_| config.roles() == Roles::Controller)
-                .map(Peer::raft_address),
-        }
-    }
-
-    fn print(&self) {
-        let Self { node_id, listening, address, console_url, registry_url, data_dir, .. } = self;
-        if let Some(address) = &self.controller {
-            let data_dir = data_dir.display();
-            tracing::info!(name: PROGRESS, "Controller {node_id} is ready at {address}, with its data in {data_dir}");
-            return;
-        }
-        match self.format {
-            LogFormat::Text => {
-                let console =
-                    console_url.as_ref().map(|url| format!("Console  {url}\n  ")).unwrap_or_default();
-                let registry =
-                    registry_url.as_ref().map(|url| format!("Schemas  {url}\n  ")).unwrap_or_default();
-                let block = format!(
-                    "\nChronik {version}, node {node_id}, is ready for Kafka clients.\n  \
-                     Address  {listening}\n  \
-                     {console}{registry}\
-                     Data     {data}\n  \
-                     Try      chronik status -b {address}\n           \
-                     chronik topic create hello -b {address}\n           \
-                     kcat -b {address} -L\n\n",
-                    version = env!("CARGO_PKG_VERSION"),
-                    data = data_dir.display(),
-                );
-                logging::print(block);
-            }
-            LogFormat::Json => tracing::info!(
-                name: PROGRESS,
-                node_id,
-                address = listening.as_str(),
-                console = console_url.as_deref(),
-                schema_registry = registry_url.as_deref(),
-                data_dir = %data_dir.display(),
-                "Ready for Kafka clients"
-            ),
-        }
-        // Testcontainers and other tools wait for this exact line.
-        tracing::info!(
-            name: PROGRESS,
-            "[BrokerLifecycleManager id={node_id}] The broker has been unfenced. Transitioning from RECOVERY to \
-             RUNNING."
-        );
-        // Testcontainers for Python waits for the first line in ZooKeeper mode, and for the second in KRaft mode.
-        tracing::info!(name: PROGRESS, "[KafkaServer id={node_id}] started");
-        tracing::info!(name: PROGRESS, "[KafkaRaftServer nodeId={node_id}] Kafka Server started");
     }
 }

@@ -1,0 +1,180 @@
+//! The messages at the start and at the end of startup.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use chronik_metadata::Roles;
+use chronik_types::log_event::PROGRESS;
+
+use super::LOGGER;
+use crate::config::{Config, LogFormat, Peer, SecurityMode};
+use crate::logging;
+use crate::memory::MIB;
+
+/// Logs the version, the memory budget and warnings about the configuration.
+pub(super) fn log_configuration(config: &Config, memory_source: &str) {
+    tracing::info!(
+        name: PROGRESS,
+        target: LOGGER,
+        "Chronik {} starts as node {}; all times in this log are UTC",
+        env!("CARGO_PKG_VERSION"),
+        config.node_id
+    );
+    if !chronik_cli::IS_OPTIMIZED {
+        tracing::info!(name: PROGRESS, target: LOGGER, "{}", chronik_cli::UNOPTIMIZED_NOTICE);
+    }
+    tracing::info!(
+        name: PROGRESS,
+        target: LOGGER,
+        "Memory budget: {} MiB, from {memory_source}",
+        config.memory().total / MIB
+    );
+    match config.values.sources() {
+        [] => tracing::info!(name: PROGRESS, target: LOGGER, "Configuration: the defaults"),
+        sources => {
+            let sources = sources.join(", overridden by ");
+            tracing::info!(name: PROGRESS, target: LOGGER, "Configuration: {sources}");
+        }
+    }
+    for note in config.values.notes() {
+        tracing::info!(name: PROGRESS, target: LOGGER, "{note}");
+    }
+    if config.values.is_set("replication.factor")
+        && config.min_insync_replicas > config.replication_factor.into()
+    {
+        tracing::warn!(
+            name: PROGRESS,
+            target: LOGGER,
+            "min.insync.replicas is {}, but new topics have a replication factor of {}; as in Kafka, acks=all \
+             requires no more replicas than a partition has",
+            config.min_insync_replicas,
+            config.replication_factor
+        );
+    }
+    for warning in config.values.warnings() {
+        tracing::warn!(name: PROGRESS, target: LOGGER, "{warning}");
+    }
+    if config.security_mode() != SecurityMode::Off
+        && config.tls_cert.is_none()
+        && config.ssl_keystore_location.is_none()
+    {
+        tracing::warn!(
+            name: PROGRESS,
+            target: LOGGER,
+            "Clients authenticate without TLS: passwords are not transmitted, but records can be read and \
+             modified in transit. Set CHRONIK_TLS_CERT and CHRONIK_TLS_KEY"
+        );
+    }
+}
+
+/// The message that is printed when the node is ready.
+pub(super) struct Banner {
+    pub(super) node_id: i32,
+    format: LogFormat,
+    listening: String,
+    /// An address that a client on this machine can use.
+    address: String,
+    /// The console's URL.
+    pub(super) console_url: Option<String>,
+    /// The schema registry's URL.
+    registry_url: Option<String>,
+    data_dir: PathBuf,
+    /// The Raft address of a controller-only node.
+    controller: Option<String>,
+}
+
+impl Banner {
+    pub(super) fn new(
+        config: &Config,
+        addresses: &[SocketAddr],
+        console_url: Option<String>,
+        registry_url: Option<String>,
+        data_dir: PathBuf,
+    ) -> Self {
+        let everywhere = addresses.iter().any(|address| address.ip().is_unspecified());
+        let port = addresses.first().map_or(config.kafka_port, SocketAddr::port);
+        let first = addresses.first().map(ToString::to_string).unwrap_or_default();
+        let address = match &config.advertise {
+            Some(advertise) if advertise.port.is_some() => advertise.to_string(),
+            Some(advertise) => format!("{advertise}:{port}"),
+            None if everywhere => format!("localhost:{port}"),
+            None => first,
+        };
+        let listening = if everywhere {
+            format!("{address} (port {port} of all addresses of this machine)")
+        } else {
+            addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        };
+        Self {
+            node_id: config.node_id.0,
+            format: config.log_format,
+            listening,
+            address,
+            console_url,
+            registry_url,
+            data_dir,
+            controller: config
+                .own_address
+                .as_ref()
+                .filter(|_| config.roles() == Roles::Controller)
+                .map(Peer::raft_address),
+        }
+    }
+
+    pub(super) fn print(&self) {
+        let Self { node_id, listening, address, console_url, registry_url, data_dir, .. } = self;
+        if let Some(address) = &self.controller {
+            let data_dir = data_dir.display();
+            tracing::info!(
+                name: PROGRESS,
+                target: LOGGER,
+                "Controller {node_id} is ready at {address}, with its data in {data_dir}"
+            );
+            return;
+        }
+        match self.format {
+            LogFormat::Text => {
+                let console =
+                    console_url.as_ref().map(|url| format!("Console  {url}\n  ")).unwrap_or_default();
+                let registry =
+                    registry_url.as_ref().map(|url| format!("Schemas  {url}\n  ")).unwrap_or_default();
+                let block = format!(
+                    "\nChronik {version}, node {node_id}, is ready for Kafka clients.\n  \
+                     Address  {listening}\n  \
+                     {console}{registry}\
+                     Data     {data}\n  \
+                     Try      chronik status -b {address}\n           \
+                     chronik topic create hello -b {address}\n           \
+                     kcat -b {address} -L\n\n",
+                    version = env!("CARGO_PKG_VERSION"),
+                    data = data_dir.display(),
+                );
+                logging::print(block);
+            }
+            LogFormat::Json => tracing::info!(
+                name: PROGRESS,
+                target: LOGGER,
+                node_id,
+                address = listening.as_str(),
+                console = console_url.as_deref(),
+                schema_registry = registry_url.as_deref(),
+                data_dir = %data_dir.display(),
+                "Ready for Kafka clients"
+            ),
+        }
+        // Testcontainers and other tools wait for this exact line.
+        tracing::info!(
+            name: PROGRESS,
+            target: LOGGER,
+            "[BrokerLifecycleManager id={node_id}] The broker has been unfenced. Transitioning from RECOVERY to \
+             RUNNING."
+        );
+        // Testcontainers for Python waits for the first line in ZooKeeper mode, and for the second in KRaft mode.
+        tracing::info!(name: PROGRESS, target: LOGGER, "[KafkaServer id={node_id}] started");
+        tracing::info!(
+            name: PROGRESS,
+            target: LOGGER,
+            "[KafkaRaftServer nodeId={node_id}] Kafka Server started"
+        );
+    }
+}
