@@ -163,6 +163,10 @@ pub(in crate::cluster) fn stored(
     is_compacted: bool,
 ) -> Result<Vec<Stored>, String> {
     let dir = log.log_dir().join(log.topic_partition().to_string());
+    // A disk thread creates the directory of a new log, at the latest before its first record.
+    if log.log_end_offset().get() == 0 && disk.exists(&dir).is_ok_and(|exists| !exists) {
+        return Ok(Vec::new());
+    }
     let mut stored = Vec::new();
     let begin = log.log_start_offset().get();
     let (mut next_offset, mut last_epoch) = (None, i32::MIN);
