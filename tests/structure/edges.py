@@ -43,12 +43,12 @@ COMPOSITION = {"assembly", "broker", "quorum_lease"}
 BROKER_TOP = "node"
 SERVER = [
     ["os", "http_client", "node_sources", "text"],
-    ["memory"],
+    ["data_dir", "memory"],
     ["config"],
     ["client_limits", "health", "logging", "quorum", "remote_storage"],
     ["import", "metrics", "threads"],
     ["http", "link_client", "peers", "publisher", "replica_client"],
-    ["listeners"],
+    ["directory_checks", "listeners"],
     ["process"],
     ["node"],
 ]
