@@ -39,8 +39,8 @@ const UNLOGGED_LINES_MAX: usize = 64 << 10;
 pub(super) enum Cause {
     Fenced(NodeId),
     Stopping(NodeId),
-    /// The broker gave up its leadership and left the ISR while staying active.
-    DiskFull(NodeId),
+    /// The broker gave up its leadership and left the ISR while staying active. Only its own log has the exact reason.
+    Withdrawn(NodeId),
     /// The broker registered again after an unclean shutdown (KIP-966).
     MayHaveLostRecords(NodeId),
     /// No replica that is eligible to lead is active.
@@ -65,7 +65,7 @@ impl fmt::Display for Cause {
         match self {
             Self::Fenced(node) => write!(f, "broker {node} is fenced"),
             Self::Stopping(node) => write!(f, "broker {node} is stopping"),
-            Self::DiskFull(node) => write!(f, "the disk of broker {node} is full"),
+            Self::Withdrawn(node) => write!(f, "broker {node} has a disk fault or lacks records"),
             Self::MayHaveLostRecords(node) => write!(f, "broker {node} may have lost records"),
             Self::NoEligibleReplica => f.write_str("no eligible replica is active"),
             Self::Unclean => f.write_str("unclean election, records may be lost"),
@@ -409,7 +409,7 @@ fn leader_cause(
     match (left, old.leader, new.leader) {
         (Some(cause), _, _) => cause,
         (None, None, Some(leader)) => Cause::Returned(leader),
-        (None, Some(former), Some(_)) if !new.isr.contains(&former) => Cause::DiskFull(former),
+        (None, Some(former), Some(_)) if !new.isr.contains(&former) => Cause::Withdrawn(former),
         (None, Some(_), Some(leader)) if new.replicas.first() == Some(&leader) => Cause::Preferred,
         (None, _, Some(_)) => Cause::Elected,
         (None, _, None) => Cause::NoEligibleReplica,
@@ -437,7 +437,7 @@ fn isr_causes(
     let why_left = |node: NodeId| {
         if new.replicas.contains(&node) {
             unavailable(node).unwrap_or(if old.leader == Some(node) {
-                Cause::DiskFull(node)
+                Cause::Withdrawn(node)
             } else {
                 Cause::Lagging(node)
             })
@@ -585,6 +585,13 @@ mod tests {
             logged((Some(4), &[4]), (None, &[4])),
             ["orders-0 has no leader (leader epoch 7): no eligible replica is active"]
         );
+    }
+
+    #[test]
+    fn withdrawal_of_an_active_leader_is_not_attributed_to_a_full_disk() {
+        let lines = logged((Some(4), &[3, 4]), (Some(3), &[3]));
+        let causes: Vec<_> = lines.iter().filter_map(|line| line.rsplit(": ").next()).collect();
+        assert_eq!(causes, ["broker 4 has a disk fault or lacks records"; 2]);
     }
 
     #[test]
