@@ -131,6 +131,7 @@ impl Recovered {
             previous_registration: previous_registration.clone(),
             is_first_incarnation: registration_file.is_first(),
             disk_epoch,
+            disk_incarnations: registration_file.disk_incarnations(),
             on_failure,
         };
         let broker = Broker::new(parts, logs, restart_state);

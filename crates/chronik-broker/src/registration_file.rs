@@ -144,8 +144,23 @@ impl RegistrationFile {
             }
             // There is nothing to invalidate, and the next process must also find no file.
             None if self.is_first() => Ok(()),
-            None => self.invalidate(),
+            None => self.invalidate().and_then(|()| self.add_incarnation(incarnation)),
         }
+    }
+
+    /// Adds an incarnation to the invalidated file, where it only identifies the disk.
+    fn add_incarnation(&self, incarnation: u128) -> io::Result<()> {
+        let Some(mut record) = Record::parse(&self.disk.read_file(&self.path)?) else { return Ok(()) };
+        let incarnations = &mut record.registration.incarnations;
+        incarnations.push(incarnation);
+        incarnations.drain(..incarnations.len().saturating_sub(INCARNATIONS_MAX));
+        self.write_at(&self.path, &record.to_text())
+    }
+
+    /// Returns the incarnations that have run on this disk since [`Self::disk_epoch`], even if records were lost.
+    pub(crate) fn disk_incarnations(&self) -> Vec<u128> {
+        let record = self.disk.read_file(&self.path).ok().and_then(|contents| Record::parse(&contents));
+        record.map(|record| record.registration.incarnations).unwrap_or_default()
     }
 
     /// Records a graceful shutdown under `epoch`, or under the previous registration if this process never had one

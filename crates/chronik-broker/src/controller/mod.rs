@@ -63,6 +63,8 @@ pub(crate) struct RestartState {
     pub(crate) is_first_incarnation: bool,
     /// The last broker epoch recorded in these log directories, even if records were lost since.
     pub(crate) disk_epoch: Option<BrokerEpoch>,
+    /// The incarnations that have used these log directories since that epoch.
+    pub(crate) disk_incarnations: Vec<u128>,
     /// Called if the broker cannot continue after a disk failure.
     pub(crate) on_failure: Arc<dyn Fn() + Send + Sync>,
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_metadata::{
     Command, CommandBatch, Endpoint, MetadataImage, PARITY_FORMAT, ProposalDone, ProposeError,
-    RegisterBroker, SetClusterId, SetPartitionLeader, UnfenceBroker, cluster_identity,
+    RECOVERY_FORMAT, RegisterBroker, SetClusterId, SetPartitionLeader, UnfenceBroker, cluster_identity,
 };
 use chronik_types::{BrokerEpoch, MonotonicMs, Now};
 
@@ -122,6 +122,10 @@ impl Controller {
             let incarnations = previous.iter().flat_map(|registration| &registration.incarnations);
             registration.previous_incarnations = incarnations.copied().map(Into::into).collect();
             registration.disk_epoch = self.restart_state.disk_epoch.map(BrokerEpoch::get);
+            if RECOVERY_FORMAT <= self.cluster.metadata.image().format_version() {
+                let incarnations = self.restart_state.disk_incarnations.iter();
+                registration.disk_incarnations = incarnations.copied().map(Into::into).collect();
+            }
             registration.has_nothing = self.restart_state.is_first_incarnation
                 && self.partitions.logs.logs().is_empty()
                 && self.partitions.logs.failed().is_empty();

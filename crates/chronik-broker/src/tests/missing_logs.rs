@@ -3,10 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use chronik_disk::Disk;
-use chronik_metadata::{PARITY_FORMAT, PartitionImage, SetFormatVersion, SetPartitionLeader, UpdateIsr};
+use chronik_disk::{Crash, Disk};
+use chronik_metadata::{
+    BrokerDirectories, PARITY_FORMAT, PartitionImage, PartitionKey, RECOVERY_FORMAT, ReplicaFault,
+    SetBrokerDirectories, SetFormatVersion, SetPartitionLeader, UpdateIsr,
+};
 use chronik_protocol::records::BatchOptions;
-use chronik_types::{BrokerEpoch, ErrorCode, NodeId, Offset};
+use chronik_types::{BrokerEpoch, ErrorCode, NodeId, Offset, TopicId};
 
 use super::followers::write;
 use super::leadership::{INDEX, TOPIC, apply, batch, three_brokers};
@@ -93,4 +96,26 @@ fn missing_log_without_another_replica_starts_empty_and_is_counted() {
     let fixture = restart_without(fixture, |name| name == "sole-0");
     assert_eq!(fixture.append("sole", 0, &[3], BatchOptions::default()), 0);
     assert_eq!(fixture.broker.controller.recreated_log_count(), 1);
+}
+
+/// A process reports the loss of another log, and the next one finds a registration file without its epoch.
+#[test]
+fn unpersisted_report_of_a_missing_log_costs_intact_logs_their_isr_only_on_an_older_disk() {
+    for (is_older_disk, expected) in [(false, &[NODE][..]), (true, &[])] {
+        let path = Path::new(LOG_DIR).join("registration");
+        let stopped = restart_without(last_in_sync(RECOVERY_FORMAT), |_| false).crash(Crash::Process);
+        let before_start = stopped.disk.read_file(&path).unwrap();
+        let fixture = stopped.start_unregistered(None);
+        let before_registration = fixture.disk.read_file(&path).unwrap();
+        let fixture = fixture.register();
+        let fault = (PartitionKey { topic_id: TopicId(404), index: INDEX }, ReplicaFault::Lost);
+        let report = BrokerDirectories { faults: [fault].into_iter().collect(), is_cordoned: false };
+        apply(&fixture, vec![SetBrokerDirectories::new(NODE, None, &report).into()]);
+        let stopped = fixture.crash(Crash::Process);
+        let contents = if is_older_disk { before_start } else { before_registration };
+        stopped.disk.replace_file(&path, &contents).unwrap();
+        let unknown = PreviousRegistration { epoch: BrokerEpoch(-1), incarnations: Vec::new() };
+        let state = state(&stopped.start_unregistered(Some(unknown)).register());
+        assert_eq!((&*state.isr, state.is_recovering), (expected, true), "older disk: {is_older_disk}");
+    }
 }

@@ -66,6 +66,9 @@ pub struct RegisterBroker {
     /// The last broker epoch recorded in the log directories, even if data was lost since; absent if there is none.
     #[prost(int64, optional, tag = "9")]
     pub disk_epoch: Option<i64>,
+    /// The incarnations that have run on this disk since that epoch, even if data was lost. Empty before format 14.
+    #[prost(message, repeated, tag = "12")]
+    pub disk_incarnations: Vec<Incarnation>,
 }
 
 /// Identifies one run of a broker's process.
@@ -100,6 +103,7 @@ impl RegisterBroker {
             previous_incarnations: Vec::new(),
             has_nothing: false,
             disk_epoch: None,
+            disk_incarnations: Vec::new(),
         }
     }
 
@@ -110,6 +114,10 @@ impl RegisterBroker {
 }
 
 impl Record for RegisterBroker {
+    fn format_version(&self, first: u32) -> u32 {
+        if self.disk_incarnations.is_empty() { first } else { super::RECOVERY_FORMAT }
+    }
+
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         let id = NodeId(self.broker_id);
         let invalid =
@@ -140,8 +148,12 @@ impl Record for RegisterBroker {
             return Ok(CommandOutput::BrokerRegistered { epoch: known.epoch });
         }
         let of_disk = self.disk_epoch.or(self.previous_broker_epoch).filter(|epoch| 0 <= *epoch);
+        // The last registered process may have exited before it persisted its epoch.
+        let last = draft.next.registration(id);
+        let is_same_disk = last.is_some_and(|it| self.disk_incarnations.contains(&it.incarnation.into()));
         // Whether this disk predates the broker's last registration with an empty disk.
-        let is_older = |emptied: &BrokerEpoch| of_disk.is_some_and(|epoch| epoch < emptied.get());
+        let is_older =
+            |emptied: &BrokerEpoch| !is_same_disk && of_disk.is_some_and(|epoch| epoch < emptied.get());
         if let (Some(known), Some(previous)) = (draft.next.registration(id), self.previous_broker_epoch)
             && known.epoch.get() != previous
             && !self.previous_incarnations.contains(&known.incarnation.into())
