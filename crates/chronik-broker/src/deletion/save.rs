@@ -120,15 +120,12 @@ impl Deletions {
         let partition =
             self.partitions.partition_of(topic, index).ok().filter(|it| it.check_role().is_ok())?;
         self.remote.visit_soon(key);
-        // Only its link appends to a mirror.
-        if partition.is_mirror() || partition.log().open_transactions().is_empty() {
-            return Some(partition.seal(now, own.aborted.contains(&index)));
-        }
-        if !own.awaits_markers(now) && !partition.has_queued_appends() {
+        let sealed = partition.seal(now, own.aborted.contains(&index));
+        if sealed.is_none() && !own.awaits_markers(now) && !partition.has_queued_appends() {
             own.aborted.insert(index);
             partition.abort_for_deletion(now);
         }
-        None
+        sealed
     }
 
     /// The partitions of an internal topic that this broker leads, each with the deletions that lack its groups.

@@ -21,15 +21,23 @@ impl Partition {
         }
     }
 
-    /// Stops appends permanently. The batches that are still queued fail when the topic is deleted.
-    pub(crate) fn seal(self: &Arc<Self>, now: Now, has_aborted: bool) -> SealedLog {
-        self.hold_appends();
-        let read = || SealedLog {
-            leader_epoch: self.leader_epoch().get(),
-            start_offset: self.log.retained_start_offset().get(),
-            end_offset: self.log.log_end_offset().get(),
-            has_aborted,
+    /// Stops appends permanently, unless a transaction is open. The batches that are still queued fail when the topic is
+    /// deleted.
+    pub(crate) fn seal(self: &Arc<Self>, now: Now, has_aborted: bool) -> Option<SealedLog> {
+        // A write in flight may open a transaction, so the check needs the append lock.
+        let seal = || {
+            // Only its link appends to a mirror.
+            if !self.is_mirror() && !self.log.open_transactions().is_empty() {
+                return None;
+            }
+            self.hold_appends();
+            Some(SealedLog {
+                leader_epoch: self.leader_epoch().get(),
+                start_offset: self.log.retained_start_offset().get(),
+                end_offset: self.log.log_end_offset().get(),
+                has_aborted,
+            })
         };
-        self.without_appends(now, read, |log| log)
+        self.without_appends(now, seal, |log| log)
     }
 }

@@ -1,6 +1,8 @@
 //! The deletion and the undeletion of topics.
 
+use std::cell::Cell;
 use std::sync::Arc;
+use std::thread;
 
 use chronik_metadata::{
     ConfigResource, DELETION_FORMAT, ReportRetentionSettings, SetConfig, SetFormatVersion,
@@ -20,8 +22,10 @@ use futures_util::FutureExt as _;
 
 use super::proof::reclaim;
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, TestBucket, UPLOAD_INTERVAL_MS};
+use crate::clock::Clock as _;
 use crate::config::{Authorization, DELETION_PROTECTION};
 use crate::tests::authorization::{allow, connect_as};
+use crate::tests::disk::BlockedWrite;
 use crate::tests::groups::{commit_request, committed_or_error, find_coordinator};
 use crate::tests::leadership::apply;
 use crate::tests::{Fixture, Pending, code, produce, released, take_response};
@@ -270,6 +274,34 @@ fn open_transaction_is_aborted_so_that_later_records_return() {
     let found = setup.fetch(0);
     assert_eq!((found.last_stable_offset, found.aborted_transactions.unwrap().len()), (4, 1));
     assert!(missing(&setup).contains("open transaction"));
+}
+
+#[test]
+fn transaction_that_a_write_in_flight_opens_is_aborted_too() {
+    thread_local! {
+        /// A write that continues once this thread waits for a lock.
+        static BLOCKED: Cell<Option<BlockedWrite>> = const { Cell::new(None) };
+    }
+    chronik_log::set_lock_waiter(|_| drop(BLOCKED.take()));
+    let setup = setup(&[]);
+    setup.append(1);
+    let (fixture, id) = (&setup.fixture, setup.fixture.partition(TOPIC, 0).topic_id);
+    let (producer_id, producer_epoch) = (ProducerId(1), ProducerEpoch(0));
+    let options =
+        BatchOptions { producer_id, producer_epoch, is_transactional: true, ..BatchOptions::default() };
+    let _pending = begin_deletion(&setup, 30_000);
+    thread::scope(|scope| {
+        let blocked = fixture.disk.block_next_write();
+        scope.spawn(|| fixture.append(TOPIC, 0, &[setup.now_ms()], options));
+        blocked.wait_until_started();
+        BLOCKED.set(Some(blocked));
+        fixture.broker.deletions.run(fixture.clock.now());
+        drop(BLOCKED.take());
+    });
+    setup.pass(10_000);
+    assert_eq!(missing(&setup), "partition 0 had an open transaction, which the deletion has aborted");
+    undelete(&setup, id);
+    assert_eq!(setup.consume(0), [0, 1, 2]);
 }
 
 #[test]
