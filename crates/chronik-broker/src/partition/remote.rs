@@ -25,6 +25,8 @@ use super::{Check, Partition, marker_batch};
 pub(super) struct RemoteFlags {
     /// The leader epoch in which this replica was elected, if it has to adopt records first.
     adopts_in: Mutex<Option<LeaderEpoch>>,
+    /// The log end offset after an adoption's last change. The replica leads only once it has synced that far.
+    adopted_end: AtomicI64,
     /// Whether the log may lack the state of producers whose batches are all evicted.
     lacks_producers: AtomicBool,
     /// Whether this replica has accepted, as the leader, that records are missing inside its log.
@@ -69,9 +71,11 @@ impl Partition {
     /// Decides whether a new leader must adopt records before it leads. The image includes every commit that earlier
     /// leaders can make, because it includes the election.
     pub(super) fn begin_adoption_if_behind(&self, image: &MetadataImage, epoch: LeaderEpoch) -> bool {
+        let adopted_end = Offset(self.remote.adopted_end.load(Ordering::Acquire));
         let is_behind = image.is_adoption_undecided()
             || image.remote_head(self.key()).is_some_and(|head| {
                 !self.has_uploaded_records(head)
+                    || self.log.recovery_point() < adopted_end.min(self.log.log_end_offset())
                     || self.unfinished_transactions(head).iter().any(|open| {
                         // One that began in deleted records may be unknown to the replica that has uploaded past it.
                         Some(Offset(head.start_offset)) <= open.current_txn_start_offset
@@ -145,7 +149,14 @@ impl Partition {
         epoch: LeaderEpoch,
         change: impl FnOnce() -> Result<T, AdoptionError>,
     ) -> Result<T, AdoptionError> {
-        let checked = || if self.adopts_in() == Some(epoch) { change() } else { Err(AdoptionError::Deposed) };
+        let checked = || {
+            if self.adopts_in() != Some(epoch) {
+                return Err(AdoptionError::Deposed);
+            }
+            let changed = change();
+            self.remote.adopted_end.store(self.log.log_end_offset().get(), Ordering::Release);
+            changed
+        };
         self.without_appends(now, checked, |result| result)
     }
 

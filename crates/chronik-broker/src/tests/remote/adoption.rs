@@ -9,6 +9,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, T
 use super::retention::set_config;
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS, apply, code};
 use crate::clock::Clock as _;
+use crate::node::Task;
 use crate::partition::{Partition, marker_batch};
 
 /// Makes the replica lose its records from an offset on, and elects it again.
@@ -37,6 +38,20 @@ fn leader_downloads_lost_records_before_it_leads() {
     setup.pass(20_000);
     setup.append(1);
     assert_eq!(setup.consume(0), [0, 1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn metadata_change_does_not_make_a_replica_lead_before_its_adopted_records_are_synced() {
+    let setup = Setup::new(&[]);
+    setup.upload(2);
+    lose_from(&setup, 1);
+    (0..100).for_each(|_| _ = setup.fixture.run(Task::Remote));
+    let partition = setup.fixture.partition(TOPIC, 0);
+    assert!(setup.local_offsets() == (0..4) && partition.log().recovery_point() < Offset(4));
+    set_config(&setup, "retention.ms", "-1");
+    assert_eq!(partition.check_role(), Err(ErrorCode::NotLeaderOrFollower));
+    setup.pass(250);
+    assert_eq!(setup.consume(0), [0, 1, 2, 3]);
 }
 
 #[test]
