@@ -1,6 +1,7 @@
-//! The only replica loses a segment whose records are in the bucket.
+//! The only replica loses a segment of a partition that is uploaded.
 
-use super::{Setup, TOPIC, UPLOAD_INTERVAL_MS};
+use super::adoption::lose_from;
+use super::{EVICTION_MS, Setup, TIERED, TOPIC, UPLOAD_INTERVAL_MS};
 use crate::node::Task;
 use crate::tests::gaps::{remove_segment, use_small_segments};
 
@@ -25,5 +26,23 @@ fn the_bucket_keeps_and_serves_the_records_of_a_lost_segment() {
             assert_eq!(setup.fixture.partition(TOPIC, 0).log().lost_offset_count(), 0);
             setup = setup.restart_with(|_| ());
         }
+    }
+}
+
+#[test]
+fn records_that_are_lost_before_their_upload_leave_a_gap_that_readers_and_new_leaders_skip() {
+    for configs in [&[][..], &TIERED] {
+        let setup = Setup::new(configs);
+        setup.upload(1);
+        use_small_segments(&setup.fixture.partition(TOPIC, 0));
+        setup.append(4);
+        let stopped = setup.fixture.shut_down();
+        remove_segment(&stopped.disk, TOPIC, 2);
+        let setup = Setup { fixture: stopped.start(), bucket: setup.bucket };
+        setup.pass(EVICTION_MS);
+        assert_eq!((setup.head().end_offset(), setup.consume(0)), (6, vec![0, 1, 4, 5]), "{configs:?}");
+        lose_from(&setup, 0);
+        setup.pass(2_000);
+        assert_eq!((setup.stats().damaged_count, setup.consume(0)), (0, vec![0, 1, 4, 5]), "{configs:?}");
     }
 }
