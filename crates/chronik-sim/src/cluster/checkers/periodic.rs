@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use chronik_broker::Clock as _;
 use chronik_metadata::{MetadataLog as _, PartitionKey};
 use chronik_types::TopicPartition;
 
 use super::super::double_faults::DoubleFault;
-use super::super::effects::position;
+use super::super::effects::{Task, position};
 use super::super::node::Node;
 use super::{Checkers, Rule};
 
@@ -19,7 +20,10 @@ impl Checkers {
         for node in nodes {
             let Some(process) = &node.process else { continue };
             let has_failed = node.failed_syncs_before < node.disk.failed_sync_count();
-            if has_failed && process.logs.dirs().offline().is_empty() {
+            // A failed background write of the metadata log ends the process once the Raft task has seen it.
+            let is_unseen = process.writer.is_some()
+                && process.due_ms[Task::Raft.number()] <= node.clock.now().monotonic.0;
+            if has_failed && !is_unseen && process.logs.dirs().offline().is_empty() {
                 let text = format!("node {}: a sync failed, but its log directory is still online", node.id);
                 self.report(Rule::FailedSync, text);
             }

@@ -1,5 +1,6 @@
 //! Stalls metadata disks for less than `disk.stall.timeout.ms`, during a config change and without other faults.
 
+use chronik_disk::{Fault, FaultRule, Operation};
 use chronik_metadata::MetadataLog as _;
 
 use super::*;
@@ -69,6 +70,24 @@ fn stalled_metadata_disks_cost_no_write_and_no_leadership() {
 fn single_node_accepts_writes_while_its_metadata_disk_stalls() {
     let plan = Plan { node_count: 1, bootstrap_count: 1, replication_factor: 1, min_insync: 1, ..quiet() };
     assert_eq!(disruption(plan, &[0], None), None);
+}
+
+#[test]
+fn check_between_a_failed_metadata_sync_and_the_exit_finds_no_violation() {
+    let mut world = World::new(0, Plan { has_slow_disks: true, ..quiet() }, Rng::new(0), None, false);
+    assert!(world.wait_until(SET_UP_MS_MAX, "the cluster did not start", World::not_started));
+    world.slow_disks.stalls[0] = Stall { until_ms: u64::MAX, other_task: None };
+    world.submit(Some(0), 1, &config_change(None, "log.retention.ms", "-1".to_owned()));
+    assert!(world.run_until(world.now_ms + 300));
+    world.nodes[0].disk.inject(FaultRule::once(Operation::Sync, "wal-", Fault::Io));
+    world.nodes[0].excuse_incarnation();
+    let process = world.nodes[0].serving().unwrap();
+    assert!(process.writer.as_ref().unwrap().run());
+    let incarnation = process.incarnation;
+    world.schedule_task(incarnation, Task::Raft, 0);
+    world.checkers.check_nodes(&world.nodes);
+    assert!(world.run_until(world.now_ms), "{:?}", world.checkers.finding());
+    assert!(world.nodes[0].process.is_none());
 }
 
 /// A planted bug.
