@@ -152,7 +152,7 @@ pub enum Rule {
     SchemaVersions,
     /// TABLE-1: below a version's offsets, each uploaded `read_committed` record has exactly one row.
     ///
-    /// It may be expired, superseded, compacted before it was read, or in a recorded gap below the log start offset.
+    /// It may be expired, superseded, compacted before it was read, or in a recorded gap of deleted or given-up offsets.
     TableRows,
     /// TABLE-2: every retained snapshot is fully readable, and so is the version that its writer has published last.
     TableSnapshots,

@@ -71,6 +71,21 @@ pub(in crate::cluster) struct Contents {
 }
 
 impl Contents {
+    /// Objects without records, from their base and end offsets. Their keys are their base offsets.
+    #[cfg(test)]
+    pub(in crate::cluster) fn of_spans(spans: &[(i64, i64)], size_bytes: u64) -> Arc<Self> {
+        let objects = spans.iter().map(|&(base_offset, end_offset)| {
+            let span = Span { base_offset, end_offset, size_bytes, ..Span::default() };
+            Arc::new(Object {
+                key: base_offset.to_string(),
+                span,
+                batches: Bytes::new(),
+                records: Vec::new(),
+            })
+        });
+        Arc::new(Self { indexes: Vec::new(), objects: objects.collect() })
+    }
+
     /// The objects with records at or above an offset.
     pub(in crate::cluster) fn objects(&self, start: i64) -> impl Iterator<Item = &Arc<Object>> {
         self.objects.iter().filter(move |object| start < object.span.end_offset)

@@ -93,6 +93,7 @@ impl Checkers {
     /// Allows a repair to omit the records of lost objects.
     pub(in crate::cluster) fn give_up(&mut self, loss: &Loss) {
         self.remote.given_up.extend(loss.keys.iter().cloned());
+        self.tables.give_up(&loss.keys);
     }
 
     /// Checks that a head that replaces lost objects keeps every record that is not given up.

@@ -99,6 +99,11 @@ impl TableHistory {
         }
     }
 
+    /// Lets tables record the offsets of these lost objects as gaps.
+    pub(super) fn give_up(&mut self, keys: &[String]) {
+        self.sources.values_mut().for_each(|source| source.give_up(keys));
+    }
+
     /// Continues in a cluster that is restored from a checkpoint.
     pub(super) fn restore(&mut self, checkpoint: &MetadataImage, lost_generation: u64) {
         self.lost_generation = lost_generation;

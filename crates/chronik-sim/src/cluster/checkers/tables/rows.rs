@@ -2,6 +2,7 @@
 //! itself.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use chronik_metadata::RemoteHead;
@@ -15,8 +16,10 @@ use crate::cluster::remote::contents::{Contents, Record};
 pub(super) struct Source {
     /// Every uploaded record that a `read_committed` consumer receives.
     records: BTreeMap<i64, Record>,
-    /// The objects that they are from.
-    objects: BTreeSet<String>,
+    /// The objects that they are from, each with its offsets and any that are missing before it.
+    objects: BTreeMap<String, Range<i64>>,
+    /// The offsets of the lost objects that the operator has given up.
+    given_up: Vec<Range<i64>>,
     /// Those that some head has lacked, because they were compacted or given up.
     pub(super) optional: BTreeSet<i64>,
     /// The highest offsets that a head has had.
@@ -28,7 +31,12 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn observe(&mut self, head: &RemoteHead, contents: &Contents, may_lack_records: bool) {
         let (start, known_count) = (head.start_offset, self.objects.len());
-        for object in contents.objects(start).filter(|object| self.objects.insert(object.key.clone())) {
+        let mut next = start;
+        for object in contents.objects(start) {
+            let offsets = std::mem::replace(&mut next, object.span.end_offset)..next;
+            if self.objects.insert(object.key.clone(), offsets).is_some() {
+                continue;
+            }
             for (offset, record) in object.records.iter().filter(|(_, it)| !it.is_control && !it.is_aborted) {
                 let is_new = self.records.insert(*offset, record.clone()).is_none();
                 // Another leader has compacted less.
@@ -54,12 +62,22 @@ impl Source {
         self.end_offset = end_offset;
     }
 
-    /// Checks that a version skips only deleted records, and has read only checkpointed ones.
+    pub(super) fn give_up(&mut self, keys: &[String]) {
+        self.given_up.extend(keys.iter().filter_map(|key| self.objects.get(key).cloned()));
+    }
+
+    /// Whether all these offsets are deleted or given up.
+    fn may_skip(&self, offsets: Range<i64>) -> bool {
+        (offsets.start.max(self.start_offset)..offsets.end)
+            .all(|offset| self.given_up.iter().any(|it| it.contains(&offset)))
+    }
+
+    /// Checks that a version skips only such records, and has read only checkpointed ones.
     fn check_position(&self, partition: i32, version: &Version) -> Result<(), String> {
         let (position, start, end) =
             (version.position(partition), self.start_offset, self.checkpointed_end_offset);
         let mut gaps = version.metadata.progress.gaps.iter().filter(|gap| gap.partition == partition);
-        if start < position.first_offset || gaps.any(|gap| start < gap.end_offset) {
+        if start < position.first_offset || gaps.any(|gap| !self.may_skip(gap.start_offset..gap.end_offset)) {
             Err(format!("it skips records, but the log starts at {start}"))
         } else if end.max(start) < position.next_offset {
             Err(format!("it is beyond the checkpointed end offset {end}"))
@@ -147,5 +165,19 @@ impl Version {
         self.rows
             .range((partition, i64::MIN)..=(partition, i64::MAX))
             .map(|((_, offset), row)| (*offset, row))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gap_above_the_start_offset_may_cover_only_objects_that_are_given_up() {
+        let (mut source, contents) = (Source::default(), Contents::of_spans(&[(0, 5), (5, 8), (8, 9)], 1));
+        source.observe(&RemoteHead { start_offset: 2, ..RemoteHead::default() }, &contents, false);
+        assert_eq!([0..2, 5..8].map(|gap| source.may_skip(gap)), [true, false]);
+        source.give_up(&["5".to_owned()]);
+        assert_eq!([5..8, 4..8, 5..9].map(|gap| source.may_skip(gap)), [true, false, false]);
     }
 }
