@@ -1,6 +1,7 @@
 //! The evidence that a partition may have lost committed records, in a history whose topics allow that.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use chronik_log::LogManager;
 use chronik_types::{NodeId, Offset};
@@ -17,6 +18,8 @@ type Ends = BTreeMap<PartitionKey, (Offset, Option<Offset>)>;
 pub(super) struct LostRecords {
     /// By topic name and index, because a mirror has another topic id than its source.
     partitions: BTreeSet<(String, i32)>,
+    /// The start and end offsets of the gaps that recoveries have found in those partitions.
+    gaps: BTreeSet<(String, i32, i64, i64)>,
     /// The logs with which each node's last process exited.
     ends: BTreeMap<NodeId, Ends>,
 }
@@ -45,6 +48,27 @@ impl Checkers {
     /// Adds the evidence of a link's source, or of the cluster from which this one is restored.
     pub(in crate::cluster) fn inherit_losses(&mut self, origin: &Self) {
         self.lost.partitions.extend(origin.lost.partitions.iter().cloned());
+        self.lost.gaps.extend(origin.lost.gaps.iter().cloned());
+    }
+
+    /// Records offsets that a recovered log lacks before its end.
+    pub(super) fn gap_recovered(&mut self, key: PartitionKey, gap: Range<Offset>) {
+        if let Some(name) = self.names.get(&key.topic).filter(|_| self.has_lost_records(key)) {
+            let names = [name.as_str()].into_iter().chain((name == "t0").then_some(UNDELETED_TOPIC));
+            self.lost
+                .gaps
+                .extend(names.map(|it| (it.to_owned(), key.partition, gap.start.get(), gap.end.get())));
+        }
+    }
+
+    /// Attributes missing offsets to a recovered gap that covers them. If no replica has them, they stay missing in the
+    /// logs and in the bucket.
+    pub(in crate::cluster) fn attribute_to_gap(&mut self, key: PartitionKey, missing: Range<i64>) -> bool {
+        let (name, first) = (self.names.get(&key.topic), missing.start.max(self.deleted_before(key)));
+        let is_covered = self.lost.gaps.iter().any(|(topic, partition, start, end)| {
+            (Some(topic), *partition) == (name, key.partition) && *start <= first && missing.end <= *end
+        });
+        is_covered && self.attribute_to_loss(key)
     }
 
     /// Records the logs of a process that exits.

@@ -8,7 +8,7 @@ use chronik_metadata::{MetadataImage, MetadataLog as _, PartitionImage, TopicIma
 use chronik_types::{LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition};
 
 use super::super::node::Node;
-use super::replicas::stored;
+use super::replicas::stored_with_gaps;
 use super::{Checkers, Rule};
 
 /// The replicas requested for a partition. `None` cancels the reassignment.
@@ -127,7 +127,9 @@ impl Checkers {
             {
                 continue;
             }
-            let durable = stored(&node.disk.durable_copy(), &log, self.is_compacted);
+            let partition = super::PartitionKey { topic: topic.id, partition: index.get() };
+            let may_lack = |gap| self.is_compacted || self.attribute_to_gap(partition, gap);
+            let durable = stored_with_gaps(&node.disk.durable_copy(), &log, may_lack);
             let end =
                 durable.as_ref().ok().and_then(|batches| batches.last()).map_or(0, |last| last.end_offset);
             if end < committed {

@@ -53,9 +53,10 @@ impl Checkers {
         for id in replicas {
             let node = &nodes[position(*id)];
             let log = node.process.as_ref().and_then(|process| process.logs.get(&name));
+            let may_lack = |gap| self.is_compacted || self.attribute_to_gap(key, gap);
             // A partition whose log was never opened has no records.
             let stored = match &log {
-                Some(log) => match stored(&node.disk, log, self.is_compacted) {
+                Some(log) => match stored_with_gaps(&node.disk, log, may_lack) {
                     Ok(stored) => stored,
                     Err(text) => {
                         self.report(Rule::Logs, format!("{name} on node {id}: {text}"));
@@ -162,6 +163,15 @@ pub(in crate::cluster) fn stored(
     log: &Log,
     is_compacted: bool,
 ) -> Result<Vec<Stored>, String> {
+    stored_with_gaps(disk, log, |_| is_compacted)
+}
+
+/// The same for a log that may lack only some offsets.
+pub(super) fn stored_with_gaps(
+    disk: &chronik_disk::SimDisk,
+    log: &Log,
+    mut may_lack: impl FnMut(std::ops::Range<i64>) -> bool,
+) -> Result<Vec<Stored>, String> {
     let dir = log.log_dir().join(log.topic_partition().to_string());
     let mut stored = Vec::new();
     let begin = log.log_start_offset().get();
@@ -184,11 +194,9 @@ pub(in crate::cluster) fn stored(
                 batch.header.check_crc(batch.bytes).err().map(|error| format!("{}: {error}", entry.name));
             let epoch = batch.header.partition_leader_epoch.get();
             // Deleted records may have gaps until their segments are removed.
-            let is_next = match next_offset {
-                Some(next_offset) if is_compacted => next_offset <= base_offset,
-                None => is_compacted,
-                next_offset => next_offset == Some(base_offset),
-            };
+            let expected = next_offset.unwrap_or(begin);
+            let is_next =
+                expected == base_offset || expected < base_offset && may_lack(expected..base_offset);
             let is_missed = begin < base_offset && !is_next;
             if is_missed || epoch < last_epoch {
                 return Err(format!(

@@ -93,10 +93,12 @@ impl Checkers {
         self.compare_recovered(node, logs);
         for log in logs.logs() {
             let (name, start) = (log.topic_partition(), log.log_start_offset());
-            if !self.is_lossy() || log.hole().is_none_or(|hole| start <= hole) {
-                continue;
-            }
             let key = PartitionKey { topic: log.topic_id(), partition: name.partition.get() };
+            for gap in log.gaps() {
+                self.gap_recovered(key, gap);
+            }
+            let Some(hole) = log.hole().filter(|hole| self.is_lossy() && *hole < start) else { continue };
+            self.gap_recovered(key, hole..start);
             if log.config().is_tiered {
                 self.remote.first_segments_lost(key, start.get());
             } else if !self.may_start_at(key, start.get()) {

@@ -264,7 +264,10 @@ impl Scan {
             batch.header.check_crc(batch.bytes).map_err(|error| error.to_string())?;
             let (position, base) = (self.position.unwrap_or(0), batch.header.base_offset.get());
             let end = batch.header.last_offset().ok_or("the last offset of a batch is invalid")?.get() + 1;
-            let is_gap = position < base && !is_compacted && !context.checkers.may_start_at(self.key, base);
+            let is_gap = position < base
+                && !is_compacted
+                && !context.checkers.may_start_at(self.key, base)
+                && !context.checkers.attribute_to_gap(self.key, position..base);
             // The checksum does not cover the base offset, so a flipped bit there may move the batch by any distance.
             let is_flipped = base != position && 0 < context.checkers.flip_count;
             if is_flipped && !is_gap || is_gap && context.checkers.attribute_to_flip() {

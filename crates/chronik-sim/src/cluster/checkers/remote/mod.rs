@@ -8,6 +8,8 @@ mod proof;
 mod reads;
 mod restores;
 mod schemas;
+#[cfg(test)]
+mod tests;
 mod undeletes;
 mod uploads;
 

@@ -44,7 +44,8 @@ impl Checkers {
         self.remote.checkpoints = std::mem::take(&mut lost.remote.checkpoints);
         for (stored_key, head) in checkpoint.remote_heads() {
             let (key, start) = (PartitionKey::from(stored_key), head.start_offset);
-            self.first_offsets.insert(key, lost.first_offset(key));
+            // The checkpoint may precede the rewrite that has made the cluster old.
+            self.first_offsets.insert(key, lost.first_offset(key).min(head.end_offset()));
             // The offsets of groups come from an older checkpoint.
             let Some(topic) = checkpoint.topic_by_id(key.topic).filter(|it| !it.name.starts_with("__"))
             else {

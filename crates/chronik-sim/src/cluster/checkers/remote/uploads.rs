@@ -69,7 +69,7 @@ impl Checkers {
     }
 
     /// Checks that a deletion or the total retention explains a start offset.
-    fn check_start(&mut self, key: PartitionKey, head: &RemoteHead, wall_ms: i64) {
+    pub(super) fn check_start(&mut self, key: PartitionKey, head: &RemoteHead, wall_ms: i64) {
         let start = head.start_offset;
         if self.may_start_at(key, start) {
             return;
@@ -85,8 +85,10 @@ impl Checkers {
         let is_too_large = plan.retention_bytes.is_some_and(|limit_bytes| {
             let spans: Vec<_> = uploads.contents.objects(start).map(|object| object.span).collect();
             let uploaded_end = spans.last().map_or(start, |last| last.end_offset);
-            // The log end offset is from the last periodic check, and producers have few batches in flight.
-            let later_count = u64::try_from(uploads.log_end_offset + 40 - uploaded_end).unwrap_or(0);
+            // The log end offset is from the last periodic check, which may precede an adoption. Producers have few
+            // batches in flight.
+            let log_end = uploads.log_end_offset.max(uploaded_end);
+            let later_count = log_end.abs_diff(uploaded_end) + 40;
             limit_bytes
                 <= spans.iter().map(|span| span.size_bytes).sum::<u64>() + later_count * RECORD_BYTES_MAX
         });
@@ -107,7 +109,13 @@ impl Checkers {
         }
     }
 
-    fn check_contents(&mut self, key: PartitionKey, topic: &str, head: &RemoteHead, contents: Arc<Contents>) {
+    pub(super) fn check_contents(
+        &mut self,
+        key: PartitionKey,
+        topic: &str,
+        head: &RemoteHead,
+        contents: Arc<Contents>,
+    ) {
         let (name, start) = (self.name_of(key), head.start_offset);
         let is_compacted = self.is_compacted || topic.starts_with("__");
         if let Some(uploads) =
@@ -124,7 +132,11 @@ impl Checkers {
         let mut has_new_objects = false;
         for object in contents.objects(start) {
             let base = object.span.base_offset;
-            if !is_compacted && next < base && uploads.expired_before < base && !self.may_start_at(key, base)
+            if !is_compacted
+                && next < base
+                && uploads.expired_before < base
+                && !self.may_start_at(key, base)
+                && !self.attribute_to_gap(key, next..base)
             {
                 self.report(
                     Rule::Reachable,
