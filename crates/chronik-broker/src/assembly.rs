@@ -133,6 +133,7 @@ impl Recovered {
             disk_epoch,
             synced_topics: registration_file.synced_topics(),
             registration_file: registration_file.clone(),
+            disk_incarnations: registration_file.disk_incarnations(),
             on_failure,
         };
         let broker = Broker::new(parts, logs, restart_state);

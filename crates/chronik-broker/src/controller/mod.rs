@@ -73,6 +73,8 @@ pub(crate) struct RestartState {
     /// The topics of which the previous process has acknowledged only synced records.
     pub(crate) synced_topics: BTreeSet<TopicId>,
     pub(crate) registration_file: RegistrationFile,
+    /// The incarnations that have used these log directories since that epoch.
+    pub(crate) disk_incarnations: Vec<u128>,
     /// Called if the broker cannot continue after a disk failure.
     pub(crate) on_failure: Arc<dyn Fn() + Send + Sync>,
 }
