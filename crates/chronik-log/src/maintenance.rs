@@ -110,6 +110,7 @@ pub(crate) fn run(manager: &LogManager, now: Now) -> MonotonicMs {
     let mut due = manager.maintenance.lock();
     let options = &manager.shared.options;
     manager.recover_waiting(now);
+    manager.flush_queue().resume_suspended();
     manager.dirs.store();
     let mut next = now.monotonic.plus_ms(PASS_MS_MAX);
     let holds_deletions = manager.are_deletions_paused();

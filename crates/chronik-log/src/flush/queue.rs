@@ -2,6 +2,9 @@
 //!
 //! Requests wait in their log. One job at a time serves all that are waiting with one sync, so a log's callbacks run in
 //! request order. Only a request that finds no job queued or running touches shared state.
+//!
+//! If a log's directory was deleted, its requests wait until its files are restored. So a callback gets an error only if
+//! the log is closed or offline.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -52,6 +55,13 @@ impl<Done> Requests<Done> {
             .then(|| std::mem::replace(self, Self { is_running: true, ..Self::default() }))
     }
 
+    /// Puts a job's requests back, before those that have arrived in the meantime.
+    fn put_back(&mut self, taken: Self) {
+        self.callbacks.splice(..0, taken.callbacks);
+        self.up_to = self.up_to.max(taken.up_to);
+        self.class = self.class.into_iter().chain(taken.class).min();
+    }
+
     /// Ends a job, and returns the class of the next one if requests have arrived in the meantime.
     fn end(&mut self) -> Option<SyncClass> {
         self.is_running = false;
@@ -69,6 +79,8 @@ pub struct FlushQueue {
     flushes: Mutex<Vec<Arc<Log>>>,
     /// Logs whose first batch is waiting for the topic id to be synced.
     topic_ids: Mutex<Vec<Arc<Log>>>,
+    /// Logs whose requests wait for deleted files. Their jobs count as running, so each is here at most once.
+    suspended: Mutex<Vec<Arc<Log>>>,
     waker: OnceLock<Waker>,
 }
 
@@ -150,6 +162,17 @@ impl FlushQueue {
         synced
     }
 
+    /// Repeats the syncs that have found their directories deleted.
+    pub(crate) fn resume_suspended(&self) {
+        let logs = std::mem::take(&mut *self.suspended.lock());
+        for log in &logs {
+            let next = log.flush_requests.lock().end();
+            if let Some(class) = next {
+                self.schedule_flush(log, class);
+            }
+        }
+    }
+
     fn schedule_flush(&self, log: &Arc<Log>, class: SyncClass) {
         let own = Arc::clone(log);
         if !log.execute(class, move || drop(serve_flush(&own))) {
@@ -178,6 +201,13 @@ impl FlushQueue {
 fn serve_flush(log: &Arc<Log>) -> Option<Result<Offset, LogError>> {
     let requests = log.flush_requests.lock().begin()?;
     let outcome = log.sync_as(requests.class, requests.up_to);
+    if matches!(outcome, Err(LogError::FileDeleted(_)))
+        && let Some(queue) = log.dir.shared.flush_queue()
+    {
+        log.flush_requests.lock().put_back(requests);
+        queue.suspended.lock().push(Arc::clone(log));
+        return None;
+    }
     log.was_flushed.store(true, Ordering::Relaxed);
     for done in requests.callbacks {
         done(outcome.clone());
