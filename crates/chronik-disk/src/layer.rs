@@ -89,6 +89,11 @@ pub trait FileLayer: Send + Sync + 'static {
         self.inner().sync_data()
     }
 
+    /// See [`DiskFile::len_bytes`].
+    fn len_bytes(&self) -> io::Result<u64> {
+        self.inner().len_bytes()
+    }
+
     /// See [`DiskFile::raw_fd`]. Returns `None` by default, because reads through the descriptor would bypass the
     /// wrapper.
     fn raw_fd(&self) -> Option<i32> {
@@ -176,7 +181,7 @@ impl<F: FileLayer> DiskFile for F {
     }
 
     fn len_bytes(&self) -> io::Result<u64> {
-        self.inner().len_bytes()
+        FileLayer::len_bytes(self)
     }
 
     fn evict_from_cache(&self, offset_bytes: u64, len_bytes: u64) {

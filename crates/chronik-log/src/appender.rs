@@ -4,7 +4,7 @@
 //! group until that write succeeds. If it fails, the group's changes to the producer state are undone.
 
 use std::collections::BTreeMap;
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use crate::append::{AppendOrigin, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
 use crate::log::{Log, Writer};
 use crate::marker::marker_of;
+use crate::missing_files::WritePosition;
 use crate::open_transactions::EndedTransaction;
 use crate::producer_state::{Applied, BatchMetadata, Gap, Prepared, Undo, is_sequence_ahead};
 use crate::segment::{BatchSummary, Segment};
@@ -165,7 +166,13 @@ impl Log {
         if appended.is_err() && before < end && self.config().flush_messages.is_some() {
             // The caller does not learn of the batches written before the error, but the next fetch acknowledges them
             // as durable.
-            self.sync_up_to(end)?;
+            match self.sync_up_to(end) {
+                Err(LogError::FileDeleted(_)) => {
+                    self.check_files(now);
+                    self.sync_up_to(end)?
+                }
+                synced => synced?,
+            };
         }
         appended
     }
@@ -294,12 +301,19 @@ impl Log {
         if let Some(active) = &writer.active_file {
             return Ok(Arc::clone(&active.file));
         }
-        let path = self.file_path(base_offset, names::LOG);
-        let file = self
-            .dir
-            .open(&path, OpenMode::ReadWrite)
-            .map_err(|source| self.dir.write_failed("open", &path, source))?;
+        self.open_active_file(writer, base_offset)
+            .map_err(|source| self.dir.write_failed("open", &self.file_path(base_offset, names::LOG), source))
+    }
+
+    /// Opens the active segment for appends, and keeps it open if a slot is free.
+    pub(crate) fn open_active_file(
+        &self,
+        writer: &mut Writer,
+        base_offset: i64,
+    ) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.open_complete(base_offset, OpenMode::ReadWrite)?;
         writer.active_file = self.dir.shared.active_files.keep(&file);
+        writer.recent_writes = None;
         Ok(file)
     }
 }
@@ -608,7 +622,11 @@ impl<'a> Appending<'a> {
         let mut slices: SmallVec<[IoSlice<'_>; 8]> =
             group.batches.iter().map(|batch| IoSlice::new(&batch.bytes)).collect();
         let written = file.write_all_vectored_at(&mut slices, position);
-        let Err(source) = written else { return Ok(()) };
+        let Err(source) = written else {
+            let write = WritePosition { base_offset, position, offset: self.log.log_end_offset() };
+            self.writer.recent_writes.get_or_insert((write, write)).1 = write;
+            return Ok(());
+        };
         let path = self.log.file_path(base_offset, names::LOG);
         let error = self.log.dir.write_failed("append to", &path, source);
         if matches!(error, LogError::DiskFull { .. }) {

@@ -295,7 +295,9 @@ pub enum LogError {
         end: Offset,
     },
     /// A write found that a file or the partition's directory was deleted. It succeeds once the log has handled that.
-    #[error("cannot write {0}: it or its directory was deleted; retry after the log has restored its files")]
+    #[error(
+        "cannot write {0}: it was shortened, or it or its directory was deleted; retry after the log has restored its files"
+    )]
     FileDeleted(PathBuf),
     /// The log was deleted or closed.
     #[error("the log is closed")]

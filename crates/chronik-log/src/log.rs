@@ -34,6 +34,7 @@ use crate::file_cache::{FileKey, FileKind};
 use crate::flush::{FlushDone, Requests, ResumePoint, TopicIdSyncDone};
 use crate::io_mutex::IoMutex;
 use crate::journal::JournalEntryKind;
+use crate::missing_files::WritePosition;
 use crate::open_transactions::{EndedTransaction, UnstableTransactions};
 use crate::producer_state::ProducerState;
 use crate::segment::Segment;
@@ -139,6 +140,8 @@ pub(crate) struct Writer {
     pub(crate) warmed_at: Option<Offset>,
     /// See [`Log::check_active_file`].
     pub(crate) next_file_check: MonotonicMs,
+    /// The write that the next such check reads back, and the latest one.
+    pub(crate) recent_writes: Option<(WritePosition, WritePosition)>,
     /// See [`Log::record_election`].
     pub(crate) elected: Option<MonotonicMs>,
 }

@@ -2,19 +2,24 @@
 //!
 //! | File | Outcome |
 //! |---|---|
-//! | A deleted segment that is still open | copied back from its descriptor |
+//! | A deleted or replaced segment that is still open | copied back from its descriptor |
 //! | Any other deleted or shortened segment | the lost records become a [gap](Log::gaps) |
+//! | A segment with an [erased] range | split there; the lost records become a gap |
 //! | An index | rebuilt from its segment |
 //! | The directory, the topic id, the leader epochs or the `hole` file | written again from memory |
 //! | A producer snapshot | forgotten; an earlier one and the segments replace it |
 
+mod erased;
+
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_disk::{DiskFile, OpenMode};
-use chronik_types::{Now, TopicId};
+use chronik_types::{Now, Offset, TopicId};
 
 use crate::file_cache::{FileKey, FileKind};
 use crate::index::{Index, IndexEntry, encode_all};
@@ -33,6 +38,15 @@ const ACTIVE_FILE_CHECK_MS: u64 = 5_000;
 
 /// The size of one read and write when a segment is copied back.
 const COPY_BYTES: u64 = 1 << 20;
+
+/// Where an append began.
+#[derive(Clone, Copy)]
+pub(crate) struct WritePosition {
+    /// The segment's base offset.
+    pub(crate) base_offset: i64,
+    pub(crate) position: u64,
+    pub(crate) offset: Offset,
+}
 
 /// The sizes of the files in a partition's directory, by name.
 struct Listing(BTreeMap<String, u64>);
@@ -61,27 +75,55 @@ impl Log {
         self.dir.shared.suspect(&self.partition, FILES_SUSPECTED);
     }
 
-    /// Checks the log's files if the active segment is open but deleted. Does nothing if it has looked recently.
+    /// Checks that the open active segment has not been deleted, replaced or shortened. Does nothing if it has checked
+    /// recently.
     pub(crate) fn check_active_file(&self, now: Now) {
         let mut writer = self.writer.lock();
         if writer.active_file.is_none() || now.monotonic < writer.next_file_check {
             return;
         }
         writer.next_file_check = now.monotonic.plus_ms(ACTIVE_FILE_CHECK_MS);
+        let earlier =
+            writer.recent_writes.as_mut().map(|(earlier, latest)| std::mem::replace(earlier, *latest));
         drop(writer);
-        let active = self.view.lock().segments.last().map(|segment| segment.base_offset);
-        let is_missing =
-            |base_offset| matches!(self.dir.disk.exists(&self.file_path(base_offset, names::LOG)), Ok(false));
-        if active.is_some_and(is_missing) {
-            self.check_files(now);
+        let Some(active) = self.view.lock().segments.last().map(|segment| segment.base_offset) else {
+            return;
+        };
+        let file = match self.open_complete(active, OpenMode::Read) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.check_files(now);
+                return;
+            }
+            opened => opened,
+        };
+        // An append gives a shortened file its length back, with zeros in the place of the earlier writes.
+        let Some(WritePosition { base_offset, position, offset }) = earlier else { return };
+        let file = if base_offset == active { file } else { self.open_complete(base_offset, OpenMode::Read) };
+        if file.is_ok_and(|file| erased::is_zeroed(&*file, position)) {
+            self.report_suspected_corruption(offset);
         }
     }
 
-    /// Fails if the active segment is open but deleted, so that it is not closed before it is copied back.
+    /// Opens a segment by its name. A file that is shorter than the segment counts as not found.
+    pub(crate) fn open_complete(&self, base_offset: i64, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        let size_bytes = self
+            .view
+            .lock()
+            .segments
+            .iter()
+            .rfind(|it| it.base_offset == base_offset)
+            .map(|it| it.size_bytes);
+        let file = self.dir.open(&self.file_path(base_offset, names::LOG), mode)?;
+        if Some(file.len_bytes()?) < size_bytes { Err(io::ErrorKind::NotFound.into()) } else { Ok(file) }
+    }
+
+    /// Fails if the active segment is open but deleted or replaced, so that it is not closed before it is copied back.
     pub(crate) fn check_not_deleted(&self, writer: &Writer, base_offset: i64) -> Result<(), LogError> {
-        let path = self.file_path(base_offset, names::LOG);
-        if writer.active_file.is_some() && matches!(self.dir.disk.exists(&path), Ok(false)) {
-            return Err(self.dir.write_failed("close", &path, io::ErrorKind::NotFound.into()));
+        if writer.active_file.is_some()
+            && let Err(error) = self.open_complete(base_offset, OpenMode::Read)
+            && error.kind() == io::ErrorKind::NotFound
+        {
+            return Err(self.dir.write_failed("close", &self.file_path(base_offset, names::LOG), error));
         }
         Ok(())
     }
@@ -119,11 +161,12 @@ impl Log {
         let (mut rescanned, mut emptied) = (Vec::new(), Vec::new());
         for segment in &segments {
             let base_offset = segment.base_offset;
-            if listing.len_of(base_offset, names::LOG).is_none() {
+            if listing.len_of(base_offset, names::LOG) < Some(segment.size_bytes) {
                 let is_active = segments.last().is_some_and(|last| last.base_offset == base_offset);
                 let active = writer.active_file.as_ref().filter(|_| is_active).map(|it| Arc::clone(&it.file));
                 let key = FileKey { log: file_generation, base_offset, kind: FileKind::Log };
                 let open = active.or_else(|| self.dir.shared.files.peek(key));
+                let open = open.filter(|file| file.len_bytes().is_ok_and(|len| segment.size_bytes <= len));
                 if self.copy_back(segment, open.as_deref()) {
                     listing.0.insert(names::file(base_offset, names::LOG), segment.size_bytes);
                     writer.active_file.take_if(|_| is_active);
@@ -138,7 +181,7 @@ impl Log {
             let is_short = found.size_bytes < segment.size_bytes;
             if is_short && self.log_start_offset().get() < segment.next_offset {
                 tracing::error!(
-                    "{} has lost offsets {} to {}, because {} was deleted or shortened",
+                    "{} has lost offsets {} to {}, because {} was deleted, shortened or overwritten",
                     self.partition,
                     found.next_offset,
                     segment.next_offset - 1,
@@ -219,18 +262,7 @@ impl Log {
         let path = self.file_path(segment.base_offset, names::LOG);
         let temporary = names::with_suffix(&path, names::TMP);
         let copy = || -> io::Result<()> {
-            let (file, mut position) = (self.dir.open(&temporary, OpenMode::Create)?, 0);
-            while let Some(open) = open.filter(|_| position < segment.size_bytes) {
-                let len_bytes = COPY_BYTES.min(segment.size_bytes - position);
-                let mut bytes = vec![0; usize::try_from(len_bytes).map_err(io::Error::other)?];
-                if open.read_at(&mut bytes, position)? < bytes.len() {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                file.write_all_at(&bytes, position)?;
-                position += len_bytes;
-            }
-            file.truncate(position)?;
-            file.sync_data()?;
+            self.copy_range(open, 0..segment.size_bytes, &temporary)?;
             self.dir.disk.rename(&temporary, &path)?;
             self.dir.disk.sync_dir(&self.path())
         };
@@ -245,6 +277,22 @@ impl Log {
             }
         }
         copied.is_ok()
+    }
+
+    /// Copies a range of bytes to a new file, and syncs it. Without a source, the file is empty.
+    fn copy_range(&self, source: Option<&dyn DiskFile>, range: Range<u64>, to: &Path) -> io::Result<()> {
+        let (file, mut position) = (self.dir.open(to, OpenMode::Create)?, range.start);
+        while let Some(source) = source.filter(|_| position < range.end) {
+            let len_bytes = COPY_BYTES.min(range.end - position);
+            let mut bytes = vec![0; usize::try_from(len_bytes).map_err(io::Error::other)?];
+            if source.read_at(&mut bytes, position)? < bytes.len() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            file.write_all_at(&bytes, position - range.start)?;
+            position += len_bytes;
+        }
+        file.truncate(position - range.start)?;
+        file.sync_data()
     }
 
     /// Returns the part of `segment` that the first `len_bytes` of its file hold, with indexes that are not written yet.

@@ -80,9 +80,7 @@ impl Log {
         } else if now.monotonic.0 < self.dir.cold_until_ms.load(Ordering::Relaxed) {
             return true;
         } else {
-            let opened = self.dir.open(&self.file_path(base_offset, names::LOG), OpenMode::ReadWrite);
-            let Ok(file) = opened else { return false };
-            writer.active_file = self.dir.shared.active_files.keep(&file);
+            let Ok(file) = self.open_active_file(writer, base_offset) else { return false };
             // Maintenance closes the file if nothing is appended after all.
             self.mark_for(&[Visitor::Activity]);
             file.is_cached(position, 1)

@@ -298,7 +298,9 @@ impl Log {
                 next_offset = target.next_offset;
             } else {
                 cursor.skip_to_end(limit, upper_bound)?;
-                while let Some(found) = cursor.next_header()? {
+                // The corruption may be further from the start offset than the scrubber looks.
+                let report = |offset| self.report_suspected_corruption(Offset(offset));
+                while let Some(found) = cursor.next_header().inspect_err(|_| report(next_offset))? {
                     if limit < found.end_position() || upper_bound <= found.last_offset() {
                         // The next read trusts this header only if the index or the previous batch confirms it.
                         let is_confirmed =

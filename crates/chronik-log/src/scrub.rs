@@ -34,7 +34,7 @@ const REPORTED_RANGE_BYTES: u64 = 1 << 20;
 
 /// The number of consecutive failed reads after which a batch counts as corrupt. A single failure may be a bit flip
 /// during the read.
-const FAILED_READS_MIN: usize = 3;
+pub(crate) const FAILED_READS_MIN: usize = 3;
 
 /// The maximum number of ranges queued for rechecks. The next pass finds any further corruption again.
 const RECHECKS_MAX: usize = 256;
@@ -44,6 +44,9 @@ const RECHECKS_MAX: usize = 256;
 const RETRY_MS_MIN: u64 = 50;
 /// The maximum recheck delay. The replica that has the batch may be offline for a long time.
 const RETRY_MS_MAX: u64 = 30_000;
+
+/// How long a repair may take, in milliseconds, before an erased range becomes a gap.
+const REPAIR_MS_MAX: u64 = 1_000;
 
 /// The settings of a [`Scrubber`].
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -74,6 +77,8 @@ pub struct Corruption {
     pub reason: String,
     /// How many times this corruption was found before.
     pub attempt: u32,
+    /// When it was first found.
+    found_at: MonotonicMs,
     /// The number of repair requests sent to other replicas.
     request_count: Arc<AtomicUsize>,
     /// The base offset in the batch's header, which may itself be corrupt.
@@ -142,11 +147,21 @@ struct Recheck {
     not_before: MonotonicMs,
 }
 
+impl Recheck {
+    /// Whether the repair of `damage` has had its time.
+    fn is_overdue(&self, now: MonotonicMs, damage: &Corruption) -> bool {
+        self.found
+            .as_ref()
+            .is_some_and(|it| it.offset == damage.offset && REPAIR_MS_MAX <= now.since_ms(it.found_at))
+    }
+}
+
 /// A range of a log that is being verified.
 struct RangeScan {
     log: Arc<Log>,
     next_offset: i64,
-    end_offset: i64,
+    /// `None` for the high watermark: only committed data is the same on all replicas.
+    end_offset: Option<i64>,
     /// The remaining number of bytes to read, rounded up to whole batches.
     left_bytes: u64,
     /// The position at which the last step ended. Without an index, a segment is read from its start, which takes many
@@ -202,7 +217,8 @@ impl Scrubber {
                 log.check_files(time);
                 return ScrubStep { next: now, corruption: None };
             }
-            let scan = RangeScan::new(log, offset, i64::MAX, REPORTED_RANGE_BYTES);
+            // Records that no follower can read would never be committed.
+            let scan = RangeScan::new(log, offset, Some(i64::MAX), REPORTED_RANGE_BYTES);
             self.rechecks.push(Recheck { scan, found: None, not_before: now });
         }
         let due = self.rechecks.iter().enumerate().filter(|(_, recheck)| recheck.not_before <= now);
@@ -256,6 +272,11 @@ impl Scrubber {
             Outcome::Corrupt(damage, _) if recheck.found.is_none() && self.expedite_recheck(now, &damage) => {
                 None
             }
+            Outcome::Corrupt(damage, _)
+                if recheck.is_overdue(now, &damage) && damage.log.remove_erased(time, &damage) =>
+            {
+                None
+            }
             Outcome::Corrupt(damage, _) => {
                 Some(self.schedule_recheck(now, recheck.scan, recheck.found, damage))
             }
@@ -283,7 +304,7 @@ impl Scrubber {
         let scan = self.pass.take().or_else(|| {
             let log = self.manager.log_after(self.last.as_ref())?;
             log.check_files(time);
-            Some(RangeScan::new(log, 0, i64::MAX, u64::MAX))
+            Some(RangeScan::new(log, 0, None, u64::MAX))
         });
         let Some(mut scan) = scan else {
             self.last = None;
@@ -300,7 +321,8 @@ impl Scrubber {
             }
             Outcome::Corrupt(damage, segment_end) => {
                 // The rest of the segment can be verified only after the repair.
-                let rest = RangeScan::new(Arc::clone(&scan.log), scan.next_offset, segment_end, u64::MAX);
+                let rest =
+                    RangeScan::new(Arc::clone(&scan.log), scan.next_offset, Some(segment_end), u64::MAX);
                 scan.next_offset = segment_end;
                 self.pass = Some(scan);
                 Some(self.schedule_recheck(now, rest, None, damage))
@@ -318,8 +340,8 @@ impl Scrubber {
         damage: Corruption,
     ) -> Corruption {
         let damage = match found.filter(|found| found.offset == damage.offset) {
-            Some(Corruption { attempt, request_count, .. }) => {
-                Corruption { attempt: attempt.saturating_add(1), request_count, ..damage }
+            Some(Corruption { attempt, request_count, found_at, .. }) => {
+                Corruption { attempt: attempt.saturating_add(1), request_count, found_at, ..damage }
             }
             None => damage,
         };
@@ -333,15 +355,15 @@ impl Scrubber {
 }
 
 impl RangeScan {
-    fn new(log: Arc<Log>, next_offset: i64, end_offset: i64, left_bytes: u64) -> Self {
+    fn new(log: Arc<Log>, next_offset: i64, end_offset: Option<i64>, left_bytes: u64) -> Self {
         Self { log, next_offset, end_offset, left_bytes, cursor: None }
     }
 
     /// Verifies the next part of the range, and returns the number of bytes read.
     fn step(&mut self, now: Now) -> (u64, Outcome) {
         let log = &self.log;
-        // Only committed data is the same on all replicas.
-        let end_offset = self.end_offset.min(log.high_watermark().get());
+        let end_offset =
+            self.end_offset.unwrap_or(log.high_watermark().get()).min(log.log_end_offset().get());
         self.next_offset = self.next_offset.max(log.log_start_offset().get());
         if end_offset <= self.next_offset || self.left_bytes == 0 || log.check_usable().is_err() {
             return (0, Outcome::Finished);
@@ -370,6 +392,8 @@ impl RangeScan {
                 (verifier.read_bytes, Outcome::Continue)
             }
             Err(VerifyError::Batch { position, offset, claimed_offset, reason }) => {
+                // The open file may have been replaced with an intact one.
+                log.dir.shared.files.remove_segment(snapshot.file_generation, snapshot.base_offset);
                 // The batch may precede this step's start offset. The next step must start with it.
                 (self.next_offset, self.cursor) = (self.next_offset.min(offset), None);
                 let damage = Corruption {
@@ -378,6 +402,7 @@ impl RangeScan {
                     claimed_offset: Offset(claimed_offset),
                     reason,
                     attempt: 0,
+                    found_at: now.monotonic,
                     request_count: Arc::default(),
                     location: snapshot.location(position),
                 };
@@ -452,9 +477,11 @@ impl SegmentVerifier<'_> {
         // `after_gap` is the previous batch if it followed an offset gap. Its offset may be the corrupt one, rather
         // than the next batch's.
         let Cursor { mut current, mut after_gap, .. } = cursor.unwrap_or_else(|| {
-            // If the index lookup fails, scan the segment from the start.
+            // The index entry may be that of the corrupt batch. If the previous one fails too, scan from the start.
+            let find =
+                |offset| self.log.position_before(file_generation, base_offset, size_bytes, offset).ok();
             let start =
-                self.log.position_before(file_generation, base_offset, size_bytes, from_offset).unwrap_or(0);
+                find(from_offset).filter(|start| 0 < *start).or_else(|| find(from_offset - 1)).unwrap_or(0);
             let current = BatchBoundary { position: start, expected: (start == 0).then_some(base_offset) };
             Cursor { location, current, after_gap: None }
         });

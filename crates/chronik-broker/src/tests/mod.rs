@@ -18,6 +18,7 @@ mod coordination;
 mod coordinator_return;
 mod copies;
 mod counters;
+mod damaged_files;
 mod delegation_tokens;
 mod delete_records;
 mod disk;

@@ -211,6 +211,8 @@ fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, Lo
     let (log, source, target) = (Arc::clone(&copy.log), Arc::clone(&copy.log.dir), Arc::clone(&copy.target));
     let partition = &log.partition;
     let index = manager.dirs.open.iter().position(|dir| Arc::ptr_eq(dir, &target)).ok_or(LogError::Closed)?;
+    // The switch closes the files from which a deleted segment can be copied back.
+    log.check_files(now);
     // No checkpoint or retention run may see the log in between.
     let _maintenance = manager.maintenance.lock();
     {

@@ -35,6 +35,7 @@ mod model;
 mod moves;
 mod one_log;
 mod open_files;
+mod overwritten_files;
 mod page_cache;
 mod power_loss;
 mod producer_histories;

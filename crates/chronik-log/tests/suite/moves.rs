@@ -311,3 +311,14 @@ fn move_off_a_full_disk_wakes_the_listener() {
     move_to(&manager, B);
     assert_eq!((wakes.try_recv(), manager.impaired()), (Ok(()), vec![]));
 }
+
+#[test]
+fn move_keeps_an_active_segment_that_is_deleted_but_still_open() {
+    let mut machine = Machine::new(LogConfig::default());
+    let manager = machine.start();
+    let log = machine.create(&manager, &partition(), A, 5);
+    machine.disks[A].remove_file(&log.path().join("00000000000000000000.log")).unwrap();
+    move_to(&manager, B);
+    machine.crash(Crash::Process);
+    assert_eq!(all_records(&machine.start().get(&partition()).unwrap(), 0, 300).len(), 5);
+}

@@ -62,6 +62,10 @@ impl FileLayer for HeaderFile {
         })
     }
 
+    fn len_bytes(&self) -> io::Result<u64> {
+        if self.is_segment { Ok(1 << 30) } else { self.file.len_bytes() }
+    }
+
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         FileLayer::read_at(self, buffer, position)
     }

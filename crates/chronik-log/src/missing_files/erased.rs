@@ -1,0 +1,191 @@
+//! Turns the erased ranges of a segment into gaps, if no [repair](Log::repair) has filled them.
+//!
+//! A range is erased if it has zeros in the place of a batch header, or if it has a broken header and is larger than any
+//! batch. A few flipped bits never are. The valid batches after the range become a segment of their own, and the first
+//! segment ends before it, like one that was shortened.
+
+use std::io;
+use std::ops::Range;
+
+use chronik_disk::{DiskFile, OpenMode};
+use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+use chronik_types::Now;
+
+use crate::log::Writer;
+use crate::scan::{BatchWalker, FoundBatch, ScanError};
+use crate::scrub::{Corruption, FAILED_READS_MIN, SegmentSnapshot};
+use crate::segment::Segment;
+use crate::{Log, LogError, names};
+
+/// The size of one read in the search for the next valid batch.
+const SEARCH_BYTES: usize = 64 << 10;
+/// The position and the value of a batch's magic byte.
+const MAGIC: (usize, u8) = (16, 2);
+/// The size up to which a range without zeros may be a single batch, whatever `max.message.bytes` is now.
+const SINGLE_BATCH_BYTES: usize = 1 << 20;
+
+/// Consecutive valid batches.
+struct Piece {
+    base_offset: i64,
+    bytes: Range<u64>,
+}
+
+/// Whether the file has only zeros in the place of a header.
+pub(super) fn is_zeroed(file: &dyn DiskFile, position: u64) -> bool {
+    let mut header = [1; BATCH_HEADER_BYTES];
+    file.read_at(&mut header, position).is_ok() && header == [0; BATCH_HEADER_BYTES]
+}
+
+struct DamagedSegment<'a> {
+    file: &'a dyn DiskFile,
+    snapshot: &'a SegmentSnapshot,
+}
+
+impl DamagedSegment<'_> {
+    fn walk_from(&self, position: u64) -> BatchWalker<'_> {
+        BatchWalker::batches(self.file, position, self.snapshot.size_bytes)
+    }
+
+    /// The next batch, if it is valid and belongs to the segment.
+    fn next_valid<'a>(&'a self, walker: &mut BatchWalker<'a>) -> io::Result<Option<FoundBatch>> {
+        let position = walker.position();
+        for _ in 0..FAILED_READS_MIN {
+            match walker.next_batch() {
+                Ok(Some((found, _))) if self.snapshot.mismatch(&found.header, None).is_none() => {
+                    return Ok(Some(found));
+                }
+                Err(ScanError::Io(error)) => return Err(error),
+                Ok(_) | Err(ScanError::Batch { .. }) => *walker = self.walk_from(position),
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first valid batch after `position`. It tries every byte, because the index omits most batches.
+    fn search_after(&self, position: u64) -> io::Result<Option<FoundBatch>> {
+        let mut buffer = vec![0; SEARCH_BYTES + BATCH_HEADER_BYTES];
+        for start in (position + 1..self.snapshot.size_bytes).step_by(SEARCH_BYTES) {
+            let len = self.file.read_at(&mut buffer, start)?;
+            let bytes = buffer.get(..len).filter(|bytes| bytes.contains(&MAGIC.1)).unwrap_or_default();
+            for (at, header) in (start..).zip(bytes.windows(BATCH_HEADER_BYTES)) {
+                if header.get(MAGIC.0) == Some(&MAGIC.1)
+                    && BatchHeader::parse(header).is_ok_and(|it| self.snapshot.mismatch(&it, None).is_none())
+                    && let Some(found) = self.next_valid(&mut self.walk_from(at))?
+                {
+                    return Ok(Some(found));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_erased_at(&self, start: u64, batch_bytes_max: usize) -> io::Result<bool> {
+        // The scrubber blames a valid batch that follows a compaction gap.
+        let start = self.next_valid(&mut self.walk_from(start))?.map_or(start, |it| it.end_position());
+        let end = self.search_after(start)?.map_or(self.snapshot.size_bytes, |it| it.position);
+        let mut headers = BatchWalker::headers(self.file, start, end);
+        while let Ok(Some(_)) = headers.next_header() {}
+        let broken = headers.position();
+        // The zeros may begin within the header.
+        let has_zeros =
+            [broken, broken + BATCH_HEADER_BYTES as u64].into_iter().any(|at| is_zeroed(self.file, at));
+        Ok(broken < end && (has_zeros || (batch_bytes_max as u64) < end - start))
+    }
+
+    /// All valid batches. The first piece begins the segment, and may be empty.
+    fn pieces(&self) -> io::Result<Vec<Piece>> {
+        let (mut pieces, mut next_offset) = (Vec::new(), self.snapshot.base_offset);
+        let mut next = Some((next_offset, 0));
+        while let Some((base_offset, start)) = next {
+            let mut walker = self.walk_from(start);
+            while let Some(found) = self.next_valid(&mut walker)? {
+                // A record's value may have passed for a batch.
+                if found.header.base_offset.get() < next_offset {
+                    return Err(io::Error::other("its remaining batches are out of order"));
+                }
+                next_offset = found.last_offset().saturating_add(1);
+            }
+            pieces.push(Piece { base_offset, bytes: start..walker.position() });
+            // The range had at least one offset.
+            next_offset = next_offset.saturating_add(1);
+            next = self.search_after(walker.position())?.map(|it| (it.header.base_offset.get(), it.position));
+        }
+        Ok(pieces)
+    }
+}
+
+impl Log {
+    /// Makes gaps of a segment's invalid batches if `damage` begins an erased range. Returns whether it has.
+    pub(crate) fn remove_erased(&self, now: Now, damage: &Corruption) -> bool {
+        let is_split = self.split_segment(damage).unwrap_or_else(|error| {
+            tracing::warn!(partition = %self.partition, %error, "cannot remove an erased range; will retry");
+            false
+        });
+        is_split && self.check_files(now)
+    }
+
+    fn split_segment(&self, damage: &Corruption) -> Result<bool, LogError> {
+        let _segments_lock = self.segments_lock.lock();
+        self.check_usable()?;
+        let (location, path) = (damage.location, self.file_path(damage.location.segment, names::LOG));
+        let snapshot = || {
+            let snapshot = self.segment_snapshot_at(location.segment);
+            snapshot.filter(|it| it.base_offset == location.segment && self.is_unchanged(&location))
+        };
+        let failed = |source| LogError::io("split", &path, source);
+        let Some(before) = snapshot() else { return Ok(false) };
+        let file = self.open_complete(location.segment, OpenMode::ReadWrite).map_err(failed)?;
+        let batch_bytes_max = self.config().max_message_bytes.max(SINGLE_BATCH_BYTES);
+        let segment = DamagedSegment { file: &*file, snapshot: &before };
+        if !segment.is_erased_at(location.position, batch_bytes_max).map_err(failed)? {
+            return Ok(false);
+        }
+        let _sync_lock = self.sync_lock.lock();
+        let mut writer = self.writer.lock();
+        let Some(snapshot) = snapshot() else { return Ok(false) };
+        let pieces = DamagedSegment { file: &*file, snapshot: &snapshot }.pieces().map_err(failed)?;
+        let Some((first, later)) = pieces.split_first() else { return Ok(false) };
+        let path_of = |piece: &Piece| self.file_path(piece.base_offset, names::LOG);
+        let temporary = |piece: &Piece| names::with_suffix(&path_of(piece), names::TMP);
+        let copied =
+            later.iter().try_for_each(|it| self.copy_range(Some(&*file), it.bytes.clone(), &temporary(it)));
+        if let Err(source) = copied {
+            for piece in later {
+                drop(self.dir.disk.remove_file(&temporary(piece)));
+            }
+            return Err(failed(source));
+        }
+        // In this order, a crash leaves no segments that overlap.
+        file.truncate(first.bytes.end)
+            .and_then(|()| later.iter().try_for_each(|it| self.dir.disk.rename(&temporary(it), &path_of(it))))
+            .map_err(|source| self.dir.change_failed("split", &path, source))?;
+        file.sync_data().map_err(|source| self.dir.sync_failed(&path, source))?;
+        writer.active_file.take_if(|_| {
+            self.view.lock().segments.last().is_some_and(|it| it.base_offset == location.segment)
+        });
+        self.publish_pieces(&writer, location.segment, &pieces)
+            .inspect_err(|error| self.dir.take_offline(error))?;
+        Ok(true)
+    }
+
+    /// Replaces a segment with its pieces. Each includes the erased range after it, so that its file counts as shortened.
+    fn publish_pieces(&self, writer: &Writer, base_offset: i64, pieces: &[Piece]) -> Result<(), LogError> {
+        let mut segments = self.view.lock().segments.clone();
+        let later = segments.split_off(segments.partition_point(|it| it.base_offset <= base_offset));
+        let whole = segments.pop().ok_or(LogError::Closed)?;
+        for Piece { base_offset, bytes } in pieces {
+            let piece = Segment { base_offset: *base_offset, ..whole.clone() };
+            let mut found = self.rescan(writer, &segments, &piece, bytes.end - bytes.start)?;
+            self.store_segment(&mut found)?;
+            segments.push(found);
+        }
+        let (mut next_offset, mut end) = (whole.next_offset, whole.size_bytes);
+        for (segment, piece) in segments.iter_mut().rev().zip(pieces.iter().rev()) {
+            (segment.next_offset, segment.size_bytes) = (next_offset, end - piece.bytes.start);
+            (next_offset, end) = (piece.base_offset, piece.bytes.start);
+        }
+        segments.extend(later);
+        self.publish_segments(segments, self.holes());
+        Ok(())
+    }
+}
