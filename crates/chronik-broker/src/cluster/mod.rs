@@ -5,6 +5,7 @@ mod auditing;
 mod channel;
 mod endpoints;
 mod futures;
+mod losses;
 mod lost_brokers;
 mod proposals;
 

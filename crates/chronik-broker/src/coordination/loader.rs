@@ -235,8 +235,13 @@ impl<C: Coordinator> Job<C> {
                 let end = partition.coordinator_log_end(partitions.cluster.clock.now());
                 let end = end.ok_or(Abandoned { retry_ms: NOT_COMMITTED_PAUSE_MS })?;
                 let mut coordinator = loader.new_coordinator(partitions);
-                coordinator
-                    .set_restored_ends(partitions.cluster.metadata.image().restored_ends(partition.key()));
+                let image = partitions.cluster.metadata.image();
+                coordinator.set_restored_ends(image.restored_ends(partition.key()));
+                let state =
+                    image.topic_by_id(partition.topic_id).and_then(|it| it.partition(partition.index));
+                if let Some(epoch) = state.and_then(|state| partitions.cluster.loss_epoch(&image, state)) {
+                    coordinator.set_loss_offset(partition.start_of_epoch(epoch));
+                }
                 Ok(none.insert(Load::new(partition, coordinator, end)))
             }
         }

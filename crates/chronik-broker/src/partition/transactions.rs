@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use chronik_coordinator::Producer;
 use chronik_log::{AppendError, AppendOrigin, PendingBatch};
 use chronik_protocol::records::{BatchBuilder, BatchOptions, BuildError, ControlType, EndTxnMarker};
-use chronik_types::{ErrorCode, LeaderEpoch, Now, ProducerId};
+use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, ProducerId};
 
 use super::{Confirmation, Partition};
 
@@ -25,6 +25,12 @@ pub(crate) struct TransactionEnd {
 }
 
 impl Partition {
+    /// The offset below which all records are from leader epochs before `epoch`.
+    pub(crate) fn start_of_epoch(&self, epoch: LeaderEpoch) -> Offset {
+        let previous = self.log.end_offset_for_epoch(LeaderEpoch(epoch.get().saturating_sub(1)));
+        previous.map_or(Offset::ZERO, |previous| previous.end_offset)
+    }
+
     /// Returns the abort for a hanging transaction. The log accepts it only while the transaction is still marked as
     /// suspect.
     pub(crate) fn abort_of_hanging(&self, producer_id: ProducerId) -> Option<TransactionEnd> {

@@ -46,6 +46,7 @@ mod links;
 mod list_offsets;
 mod log_dirs;
 mod lost_brokers;
+mod lost_transaction_state;
 mod manual_pool;
 mod many_partitions;
 mod markers;

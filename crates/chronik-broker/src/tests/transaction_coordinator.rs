@@ -496,7 +496,10 @@ fn a_restarted_coordinator_fences_without_waiting_for_a_timeout() {
     let older = begin(&fixture);
     add(&fixture, older, &[0]);
     assert_eq!(write(&fixture, older, 0, 0), NONE);
-    let fixture = fixture.restart();
+    // Without its previous registration, the node would assume a data loss.
+    let epoch = fixture.broker.cluster.registered_epoch().unwrap();
+    let previous = crate::PreviousRegistration { epoch, incarnations: Vec::new() };
+    let fixture = fixture.shut_down().start_unregistered(Some(previous)).finish_startup();
     fixture.advance(1);
     assert_eq!((begin(&fixture), offsets(&fixture, 0)), ((older.0, older.1 + 2), (2, 2)));
 }

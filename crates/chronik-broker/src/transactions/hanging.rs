@@ -8,10 +8,13 @@
 //! transaction if, twice in a row, none has an active transaction for that producer. One query is not enough: a broker
 //! that has just restarted may not know yet which transactions it coordinates, and one of them may be an acknowledged
 //! commit.
+//!
+//! If the coordinators have lost records, a transaction from an earlier leader epoch is queried without that timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_controller::TRANSACTIONS_TOPIC;
 use chronik_types::{MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
@@ -77,6 +80,9 @@ impl HangingTransactions {
     /// The transactions that have been open for too long.
     fn overdue(&self, now: Now) -> Vec<(Arc<Partition>, ProducerId, Offset)> {
         let limit_ms = self.active_producers.timeout_ms_max().saturating_add(GRACE_MS);
+        let (cluster, image) = (&self.partitions.cluster, self.partitions.cluster.metadata.image());
+        let mut shards = image.topic(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| topic.partitions());
+        let has_lost_state = shards.any(|(_, state)| cluster.loss_epoch(&image, state).is_some());
         let mut open_since = self.open_since.lock();
         let mut open = BTreeMap::new();
         let mut overdue = Vec::new();
@@ -97,7 +103,9 @@ impl HangingTransactions {
                 let key = (partition.topic_id, partition.index, producer.producer_id, first_offset);
                 let since = open_since.get(&key).copied().unwrap_or(now.monotonic);
                 open.insert(key, since);
-                if limit_ms <= now.monotonic.since_ms(since) {
+                let may_be_forgotten =
+                    has_lost_state && first_offset < partition.start_of_epoch(partition.leader_epoch());
+                if may_be_forgotten || limit_ms <= now.monotonic.since_ms(since) {
                     overdue.push((Arc::clone(&partition), producer.producer_id, first_offset));
                 }
             }

@@ -69,6 +69,10 @@ pub trait Coordinator: Send + Sized + 'static {
     /// the first record.
     fn set_restored_ends(&mut self, _end_offsets: &[i64]) {}
 
+    /// Sets the latest offset at which this coordinator's log may have lost committed records. Call it before the first
+    /// record.
+    fn set_loss_offset(&mut self, _offset: Offset) {}
+
     /// Applies one committed record. Records arrive in offset order. `producer` is set if the record belongs to a
     /// transaction, whose marker decides whether it takes effect. An unreadable record is skipped.
     fn replay(

@@ -16,8 +16,8 @@ use super::config::{
 };
 use super::records::{TransactionReplayError, read_record, record};
 use super::response::{ResponseKind, TransactionResponse};
-use super::transaction::{Partitions, Status, Transaction};
-use super::transitions::{Event, Step, step};
+use super::transaction::{PRODUCER_EPOCH_MAX, Partitions, Status, Transaction};
+use super::transitions::{Event, Step, after_end, step};
 
 /// The effects of a call to the transaction coordinator.
 pub(crate) type Effects = runtime::Effects<TransactionResponse>;
@@ -131,6 +131,8 @@ pub(super) struct Entry {
     pub(super) transaction: Option<Transaction>,
     /// The log offset of that state's record.
     recorded_at: Offset,
+    /// Its producer id before the log lost records. Partitions may know later epochs and transactions of that id.
+    outdated_id: Option<ProducerId>,
     pub(super) pending: Option<Pending>,
     /// Requests that wait for the pending transition, in order. At most [`PARKED_MAX`].
     parked: VecDeque<Request>,
@@ -145,6 +147,15 @@ pub(super) struct Entry {
 impl Entry {
     fn status(&self) -> Option<Status> {
         self.transaction.as_ref().map(|transaction| transaction.status)
+    }
+
+    /// The state with all epochs used up, if its producer id is outdated. A new producer then gets a new id, and the
+    /// abort of an open transaction covers all lost epochs.
+    fn exhausted_if_outdated(&self) -> Option<Transaction> {
+        let mut transaction =
+            self.transaction.as_ref().filter(|it| Some(it.producer.id) == self.outdated_id)?.clone();
+        transaction.producer.epoch = PRODUCER_EPOCH_MAX;
+        Some(transaction)
     }
 
     /// Whether a request would have to wait.
@@ -173,6 +184,8 @@ pub struct TransactionCoordinator {
     endings: BTreeMap<u64, Arc<str>>,
     /// The next ticket. It starts at the coordinator's seed, so that results for an earlier coordinator are ignored.
     next_ticket: u64,
+    /// See [`Coordinator::set_loss_offset`].
+    loss_offset: Offset,
 }
 
 impl Coordinator for TransactionCoordinator {
@@ -195,6 +208,7 @@ impl Coordinator for TransactionCoordinator {
             awaiting: BTreeMap::new(),
             endings: BTreeMap::new(),
             next_ticket: seed,
+            loss_offset: Offset::ZERO,
         }
     }
 
@@ -207,6 +221,10 @@ impl Coordinator for TransactionCoordinator {
         }
     }
 
+    fn set_loss_offset(&mut self, offset: Offset) {
+        self.loss_offset = offset;
+    }
+
     fn replay(
         &mut self,
         offset: Offset,
@@ -215,7 +233,11 @@ impl Coordinator for TransactionCoordinator {
     ) -> Result<(), TransactionReplayError> {
         let (id, transaction) = read_record(record)?;
         if transaction.is_some() {
+            let precedes_loss = offset < self.loss_offset;
             let entry = self.entry(&id);
+            if precedes_loss {
+                entry.outdated_id = transaction.as_ref().map(|it| after_end(it).id);
+            }
             entry.transaction = transaction;
             entry.recorded_at = offset;
         } else {
@@ -480,7 +502,10 @@ impl TransactionCoordinator {
             Cause::Ended => &Event::Ended,
         };
         let is_pending = entry.is_some_and(|entry| entry.pending.is_some());
-        let current = entry.and_then(|entry| entry.transaction.as_ref());
+        // A producer that names its epoch may be a zombie, which a new id would no longer fence.
+        let is_new_producer = matches!(event, Event::Init { expected: None, .. });
+        let exhausted = entry.filter(|_| is_new_producer).and_then(Entry::exhausted_if_outdated);
+        let current = exhausted.as_ref().or_else(|| entry?.transaction.as_ref());
         let decided = step(current, is_pending, event, fresh, now.wall);
         match (decided, cause) {
             (Step::Reject(ErrorCode::ConcurrentTransactions), Cause::Request(request)) => {

@@ -115,7 +115,7 @@ fn granted(next: Transaction) -> Step {
 }
 
 /// The producer after the transaction has ended.
-fn after_end(transaction: &Transaction) -> Producer {
+pub(super) fn after_end(transaction: &Transaction) -> Producer {
     if transaction.next_producer_id == ProducerId::NONE {
         transaction.producer
     } else {
