@@ -135,8 +135,13 @@ impl Broker {
             Transactions::new(&partitions, &producer_ids, &marker_receiver, Arc::clone(&requests));
         let coordinators = Arc::clone(&transactions) as Arc<dyn Coordinators>;
         let fetchers = Arc::new(ReplicaFetchers::new(Arc::clone(&partitions), peers));
-        let controller =
-            Arc::new(Controller::new(Arc::clone(&groups), Arc::clone(&fetchers), restart_state, &partitions));
+        let controller = Arc::new(Controller::new(
+            Arc::clone(&groups),
+            Arc::clone(&fetchers),
+            restart_state,
+            &partitions,
+            &requests,
+        ));
         let creator = Arc::downgrade(&controller);
         share_states.set_topic_creator(Box::new(move || {
             if let Some(controller) = creator.upgrade() {

@@ -11,6 +11,7 @@ mod deletion;
 mod follower;
 mod follower_sync;
 mod gaps;
+mod handover;
 mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
@@ -126,6 +127,8 @@ pub(crate) struct Partition {
     /// The number of handovers that have paused appends. While it is positive and this broker leads, appends stay
     /// queued.
     holds_appends: AtomicUsize,
+    /// The number of handovers whose outcome is not known yet. They may outlast their pauses.
+    handover_count: AtomicUsize,
     /// Whether the last append found the disk full, so that the error is logged only once.
     is_disk_full: AtomicBool,
     /// Whether the last read failed.
@@ -215,6 +218,7 @@ impl Partition {
             may_truncate: AtomicBool::new(false),
             fetches_from_hole: AtomicBool::new(false),
             holds_appends: AtomicUsize::new(0),
+            handover_count: AtomicUsize::new(0),
             is_disk_full: AtomicBool::new(false),
             is_unreadable: AtomicBool::new(false),
             recent_reads: RecentReads::default(),
@@ -469,6 +473,7 @@ impl Partition {
                 Lifecycle::Deleted => jobs.iter().map(|_| Err(AppendError::Log(LogError::Closed))).collect(),
                 Lifecycle::Leading if !self.was_elected_as_mirror() => {
                     self.reject_early_batches(now, &mut jobs);
+                    self.guard_unreplicated(now, &mut jobs);
                     self.log.append_validated(now, jobs.iter_mut().filter_map(|job| job.batch.take()), epoch)
                 }
                 // This broker was deposed while the batches were queued, or they were queued before it led a mirror.
@@ -612,7 +617,7 @@ impl Partition {
                     }
                     partition.confirm(now, epoch, results, waiting);
                 }
-                // LOG-3: the directory is offline. Appends that wait for this sync, or behind it, never commit.
+                // LOG-3: the log is offline or closed. Appends that wait for this sync, or behind it, never commit.
                 Err(error) => {
                     for (job, result) in waiting.into_iter().zip(results) {
                         (job.done)(now, result.and(Err(AppendError::Log(error.clone()))));

@@ -31,6 +31,8 @@ pub enum PeerChannel {
     Compaction,
     /// The controller's requests for the other broker's disk usage.
     Disks,
+    /// Preferred elections of partitions that the other broker leads.
+    Elections,
     /// Transaction markers for partitions that the other broker leads.
     Markers,
     /// Transaction markers for partitions that are slow to commit them.
@@ -58,7 +60,7 @@ impl PeerChannel {
     /// The number of channels to one broker with this many fetchers. A new channel must be counted here, so that a
     /// connection is reserved for it.
     pub const fn count(fetcher_count: u8) -> usize {
-        const UNNUMBERED_COUNT: usize = 13;
+        const UNNUMBERED_COUNT: usize = 14;
         // Mirrors have a fetcher of their own.
         2 * (fetcher_count as usize + 1) + VERIFICATION_CHANNELS + SHARE_STATE_CHANNELS + UNNUMBERED_COUNT
     }

@@ -133,6 +133,7 @@ impl Timeouts {
             PeerChannel::Main(_)
                 | PeerChannel::CatchUp(_)
                 | PeerChannel::InitialSync
+                | PeerChannel::Elections
                 | PeerChannel::LinkRefresh
                 | PeerChannel::SchemaChanges
         );

@@ -1,8 +1,10 @@
 //! `ElectLeaders` (key 43, versions 0–2): runs preferred leader elections (KIP-460), or unclean elections for
 //! partitions with no in-sync replica left.
 //!
-//! All elections of a request form one proposal to the metadata log. It is planned on the newest image, and again if
+//! Unclean elections of a request form one proposal to the metadata log. It is planned on the newest image, and again if
 //! partitions change concurrently. The broker responds once it has applied the proposal or the request has timed out.
+
+mod preferred;
 
 use std::sync::Arc;
 
@@ -84,6 +86,9 @@ impl Api for ElectLeaders {
         let wanted = request.topic_partitions;
         broker.cluster.with_fresh_image(move |image| match image {
             Ok(_) if deadline.is_over(&broker_then) => done(Err(too_late())),
+            Ok(image) if election == ElectionType::Preferred => {
+                preferred::elect(&broker_then, image, wanted, done);
+            }
             Ok(image) => elect(&broker_then, &image, election, wanted, done),
             Err(error) => done(Err(ApiError::from(&error))),
         });

@@ -40,7 +40,7 @@ const ALWAYS_ENFORCED: [ApiKey; 7] = [
     ApiKey::AlterClientQuotas,
 ];
 /// The inter-node APIs. An authenticated cluster node may use these and no others.
-pub(crate) const NODE_APIS: [ApiKey; 18] = [
+pub(crate) const NODE_APIS: [ApiKey; 19] = [
     ApiKey::ApiVersions,
     ApiKey::Fetch,
     ApiKey::ListOffsets,
@@ -50,6 +50,7 @@ pub(crate) const NODE_APIS: [ApiKey; 18] = [
     ApiKey::ListTransactions,
     ApiKey::DescribeQuorum,
     ApiKey::DescribeLogDirs,
+    ApiKey::ElectLeaders,
     // Only to dead-letter queues.
     ApiKey::Produce,
     ApiKey::InitializeShareGroupState,

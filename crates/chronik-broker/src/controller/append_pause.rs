@@ -19,7 +19,9 @@ const CATCH_UP_MS: u64 = 50;
 /// Fetches take longer with more partitions, so one millisecond is added for this many partitions.
 const PARTITIONS_PER_MS: u64 = 10;
 /// The upper limit of the catch-up time: a third of the default handover timeout.
-const CATCH_UP_MS_MAX: u64 = 500;
+pub(super) const CATCH_UP_MS_MAX: u64 = 500;
+/// The longest pause during a proposal, in milliseconds. A controller failover delays the proposal for longer.
+const PROPOSAL_MS_MAX: u64 = 500;
 /// The polling interval, in milliseconds.
 const CATCH_UP_CHECK_MS: u64 = 1;
 
@@ -27,13 +29,24 @@ const CATCH_UP_CHECK_MS: u64 = 1;
 pub(super) struct PausedAppends {
     pub(super) partitions: Vec<Arc<Partition>>,
     cluster: Arc<Cluster>,
+    is_resumed: AtomicBool,
     is_released: AtomicBool,
 }
 
 impl PausedAppends {
-    /// Resumes appends. Queued batches are written, or rejected if another broker now leads.
+    /// Ends the handover, and resumes appends.
     pub(super) fn release(&self) {
-        if self.is_released.swap(true, Ordering::AcqRel) {
+        if !self.is_released.swap(true, Ordering::AcqRel) {
+            for partition in &self.partitions {
+                partition.end_handover();
+            }
+        }
+        self.resume();
+    }
+
+    /// Resumes appends. Queued batches are written, or rejected if another broker now leads.
+    fn resume(&self) {
+        if self.is_resumed.swap(true, Ordering::AcqRel) {
             return;
         }
         let now = self.cluster.clock.now();
@@ -42,10 +55,10 @@ impl PausedAppends {
         }
     }
 
-    /// Resumes appends after `ms` milliseconds, even if the handover proposal is still pending.
-    pub(super) fn release_in(self: &Arc<Self>, ms: u64) {
+    /// Resumes appends soon, even if the proposal is still pending. Until the release, they wait for their commit.
+    pub(super) fn limit(self: &Arc<Self>) {
         if !self.partitions.is_empty() {
-            let at = self.cluster.clock.now().monotonic.plus_ms(ms);
+            let at = self.cluster.clock.now().monotonic.plus_ms(PROPOSAL_MS_MAX);
             self.cluster.timers.arm(at, Arc::clone(self) as Arc<dyn Expire>);
         }
     }
@@ -53,7 +66,7 @@ impl PausedAppends {
 
 impl Expire for PausedAppends {
     fn expire(self: Arc<Self>, _now: Now) {
-        self.release();
+        self.resume();
     }
 }
 
@@ -69,14 +82,29 @@ type Ready = Box<dyn FnOnce(PausedAppends) + Send>;
 /// Pauses appends to `partitions`, and calls `ready` once all in-sync replicas have caught up or the time limit has
 /// passed.
 pub(super) fn pause(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>, ready: Ready) {
+    let catch_up_ms = CATCH_UP_MS.saturating_add(partitions.len() as u64 / PARTITIONS_PER_MS);
+    pause_for(cluster, partitions, catch_up_ms.min(CATCH_UP_MS_MAX), ready);
+}
+
+/// Like [`pause`], with the given time limit.
+pub(super) fn pause_for(
+    cluster: &Arc<Cluster>,
+    partitions: Vec<Arc<Partition>>,
+    catch_up_ms: u64,
+    ready: Ready,
+) {
     for partition in &partitions {
         partition.hold_appends();
+        partition.begin_handover();
     }
     let now = cluster.clock.now();
-    let catch_up_ms = CATCH_UP_MS.saturating_add(partitions.len() as u64 / PARTITIONS_PER_MS);
-    let until = now.monotonic.plus_ms(catch_up_ms.min(CATCH_UP_MS_MAX));
-    let paused =
-        PausedAppends { partitions, cluster: Arc::clone(cluster), is_released: AtomicBool::new(false) };
+    let until = now.monotonic.plus_ms(catch_up_ms);
+    let paused = PausedAppends {
+        partitions,
+        cluster: Arc::clone(cluster),
+        is_resumed: AtomicBool::new(false),
+        is_released: AtomicBool::new(false),
+    };
     let waiting = Mutex::new(Some((paused, ready)));
     Arc::new(CatchingUp { cluster: Arc::downgrade(cluster), until, waiting }).expire(now);
 }

@@ -46,7 +46,7 @@ impl CoordinatorReturns {
         now: MonotonicMs,
         image: &MetadataImage,
         may_return: &dyn Fn(NodeId) -> bool,
-    ) -> Vec<Command> {
+    ) -> Vec<SetPartitionLeader> {
         let displaced = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| image.displaced_in(topic.id));
         let elections: Vec<_> = preferred_elections(image, displaced, may_return).collect();
         let since = |election: &SetPartitionLeader| {
@@ -58,7 +58,7 @@ impl CoordinatorReturns {
             let since = self.waiting.get(&PartitionIndex(election.partition));
             since.is_some_and(|since| UNSTABLE_WAIT_MS_MAX <= now.since_ms(*since))
         };
-        elections.into_iter().filter(is_overdue).map(Command::from).collect()
+        elections.into_iter().filter(is_overdue).collect()
     }
 }
 

@@ -52,6 +52,8 @@ struct State {
     settled: Option<ElectionInputs>,
     is_proposing: bool,
     preferred_at: Option<MonotonicMs>,
+    /// Whether preferred elections are in flight. They wait for other brokers, so they must not delay a failover.
+    is_rebalancing: bool,
     /// The active brokers with their epochs, and their return if this process observed one.
     active: BTreeMap<NodeId, (BrokerEpoch, Option<Return>)>,
     /// When each formerly active broker went offline.
@@ -191,12 +193,15 @@ impl Controller {
         if now.monotonic < due {
             return Some(due);
         }
+        if state.is_rebalancing {
+            return again;
+        }
         let unsettled = state.unsettled(now.monotonic);
         let may_return = |node: NodeId| !unsettled.contains(&node);
         // Without a fixed interval, coordinators return once their groups are stable.
         let others =
             image.displaced().filter(|(topic, _, _)| interval_ms.is_some() || &*topic.name != OFFSETS_TOPIC);
-        let elections: Vec<_> =
+        let mut elections: Vec<_> =
             preferred_elections(&image, others, &may_return).take(PREFERRED_PER_STEP_MAX + 1).collect();
         let next = if PREFERRED_PER_STEP_MAX < elections.len() {
             now.monotonic.plus_ms(PREFERRED_STEP_MS)
@@ -204,16 +209,22 @@ impl Controller {
             settled_at.filter(|_| interval_ms.is_none()).unwrap_or(next_check)
         };
         state.preferred_at = Some(next);
-        let mut commands: Vec<Command> =
-            elections.into_iter().take(PREFERRED_PER_STEP_MAX).map(Command::from).collect();
+        elections.truncate(PREFERRED_PER_STEP_MAX);
         if interval_ms.is_none() {
-            commands.extend(state.coordinators.overdue(now.monotonic, &image, &may_return));
+            elections.extend(state.coordinators.overdue(now.monotonic, &image, &may_return));
         }
-        if !commands.is_empty() {
-            tracing::debug!("Electing the preferred leaders of {} partitions", commands.len());
-            state.is_proposing = true;
+        if !elections.is_empty() {
+            tracing::debug!("Electing the preferred leaders of {} partitions", elections.len());
+            state.is_rebalancing = true;
             drop(state);
-            self.propose_elections(quorum.term, commands);
+            let controller = Arc::clone(self);
+            let done = move |outcome| {
+                if let Err(error) = outcome {
+                    tracing::debug!("Preferred leader election failed; will retry: {error}");
+                }
+                controller.leader_election.0.lock().is_rebalancing = false;
+            };
+            self.elect_preferred(Arc::clone(&image), elections, Box::new(done));
         }
         Some(next)
     }

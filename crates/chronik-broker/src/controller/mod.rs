@@ -20,6 +20,7 @@ mod leader_election;
 mod log_lines;
 mod membership;
 mod new_partitions;
+mod preferred_leaders;
 mod quorum;
 mod reassignments;
 mod registration;
@@ -36,6 +37,8 @@ use chronik_types::{BrokerEpoch, LogIndex, NodeId, Term};
 use crate::cluster::Cluster;
 use crate::groups::Groups;
 use crate::partitions::Partitions;
+use crate::peer::PeerChannel;
+use crate::peer::requests::{Peers, SerialChannel};
 use crate::registration_file::PreviousRegistration;
 use crate::replication::ReplicaFetchers;
 
@@ -79,6 +82,7 @@ pub struct Controller {
     directory_reports: DirectoryReports,
     initialization: Initialization,
     leader_election: LeaderElection,
+    election_channel: Arc<SerialChannel>,
     reassignments: Reassignments,
     balance: Balance,
     membership: Membership,
@@ -96,6 +100,7 @@ impl Controller {
         fetchers: Arc<ReplicaFetchers>,
         restart_state: RestartState,
         partitions: &Arc<Partitions>,
+        peers: &Arc<Peers>,
     ) -> Self {
         Self {
             cluster: Arc::clone(&partitions.cluster),
@@ -108,6 +113,7 @@ impl Controller {
             directory_reports: DirectoryReports::default(),
             initialization: Initialization::default(),
             leader_election: LeaderElection::default(),
+            election_channel: SerialChannel::new(peers, PeerChannel::Elections),
             reassignments: Reassignments::default(),
             balance: Balance::new(&partitions.cluster.metadata.image()),
             membership: Membership::default(),

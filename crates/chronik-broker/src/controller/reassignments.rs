@@ -22,10 +22,6 @@ const RETRY_MS: u64 = 1_000;
 /// and its end does not wake the controller.
 const POLL_MS: u64 = 50;
 
-/// The longest pause of appends during a completion, in milliseconds. A controller failover delays the proposal for
-/// longer.
-const PAUSE_MS_MAX: u64 = 500;
-
 /// The number of reassignments checked per millisecond. The next scan waits ten times as long as a scan takes, because
 /// each of 10,000 reassignments changes the metadata several times.
 const CHECKS_PER_MS: usize = 1_000;
@@ -102,7 +98,7 @@ impl Controller {
             leaving.remove(&(partition.topic_id, partition.index));
         }
         let paused = Arc::new(paused);
-        paused.release_in(PAUSE_MS_MAX);
+        paused.limit();
         let controller = Arc::clone(self);
         let plan = move |image: &MetadataImage, _is_last| {
             let due = controller.completable_reassignments(image);

@@ -53,6 +53,7 @@ mod markers;
 mod missing_logs;
 mod offload;
 mod placement;
+mod planned_elections;
 mod produce;
 mod producers;
 mod quorum;

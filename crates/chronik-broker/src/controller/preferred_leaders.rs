@@ -1,0 +1,158 @@
+//! Moves partitions to their preferred leaders without losing records that were acknowledged with `acks=1`.
+//!
+//! Only a partition's current leader can pause its appends, so other nodes forward the election to it as `ElectLeaders`.
+//! A partition keeps its leader if that broker is unreachable, or if the preferred replica does not catch up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use chronik_controller::OFFSETS_TOPIC;
+use chronik_metadata::{
+    Command, MetadataImage, PartitionImage, ProposeError, RECOVERY_FORMAT, SetPartitionLeader,
+};
+use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
+use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
+use parking_lot::Mutex;
+
+use super::Controller;
+use super::append_pause::{self, CATCH_UP_MS_MAX, PausedAppends};
+use crate::cluster::Planned;
+
+/// The `ElectLeaders` version used between brokers.
+const VERSION: i16 = 2;
+/// The timeout of a forwarded request, in milliseconds.
+const TIMEOUT_MS: i32 = 30_000;
+
+type Done = Box<dyn FnOnce(Result<(), ProposeError>) + Send>;
+
+/// The elections of one call, in one part for each current leader.
+struct Round {
+    /// The image on which they were planned.
+    image: Arc<MetadataImage>,
+    /// The number of unfinished parts, and the callback.
+    pending: Mutex<(usize, Option<Done>)>,
+}
+
+impl Round {
+    /// Calls the callback after the last part, or the first that fails.
+    fn finish_part(&self, outcome: Result<(), ProposeError>) {
+        let mut pending = self.pending.lock();
+        pending.0 -= 1;
+        let done = if pending.0 == 0 || outcome.is_err() { pending.1.take() } else { None };
+        drop(pending);
+        if let Some(done) = done {
+            done(outcome);
+        }
+    }
+}
+
+fn key_of(election: &SetPartitionLeader) -> (TopicId, PartitionIndex) {
+    (election.topic_id(), PartitionIndex(election.partition))
+}
+
+fn state_in<'a>(image: &'a MetadataImage, election: &SetPartitionLeader) -> Option<&'a Arc<PartitionImage>> {
+    image.topic_by_id(election.topic_id())?.partition(PartitionIndex(election.partition))
+}
+
+impl Controller {
+    /// Attempts preferred elections that were planned on `image`. After `done`, a fresh image shows which have succeeded.
+    pub(crate) fn elect_preferred(
+        self: &Arc<Self>,
+        image: Arc<MetadataImage>,
+        elections: Vec<SetPartitionLeader>,
+        done: Done,
+    ) {
+        let own = self.cluster.node_id();
+        // Earlier releases accept no `ElectLeaders` from a node.
+        let accepts = |node: &NodeId| {
+            RECOVERY_FORMAT <= image.format_version() && image.broker(*node).is_some_and(|it| !it.fenced)
+        };
+        let mut parts = BTreeMap::from([(own, Vec::new())]);
+        for election in elections {
+            let leader = state_in(&image, &election).and_then(|state| state.leader);
+            parts.entry(leader.filter(accepts).unwrap_or(own)).or_default().push(election);
+        }
+        let round = Arc::new(Round { image, pending: Mutex::new((parts.len(), Some(done))) });
+        for (leader, elections) in parts {
+            if leader == own {
+                self.pause_and_elect(Arc::clone(&round), elections);
+            } else {
+                self.forward_elections(Arc::clone(&round), leader, elections);
+            }
+        }
+    }
+
+    fn forward_elections(
+        self: &Arc<Self>,
+        round: Arc<Round>,
+        leader: NodeId,
+        elections: Vec<SetPartitionLeader>,
+    ) {
+        let topics =
+            elections.chunk_by(|one, other| one.topic_id() == other.topic_id()).filter_map(|chunk| {
+                let topic = round.image.topic_by_id(chunk.first()?.topic_id())?.name.to_string();
+                Some(TopicPartitions { topic, partitions: chunk.iter().map(|it| it.partition).collect() })
+            });
+        let request = ElectLeadersRequest {
+            election_type: 0,
+            topic_partitions: Some(topics.collect()),
+            timeout_ms: TIMEOUT_MS,
+        };
+        let controller = Arc::clone(self);
+        let done = move |_, response: Option<ElectLeadersResponse>| {
+            // A node that connects as an ordinary principal may lack the ACL.
+            if response.is_some_and(|it| it.error_code == ErrorCode::ClusterAuthorizationFailed.code()) {
+                controller.pause_and_elect(round, elections);
+            } else {
+                round.finish_part(Ok(()));
+            }
+        };
+        self.election_channel.send_twice(leader, request, VERSION, done);
+    }
+
+    fn pause_and_elect(&self, round: Arc<Round>, mut elections: Vec<SetPartitionLeader>) {
+        let open = elections.iter().map(key_of).filter_map(|(id, index)| self.partitions.get(id, index));
+        // A mirror's next leader fetches any missing records from the source, and groups wait for their commits.
+        let led = open
+            .filter(|it| it.check_role().is_ok() && !it.is_mirror() && &*it.topic != OFFSETS_TOPIC)
+            .collect();
+        let cluster = Arc::clone(&self.cluster);
+        let propose = move |paused: PausedAppends| {
+            let successors: BTreeMap<_, _> =
+                elections.iter().filter_map(|it| Some((key_of(it), NodeId(it.leader?)))).collect();
+            let behind = paused.partitions.iter().filter(|it| {
+                successors.get(&(it.topic_id, it.index)).is_some_and(|node| !it.is_all_replicated_to(*node))
+            });
+            let behind: BTreeSet<_> = behind.map(|it| (it.topic_id, it.index)).collect();
+            elections.retain(|election| !behind.contains(&key_of(election)));
+            let (paused, planned_on) = (Arc::new(paused), Arc::clone(&round.image));
+            paused.limit();
+            let plan = move |image: &MetadataImage, _is_last| {
+                let commands = elections.iter().filter_map(|it| replan(it, &planned_on, image)).collect();
+                Planned { commands, outcome: () }
+            };
+            let done = move |outcome| {
+                paused.release();
+                round.finish_part(outcome);
+            };
+            cluster.propose_planned(None, &cluster.metadata.image(), Box::new(plan), Box::new(done));
+        };
+        append_pause::pause_for(&self.cluster, led, CATCH_UP_MS_MAX, Box::new(propose));
+    }
+}
+
+/// The election for a newer image, unless the leader has changed or the preferred replica can no longer lead.
+fn replan(
+    election: &SetPartitionLeader,
+    planned_on: &MetadataImage,
+    image: &MetadataImage,
+) -> Option<Command> {
+    let (before, state) = (state_in(planned_on, election)?, state_in(image, election)?);
+    let node = NodeId(election.leader?);
+    let is_valid = state.partition_epoch == before.partition_epoch
+        || state.leader_epoch == before.leader_epoch && state.leader.is_some() && state.isr.contains(&node);
+    (is_valid && image.broker(node)?.is_active()).then(|| {
+        SetPartitionLeader { partition_epoch: Some(state.partition_epoch.get()), ..election.clone() }.into()
+    })
+}

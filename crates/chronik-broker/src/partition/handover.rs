@@ -1,0 +1,40 @@
+//! Keeps a leader that may be replaced at any moment from acknowledging records that only it has.
+
+use std::sync::atomic::Ordering;
+
+use chronik_types::{NodeId, Now};
+
+use super::replicas::deposed;
+use super::{AppendJob, Confirmation, Partition};
+
+impl Partition {
+    /// Makes `acks=1` wait like `acks=all`, until a matching [`end_handover`](Self::end_handover).
+    pub(crate) fn begin_handover(&self) {
+        self.handover_count.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(crate) fn end_handover(&self) {
+        self.handover_count.fetch_sub(1, Ordering::AcqRel);
+    }
+
+    /// Whether an in-sync follower has all records. Appends must be paused.
+    pub(crate) fn is_all_replicated_to(&self, node: NodeId) -> bool {
+        let Some(_appending) = self.appending.try_lock() else { return false };
+        let fetched = self.replicas.lock().leader().and_then(|it| it.replica(node)?.log_end_offset);
+        Some(self.log.log_end_offset()) <= fetched.max(Some(self.high_watermark()))
+    }
+
+    /// Checks the batches that do not wait for replicas. The lease may have expired while they were queued.
+    pub(super) fn guard_unreplicated(&self, now: Now, jobs: &mut [AppendJob]) {
+        for job in jobs.iter_mut().filter(|job| job.confirmation == Confirmation::Appended) {
+            if self.is_replicated()
+                && self.services.metadata.contact_until() < now.monotonic
+                && let Some(batch) = &mut job.batch
+            {
+                batch.reject(deposed(self.leader_epoch(), self.leader_epoch()));
+            } else if 0 < self.handover_count.load(Ordering::Acquire) {
+                job.confirmation = Confirmation::Committed;
+            }
+        }
+    }
+}
