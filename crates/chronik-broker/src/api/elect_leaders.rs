@@ -1,10 +1,12 @@
 //! `ElectLeaders` (key 43, versions 0–2): runs preferred leader elections (KIP-460), or unclean elections for
 //! partitions with no in-sync replica left.
 //!
-//! All elections of a request form one proposal to the metadata log. It is planned on the newest image, and again if
+//! Unclean elections of a request form one proposal to the metadata log. It is planned on the newest image, and again if
 //! partitions change concurrently. The broker responds once it has applied the proposal or the request has timed out.
 //!
 //! An unclean election waits until the active replicas have reported their logs, for at most half of the timeout.
+
+mod preferred;
 
 use std::sync::Arc;
 
@@ -93,6 +95,9 @@ impl Api for ElectLeaders {
         let wait_until = broker.cluster.clock.now().monotonic.plus_ms(wait_ms);
         broker.cluster.with_fresh_image(move |image| match image {
             Ok(_) if deadline.is_over(&broker_then) => done(Err(too_late())),
+            Ok(image) if election == ElectionType::Preferred => {
+                preferred::elect(&broker_then, image, wanted, done);
+            }
             Ok(image) => elect(&broker_then.cluster, &image, election, wanted, wait_until, done),
             Err(error) => done(Err(ApiError::from(&error))),
         });

@@ -21,6 +21,7 @@ mod log_lines;
 mod log_reports;
 mod membership;
 mod new_partitions;
+mod preferred_leaders;
 mod quorum;
 mod reassignments;
 mod registration;
@@ -38,6 +39,8 @@ use chronik_types::{BrokerEpoch, LogIndex, MonotonicMs, NodeId, Now, Term, Topic
 use crate::cluster::Cluster;
 use crate::groups::Groups;
 use crate::partitions::Partitions;
+use crate::peer::PeerChannel;
+use crate::peer::requests::{Peers, SerialChannel};
 use crate::registration_file::{PreviousRegistration, RegistrationFile};
 use crate::replication::ReplicaFetchers;
 
@@ -93,6 +96,7 @@ pub struct Controller {
     leader_election: LeaderElection,
     log_reports: LogReports,
     synced_topics: SyncedTopics,
+    election_channel: Arc<SerialChannel>,
     reassignments: Reassignments,
     balance: Balance,
     membership: Membership,
@@ -110,6 +114,7 @@ impl Controller {
         fetchers: Arc<ReplicaFetchers>,
         restart_state: RestartState,
         partitions: &Arc<Partitions>,
+        peers: &Arc<Peers>,
     ) -> Self {
         Self {
             cluster: Arc::clone(&partitions.cluster),
@@ -124,6 +129,7 @@ impl Controller {
             leader_election: LeaderElection::default(),
             log_reports: LogReports::default(),
             synced_topics: SyncedTopics::default(),
+            election_channel: SerialChannel::new(peers, PeerChannel::Elections),
             reassignments: Reassignments::default(),
             balance: Balance::new(&partitions.cluster.metadata.image()),
             membership: Membership::default(),
