@@ -113,6 +113,10 @@ impl<L: DiskLayer> Disk for L {
         DiskLayer::rename(self, from, to)
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner().hard_link(from, to)
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.inner().remove_file(path)
     }

@@ -86,6 +86,11 @@ pub trait Disk: Send + Sync + 'static {
     /// `WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
 
+    /// Gives a file a second name, which must not exist. Not every file system supports this.
+    fn hard_link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Removes a file. Succeeds if the file does not exist.
     fn remove_file_if_exists(&self, path: &Path) -> io::Result<()> {
         match self.remove_file(path) {

@@ -109,6 +109,10 @@ impl Disk for MonitoredDisk {
         self.activity.long(|| self.inner.rename(from, to))
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.activity.long(|| self.inner.hard_link(from, to))
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.activity.long(|| self.inner.remove_file(path))
     }

@@ -38,6 +38,10 @@ impl Disk for RoutedDisk {
         self.disk_of(path).read_dir(path)
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk_of(from).hard_link(from, to)
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.disk_of(path).remove_file(path)
     }

@@ -48,7 +48,7 @@ pub enum Operation {
     CreateDir,
     /// Listing a directory.
     ReadDir,
-    /// Renaming.
+    /// Renaming or linking.
     Rename,
     /// Removing a file or a directory.
     Remove,
@@ -393,6 +393,12 @@ impl Disk for SimDisk {
         let mut state = self.state.lock();
         state.begin_name(Operation::Rename, from)?;
         state.tree.rename(from, to)
+    }
+
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.state.lock();
+        state.begin_name(Operation::Rename, from)?;
+        state.tree.hard_link(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

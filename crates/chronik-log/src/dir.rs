@@ -26,6 +26,7 @@ use crate::journal::{Journal, JournalEntry, JournalEntryKind};
 use crate::names;
 use crate::producer_state::limits::ProducerLimits;
 use crate::removal::RemovalQueue;
+use crate::set_aside::SetAside;
 use crate::stats::{LogCounters, add};
 use crate::tail_ring::MemoryBudget;
 
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     /// See [`LogDirs::set_waker`](crate::LogDirs::set_waker).
     pub(crate) dir_waker: OnceLock<Waker>,
     pub(crate) change_listeners: ChangeListeners,
+    pub(crate) set_aside: SetAside,
     pub(crate) placement: Placement,
     /// Whether any log has lost records that it had when the previous process exited.
     has_lost_records: AtomicBool,
@@ -92,6 +94,7 @@ impl Shared {
             scrub_waker: OnceLock::new(),
             dir_waker: OnceLock::new(),
             change_listeners: ChangeListeners::default(),
+            set_aside: SetAside::default(),
             placement,
             has_lost_records: AtomicBool::new(false),
             next_file_generation: AtomicU64::new(0),

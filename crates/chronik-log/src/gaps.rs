@@ -43,6 +43,22 @@ impl Log {
         gaps
     }
 
+    /// The first hole at or after `offset`, up to the offset at which the log continues. Unlike a gap, this may be empty
+    /// or precede the log start offset.
+    pub fn hole_from(&self, offset: Offset) -> Option<Range<Offset>> {
+        let hole = self.holes.lock().iter().copied().find(|hole| offset.get() <= *hole)?;
+        let from = self.log_start_offset().max(Offset(hole));
+        Some(Offset(hole)..self.next_stored(&self.view.lock(), from.get()).max(from))
+    }
+
+    /// Removes the holes at offsets whose records the leader has lost too, unless this log lacks more by now.
+    pub fn clear_hole(&self, offsets: &Range<Offset>) -> Result<(), LogError> {
+        let _segments_lock = self.segments_lock.lock();
+        self.check_usable()?;
+        let is_current = self.hole_from(offsets.start).as_ref() == Some(offsets);
+        self.retain_holes(|hole| !is_current || !offsets.contains(&Offset(hole)))
+    }
+
     /// The base offset of the segment in which a read from `offset` starts, or else the log end offset.
     fn next_stored(&self, view: &View, offset: i64) -> Offset {
         choose_segment(&view.segments, offset).map_or(self.log_end_offset(), |it| Offset(it.base_offset))

@@ -13,7 +13,7 @@
 //! | Remote storage | `remote` |
 //! | Log directories | `dirs` |
 //! | Corruption | `scrub`, `repair` |
-//! | Lost files and records | `missing_files`, `gaps` |
+//! | Lost files and records | `missing_files`, `gaps`, `set_aside` |
 //!
 //! This crate does not know which broker leads a partition, and it never reads a clock.
 
@@ -62,6 +62,7 @@ mod repair;
 mod retention;
 mod scrub;
 mod segment;
+mod set_aside;
 mod tail_ring;
 mod topic_id_sync;
 mod truncate;
@@ -101,6 +102,7 @@ pub use reader::{FETCH_READ_AHEAD_BYTES_MAX, FileRegion, ReadData, ReadRequest, 
 pub use remote::{CleaningPause, RemoteBounds, SegmentSummary};
 pub use repair::Repair;
 pub use scrub::{Corruption, ScrubStep, Scrubber, ScrubberOptions};
+pub use set_aside::{SetAsideChunk, SetAsideFile, read_set_aside_batches};
 pub use startup::StartingLogManager;
 pub use stats::{LogCounters, LogStats};
 pub use tail_ring::MemoryBudget;

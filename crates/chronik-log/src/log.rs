@@ -485,7 +485,7 @@ impl Log {
 
     /// The caller holds `segments_lock` and has checked that the log is open. Otherwise the directory name may belong
     /// to another log.
-    fn retain_holes(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
+    pub(crate) fn retain_holes(&self, is_kept: impl Fn(i64) -> bool) -> Result<(), LogError> {
         let mut holes = self.holes.lock();
         let kept: Vec<i64> = holes.iter().copied().filter(|&hole| is_kept(hole)).collect();
         if kept.len() < holes.len() {

@@ -47,6 +47,8 @@ pub const DIR_IDENTITY: &str = "chronik-log-dir";
 /// In a directory: an operator's confirmation that its disk replaces another. It is on the new disk, so it cannot
 /// apply while that disk is not mounted.
 pub const NEW_DISK: &str = "new-disk";
+/// In a log directory: the prefix of the files with set-aside records.
+pub(crate) const SET_ASIDE: &str = "set-aside_";
 /// In a log directory: the lock against a second process.
 pub(crate) const LOCK: &str = ".lock";
 /// In a log directory: Kafka's cluster and node ids. Chronik never writes this file.

@@ -275,7 +275,7 @@ impl Log {
     ///
     /// This reads headers without a CRC check. A bit that flips during a read must not determine the truncation point,
     /// so two consecutive reads must agree.
-    fn find_truncation_point(
+    pub(crate) fn find_truncation_point(
         &self,
         file: &dyn DiskFile,
         segment: &Segment,

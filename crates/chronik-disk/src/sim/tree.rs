@@ -133,6 +133,16 @@ impl Tree {
         self.change(vec![(from_dir, from_name, None), (to_dir, to_name, Some(moved))])
     }
 
+    pub(super) fn hard_link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        let id = self.lookup(from)?;
+        self.file_mut(id)?;
+        if self.lookup(to).is_ok() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        let (dir, name) = self.parent(to)?;
+        self.change(vec![(dir, name, Some(id))])
+    }
+
     pub(super) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
         let id = self.lookup(path)?;
         self.file_mut(id)?;

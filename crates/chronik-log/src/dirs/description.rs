@@ -1,6 +1,6 @@
 //! Describes the log directories, for `DescribeLogDirs` and metrics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ pub struct LogDirDescription {
     pub is_full: bool,
     /// Whether it is cordoned.
     pub is_cordoned: bool,
-    /// Its partitions with the bytes that each holds, sorted.
+    /// Its partitions with the bytes that each holds, including set-aside records, sorted.
     pub partitions: Vec<(TopicPartition, u64)>,
     /// The partitions that are being moved here.
     pub futures: Vec<FutureReplica>,
@@ -48,6 +48,15 @@ impl LogDirs {
     /// Describes each directory, with those of `logs` that it holds.
     pub fn describe(&self, logs: &[Arc<Log>]) -> Vec<LogDirDescription> {
         let rules = self.rules();
+        let mut set_aside = BTreeMap::<_, u64>::new();
+        for file in self.shared.set_aside.files() {
+            let bytes = set_aside.entry((file.topic_id, file.partition)).or_default();
+            *bytes = bytes.saturating_add(file.size_bytes);
+        }
+        let size_of = |log: &Log| {
+            let set_aside = set_aside.get(&(log.topic_id(), log.partition.partition));
+            log.size_bytes().saturating_add(set_aside.copied().unwrap_or(0))
+        };
         let describe = |path: &Path, offline_reason: Option<Arc<str>>| LogDirDescription {
             path: path.to_owned(),
             offline_reason,
@@ -64,7 +73,7 @@ impl LogDirs {
                 usable_bytes: space.map_or(-1, |space| bytes(space.usable_bytes)),
                 total_bytes: space.map_or(-1, |space| bytes(space.total_bytes)),
                 is_full: dir.is_full.load(Ordering::Acquire),
-                partitions: own.map(|log| (log.topic_partition().clone(), log.size_bytes())).collect(),
+                partitions: own.map(|log| (log.topic_partition().clone(), size_of(log))).collect(),
                 futures: logs.iter().filter_map(|log| self.future_in(dir, log)).collect(),
                 ..describe(&dir.path, dir.offline_reason())
             }

@@ -94,7 +94,7 @@ impl Recovery<'_> {
             self.sync_partition_dir()?;
         }
         self.deleted.insert(base_offset);
-        if entry.len_bytes > 0 {
+        if entry.len_bytes > 0 && !self.dir.shared.set_aside.may_link_to(entry.len_bytes) {
             let path = self.path.join(&entry.name);
             let emptied = self.dir.open(&path, OpenMode::ReadWrite).and_then(|file| file.truncate(0));
             emptied.map_err(|source| self.dir.write_failed("truncate", &path, source))?;

@@ -162,6 +162,7 @@ pub(crate) fn open(
     dir.start_journal(generation + 1);
     // The old journals stay until the next checkpoint, which this process may not reach either.
     dir.release_older_journal_reservations();
+    shared.set_aside.load(&*disk, path, &entries);
     let mut tasks = Vec::new();
     for entry in entries.iter().filter(|entry| entry.is_dir) {
         if entry.name.ends_with(names::DELETE_DIR) {

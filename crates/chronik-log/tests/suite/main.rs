@@ -44,5 +44,6 @@ mod read_costs;
 mod recreated_topics;
 mod scrub;
 mod scrub_scheduling;
+mod set_aside;
 mod several_dirs;
 mod transactions;

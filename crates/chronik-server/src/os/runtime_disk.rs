@@ -36,6 +36,7 @@ impl<D: Disk> Disk for RuntimeDisk<D> {
         brief create_dir_all(path: &Path) -> io::Result<()>;
         long read_dir(path: &Path) -> io::Result<Vec<DirEntry>>;
         brief rename(from: &Path, to: &Path) -> io::Result<()>;
+        brief hard_link(from: &Path, to: &Path) -> io::Result<()>;
         brief remove_file(path: &Path) -> io::Result<()>;
         long remove_dir_all(path: &Path) -> io::Result<()>;
         brief exists(path: &Path) -> io::Result<bool>;

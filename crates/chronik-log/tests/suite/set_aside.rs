@@ -1,0 +1,124 @@
+//! Records that are set aside before a truncation.
+
+use std::ops::Range;
+
+use chronik_disk::{Crash, Fault, FaultRule, Operation};
+use chronik_log::{LogError, read_set_aside_batches};
+use chronik_types::{Offset, TopicId};
+
+use crate::common::{
+    BASE_MS, Node, TOPIC_ID, all_records, append_in, append_values, batch, dir, now_at, partition,
+    records_of, small_segments,
+};
+
+/// A node with 40 synced records in four segments.
+fn written() -> Node {
+    let node = Node::new(small_segments());
+    append_values(&node.log(), 40);
+    node.log().sync_up_to(Offset(40)).unwrap();
+    node
+}
+
+fn truncate(node: &Node, offset: i64) -> Result<bool, LogError> {
+    let log = node.log();
+    log.set_aside(now_at(0), Offset(offset)..Offset(40), || log.truncate_to(now_at(0), Offset(offset)))
+}
+
+#[track_caller]
+fn assert_set_aside(node: &Node, offsets: Range<i64>) {
+    let batches = read_set_aside_batches(&node.disk, &dir(), TOPIC_ID, partition().partition).unwrap();
+    let expected: Vec<_> = offsets.map(|at| (at, format!("value {at}").into_bytes())).collect();
+    assert_eq!(records_of(&batches), expected);
+}
+
+fn settle(node: &Node, is_caught_up: bool) {
+    for file in node.manager.set_aside_files().iter().filter(|file| file.is_pending) {
+        node.manager.settle_set_aside(file, Some(&node.log()), || is_caught_up).unwrap();
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_loses_no_record_and_a_repetition_adds_none() {
+    for offset in [0, 5, 13] {
+        for step in 0.. {
+            let node = written();
+            node.disk.stop_after(step / 2);
+            let is_done = truncate(&node, offset).is_ok();
+            let node = match step % 2 {
+                0 => node.restart(Crash::Process, "boot-1"),
+                _ => node.restart(Crash::PowerLoss { seed: step }, "boot-2"),
+            };
+            truncate(&node, offset).unwrap();
+            settle(&node, true);
+            assert_set_aside(&node, offset..40);
+            if is_done && step % 2 == 1 {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_prevents_the_truncation_unless_only_whole_segments_go() {
+    let node = written();
+    node.disk.inject(FaultRule::always(Operation::Write, "set-aside", Fault::NoSpace));
+    assert!(matches!(truncate(&node, 5), Err(LogError::DiskFull { .. })));
+    assert_eq!(all_records(&node.log(), 0, 1000).len(), 40);
+    truncate(&node, 0).unwrap();
+    assert_set_aside(&node, 0..40);
+}
+
+#[test]
+fn only_the_records_that_do_not_come_back_stay() {
+    for end in [5, 20, 40] {
+        let node = written();
+        truncate(&node, 5).unwrap();
+        settle(&node, false);
+        assert!(node.manager.set_aside_files().iter().all(|file| file.is_pending));
+        append_values(&node.log(), end);
+        append_in(&node.log(), 1, batch(BASE_MS, &[b"other"])).unwrap();
+        settle(&node, true);
+        let node = node.restart(Crash::PowerLoss { seed: 1 }, "boot-2");
+        assert!(Offset(end.into()) <= node.log().log_end_offset());
+        assert!(node.manager.set_aside_files().iter().all(|file| !file.is_pending));
+        assert_set_aside(&node, end.into()..40);
+    }
+}
+
+#[test]
+fn recovery_does_not_empty_a_deleted_segment_that_is_set_aside() {
+    let node = written();
+    truncate(&node, 5).unwrap();
+    append_values(&node.log(), 40);
+    node.manager.maintain(now_at(10_000));
+    assert_set_aside(&node.restart(Crash::Process, "boot-1"), 5..40);
+}
+
+#[test]
+fn the_records_count_as_disk_usage_outlive_their_log_and_go_with_their_topic() {
+    let node = written();
+    let before = node.manager.describe_dirs().remove(0).partitions;
+    truncate(&node, 5).unwrap();
+    assert_eq!(node.manager.describe_dirs()[0].partitions, before);
+    node.manager.delete(now_at(0), &partition()).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    node.manager.maintain(now_at(100_000));
+    node.manager.discard_set_aside_of(TopicId(1));
+    assert_set_aside(&node, 5..40);
+    node.manager.discard_set_aside_of(TOPIC_ID);
+    assert_set_aside(&node, 0..0);
+}
+
+#[test]
+fn a_read_skips_and_counts_a_corrupt_batch() {
+    let node = written();
+    truncate(&node, 5).unwrap();
+    let file = node.manager.set_aside_files().remove(0);
+    node.disk.corrupt(&file.path(), 70, 1).unwrap();
+    let chunk = node.manager.read_set_aside(&file, 0).unwrap();
+    assert_eq!(chunk.corrupt_bytes + chunk.batches.len() as u64, file.size_bytes);
+    assert_set_aside(&node, 6..40);
+    for position in [1, file.size_bytes, u64::MAX] {
+        assert!(node.manager.read_set_aside(&file, position).unwrap().batches.is_empty());
+    }
+}
