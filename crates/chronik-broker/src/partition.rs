@@ -11,6 +11,7 @@ mod deletion;
 mod follower;
 mod follower_sync;
 mod gaps;
+mod holes;
 mod initial_sync;
 mod isr_batcher;
 mod lifecycle;
@@ -22,6 +23,7 @@ mod remote;
 mod replicas;
 mod replication;
 mod role;
+mod set_aside;
 mod subscribers;
 mod transactions;
 mod worklist;
@@ -44,11 +46,13 @@ use crate::first_batches::{FirstBatches, Overflow, Sequence};
 use crate::stats::TrafficCounters;
 
 pub(crate) use follower::{Applied, LeaderResponse, position_in};
+pub(crate) use holes::PASS_HOLE;
 pub(crate) use isr_batcher::IsrBatcher;
 pub(crate) use mirror::MirrorReset;
 pub(crate) use remote::{AdoptionError, remote_bounds};
 pub(crate) use replication::LeaderContext;
 pub(crate) use role::RoleChangeError;
+pub(crate) use set_aside::predates_recovery;
 pub(crate) use subscribers::{Reader, Slot, Subscriber, Subscription, Watcher};
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
 pub(crate) use worklist::{Check, Worklists};
@@ -123,6 +127,7 @@ pub(crate) struct Partition {
     /// Whether the log had its hole when the leader epoch began. Otherwise an earlier fetch may still acknowledge records
     /// beyond the hole, and admit this replica to the ISR after it has truncated them.
     fetches_from_hole: AtomicBool,
+    passed_holes: Mutex<Option<holes::PassedHoles>>,
     /// The number of handovers that have paused appends. While it is positive and this broker leads, appends stay
     /// queued.
     holds_appends: AtomicUsize,
@@ -214,6 +219,7 @@ impl Partition {
             changing_role: Mutex::new(()),
             may_truncate: AtomicBool::new(false),
             fetches_from_hole: AtomicBool::new(false),
+            passed_holes: Mutex::default(),
             holds_appends: AtomicUsize::new(0),
             is_disk_full: AtomicBool::new(false),
             is_unreadable: AtomicBool::new(false),

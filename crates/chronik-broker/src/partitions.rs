@@ -5,6 +5,7 @@
 
 mod metadata_queue;
 mod removal;
+mod set_aside;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -55,6 +56,7 @@ pub struct Partitions {
     pub(crate) deleted_topics: DeletedTopics,
     removals: Mutex<Removals>,
     removal_queue: removal::RemovalQueue,
+    set_aside_jobs: set_aside::SetAsideJobs,
     /// The partitions whose role changes the apply thread has to try again.
     postponed: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
     services: Arc<PartitionServices>,
@@ -94,6 +96,7 @@ impl Partitions {
             deleted_topics: DeletedTopics::default(),
             removals: Mutex::default(),
             removal_queue: removal::RemovalQueue::default(),
+            set_aside_jobs: set_aside::SetAsideJobs::default(),
             postponed: Mutex::default(),
             services,
             open: ArcSwap::default(),
@@ -347,6 +350,9 @@ impl Partitions {
             (std::mem::take(&mut removals.reassigned), std::mem::take(&mut removals.missed_deletions))
         };
         let now = self.cluster.clock.now();
+        for topic_id in &deleted {
+            self.logs.discard_set_aside_of(*topic_id);
+        }
         // These come first, so that a log whose recovery ends meanwhile is in at least one of the lists.
         self.clean_up_unrecovered_logs(now, &reassigned);
         for log in self.logs.logs() {
@@ -365,7 +371,9 @@ impl Partitions {
             if state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id())) {
                 continue;
             }
-            if let Some(topic) = owner.filter(|topic| reassigned.contains(&(topic.id, name.partition))) {
+            if let Some(topic) = owner.filter(|topic| reassigned.contains(&(topic.id, name.partition)))
+                && set_aside::keep_if_unverified(now, &log, state.map(Arc::as_ref))
+            {
                 self.delete_log(now, topic.id, name);
                 continue;
             }

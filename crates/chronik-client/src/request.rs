@@ -180,14 +180,16 @@ mod own {
         DescribeBuildsRequest, DescribeBuildsResponse, DescribeDeletedTopicsRequest,
         DescribeDeletedTopicsResponse, DescribeLinksRequest, DescribeLinksResponse,
         DescribeRemoteOperationRequest, DescribeRemoteOperationResponse, DescribeTablesRequest,
-        DescribeTablesResponse, ListMirrorsRequest, ListMirrorsResponse, Message, UndeleteTopicRequest,
-        UndeleteTopicResponse,
+        DescribeTablesResponse, DiscardSetAsideRequest, DiscardSetAsideResponse, ListMirrorsRequest,
+        ListMirrorsResponse, ListSetAsideRequest, ListSetAsideResponse, Message, ReadSetAsideRequest,
+        ReadSetAsideResponse, UndeleteTopicRequest, UndeleteTopicResponse,
     };
 
     use super::Ask;
 
     const ADMIN: &str = "chronik.admin.version";
     const LINK: &str = "chronik.link.version";
+    const SET_ASIDE: &str = "chronik.set.aside.version";
     const TABLE: &str = "chronik.table.version";
 
     requests! {
@@ -202,6 +204,9 @@ mod own {
         UndeleteTopicRequest => UndeleteTopicResponse, change = true, feature = ADMIN;
         AlterTableRequest => AlterTableResponse, change = true, long = true, feature = TABLE;
         DescribeTablesRequest => DescribeTablesResponse, long = true, feature = TABLE;
+        DiscardSetAsideRequest => DiscardSetAsideResponse, change = true, long = true, feature = SET_ASIDE;
+        ListSetAsideRequest => ListSetAsideResponse, feature = SET_ASIDE;
+        ReadSetAsideRequest => ReadSetAsideResponse, long = true, feature = SET_ASIDE;
     }
 }
 

@@ -148,6 +148,9 @@ api_keys! {
         DescribeRemoteOperation = 32009;
         DescribeTables = 32010;
         AlterTable = 32011;
+        ListSetAside = 32012;
+        ReadSetAside = 32013;
+        DiscardSetAside = 32014;
     }
 }
 

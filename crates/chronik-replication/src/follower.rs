@@ -13,6 +13,21 @@ pub const UNKNOWN_EPOCH_BACKOFF_MS: u64 = 2;
 /// The backoff after a storage error on the leader or the follower.
 pub const STORAGE_BACKOFF_MS: u64 = 1_000;
 
+/// The last stable offset that a leader sends to followers while it awaits records that its log has lost. Followers
+/// have no other use for that field.
+pub const LEADER_HAS_GAPS: Offset = Offset(-2);
+
+/// The log start offset that a follower reports while it fetches at a hole, after which its log continues at `hole_end`.
+/// It is below −1, so that a leader of an earlier release deletes nothing because of it.
+pub fn encode_hole_end(hole_end: Offset) -> Offset {
+    Offset((-2_i64).saturating_sub(hole_end.get()))
+}
+
+/// The inverse of [`encode_hole_end`]. `None` for an ordinary log start offset.
+pub fn decode_hole_end(log_start_offset: Offset) -> Option<Offset> {
+    (log_start_offset.get() < -1).then(|| encode_hole_end(log_start_offset))
+}
+
 /// The end of a leader epoch: the start offset of the next epoch, or the log end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {

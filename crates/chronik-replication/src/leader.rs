@@ -398,7 +398,9 @@ impl Leader {
         progress.broker_epoch = fetch.broker_epoch;
         progress.fetched_at = now;
         progress.leader_end_at_last_fetch = leader_end;
-        let propose = self.expand(fetch.node);
+        // A follower truncates at its hole only outside the ISR.
+        let is_at_hole = crate::follower::decode_hole_end(fetch.log_start_offset).is_some();
+        let propose = if is_at_hole { None } else { self.expand(fetch.node) };
         Effects { propose, ..self.advance_high_watermark(now) }
     }
 

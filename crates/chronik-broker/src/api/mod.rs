@@ -78,6 +78,7 @@ mod repeats;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod schema_registry;
+mod set_aside;
 mod share_acknowledge;
 mod share_fetch;
 mod share_group_describe;
@@ -215,6 +216,9 @@ pub(crate) const OWN_APIS: &[ApiEntry] = &[
     ApiEntry::of::<remote_operations::DescribeRemoteOperation>(),
     ApiEntry::of::<tables::DescribeTables>(),
     ApiEntry::of::<tables::AlterTable>(),
+    ApiEntry::of::<set_aside::ListSetAside>(),
+    ApiEntry::of::<set_aside::ReadSetAside>(),
+    ApiEntry::of::<set_aside::DiscardSetAside>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.

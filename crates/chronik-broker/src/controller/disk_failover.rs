@@ -128,8 +128,8 @@ impl Controller {
         cluster.metadata.propose(CommandBatch::new(commands), done);
     }
 
-    /// Settles the gaps in the logs that this broker leads, and finds the partitions from which it has to withdraw. Returns
-    /// when to run again, because a follower's fetch does not wake this task.
+    /// Settles set-aside records and the gaps in the logs that this broker leads, and finds the partitions from which it has
+    /// to withdraw. Returns when to run again, because a follower's fetch does not wake this task.
     pub(super) fn check_gaps(&self, now: Now) -> Option<MonotonicMs> {
         let (image, mut incomplete, mut is_waiting) = (self.cluster.metadata.image(), BTreeSet::new(), false);
         // Until the registration, the image may be outdated.
@@ -142,7 +142,7 @@ impl Controller {
             if let Err(error) = partition.settle_gaps(&image) {
                 tracing::debug!("Cannot settle the gaps of {}; will retry: {error}", log.topic_partition());
             }
-            is_waiting |= log.is_awaiting_repair();
+            is_waiting |= log.is_awaiting_repair() || partition.has_passed_hole();
             if partition.must_withdraw(&image) {
                 incomplete.insert((partition.topic_id, index));
             }
@@ -152,7 +152,9 @@ impl Controller {
             *known = incomplete;
             self.disk_failover.invalidate();
         }
-        is_waiting.then(|| now.monotonic.plus_ms(WITHDRAWAL_RETRY_MS))
+        drop(known);
+        let again = is_waiting.then(|| now.monotonic.plus_ms(WITHDRAWAL_RETRY_MS));
+        again.into_iter().chain(self.partitions.settle_set_aside(now)).min()
     }
 
     /// Withdraws from the partitions whose disk is full, including newly assigned ones, and from those whose logs lack

@@ -1,12 +1,10 @@
 //! Replication of one partition as follower: applies the leader's fetch responses.
 //!
-//! A log that is missing records reports where (`Log::hole`), for example at offset 500 of 900. The follower fetches
-//! from 500 again, and truncates its log there only when it is in neither the ISR nor the ELR. A gap inside a log
-//! (`Log::hole_within`) is always data loss. A late log start may be due to retention, so it is compared with the
-//! leader's log start offset.
+//! `holes` handles a log that is missing records, and `set_aside` selects the records that a truncation must keep.
 //!
 //! A partition whose log could not be recovered is not fetched, because a fetch would count it as in sync.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,7 +12,7 @@ use bytes::Bytes;
 use chronik_log::{AppendError, Log, LogError};
 use chronik_protocol::records::BatchHeader;
 use chronik_replication::FetchPosition;
-use chronik_replication::follower::{self, BACKOFF_MS, EpochEnd, LocalLog, STORAGE_BACKOFF_MS, Step};
+use chronik_replication::follower::{self, EpochEnd, LocalLog, STORAGE_BACKOFF_MS, Step};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset};
 
 use super::Partition;
@@ -31,6 +29,8 @@ pub(crate) struct LeaderResponse {
     pub(crate) high_watermark: Offset,
     pub(crate) log_start_offset: Offset,
     pub(crate) diverging: Option<EpochEnd>,
+    /// Whether the leader awaits records that its log has lost.
+    pub(crate) has_gaps: bool,
     pub(crate) records: Bytes,
 }
 
@@ -81,28 +81,19 @@ impl LocalLog for LogView<'_> {
 }
 
 impl Partition {
-    pub(super) fn truncate_at_hole(&self, now: Now, hole: Offset) -> Result<(), LogError> {
-        tracing::warn!(
-            "Truncating {}-{} from offset {} to {hole}: records are missing from there and will be fetched \
-             from the leader",
-            self.topic,
-            self.index,
-            self.log.log_end_offset(),
-        );
-        self.truncate_to(now, hole)?;
-        self.fetches_from_hole.fetch_and(self.log.hole().is_some(), Ordering::AcqRel);
-        Ok(())
-    }
-
-    pub(super) fn may_truncate_at_hole(&self) -> bool {
-        self.may_truncate.load(Ordering::Acquire) && self.fetches_from_hole.load(Ordering::Acquire)
-    }
-
     /// Truncates the log. A compacted log that would be truncated below its high watermark is emptied instead. Its
     /// remainder could lack values that the truncated records had replaced, and keep values that they had deleted, and
     /// the leader may have compacted those records away.
-    fn truncate_to(&self, now: Now, offset: Offset) -> Result<(), LogError> {
-        let restarts = self.log.config().cleanup_policy.compact && offset < self.high_watermark();
+    ///
+    /// A leader with gaps could not give the remainder back, so it stays.
+    pub(super) fn truncate_to(
+        &self,
+        now: Now,
+        offset: Offset,
+        response: &LeaderResponse,
+    ) -> Result<(), LogError> {
+        let is_compacted = self.log.config().cleanup_policy.compact;
+        let restarts = is_compacted && offset < self.high_watermark() && !response.has_gaps;
         if restarts {
             tracing::info!(
                 "Replicating {}-{} again from the start, because its log is compacted",
@@ -110,7 +101,17 @@ impl Partition {
                 self.index
             );
         }
-        let truncated = self.log.truncate_to(now, if restarts { Offset::ZERO } else { offset });
+        let end = if restarts { Offset::ZERO } else { offset };
+        let is_common = |theirs: EpochEnd| {
+            offset <= theirs.end_offset && self.log.epoch_before(offset) == Some(theirs.leader_epoch)
+        };
+        let agrees_below = response.is_served() || response.diverging.is_some_and(is_common);
+        // Records that a leader has compacted away would look lost, so only a divergence counts for such a log.
+        let committed_end =
+            if is_compacted && response.diverging.is_none() { Offset::ZERO } else { self.high_watermark() };
+        let from = if agrees_below { offset } else { end };
+        let at_risk = self.offsets_at_risk(from, committed_end, response.log_start_offset);
+        let truncated = self.log.set_aside(now, at_risk, || self.log.truncate_to(now, end));
         truncated.inspect_err(|_| self.log.report_missing_file())?;
         self.initial_sync.begin_if(restarts);
         self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
@@ -119,7 +120,7 @@ impl Partition {
 
     /// Returns the position from which this broker would fetch as a follower.
     pub(crate) fn fetch_position(&self) -> FetchPosition {
-        position_in(&self.log, self.leader_epoch())
+        position_at(&self.log, self.leader_epoch(), self.next_hole())
     }
 
     /// Applies the leader's fetch response. The returned position must not be sent while [`Self::is_syncing`].
@@ -165,8 +166,10 @@ impl Partition {
         let Some(applied) = applied else { return Applied::Over };
         match applied {
             Ok(delay_ms) => {
-                let position =
-                    FetchPosition { log_start_offset: self.reported_start(), ..self.fetch_position() };
+                let mut position = self.fetch_position();
+                if follower::decode_hole_end(position.log_start_offset).is_none() {
+                    position.log_start_offset = self.reported_start();
+                }
                 if delay_ms == 0 { Applied::At(position) } else { Applied::Wait { position, delay_ms } }
             }
             Err(error) => {
@@ -199,9 +202,8 @@ impl Partition {
             log_start_offset: response.log_start_offset,
             diverging: response.diverging,
         };
-        if self.log.hole().is_some() {
-            self.settle_hole(now, &summary)?;
-            return Ok(if self.log.hole().is_some() { BACKOFF_MS } else { 0 });
+        if self.next_hole().is_some() {
+            return Ok(self.settle_hole(now, &response)?);
         }
         let mut step = follower::next_step(&LogView(&self.log), response.fetched_from, &summary);
         if step == Step::Append && self.has_unverified_tail(&response) {
@@ -245,7 +247,7 @@ impl Partition {
                     self.log.log_end_offset(),
                     response.leader_epoch,
                 );
-                self.truncate_to(now, offset)?;
+                self.truncate_to(now, offset, &response)?;
                 Ok(0)
             }
             Step::StartAt(offset) => {
@@ -261,7 +263,8 @@ impl Partition {
                     self.topic,
                     self.index,
                 );
-                self.restart_at(now, offset)?;
+                let at_risk = self.offsets_at_risk(Offset::ZERO, self.high_watermark(), leader_start);
+                self.log.set_aside(now, at_risk, || self.restart_at(now, offset))?;
                 Ok(0)
             }
         }
@@ -304,23 +307,6 @@ impl Partition {
         self.follow_leader_start(log_start_offset)
     }
 
-    /// Resolves a hole with the leader's log start offset. If this log starts later than it used to but no later than
-    /// the leader's, nothing is missing at the start. A hole further on remains, and is truncated if that is allowed.
-    fn settle_hole(&self, now: Now, response: &follower::LeaderResponse) -> Result<(), LogError> {
-        let is_served = response.error.is_none() || response.error == ErrorCode::OffsetOutOfRange;
-        if !is_served || response.log_start_offset < Offset::ZERO {
-            return Ok(());
-        }
-        if self.log.log_start_offset() <= response.log_start_offset {
-            self.log.clear_holes_before_start()?;
-            self.fetches_from_hole.fetch_and(self.log.hole().is_some(), Ordering::AcqRel);
-        }
-        match self.log.hole() {
-            Some(hole) if self.may_truncate_at_hole() => self.truncate_at_hole(now, hole),
-            Some(_) | None => Ok(()),
-        }
-    }
-
     /// Restarts the log at the first fetched batch, if that batch spans the log end offset.
     ///
     /// A log that was reset to the leader's log start offset may start inside a batch, because records are deleted
@@ -346,14 +332,19 @@ impl Partition {
 
 /// Returns the position from which a follower with `log` fetches in `leader_epoch`.
 pub(crate) fn position_in(log: &Log, leader_epoch: LeaderEpoch) -> FetchPosition {
+    position_at(log, leader_epoch, log.hole_from(Offset::ZERO))
+}
+
+fn position_at(log: &Log, leader_epoch: LeaderEpoch, hole: Option<Range<Offset>>) -> FetchPosition {
     // Report the epoch of the last record, not an empty epoch that this broker began as leader. A log that lost its
     // tail in a power failure would otherwise seem to match that epoch up to its end. Also stop at a hole, because the
     // leader treats everything below the fetch offset as replicated.
-    let fetch_offset = log.hole().unwrap_or_else(|| log.log_end_offset());
+    let fetch_offset = hole.as_ref().map_or_else(|| log.log_end_offset(), |hole| hole.start);
     let last_fetched_epoch = log.epoch_before(fetch_offset).unwrap_or(LeaderEpoch::NONE);
     FetchPosition {
         fetch_offset,
-        log_start_offset: log.log_start_offset(),
+        log_start_offset: hole
+            .map_or_else(|| log.log_start_offset(), |hole| follower::encode_hole_end(hole.end)),
         current_leader_epoch: leader_epoch,
         last_fetched_epoch,
     }

@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_log::LogError;
 use chronik_metadata::MetadataImage;
+use chronik_replication::follower::decode_hole_end;
 use chronik_types::Offset;
 
 use super::Partition;
@@ -35,17 +36,26 @@ impl Partition {
         gaps.iter().find(|gap| uploaded_end < gap.end).map(|gap| gap.start.max(uploaded_end))
     }
 
+    /// The end of the last gap whose records only another replica can supply.
+    pub(crate) fn awaited_gaps_end(&self) -> Option<Offset> {
+        let last = self.log.is_awaiting_repair().then(|| self.log.gaps().pop())??;
+        Some(last.end).filter(|end| self.uploaded_end() < *end)
+    }
+
     /// On a leader that is alone in the ISR, returns the largest log end offset of its followers once all have fetched.
     /// It does not wait for a new replica, nor for an offline one that a reassignment removes.
     fn furthest_follower_end(&self, image: &MetadataImage) -> Option<Offset> {
-        let state = self.state_in(image)?;
+        let (state, gaps_end) = (self.state_in(image)?, self.awaited_gaps_end());
         let mut replicas = self.replicas.lock();
         let leader = replicas.leader().filter(|it| it.isr().len() == 1 && !it.has_pending_proposal())?;
         let mut furthest = Offset::ZERO;
         for &node in state.replicas.iter().filter(|node| **node != self.services.node_id) {
             let is_active = image.broker(node).is_some_and(|broker| broker.is_active());
             let is_awaited = !state.is_copying(node) && (is_active || state.target().contains(&node));
-            let end = leader.replica(node).and_then(|replica| replica.log_end_offset);
+            // A follower that has to pass its hole has not shown its end yet.
+            let must_pass = |start| decode_hole_end(start).is_some_and(|hole_end| Some(hole_end) < gaps_end);
+            let replica = leader.replica(node).filter(|it| !it.log_start_offset.is_some_and(must_pass));
+            let end = replica.and_then(|replica| replica.log_end_offset);
             furthest = furthest.max(end.or((!is_awaited).then_some(Offset::ZERO))?);
         }
         Some(furthest)
@@ -90,6 +100,13 @@ impl Partition {
         let (has_hole, is_within) = (self.log.hole().is_some(), self.log.hole_within().is_some());
         has_hole
             && self.state_in(image).is_some_and(|state| {
+                if self.has_passed_hole() && !state.elr.contains(&node) {
+                    // Only a new leader epoch lets it act on a later loss.
+                    let is_stuck =
+                        self.next_hole().is_some() && !self.fetches_from_hole.load(Ordering::Acquire);
+                    return state.leader_epoch == self.leader_epoch()
+                        && (is_stuck || self.is_takeover_overdue(state.isr.contains(&node)));
+                }
                 let has_fetched_past_hole = state.leader_epoch == self.leader_epoch()
                     && !self.fetches_from_hole.load(Ordering::Acquire);
                 // With a hole before its start, a follower falls out of the ISR by itself, but never out of the ELR.

@@ -122,16 +122,15 @@ impl Partition {
         open
     }
 
-    /// The offset up to which the log is known to equal the uploaded records.
-    fn common_end(&self, contents: &RemoteContents) -> Option<Offset> {
+    /// The offset up to which the log is known to equal the uploaded records, apart from its holes.
+    pub(super) fn common_end(&self, contents: &RemoteContents) -> Option<Offset> {
         let mut end = contents.end_offset;
         for epoch in contents.epochs.iter().rev() {
             let own = self.log.end_offset_for_epoch(LeaderEpoch(epoch.epoch));
             let own = own.filter(|own| own.leader_epoch.get() == epoch.epoch);
             // The log also reports an end for an epoch that precedes its first record.
             if let Some(own) = own.filter(|own| self.log.log_start_offset() < own.end_offset) {
-                let common = own.end_offset.min(Offset(end));
-                return Some(self.log.hole_within().map_or(common, |hole| hole.min(common)));
+                return Some(own.end_offset.min(Offset(end)));
             }
             end = epoch.start_offset;
         }
@@ -165,12 +164,15 @@ impl Partition {
             // Compaction may have removed records in favour of ones that are lost.
             let contents = head.contents.as_ref().filter(|_| !config.cleanup_policy.compact);
             let common = contents.and_then(|contents| self.common_end(contents));
+            let common = common.map(|end| self.log.hole_within().map_or(end, |hole| hole.min(end)));
+            let at_risk = self.offsets_at_risk(Offset::ZERO, Offset::ZERO, Offset(head.start_offset));
             if let Some(end) = common.filter(|end| needed_from <= *end && self.log.log_start_offset() < *end)
             {
-                self.log.truncate_to(now, end)?;
+                self.log.set_aside(now, at_risk, || self.log.truncate_to(now, end))?;
                 self.set_follower_high_watermark(self.high_watermark().min(self.log.log_end_offset()));
             } else {
-                self.log.truncate_fully_and_start_at(now, needed_from)?;
+                self.log
+                    .set_aside(now, at_risk, || self.log.truncate_fully_and_start_at(now, needed_from))?;
                 self.set_follower_high_watermark(needed_from);
             }
             Ok(self.log.log_end_offset())

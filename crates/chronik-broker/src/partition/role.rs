@@ -150,7 +150,7 @@ impl Partition {
             }
             // An earlier incarnation was elected. The cluster decides at registration whether this one still has its
             // records. Until then it must write nothing in that epoch, not even the epoch's start offset.
-            Some(leader) if leader == node => self.follow(now, None, state.leader_epoch, false, completions),
+            Some(leader) if leader == node => self.follow(None, state.leader_epoch, false, completions),
             leader => {
                 // While the replica is in the ISR or ELR, the cluster relies on it: this process has not reported any
                 // loss yet.
@@ -160,7 +160,7 @@ impl Partition {
                 let is_initial_sync = !is_counted_on && is_empty || state.is_copying(node);
                 self.initial_sync.begin_if(is_initial_sync);
                 let may_truncate = leader_context.is_registered && !is_counted_on;
-                self.follow(now, leader, state.leader_epoch, may_truncate, completions)
+                self.follow(leader, state.leader_epoch, may_truncate, completions)
             }
         }
     }
@@ -201,7 +201,7 @@ impl Partition {
         self.apply_mirror_reset(now, state.leader_epoch)?;
         if self.begin_adoption_if_behind(leader_context.image, state.leader_epoch) {
             drop(appending);
-            return self.follow(now, None, state.leader_epoch, false, completions);
+            return self.follow(None, state.leader_epoch, false, completions);
         }
         let head = leader_context.image.remote_head(self.key());
         self.log.guard_gaps(Offset(head.map_or(0, |head| head.start_offset)));
@@ -256,13 +256,8 @@ impl Partition {
     }
 
     /// Becomes a follower of `leader`, or of no broker, and fails the requests that waited for this broker as leader.
-    ///
-    /// The leader treats everything below a follower's fetch offset as replicated, so the log must have no gap before
-    /// its end. A log with a hole is therefore truncated at the hole and refetched. A log that only starts later than
-    /// it used to is truncated once the leader reports that it still has the earlier records.
     fn follow(
         &self,
-        now: Now,
         leader: Option<NodeId>,
         leader_epoch: LeaderEpoch,
         may_truncate: bool,
@@ -280,10 +275,6 @@ impl Partition {
         if self.leader_epoch() < leader_epoch {
             self.fetches_from_hole.store(self.log.hole().is_some(), Ordering::Release);
         }
-        let hole = self.log.hole_within().filter(|_| self.may_truncate_at_hole() && leader.is_some());
-        let outcome = hole.map_or(Ok(()), |hole| self.truncate_at_hole(now, hole));
-        // If the truncation failed, do not follow. The role change is retried.
-        let leader = leader.filter(|_| outcome.is_ok());
         let mut replicas = self.replicas.lock();
         if replicas.follows(leader, leader_epoch) {
             return Ok(());
@@ -294,16 +285,13 @@ impl Partition {
         completions.waiting = replicas.begin(role, self.log.log_end_offset());
         completions.trimming = replicas.take_all_trimming();
         completions.wake = Wake::All;
-        Ok(outcome?)
+        Ok(())
     }
 
-    /// Returns whether the role is unchanged and no truncation is needed. This avoids the append lock, so that a
-    /// replicated write cannot delay the metadata.
+    /// Returns whether the role is unchanged. This avoids the append lock, so that a replicated write cannot delay the
+    /// metadata.
     fn already_follows(&self, leader: Option<NodeId>, leader_epoch: LeaderEpoch, may_truncate: bool) -> bool {
-        let must_truncate = may_truncate
-            && self.fetches_from_hole.load(Ordering::Acquire)
-            && self.log.hole_within().is_some();
-        let is_unchanged = !must_truncate && self.replicas.lock().follows(leader, leader_epoch);
+        let is_unchanged = self.replicas.lock().follows(leader, leader_epoch);
         if is_unchanged {
             self.may_truncate.store(may_truncate, Ordering::Release);
         }

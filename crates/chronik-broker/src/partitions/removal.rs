@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_metadata::{Delta, PartitionChange, TopicImage};
+use chronik_metadata::{Delta, PartitionChange, PartitionImage, TopicImage};
 use chronik_types::{Now, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::{Condvar, Mutex, MutexGuard, ReentrantMutexGuard};
 
 use super::Partitions;
+use super::set_aside::keep_if_unverified;
 
 /// How long the apply thread waits for removals, so that a response usually follows their end.
 const REMOVAL_WAIT: Duration = Duration::from_millis(100);
@@ -100,6 +101,7 @@ impl Partitions {
         for (index, _) in topic.partitions() {
             self.retire(topic.id, &TopicPartition { topic: Arc::clone(&topic.name), partition: index });
         }
+        self.logs.discard_set_aside_of(topic.id);
         self.removals.lock().deleted_topics.remove(&topic.id);
     }
 
@@ -111,7 +113,7 @@ impl Partitions {
         }
         let changing = self.lock_changing();
         self.close((topic_id, name.partition));
-        self.unlock_and_delete(changing, now, topic_id, name);
+        self.unlock_and_delete(changing, now, topic_id, name, None);
     }
 
     /// Closes a partition that was reassigned away, and deletes its log. Entries replayed at startup may remove a
@@ -142,21 +144,29 @@ impl Partitions {
         let is_image_current = self.removals.lock().is_image_current;
         if is_image_current && !is_back() && self.get(key.0, key.1).is_none() {
             let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
-            self.unlock_and_delete(changing, now, change.topic_id, &name);
+            let node = self.cluster.node_id();
+            let lagging =
+                change.old.as_deref().filter(|old| !old.isr.contains(&node) && !old.is_copying(node));
+            self.unlock_and_delete(changing, now, change.topic_id, &name, lagging.and(Some(&*change.new)));
         }
     }
 
-    /// Deletes a log, while other partitions can be opened.
+    /// Deletes a log, while other partitions can be opened. `lagging` is the state of a partition that has removed this
+    /// replica while it was out of sync.
     fn unlock_and_delete(
         &self,
         changing: ReentrantMutexGuard<'_, ()>,
         now: Now,
         topic_id: TopicId,
         name: &TopicPartition,
+        lagging: Option<&PartitionImage>,
     ) {
         self.removal_queue.state.lock().deleting = Some(name.clone());
         drop(changing);
-        self.delete_log(now, topic_id, name);
+        let log = self.logs.get(name).filter(|log| log.topic_id() == topic_id);
+        if log.is_none_or(|log| keep_if_unverified(now, &log, lagging)) {
+            self.delete_log(now, topic_id, name);
+        }
         self.removal_queue.state.lock().deleting = None;
     }
 }

@@ -43,6 +43,8 @@ use leader_channels::{Channel, ChannelKind, LeaderChannels};
 pub(crate) use repair::Repairs;
 pub(crate) use request::ANY_REPLICA_READER;
 pub use request::is_from_node;
+#[cfg(test)]
+pub(crate) use request::to_leader_response;
 pub(crate) use sync_queue::{LARGE_SYNCS_MAX, SMALL_SYNC_BYTES_MAX, SMALL_SYNCS_MAX};
 use throttle::Throttle;
 use unreachable::{UnreachableLeader, UnreachableLeaders};

@@ -6,7 +6,7 @@ use chronik_protocol::frame::{FrameError, decode_response, encode_request};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
-use chronik_replication::follower::EpochEnd;
+use chronik_replication::follower::{EpochEnd, LEADER_HAS_GAPS};
 use chronik_replication::{FetchPlan, FetchPosition};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
@@ -155,7 +155,7 @@ pub(super) fn decode(frame: &Bytes) -> Result<DecodedResponse, FrameError> {
 }
 
 /// Combines a partition's response data with the position that was requested.
-pub(super) fn to_leader_response(requested: FetchPosition, data: PartitionData) -> LeaderResponse {
+pub(crate) fn to_leader_response(requested: FetchPosition, data: PartitionData) -> LeaderResponse {
     let diverging = (data.diverging_epoch.end_offset >= 0).then_some(EpochEnd {
         leader_epoch: LeaderEpoch(data.diverging_epoch.epoch),
         end_offset: Offset(data.diverging_epoch.end_offset),
@@ -167,6 +167,7 @@ pub(super) fn to_leader_response(requested: FetchPosition, data: PartitionData) 
         high_watermark: Offset(data.high_watermark),
         log_start_offset: Offset(data.log_start_offset),
         diverging,
+        has_gaps: Offset(data.last_stable_offset) == LEADER_HAS_GAPS,
         records: data.records.unwrap_or_default(),
     }
 }

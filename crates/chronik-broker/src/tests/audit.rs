@@ -21,7 +21,7 @@ use crate::connection::Access;
 
 /// The APIs that change no metadata, besides those named `Describe…` and `List…`.
 const READ_ONLY: &str = "Fetch OffsetFetch OffsetForLeaderEpoch ApiVersions SaslHandshake SaslAuthenticate \
-    GetTelemetrySubscriptions PushTelemetry ReadShareGroupState ReadShareGroupStateSummary SchemaRegistryFetch";
+    GetTelemetrySubscriptions PushTelemetry ReadShareGroupState ReadShareGroupStateSummary SchemaRegistryFetch ReadSetAside";
 /// The ordinary work of producers and consumers, and the APIs that log their changes themselves.
 const NOT_ADMINISTRATIVE: &str = "Produce Metadata FindCoordinator JoinGroup SyncGroup Heartbeat InitProducerId \
     AddPartitionsToTxn AddOffsetsToTxn EndTxn ConsumerGroupHeartbeat ShareFetch \

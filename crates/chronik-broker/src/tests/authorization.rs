@@ -334,6 +334,12 @@ pub(super) fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     call!(DescribeTables, 0, request, r: m::DescribeTablesResponse => r.error_code);
     let request = m::AlterTableRequest { topic: orders(), ..Default::default() };
     call!(AlterTable, 0, request, r: m::AlterTableResponse => r.error_code);
+    let request = m::ListSetAsideRequest { topic: orders() };
+    call!(ListSetAside, 0, request, r: m::ListSetAsideResponse => r.error_code);
+    let request = m::ReadSetAsideRequest { topic: orders(), ..Default::default() };
+    call!(ReadSetAside, 0, request, r: m::ReadSetAsideResponse => r.error_code);
+    let request = m::DiscardSetAsideRequest { topic: orders(), ..Default::default() };
+    call!(DiscardSetAside, 0, request, r: m::DiscardSetAsideResponse => r.error_code);
     errors.sort_by_key(|(api_key, _)| api_key.key());
     errors
 }
@@ -363,6 +369,9 @@ const NON_CLUSTER_ERRORS: [(ErrorCode, &[ApiKey]); 4] = [
             ApiKey::UndeleteTopic,
             ApiKey::DescribeTables,
             ApiKey::AlterTable,
+            ApiKey::ListSetAside,
+            ApiKey::ReadSetAside,
+            ApiKey::DiscardSetAside,
         ],
     ),
     (

@@ -76,6 +76,7 @@ fn a_first_batch_appended_by_another_leader_is_not_awaited() {
         high_watermark: Offset::ZERO,
         log_start_offset: Offset::ZERO,
         diverging: None,
+        has_gaps: false,
         records,
     };
     let applied = partition.apply_response(fixture.broker.cluster.clock.now(), response);

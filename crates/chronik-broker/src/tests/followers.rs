@@ -64,11 +64,12 @@ pub(super) fn empty_response(epoch: i32, from: i64, high_watermark: i64) -> Lead
         high_watermark: Offset(high_watermark),
         log_start_offset: Offset(0),
         diverging: None,
+        has_gaps: false,
         records: Bytes::new(),
     }
 }
 
-fn diverging(epoch: i32, from: i64, (at_epoch, end): (i32, i64)) -> LeaderResponse {
+pub(super) fn diverging(epoch: i32, from: i64, (at_epoch, end): (i32, i64)) -> LeaderResponse {
     let end = EpochEnd { leader_epoch: LeaderEpoch(at_epoch), end_offset: Offset(end) };
     LeaderResponse { diverging: Some(end), ..empty_response(epoch, from, 0) }
 }
@@ -184,6 +185,7 @@ fn a_follower_with_a_hole_in_its_log_refetches_from_the_hole() {
         "in the ISR, the follower keeps its log and fetches at the hole"
     );
     update_isr(&fixture, &[2, 3]);
+    apply_response(&fixture, empty_response(1, 1, 3));
     assert_eq!(hole(&fixture), (1, None, (1, 1)));
     assert_eq!(fixture.partition("shared", 0).high_watermark(), Offset(1));
     let records = records[1..].concat().into();
@@ -268,6 +270,7 @@ fn a_follower_that_lost_its_log_start_and_later_records_truncates_at_the_later_h
         ..empty_response(1, 0, 4)
     };
     let resume = |fixture: &Fixture| {
+        apply_response(fixture, empty_response(1, 2, 4));
         assert_eq!(hole(fixture), (2, None, (2, 1)));
         let records = records[2..].concat().into();
         assert_eq!(apply_response(fixture, LeaderResponse { records, ..empty_response(1, 2, 4) }), (4, 1));

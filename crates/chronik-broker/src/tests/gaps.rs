@@ -10,11 +10,11 @@ use chronik_protocol::records::{BatchIter, BatchOptions};
 use chronik_types::{ErrorCode, NodeId, Offset};
 
 use super::followers::{
-    apply_response, batch, empty_response, follower_request, only_partition, update_isr, write,
+    apply_response, as_stored, batch, empty_response, follower_request, only_partition, update_isr, write,
 };
 use super::leadership::{INDEX, TOPIC, apply, elect_leader, replica_fetch, three_brokers};
 use super::{Fixture, LOG_DIR, NODE, Task, code};
-use crate::partition::Partition;
+use crate::partition::{LeaderResponse, Partition};
 
 /// Makes the next appends to a log fill segments of two records each, until its settings change.
 pub(super) fn use_small_segments(partition: &Partition) {
@@ -41,7 +41,6 @@ fn leader() -> Fixture {
 /// The broker loses a segment while it is stopped, and an unclean election makes it the only in-sync replica.
 fn elected_without(base_offset: i64) -> Fixture {
     let fixture = leader();
-    // A follower would truncate its log at once.
     apply(&fixture, vec![SetPartitionLeader::new(TOPIC, INDEX, None).into()]);
     let stopped = fixture.shut_down();
     remove_segment(&stopped.disk, "shared", base_offset);
@@ -94,6 +93,16 @@ fn follow(fixture: &Fixture, node: i32, end: i64) -> (i64, Vec<(i64, i32)>) {
     (data.log_start_offset, batches(&data))
 }
 
+/// The leader shows that it has the record at `offset`.
+fn offer(fixture: &Fixture, offset: i64) {
+    let (epoch, records) =
+        (fixture.partition("shared", 0).leader_epoch().get(), as_stored(batch("value"), offset, 0));
+    assert_eq!(
+        apply_response(fixture, LeaderResponse { records, ..empty_response(epoch, offset, 6) }).0,
+        offset
+    );
+}
+
 fn reported_lag(fixture: &Fixture) -> i64 {
     let response: DescribeLogDirsResponse = fixture.call(4, &DescribeLogDirsRequest { topics: None });
     response.results[0].topics.iter().find(|topic| topic.name == "shared").unwrap().partitions[0].offset_lag
@@ -113,6 +122,7 @@ fn a_running_leader_that_loses_a_segment_hands_over_and_fetches_it_again() {
         remove_segment(&fixture.disk, "shared", base_offset);
         assert_eq!(consume(&fixture, base_offset), Err(ErrorCode::KafkaStorageError));
         assert_eq!(settle(&fixture), (2, vec![2]), "although the ISR falls below its minimum");
+        offer(&fixture, base_offset);
         assert_eq!(offsets(&fixture), (0, base_offset));
     }
 }
@@ -128,9 +138,10 @@ fn a_running_follower_that_loses_a_segment_truncates_only_in_a_new_leader_epoch(
         let epoch = partition.leader_epoch();
         remove_segment(&fixture.disk, "shared", 2);
         (0..5).for_each(|_| _ = fixture.run(Task::Scrub));
-        assert_eq!(apply_response(&fixture, empty_response(epoch.get(), 6, 6)).0, 2);
+        offer(&fixture, 2);
         assert_eq!(offsets(&fixture), (0, 6), "an earlier fetch may still admit it to the ISR");
         assert_eq!(settle(&fixture), (2, vec![2, 3]));
+        offer(&fixture, 2);
         assert_eq!((offsets(&fixture), partition.leader_epoch().get()), ((0, 2), epoch.get() + 1));
     }
 }
@@ -145,6 +156,7 @@ fn an_elected_replica_without_a_segment_hands_over_to_a_follower_that_has_it() {
         assert_eq!(reported_lag(&fixture), 2);
         assert_eq!(follow(&fixture, 2, 6).0, 0);
         assert_eq!(settle(&fixture), (2, vec![2]));
+        offer(&fixture, base_offset);
         assert_eq!((offsets(&fixture), reported_lag(&fixture)), ((0, base_offset), 0));
     }
 }

@@ -371,6 +371,7 @@ fn kip_98_a_duplicate_gets_its_original_offset_after_a_leader_change() {
             high_watermark: Offset(i64::from(sequence)),
             log_start_offset: Offset(0),
             diverging: None,
+            has_gaps: false,
             records: batch(options),
         };
         let applied = partition.apply_response(fixture.broker.cluster.clock.now(), response);
@@ -485,6 +486,7 @@ fn follow_one(fixture: &Fixture, fetched_from: Offset) -> Applied {
         high_watermark: Offset::ZERO,
         log_start_offset: Offset::ZERO,
         diverging: None,
+        has_gaps: false,
         records: builder.finish().unwrap().freeze(),
     };
     partition.apply_response(fixture.broker.cluster.clock.now(), response)
@@ -538,6 +540,7 @@ fn check_start_within_batch(record_count: usize, high_watermark: Offset) {
         high_watermark,
         log_start_offset: Offset(2),
         diverging: None,
+        has_gaps: false,
         records,
     };
     let batch = |base_offset, record_count| {

@@ -334,6 +334,9 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
     Delete: UnregisterControllerRequest, UnregisterControllerResponse => node(changes, request.controller_id, response.error_code);
 
     Update: AlterLinkRequestV1, AlterLinkResponseV1, unless request.validate_only => link(changes, &request, response);
+    Delete: DiscardSetAsideRequest, DiscardSetAsideResponse, unless request.validate_only => {
+        changes.add("topic", &request.topic, Some(response.error_code), json!({ "set_aside_file": request.path }));
+    };
     // Action 2 only removes the result that a client has read.
     Update: AlterTableRequest, AlterTableResponse, unless request.validate_only => {
         let operation = if request.is_drop { "drop" } else { "rebuild" };

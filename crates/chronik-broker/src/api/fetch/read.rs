@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use chronik_log::{AbortedTransaction, EpochEndOffset, FETCH_READ_AHEAD_BYTES_MAX, ReadData, ReadRequest};
 use chronik_replication::FollowerFetch;
+use chronik_replication::follower::{LEADER_HAS_GAPS, decode_hole_end};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Now, Offset};
 
 use crate::cluster::ControllerChannel;
 use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
-use crate::partition::{Isolation, Partition, Reader};
+use crate::partition::{Isolation, PASS_HOLE, Partition, Reader};
 use crate::partition_reader::{PartitionReader, Records, readable_end};
 use crate::remote::{DownloadWaker, Remote};
 use crate::reply::{RecordLease, RecordMemory};
@@ -341,6 +342,11 @@ fn try_read(
     partition.check_leader_epoch(fetch.current_leader_epoch)?;
     limits.check_role(partition)?;
     check_follower(limits, partition, fetch)?;
+    let gaps_end = limits.replica.and_then(|_| partition.awaited_gaps_end());
+    let hole_end = decode_hole_end(Offset(fetch.log_start_offset));
+    if hole_end.is_some() && hole_end < gaps_end {
+        return Err(PASS_HOLE);
+    }
     let log = partition.log();
     let preferred_replica = limits.preferred_replica(partition, Offset(fetch.fetch_offset));
     let diverging_epoch = match preferred_replica {
@@ -353,7 +359,7 @@ fn try_read(
     let mut outcome = Outcome {
         error: ErrorCode::None,
         high_watermark: high_watermark.get(),
-        last_stable_offset: last_stable_offset.get(),
+        last_stable_offset: gaps_end.map_or(last_stable_offset, |_| LEADER_HAS_GAPS).get(),
         log_start_offset: reader.start_offset().get(),
         diverging_epoch,
         preferred_replica,
@@ -389,7 +395,10 @@ fn try_read(
     };
     let read = match read {
         // The follower still needs the high watermark: it serves the repair of a batch only if that is below it.
-        Err(ErrorCode::KafkaStorageError) if limits.replica.is_some() && log.check_usable().is_ok() => {
+        // One at a hole needs the error, so that it keeps its log.
+        Err(ErrorCode::KafkaStorageError)
+            if limits.replica.is_some() && hole_end.is_none() && log.check_usable().is_ok() =>
+        {
             Ok(None)
         }
         read => read,

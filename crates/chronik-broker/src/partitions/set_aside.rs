@@ -1,0 +1,92 @@
+//! The records that this broker's replicas have set aside (ADR 95).
+
+use std::sync::Arc;
+
+use chronik_log::{Log, SetAsideFile};
+use chronik_metadata::{MetadataImage, PartitionImage, PartitionKey};
+use chronik_types::{MonotonicMs, Now, Offset, TopicPartition};
+
+use super::Partitions;
+use crate::partition::predates_recovery;
+
+/// How often pending files are checked.
+const SETTLE_MS: u64 = 500;
+/// The most requests that wait for a disk thread to read or discard a file.
+const REQUESTS_MAX: usize = 16;
+
+/// Each queued or running job holds a reference to one of these.
+#[derive(Default)]
+pub(super) struct SetAsideJobs {
+    settling: Arc<()>,
+    requests: Arc<()>,
+}
+
+impl Partitions {
+    /// The files with set-aside records, each with its topic's name, or its id if the metadata lacks the topic.
+    pub fn set_aside_files(&self) -> Vec<(String, SetAsideFile)> {
+        let image = self.cluster.metadata.image();
+        self.logs.set_aside_files().into_iter().map(|file| (topic_name(&image, &file), file)).collect()
+    }
+
+    /// Returns a guard for a request's disk job, unless there are too many.
+    pub(crate) fn admit_set_aside_request(&self) -> Option<Arc<()>> {
+        Some(Arc::clone(&self.set_aside_jobs.requests)).filter(|it| Arc::strong_count(it) <= REQUESTS_MAX + 1)
+    }
+
+    /// Has a disk thread compare the pending files with their logs. Returns when to run again.
+    pub(crate) fn settle_set_aside(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
+        let is_idle = Arc::strong_count(&self.set_aside_jobs.settling) == 1;
+        let mut files = self.logs.set_aside_files();
+        files.retain(|file| file.is_pending);
+        let again = files.first().map(|_| now.monotonic.plus_ms(SETTLE_MS))?;
+        if is_idle {
+            let (partitions, guard) = (Arc::clone(self), Arc::clone(&self.set_aside_jobs.settling));
+            self.logs.offload(move || {
+                for file in &files {
+                    partitions.settle_file(file);
+                }
+                drop(guard);
+            });
+        }
+        Some(again)
+    }
+
+    fn settle_file(&self, file: &SetAsideFile) {
+        let (image, index) = (self.cluster.metadata.image(), file.partition);
+        let name = TopicPartition { topic: topic_name(&image, file).into(), partition: index };
+        if self.logs.is_failed(&name) || self.awaits_deletion(file.topic_id) {
+            return;
+        }
+        let log = self.log_of(&image, PartitionKey { topic_id: file.topic_id, index });
+        let is_caught_up =
+            || self.partition_by_id(file.topic_id, index.get()).is_ok_and(|it| it.is_caught_up());
+        match self.logs.settle_set_aside(file, log.as_deref(), is_caught_up) {
+            Ok(None) => {}
+            Ok(Some(offsets)) => tracing::warn!(
+                "Set aside offsets {} to {} of {name}: their records may have been committed, and the leader has not \
+                 returned them. See `chronik set-aside list`",
+                offsets.start,
+                offsets.end.get() - 1,
+            ),
+            Err(error) => tracing::warn!(
+                "Cannot compare the set-aside records of {name} with its log; will retry: {error}"
+            ),
+        }
+    }
+}
+
+/// Prepares the deletion of a replica that was removed while it was out of sync, and so may never have been compared
+/// with the leader of a recovery. Returns whether the log may be deleted.
+pub(super) fn keep_if_unverified(now: Now, log: &Log, state: Option<&PartitionImage>) -> bool {
+    !state.is_some_and(|state| predates_recovery(log, state))
+        || log
+            .set_aside(now, Offset::ZERO..log.log_end_offset(), || log.truncate_to(now, Offset::ZERO))
+            .inspect_err(|error| {
+                tracing::warn!("Keeping the removed replica of {}: {error}", log.topic_partition())
+            })
+            .is_ok()
+}
+
+fn topic_name(image: &MetadataImage, file: &SetAsideFile) -> String {
+    image.topic_by_id(file.topic_id).map_or_else(|| file.topic_id.to_string(), |topic| topic.name.to_string())
+}

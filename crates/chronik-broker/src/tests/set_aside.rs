@@ -1,0 +1,167 @@
+//! Which records a follower sets aside before it drops them, and the APIs for them.
+
+use chronik_disk::{Fault, FaultRule, Operation};
+use chronik_metadata::{
+    ConfigResource, DeleteTopic, RECOVERY_FORMAT, SetConfig, SetFormatVersion, UpdateIsr,
+};
+use chronik_protocol::messages as m;
+use chronik_types::{ErrorCode, NodeId, Offset};
+
+use super::followers::{
+    apply_response, as_stored, batch, diverging, empty_response, restart_with_hole, update_isr,
+};
+use super::holes::elect_uncleanly;
+use super::leadership::{INDEX, TOPIC, apply, elect_leader, three_brokers};
+use super::reassignment::remove_local_replica;
+use super::{Fixture, Task, code};
+use crate::partition::LeaderResponse;
+
+fn records(offsets: std::ops::Range<i64>) -> bytes::Bytes {
+    offsets.flat_map(|at| as_stored(batch("value"), at, 1)).collect()
+}
+
+/// A follower outside the ISR with six records of epoch 1. It knows that three are committed.
+fn follower(format: u32) -> Fixture {
+    let fixture = three_brokers();
+    apply(&fixture, vec![SetFormatVersion::new(format).into()]);
+    elect_leader(&fixture, 2);
+    apply_response(&fixture, LeaderResponse { records: records(0..6), ..empty_response(1, 0, 3) });
+    update_isr(&fixture, &[2, 3]);
+    fixture
+}
+
+fn recover(fixture: &Fixture) {
+    update_isr(fixture, &[2]);
+    elect_uncleanly(fixture, 3);
+    let mut recovered = UpdateIsr::new(TOPIC, INDEX, &[NodeId(3)], None);
+    recovered.has_recovered = true;
+    apply(fixture, vec![recovered.into()]);
+}
+
+/// Applies a response of the current leader, and returns the next fetch offset.
+fn respond(fixture: &Fixture, response: LeaderResponse) -> i64 {
+    let leader_epoch = fixture.partition("shared", 0).leader_epoch();
+    apply_response(fixture, LeaderResponse { leader_epoch, ..response }).0
+}
+
+fn list(fixture: &Fixture) -> Vec<m::list_set_aside_response::ListedFile> {
+    fixture.run(Task::Controller);
+    fixture.call::<_, m::ListSetAsideResponse>(0, &m::ListSetAsideRequest::default()).files
+}
+
+/// The offsets that are set aside once the follower is in the ISR again.
+fn settled(fixture: &Fixture) -> Vec<i64> {
+    update_isr(fixture, &[1, 2, 3]);
+    let files = list(fixture);
+    assert!(files.iter().all(|file| !file.is_pending));
+    files.iter().flat_map(|file| file.start_offset..file.end_offset).collect()
+}
+
+#[test]
+fn diverging_records_are_set_aside_only_if_they_may_have_been_committed() {
+    for (format, is_recovery, end, expected) in [
+        (RECOVERY_FORMAT, true, 4, vec![4, 5]),
+        (RECOVERY_FORMAT, false, 3, vec![]),
+        (RECOVERY_FORMAT, false, 1, vec![1, 2]),
+        (RECOVERY_FORMAT - 1, true, 1, vec![]),
+    ] {
+        let fixture = follower(format);
+        if is_recovery {
+            recover(&fixture);
+        } else {
+            elect_leader(&fixture, 3);
+        }
+        assert_eq!(respond(&fixture, diverging(0, 6, (1, end))), end);
+        assert_eq!(settled(&fixture.restart()), expected);
+    }
+}
+
+#[test]
+fn a_restart_of_the_log_sets_aside_all_but_the_expired_records() {
+    for start in [0, 4, 9] {
+        let fixture = follower(RECOVERY_FORMAT);
+        recover(&fixture);
+        let (error, log_start_offset) = (ErrorCode::OffsetOutOfRange, Offset(start));
+        assert_eq!(
+            respond(&fixture, LeaderResponse { error, log_start_offset, ..empty_response(0, 6, 0) }),
+            start
+        );
+        assert_eq!(settled(&fixture), (start..6).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn the_reset_of_a_compacted_log_sets_aside_what_may_diverge() {
+    for (common_epoch, first) in [(1, 2), (0, 0)] {
+        let fixture = follower(RECOVERY_FORMAT);
+        let topic = ConfigResource::Topic("shared".into());
+        apply(&fixture, vec![SetConfig::new(&topic, "cleanup.policy", Some("compact".to_owned())).into()]);
+        recover(&fixture);
+        assert_eq!(respond(&fixture, diverging(0, 6, (common_epoch, 2))), 0);
+        assert_eq!(settled(&fixture), (first..6).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn records_after_a_hole_stay_set_aside_unless_the_leader_returns_them() {
+    for end in [4, 6] {
+        let fixture = restart_with_hole(follower(RECOVERY_FORMAT), 1);
+        recover(&fixture);
+        let response = LeaderResponse { records: records(1..end), ..empty_response(0, 1, end) };
+        assert_eq!(respond(&fixture, response.clone()), 1);
+        assert!(list(&fixture)[0].is_pending);
+        assert_eq!(respond(&fixture, response), end);
+        assert_eq!(settled(&fixture), (end..6).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_full_disk_delays_the_truncation_and_the_records_go_with_their_topic() {
+    let fixture = follower(RECOVERY_FORMAT);
+    recover(&fixture);
+    fixture.disk.inject(FaultRule::once(Operation::Write, "set-aside", Fault::NoSpace));
+    assert_eq!(respond(&fixture, diverging(0, 6, (1, 4))), 6);
+    assert_eq!(respond(&fixture, diverging(0, 6, (1, 4))), 4);
+    assert_eq!(settled(&fixture), [4, 5]);
+    apply(&fixture, vec![DeleteTopic::new(TOPIC).into()]);
+    assert!(list(&fixture).is_empty());
+}
+
+#[test]
+fn a_file_is_read_and_discarded_only_under_its_own_topic() {
+    let fixture = follower(RECOVERY_FORMAT);
+    recover(&fixture);
+    respond(&fixture, diverging(0, 6, (1, 4)));
+    settled(&fixture);
+    let path = list(&fixture).remove(0).path;
+    let read = |topic: &str| -> m::ReadSetAsideResponse {
+        fixture.call(0, &m::ReadSetAsideRequest { topic: topic.into(), path: path.clone(), position: 0 })
+    };
+    let discard = |topic: &str, validate_only| {
+        let request = m::DiscardSetAsideRequest { topic: topic.into(), path: path.clone(), validate_only };
+        code(fixture.call::<_, m::DiscardSetAsideResponse>(0, &request).error_code)
+    };
+    assert_eq!([code(read("other").error_code), discard("other", false)], [ErrorCode::ResourceNotFound; 2]);
+    assert_eq!(discard("shared", true), ErrorCode::None);
+    assert_eq!(read("shared").batches, records(4..6));
+    assert_eq!(discard("shared", false), ErrorCode::None);
+    assert!(list(&fixture.restart()).is_empty());
+}
+
+#[test]
+fn a_replica_that_is_removed_before_it_has_caught_up_with_a_recovery_sets_its_log_aside() {
+    for (is_running, is_in_sync) in [(false, false), (true, false), (true, true)] {
+        let fixture = follower(RECOVERY_FORMAT);
+        if is_running {
+            fixture.broker.partitions.clean_up_stray_logs();
+        }
+        recover(&fixture);
+        if is_in_sync {
+            update_isr(&fixture, &[1, 2, 3]);
+        }
+        remove_local_replica(&fixture);
+        fixture.broker.partitions.clean_up_stray_logs();
+        let found = list(&fixture).pop().map(|it| (it.start_offset..it.end_offset, it.is_pending));
+        assert_eq!(found, (!is_in_sync).then_some((0..6, false)));
+    }
+}
