@@ -124,6 +124,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost {{ $value }} offsets of {{ $labels.topic }} that no other replica had"
           runbook: docs/troubleshooting.md#missing-records
+      - alert: RecordsSetAside
+        expr: chronik_log_set_aside_offsets > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has set aside {{ $value }} offsets of {{ $labels.topic }}-{{ $labels.partition }} that may have been committed"
+          runbook: docs/troubleshooting.md#set-aside
       - alert: DeadLettersWaiting
         expr: chronik_sharegroup_waiting_dead_letters > 0
         for: 2m

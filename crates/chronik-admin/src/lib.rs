@@ -32,6 +32,7 @@ mod released;
 mod remote_operation;
 mod remote_status;
 pub mod schemas;
+mod set_aside;
 mod share_member;
 mod snapshot;
 mod tables;
@@ -105,6 +106,7 @@ pub use remote_status::{
     BucketState, BucketStatus, DiskForecast, NodeUploads, RemoteError, RemoteHold, RemoteReport,
     RemoteStatus, RemoteSummary,
 };
+pub use set_aside::{SetAside, SetAsideFile, SetAsideReader};
 pub use share_member::{Acknowledgement, ShareMember};
 pub use snapshot::{Retention, Snapshot, TopicSettings};
 pub use tables::{

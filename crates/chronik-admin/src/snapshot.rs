@@ -19,6 +19,7 @@ use crate::links::mirror_links;
 use crate::offsets::{OffsetSpec, Offsets, local_starts, offsets_at};
 use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
 use crate::remote_status::RemoteStatus;
+use crate::set_aside::{SetAside, SetAsideFile};
 use crate::upgrade::Versions;
 
 /// A voter counts as inactive if the leader has had no contact with it for this many milliseconds. Active voters
@@ -68,6 +69,8 @@ pub struct Snapshot {
     pub remote: Option<RemoteStatus>,
     /// The records that nodes have lost permanently, if the caller has asked with [`Snapshot::find_losses`].
     pub losses: Vec<Finding>,
+    /// The records that the responding nodes have set aside.
+    pub set_aside: Vec<SetAsideFile>,
     /// The data format and the nodes' builds. Kafka has none.
     pub versions: Option<Versions>,
 }
@@ -140,6 +143,7 @@ impl Snapshot {
             quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
         let responding = disks.iter().filter(|(_, disks)| disks.is_ok()).map(|(node, _)| *node);
         let mut snapshot = Self {
+            set_aside: SetAside::fetch(client, responding.clone(), "", deadline).files,
             mirrors: mirror_links(client, responding, deadline),
             fenced,
             dedicated_controllers,

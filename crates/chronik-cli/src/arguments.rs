@@ -10,8 +10,8 @@ use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, 
 
 use crate::commands::{
     acl, apply, clients, completions, config, console, consume, dev, doctor, events, group, leader, link,
-    log, moves, node, produce, profile, quota, remote, replay, schema, status, table, topic, transaction,
-    upgrade, user,
+    log, moves, node, produce, profile, quota, remote, replay, schema, set_aside, status, table, topic,
+    transaction, upgrade, user,
 };
 use crate::kafka_flags;
 
@@ -158,6 +158,8 @@ pub(crate) enum Command {
     Transaction(transaction::Command),
     #[command(subcommand, alias = "leaders")]
     Leader(leader::Command),
+    #[command(subcommand)]
+    SetAside(set_aside::Command),
     #[command(hide = true, aliases = ["leader-election", "elect-leaders"])]
     Elect(leader::Arguments),
     #[command(subcommand, hide = true)]

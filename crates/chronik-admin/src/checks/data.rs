@@ -9,6 +9,7 @@ use super::disks::check_recreated;
 use super::scrape::labelled;
 use super::{Finding, Subject};
 use crate::http_port::get_from_others;
+use crate::set_aside::SetAsideFile;
 use crate::snapshot::Snapshot;
 use crate::text::abbreviated_list;
 
@@ -53,6 +54,26 @@ pub(super) fn check_missing(snapshot: &Snapshot) -> Vec<Finding> {
         Some(Finding::error(CHECK, sentence).advise(advice).about(Subject::Topic(first.topic.to_string())))
     });
     findings.collect()
+}
+
+/// Reports the records that are set aside, unless their replica may still get them back.
+pub(super) fn check_set_aside(snapshot: &Snapshot) -> Vec<Finding> {
+    let files: Vec<&SetAsideFile> = snapshot.set_aside.iter().filter(|file| !file.is_pending).collect();
+    let Some(first) = files.first() else { return Vec::new() };
+    let runs = files.chunk_by(|file, next| file.is_followed_by(next)).filter_map(|run| {
+        let SetAsideFile { topic, partition, node, start_offset, .. } = run.first()?;
+        let last = run.last()?.end_offset.saturating_sub(1);
+        Some(format!("offsets {start_offset} to {last} of {topic}-{partition} on node {node}"))
+    });
+    let sentence = format!(
+        "records that may have been committed are set aside, and consumers cannot read them: {}",
+        abbreviated_list(&runs.collect::<Vec<_>>())
+    );
+    let advice = format!(
+        "save them with 'chronik set-aside print {0}', then run 'chronik set-aside discard {0}'",
+        first.topic
+    );
+    vec![Finding::error(CHECK, sentence).advise(advice).about(Subject::Topic(first.topic.clone()))]
 }
 
 impl Snapshot {

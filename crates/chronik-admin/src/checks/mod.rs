@@ -113,6 +113,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         quorum::check,
         partitions::check_online,
         data::check_missing,
+        data::check_set_aside,
         partitions::check_writable,
         partitions::check_under_replicated,
         disks::check,

@@ -82,7 +82,7 @@ pub(super) fn keep_if_unverified(now: Now, log: &Log, state: Option<&PartitionIm
         || log
             .set_aside(now, Offset::ZERO..log.log_end_offset(), || log.truncate_to(now, Offset::ZERO))
             .inspect_err(|error| {
-                tracing::warn!("Keeping the removed replica of {}: {error}", log.topic_partition())
+                tracing::warn!("Keeping the removed replica of {}: {error}", log.topic_partition());
             })
             .is_ok()
 }

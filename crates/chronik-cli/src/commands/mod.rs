@@ -54,6 +54,7 @@ mod remote_request;
 mod remote_verify;
 pub(crate) mod replay;
 pub(crate) mod schema;
+pub(crate) mod set_aside;
 pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod topic;
@@ -115,6 +116,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Remote(command) => remote::run(session, command),
         Command::Replay(arguments) => replay::run(session, &arguments),
         Command::Schema(command) => schema::run(session, command),
+        Command::SetAside(command) => set_aside::run(session, command),
         Command::Upgrade(upgrade::Command::Finalize(arguments)) => upgrade::run(session, &arguments),
         Command::Version => {
             if session.is_json() {

@@ -1,5 +1,6 @@
 //! Partition metrics: `kafka_exporter`'s series, reported by each leader, and those of the local logs.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -142,6 +143,31 @@ const LOSS_FAMILIES: [LossFamily; 2] = [
     ),
 ];
 
+fn collect_set_aside(into: &mut Exposition<'_>, node: &NodeSources, limits: &SeriesLimits) -> fmt::Result {
+    let files = node.broker.partitions.set_aside_files();
+    let mut counts = BTreeMap::<_, u64>::new();
+    for (topic, file) in files.iter().filter(|(_, file)| !file.is_pending) {
+        let count = counts.entry((topic.as_str(), file.partition)).or_default();
+        *count = count.saturating_add(file.offsets.end.get().abs_diff(file.offsets.start.get()));
+    }
+    into.gauges(
+        "chronik_log_set_aside_offsets",
+        "Offsets whose records are set aside after a data loss.",
+        |sample| {
+            // The alert needs a series even if the others are turned off.
+            counts.iter().take(limits.partitions_max.max(1)).try_for_each(|(&(topic, partition), &count)| {
+                sample(&[("topic", topic), ("partition", &partition.to_string())], count)
+            })
+        },
+    )?;
+    let bytes = files.iter().map(|(_, file)| file.size_bytes).fold(0, u64::saturating_add);
+    into.gauge(
+        "chronik_log_set_aside_bytes",
+        "Bytes of the files with set-aside records, including pending ones.",
+        bytes,
+    )
+}
+
 fn collect_logs(
     into: &mut Exposition<'_>,
     node: &NodeSources,
@@ -166,6 +192,7 @@ fn collect_logs(
             })
         })?;
     }
+    collect_set_aside(into, node, limits)?;
     into.gauge("chronik_logs", "Partitions with a log on this node.", logs.len())?;
     into.gauge("chronik_log_count", "As chronik_logs.", logs.len())?;
     into.gauge(

@@ -1,0 +1,184 @@
+//! `set-aside`: lists, prints and discards the records that replicas have set aside.
+
+use chronik_admin::{Isolation, SetAside, SetAsideFile, SetAsideReader, counted};
+use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
+
+use crate::completion::{nodes, topics};
+use crate::confirm::{Confirmation, Plan};
+use crate::error::{CliError, Exit};
+use crate::output::{Table, bytes, note};
+use crate::session::Session;
+
+/// Recover or discard the records that replicas have set aside after a data loss.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the set-aside offsets of each replica.
+    #[command(
+        alias = "ls",
+        after_help = "Records are pending while their replica may still get them back from its leader. Fails if a node cannot \
+        be asked.\n\nExamples:\n  chronik set-aside list\n  chronik set-aside list orders --format json"
+    )]
+    List {
+        /// List only this topic.
+        #[arg(value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+        topic: Option<String>,
+        /// Ask only this node.
+        #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(nodes))]
+        node: Option<i32>,
+    },
+    /// Print set-aside records as the JSON that 'produce --format json' reads.
+    #[command(
+        after_help = "A record that several nodes have is printed once. Some records may never have been acknowledged, so \
+        their producers may have written them again.\n\nExamples:\n  chronik set-aside print orders > orders.json\n  chronik \
+        set-aside print orders -p 3 | chronik produce orders --format json"
+    )]
+    Print {
+        #[command(flatten)]
+        selection: Selection,
+        #[arg(
+            long,
+            value_name = "LEVEL",
+            help = "With read_uncommitted, also print undecided and aborted transactions [default: read_committed]"
+        )]
+        isolation_level: Option<Isolation>,
+    },
+    /// Delete set-aside records permanently.
+    #[command(
+        alias = "delete",
+        after_help = "Examples:\n  chronik set-aside discard orders --dry-run\n  chronik set-aside discard orders --yes"
+    )]
+    Discard {
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Selection {
+    /// Select the records of this topic.
+    #[arg(value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    topic: String,
+    /// Select only these partitions.
+    #[arg(short, long, alias = "partition", value_name = "N,…", value_delimiter = ',')]
+    partitions: Vec<i32>,
+    /// Select only this node, even if others are offline.
+    #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(nodes))]
+    node: Option<i32>,
+    /// Also select pending records, which the leader may still have.
+    #[arg(long)]
+    pending: bool,
+}
+
+impl Selection {
+    /// Fails unless all nodes have responded, or the selected one has files.
+    fn files(&self, session: &mut Session, verb: &str) -> Result<Vec<SetAsideFile>, CliError> {
+        let SetAside { mut files, mut missing } = session
+            .execute(|client, deadline| SetAside::list(client, Some(&self.topic), self.node, deadline))?;
+        if !missing.is_empty() {
+            if self.node.is_none() || files.is_empty() {
+                missing.extend(files.first().map(|_| "select a node with --node".to_owned()));
+                return Err(CliError::no_data(
+                    &format!("cannot {verb} the set-aside records of {}", self.topic),
+                    &missing,
+                ));
+            }
+            note(&format!("there may be further records: {}", missing.join("; ")));
+        }
+        files.retain(|file| self.partitions.is_empty() || self.partitions.contains(&file.partition));
+        if 0 < files.extract_if(.., |file| file.is_pending && !self.pending).count() {
+            note("pending records are left out; add --pending to include them");
+        } else if files.is_empty() {
+            note(&format!("no set-aside records of {} match", self.topic));
+        }
+        Ok(files)
+    }
+}
+
+pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliError> {
+    match command {
+        Command::List { topic, node } => list(session, topic.as_deref(), node),
+        Command::Print { selection, isolation_level } => {
+            print(session, &selection, isolation_level.unwrap_or_default())
+        }
+        Command::Discard { selection, confirmation } => discard(session, &selection, confirmation),
+    }
+}
+
+fn list(session: &mut Session, topic: Option<&str>, node: Option<i32>) -> Result<Exit, CliError> {
+    let found = session.execute(|client, deadline| SetAside::list(client, topic, node, deadline))?;
+    if session.is_json() {
+        session.output.json(&found)?;
+    } else if !found.files.is_empty() {
+        session.output.table(&table(&found.files))?;
+    } else if found.missing.is_empty() {
+        session.output.line("No records are set aside.")?;
+    }
+    finish(session, "cannot list all set-aside records", &found.missing)
+}
+
+fn print(session: &mut Session, selection: &Selection, isolation: Isolation) -> Result<Exit, CliError> {
+    let (files, timeout, mut problems) = (selection.files(session, "print")?, session.timeout(), Vec::new());
+    for files in files.chunk_by(|one, other| one.partition == other.partition) {
+        let mut reader =
+            session.execute(|client, _| SetAsideReader::new(client, files, isolation, timeout))?;
+        while let Some(records) = session.execute(|client, deadline| reader.read(client, deadline))? {
+            records.iter().try_for_each(|record| session.output.json(record))?;
+        }
+        let name = format!("{}-{}", selection.topic, files.first().map_or(0, |file| file.partition));
+        for (count, kind) in [(reader.aborted_count, "aborted"), (reader.undecided_count, "undecided")] {
+            if 0 < count {
+                session.output.remark(&format!(
+                    "{name}: left out {} of {kind} transactions; --isolation-level read_uncommitted prints all",
+                    counted(count, "record"),
+                ))?;
+            }
+        }
+        if 0 < reader.corrupt_bytes {
+            problems.push(format!("{} of {name} are corrupt, and were skipped", bytes(reader.corrupt_bytes)));
+        }
+    }
+    finish(session, "cannot print all set-aside records", &problems)
+}
+
+fn discard(
+    session: &mut Session,
+    selection: &Selection,
+    confirmation: Confirmation,
+) -> Result<Exit, CliError> {
+    let files = selection.files(session, "discard")?;
+    let Some(first) = files.first() else { return Confirmation::nothing_to_do(session) };
+    session.execute(|client, deadline| first.discard(client, true, deadline))?;
+    let plan = Plan { table: table(&files), changes: files, deletes: vec![selection.topic.clone()] };
+    confirmation.confirm_and_apply(session, &plan, |session| {
+        plan.changes
+            .iter()
+            .try_for_each(|file| session.execute(|client, deadline| file.discard(client, false, deadline)))
+    })
+}
+
+/// Fails after the output if that is incomplete.
+fn finish(session: &mut Session, operation: &str, problems: &[String]) -> Result<Exit, CliError> {
+    session.output.flush()?;
+    if problems.is_empty() { Ok(Exit::Success) } else { Err(CliError::no_data(operation, problems)) }
+}
+
+fn table(files: &[SetAsideFile]) -> Table {
+    let mut table =
+        Table::new(&["TOPIC", ">PARTITION", ">NODE", ">FIRST OFFSET", ">LAST OFFSET", ">SIZE", "STATE"]);
+    for file in files {
+        table.row([
+            file.topic.clone(),
+            file.partition.to_string(),
+            file.node.to_string(),
+            file.start_offset.to_string(),
+            file.end_offset.saturating_sub(1).to_string(),
+            bytes(file.size_bytes),
+            if file.is_pending { "pending" } else { "kept" }.to_owned(),
+        ]);
+    }
+    table
+}
