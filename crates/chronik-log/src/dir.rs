@@ -26,6 +26,7 @@ use crate::journal::{Journal, JournalEntry, JournalEntryKind};
 use crate::names;
 use crate::producer_state::limits::ProducerLimits;
 use crate::removal::RemovalQueue;
+use crate::set_aside::SetAside;
 use crate::stats::{LogCounters, add};
 use crate::synced_topics::SyncedTopics;
 use crate::tail_ring::MemoryBudget;
@@ -64,6 +65,7 @@ pub(crate) struct Shared {
     /// See [`LogDirs::set_waker`](crate::LogDirs::set_waker).
     pub(crate) dir_waker: OnceLock<Waker>,
     pub(crate) change_listeners: ChangeListeners,
+    pub(crate) set_aside: SetAside,
     pub(crate) placement: Placement,
     /// Held while a log's config is replaced.
     pub(crate) synced_topics: Mutex<SyncedTopics>,
@@ -95,6 +97,7 @@ impl Shared {
             scrub_waker: OnceLock::new(),
             dir_waker: OnceLock::new(),
             change_listeners: ChangeListeners::default(),
+            set_aside: SetAside::default(),
             placement,
             synced_topics: Mutex::default(),
             has_lost_records: AtomicBool::new(false),
