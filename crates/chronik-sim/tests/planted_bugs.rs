@@ -170,6 +170,9 @@ planted_bug_tests! {
     with [pipelining] {
         detects_overtaken_first_batches: ForgetRejectedBatches breaks Acknowledged "was acknowledged, but is missing";
     }
+    with [power_cuts] {
+        detects_truncation_of_surviving_records: TruncateSurvivors breaks Survivors;
+    }
     with [missing_files] {
         detects_empty_logs_that_replace_complete_ones: HideMissingFiles breaks MissingFiles "no replica reaches";
     }

@@ -85,7 +85,7 @@ pub(super) fn segments(disk: &SimDisk) -> Vec<PathBuf> {
     found
 }
 
-fn contents(disk: &SimDisk, path: &Path) -> Vec<u8> {
+pub(super) fn contents(disk: &SimDisk, path: &Path) -> Vec<u8> {
     let read = || {
         let file = disk.open(path, OpenMode::Read)?;
         let mut bytes = vec![0; usize::try_from(file.len_bytes()?).unwrap_or(0)];

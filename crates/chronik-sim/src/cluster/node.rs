@@ -262,6 +262,9 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     let now = node.clock.now();
     let (plan, effects) = (start.plan, start.effects);
     let mut config = broker_config(node.id, plan);
+    if start.bug == Some(PlantedBug::TruncateSurvivors) {
+        config.initial_format = chronik_metadata::RECOVERY_FORMAT - 1;
+    }
     if let Some(shares) = &plan.shares {
         shares.configure(&mut config, plan, start.bug);
     }

@@ -56,6 +56,8 @@ pub enum PlantedBug {
     HideUncleanShutdowns,
     /// A log that loses its files leaves no evidence that it had records.
     HideMissingFiles,
+    /// Elections compare no logs, and no records are set aside.
+    TruncateSurvivors,
     /// One sync of each log segment fails, although no fault was injected.
     FailLogSyncs,
     /// One sync of each metadata log segment fails, although no fault was injected.
@@ -321,11 +323,12 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 133] = [
+    pub const ALL: [Self; 134] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
         Self::HideMissingFiles,
+        Self::TruncateSurvivors,
         Self::FailLogSyncs,
         Self::FailMetadataSyncs,
         Self::RefuseLocks,

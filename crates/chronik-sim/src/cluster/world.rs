@@ -575,6 +575,14 @@ impl World {
                 ));
                 self.checkers.logs_recovered(node.id, &process.logs);
                 node.process = Some(process);
+                // Compaction and replaced disks remove records too.
+                if self.plan.cuts_power
+                    && !self.plan.is_compacted
+                    && self.plan.disk_count == 1
+                    && !node.was_killed
+                {
+                    self.checkers.record_survivors(node);
+                }
                 self.counts.registry.compacted_starts +=
                     u64::from(self.plan.registry.is_some() && has_compacted_schemas(node));
                 self.check_recovered_log(position);

@@ -14,6 +14,7 @@ mod registry;
 mod remote;
 mod replicas;
 mod shares;
+mod survivors;
 mod tables;
 mod transactions;
 mod values;
@@ -43,6 +44,8 @@ pub enum Rule {
     /// With `acks=all`, each is at its offset on the replicas, and a consumer receives it once. A topic disappears only
     /// if its deletion was requested.
     Acknowledged,
+    /// REPL-6: an acknowledged record that survives a power loss on any disk is served or set aside.
+    Survivors,
     /// C2: an offset always holds the same record.
     OneValue,
     /// C3: a producer's records appear once and in order.
@@ -184,8 +187,9 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 51] = [
         Self::Acknowledged,
+        Self::Survivors,
         Self::OneValue,
         Self::Order,
         Self::Skips,
@@ -240,6 +244,7 @@ impl Rule {
     fn ids(self) -> &'static str {
         match self {
             Self::Acknowledged => "C1 REPL-5",
+            Self::Survivors => "REPL-6",
             Self::OneValue => "C2",
             Self::Order => "C3",
             Self::Skips => "C6",
@@ -389,6 +394,7 @@ pub(super) struct Checkers {
     mirror_copies: BTreeMap<(TopicId, PartitionIndex, NodeId), (i64, NodeId)>,
     /// The double faults that were recognized.
     pub(super) double_faults: DoubleFaultCounts,
+    survivors: survivors::Survivors,
     lost: lost_records::LostRecords,
     watermarks: BTreeMap<(u64, PartitionKey, LeaderEpoch), (i64, i64)>,
     leaders: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), NodeId>,

@@ -132,21 +132,23 @@ impl Checkers {
         }
         let mut values = BTreeMap::new();
         for batch in &batches {
-            for (offset, value) in records(batch).into_iter().filter(|(offset, _)| begin <= *offset) {
+            for (offset, value) in values_in(&batch.bytes).into_iter().filter(|(offset, _)| begin <= *offset)
+            {
                 values.insert(offset, value);
             }
         }
+        self.final_survivors(nodes, key, &values);
         self.final_values(key, begin, &values);
     }
 }
 
 fn summary(batch: &Stored) -> (i64, usize, Vec<(i64, Value)>) {
-    (batch.base_offset, batch.bytes.len(), records(batch))
+    (batch.base_offset, batch.bytes.len(), values_in(&batch.bytes))
 }
 
-fn records(batch: &Stored) -> Vec<(i64, Value)> {
+pub(super) fn values_in(batch: &[u8]) -> Vec<(i64, Value)> {
     let mut values = Vec::new();
-    if let Ok(mut records) = RecordIter::new(&batch.bytes, INFLATED_BYTES_MAX) {
+    if let Ok(mut records) = RecordIter::new(batch, INFLATED_BYTES_MAX) {
         while let Ok(Some(record)) = records.next_record() {
             if let Some(value) = record.value.and_then(Value::decode) {
                 values.push((record.offset.get(), value));

@@ -1,0 +1,73 @@
+//! REPL-6: an acknowledged record that has survived a power loss on any disk is served or set aside.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use chronik_log::read_set_aside_batches;
+use chronik_protocol::records::BatchIter;
+use chronik_types::{NodeId, PartitionIndex};
+
+use super::replicas::values_in;
+use super::{Checkers, PartitionKey, Rule, Value};
+use crate::cluster::corruption::{contents, segments};
+use crate::cluster::effects::position;
+use crate::cluster::node::{DATA_DIR, Node};
+
+/// The acknowledged records that each node has recovered, by offset.
+pub(super) type Survivors = BTreeMap<PartitionKey, BTreeSet<(i64, Value, NodeId)>>;
+
+fn all_values(batches: &[u8]) -> Vec<(i64, Value)> {
+    BatchIter::new(batches).map_while(Result::ok).flat_map(|batch| values_in(batch.bytes)).collect()
+}
+
+impl Checkers {
+    /// Records the logs of a node that has started with only synced data.
+    pub(in crate::cluster) fn record_survivors(&mut self, node: &Node) {
+        let files = segments(&node.disk);
+        for log in node.process.iter().flat_map(|process| process.logs.logs()) {
+            let key =
+                PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
+            let Some(acknowledged) = self.acknowledged.get(&key) else { continue };
+            let own = files.iter().filter(|path| path.starts_with(log.path()));
+            let values = own.flat_map(|path| all_values(&contents(&node.disk, path)));
+            let survivors = values.filter(|(offset, value)| acknowledged.get(offset) == Some(value));
+            self.survivors
+                .entry(key)
+                .or_default()
+                .extend(survivors.map(|(offset, value)| (offset, value, node.id)));
+        }
+    }
+
+    /// Checks them against the final records of a partition.
+    pub(super) fn final_survivors(
+        &mut self,
+        nodes: &[Node],
+        key: PartitionKey,
+        served: &BTreeMap<i64, Value>,
+    ) {
+        let Some(survivors) = self.survivors.get(&key) else { return };
+        let read = |node: &Node| {
+            let batches = read_set_aside_batches(
+                &node.disk,
+                Path::new(DATA_DIR),
+                key.topic,
+                PartitionIndex(key.partition),
+            );
+            all_values(&batches.unwrap_or_default())
+        };
+        // A retry may have stored a record again at another offset.
+        let kept: BTreeSet<_> =
+            nodes.iter().flat_map(read).map(|(_, value)| value).chain(served.values().copied()).collect();
+        let lost = survivors.iter().find(|(offset, value, node)| {
+            self.deleted_before(key) <= *offset
+                && !kept.contains(value)
+                && !nodes[position(*node)].membership.is_gone()
+        });
+        if let Some((offset, value, node)) = lost {
+            let text = format!(
+                "{key} offset {offset}: {value:?} survived on node {node}, but is neither served nor set aside"
+            );
+            self.report(Rule::Survivors, text);
+        }
+    }
+}
