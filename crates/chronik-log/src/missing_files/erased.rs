@@ -2,7 +2,7 @@
 //!
 //! A range is erased if it has zeros in the place of a batch header, or if it has a broken header and is larger than any
 //! batch. A few flipped bits never are. The valid batches after the range become a segment of their own, and the first
-//! segment ends before it, like one that was shortened.
+//! segment ends before it, like one that was shortened. The invalid bytes are kept in files named `damaged-*`.
 
 use std::io;
 use std::ops::Range;
@@ -140,6 +140,14 @@ impl Log {
         if !segment.is_erased_at(location.position, batch_bytes_max).map_err(failed)? {
             return Ok(false);
         }
+        if self
+            .dir
+            .disk
+            .space(&self.dir.path)
+            .is_ok_and(|it| it.usable_bytes < before.size_bytes.saturating_sub(location.position))
+        {
+            return Err(failed(io::ErrorKind::StorageFull.into()));
+        }
         let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();
         let Some(snapshot) = snapshot() else { return Ok(false) };
@@ -147,6 +155,14 @@ impl Log {
         let Some((first, later)) = pieces.split_first() else { return Ok(false) };
         let path_of = |piece: &Piece| self.file_path(piece.base_offset, names::LOG);
         let temporary = |piece: &Piece| names::with_suffix(&path_of(piece), names::TMP);
+        let ends = later.iter().map(|it| it.bytes.start).chain([snapshot.size_bytes]);
+        for invalid in pieces.iter().zip(ends).map(|(it, end)| it.bytes.end..end).filter(|it| !it.is_empty())
+        {
+            let kept = self.path().join(format!("damaged-{}-{}", location.segment, invalid.start));
+            self.copy_range(Some(&*file), invalid, &kept).map_err(failed)?;
+            tracing::warn!(path = %kept.display(), "kept the unreadable bytes of a segment; this file may be deleted");
+        }
+        self.sync_partition_dir()?;
         let copied =
             later.iter().try_for_each(|it| self.copy_range(Some(&*file), it.bytes.clone(), &temporary(it)));
         if let Err(source) = copied {
