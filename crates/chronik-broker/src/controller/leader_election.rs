@@ -228,11 +228,18 @@ impl Controller {
             state.is_rebalancing = true;
             drop(state);
             let controller = Arc::clone(self);
+            let planned_at = image.applied_index();
             let done = move |outcome| {
                 if let Err(error) = outcome {
                     tracing::debug!("Preferred leader election failed; will retry: {error}");
                 }
-                controller.leader_election.0.lock().is_rebalancing = false;
+                let (cluster, mut state) = (&controller.cluster, controller.leader_election.0.lock());
+                state.is_rebalancing = false;
+                if cluster.metadata.image().applied_index() == planned_at {
+                    // The next step would pause the same partitions again.
+                    let retry_at = cluster.clock.now().monotonic.plus_ms(PREFERRED_LEADERS_MS);
+                    state.preferred_at = state.preferred_at.max(Some(retry_at));
+                }
             };
             self.elect_preferred(Arc::clone(&image), elections, Box::new(done));
         }

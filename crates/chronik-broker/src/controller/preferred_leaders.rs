@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_metadata::{
-    Command, MetadataImage, PartitionImage, ProposeError, RECOVERY_FORMAT, SetPartitionLeader,
+    Command, MetadataImage, PartitionImage, ProposeError, RECOVERY_FORMAT, Roles, SetPartitionLeader,
 };
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -101,8 +101,12 @@ impl Controller {
         };
         let controller = Arc::clone(self);
         let done = move |_, response: Option<ElectLeadersResponse>| {
-            // A node that connects as an ordinary principal may lack the ACL.
-            if response.is_some_and(|it| it.error_code == ErrorCode::ClusterAuthorizationFailed.code()) {
+            // A node that connects as an ordinary principal may lack the ACL, and a controller-only node may have no
+            // access to the brokers' listener at all.
+            let is_controller_only = controller.cluster.roles() == Roles::Controller;
+            if response.map_or(is_controller_only, |it| {
+                it.error_code == ErrorCode::ClusterAuthorizationFailed.code()
+            }) {
                 controller.pause_and_elect(round, elections);
             } else {
                 round.finish_part(Ok(()));
