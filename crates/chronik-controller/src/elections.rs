@@ -244,7 +244,8 @@ pub fn preferred_elections<'a>(
     let live: BTreeSet<NodeId> =
         image.active_brokers().map(|broker| broker.id).filter(|node| may_return(*node)).collect();
     let elections = displaced.filter_map(move |(topic, index, state)| {
-        let preferred = state.replicas.first().filter(|node| live.contains(node))?;
+        let preferred =
+            state.replicas.first().filter(|node| live.contains(node) && !state.rebooted.contains(node))?;
         let election = SetPartitionLeader::new(topic.id, index, Some(*preferred));
         Some(SetPartitionLeader { partition_epoch: Some(state.partition_epoch.get()), ..election })
     });

@@ -135,7 +135,7 @@ impl ReportDeadlines {
     pub fn update(&mut self, image: &MetadataImage, now: MonotonicMs) -> BTreeSet<PartitionKey> {
         let reported = image.leaderless().filter(|(_, _, state)| !state.reports.is_empty());
         let deadlines = reported.map(|(topic, index, state)| {
-            let has_base = state.isr.iter().any(|base| state.report_of(*base).is_some());
+            let has_base = state.isr.iter().chain(&*state.elr).any(|base| state.report_of(*base).is_some());
             let wait = (PartitionKey { topic_id: topic.id, index }, state.leader_epoch, has_base);
             (wait, self.deadlines.get(&wait).copied().unwrap_or(now.plus_ms(REPORT_WAIT_MS)))
         });

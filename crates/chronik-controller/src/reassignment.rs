@@ -267,7 +267,8 @@ pub fn complete_reassignment(
     };
     let is_led_by_another = state.leader.is_some_and(|leader| !moving.target.contains(&leader));
     if is_led_by_another {
-        let next = isr.iter().copied().find(|node| active.contains(node))?;
+        let next =
+            isr.iter().copied().find(|node| active.contains(node) && !state.rebooted.contains(node))?;
         let mut command = SetPartitionLeader::new(topic_id, index, Some(next));
         command.partition_epoch = Some(state.partition_epoch.get());
         commands.push(command.into());

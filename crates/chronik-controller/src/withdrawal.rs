@@ -84,7 +84,9 @@ impl Withdrawal<'_> {
         min_insync: usize,
         failover: &mut Failover,
     ) -> bool {
-        let remains = |node: &NodeId| state.isr.contains(node) && others.contains(node);
+        let remains = |node: &NodeId| {
+            state.isr.contains(node) && others.contains(node) && !state.rebooted.contains(node)
+        };
         let isr: Vec<NodeId> = state.replicas.iter().copied().filter(remains).collect();
         let (mut epoch, is_incomplete) =
             (state.partition_epoch, self.incomplete.contains(&(topic_id, index)));

@@ -29,6 +29,8 @@ struct State {
     /// Whether the file may have other topics.
     is_outdated: bool,
     is_writing: bool,
+    /// The broker epoch of the last write, and whether all logs could be synced then.
+    written_under: Option<(BrokerEpoch, bool)>,
     next_write_at: MonotonicMs,
 }
 
@@ -62,12 +64,18 @@ impl Controller {
     pub(super) fn record_synced_topics(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
         let image = self.cluster.metadata.image();
         let epoch = self.cluster.epoch_in(&image).filter(|_| RECOVERY_FORMAT <= image.format_version())?;
+        let logs = &self.partitions.logs;
+        let is_in_use = !self.synced_topics.0.lock().configured.is_empty();
+        let can_sync = is_in_use && logs.failed().is_empty() && logs.dirs().offline().is_empty();
         let (mut state, again) = (self.synced_topics.0.lock(), now.monotonic.plus_ms(WRITE_INTERVAL_MS));
+        state.is_outdated |= is_in_use && state.written_under != Some((epoch, can_sync));
         if state.is_writing || !state.is_outdated || now.monotonic < state.next_write_at {
             return (state.is_writing || state.is_outdated).then_some(again);
         }
         (state.is_writing, state.is_outdated, state.next_write_at) = (true, false, again);
-        let topics = state.configured.iter().copied().take(SYNCED_TOPICS_MAX).collect();
+        state.written_under = Some((epoch, can_sync));
+        let topics =
+            state.configured.iter().copied().take(if can_sync { SYNCED_TOPICS_MAX } else { 0 }).collect();
         drop(state);
         let controller = Arc::clone(self);
         self.partitions.logs.offload(move || {
@@ -81,12 +89,8 @@ impl Controller {
 
     /// Returns false if it has to be repeated.
     fn write_synced_topics(&self, epoch: BrokerEpoch, topics: &BTreeSet<TopicId>) -> bool {
-        let (logs, none) = (&self.partitions.logs, BTreeSet::new());
-        // Such logs cannot be synced.
-        let topics =
-            if logs.failed().is_empty() && logs.dirs().offline().is_empty() { topics } else { &none };
         let persist = || self.restart_state.registration_file.set_synced_topics(epoch, topics).is_ok();
-        logs.set_synced_topics(topics, persist).unwrap_or(false)
+        self.partitions.logs.set_synced_topics(topics, persist).unwrap_or(false)
     }
 
     /// The command that precedes a registration after a reboot, if the previous process has listed undamaged topics.

@@ -299,7 +299,10 @@ fn single_rebooted_member_leads_after_the_wait() {
     world.restart(&[1], Synced);
     world.report(1, "0");
     assert_eq!([0, REPORT_WAIT_MS].map(|ms| world.elect_after(ms)), [None, Some(1)]);
-    assert_eq!((world.state().rebooted.len(), world.state().recovery_epoch), (0, None));
+    assert_eq!(
+        (world.state().rebooted.len(), world.state().recovery_epoch),
+        (0, Some(world.state().leader_epoch))
+    );
 }
 
 #[test]
@@ -311,6 +314,14 @@ fn rebooted_member_is_trusted_again_once_it_has_rejoined_the_isr() {
     assert!(world.apply(vec![UpdateIsr::new(KEY.topic_id, KEY.index, &[1, 2].map(NodeId), None).into()]));
     world.stop(1);
     assert_eq!(world.elect_after(0), Some(2));
+}
+
+#[test]
+fn rebooted_member_is_compared_if_the_others_leave_later() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.restart(&[1], Synced);
+    world.restart(&[2, 3], PowerLoss);
+    assert_eq!(world.elect(["0", "00", ""]), Some(2));
 }
 
 #[test]

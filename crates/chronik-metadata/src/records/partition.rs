@@ -506,10 +506,10 @@ impl Draft<'_> {
                 partition.recovery_count = partition.recovery_count.wrapping_add(1);
             }
             if partition.leader_epoch != leader_epoch {
-                partition.reports = Arc::default();
-                if has_recovery_epochs && partition.is_recovering && partition.leader.is_some() {
+                if has_recovery_epochs && partition.may_leader_lack_records() {
                     partition.recovery_epoch = Some(partition.leader_epoch);
                 }
+                partition.reports = Arc::default();
             }
             partition.retain_rebooted(|new, node| {
                 new.leader != Some(*node) && (new.isr.contains(node) || new.elr.contains(node))
@@ -554,6 +554,11 @@ fn lose_replica(partition: &mut PartitionImage, node: NodeId, emptied: Option<Br
             partition.is_recovering = true;
         }
     }
+    // The replica that has left may have more than a last member that has rebooted.
+    let is_last_rebooted = partition.elr.is_empty()
+        && partition.isr.len() == 1
+        && partition.rebooted.iter().any(|it| partition.isr.contains(it));
+    partition.is_recovering |= changed && is_last_rebooted;
     Some(end_leadership(partition, node)? || changed)
 }
 

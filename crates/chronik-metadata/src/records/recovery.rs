@@ -125,6 +125,14 @@ impl PartitionImage {
         self.reports.iter().find(|report| report.broker_id == node.get())
     }
 
+    /// Whether the leader that was just elected is recovering, or has rebooted and was compared with no other member.
+    pub(super) fn may_leader_lack_records(&self) -> bool {
+        let compared = self.rebooted.iter().filter(|node| self.report_of(**node).is_some());
+        self.leader.is_some_and(|leader| {
+            self.is_recovering || self.rebooted.contains(&leader) && compared.count() < 2
+        })
+    }
+
     pub(super) fn retain_rebooted(&mut self, stays: impl Fn(&Self, &NodeId) -> bool) {
         if !self.rebooted.is_empty() {
             self.rebooted = self.rebooted.iter().copied().filter(|node| stays(self, node)).collect();
