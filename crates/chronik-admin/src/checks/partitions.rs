@@ -23,7 +23,30 @@ pub(super) fn check_online(snapshot: &Snapshot) -> Vec<Finding> {
     };
     let lost = partitions(snapshot, |_, partition| partition.leader.is_none() && is_lost(partition));
     let offline = partitions(snapshot, |_, partition| partition.leader.is_none() && !is_lost(partition));
-    report_lost(snapshot, &lost).into_iter().chain(report_offline(&offline)).collect()
+    let (waiting, offline): (Vec<_>, Vec<_>) = offline.into_iter().partition(|name| {
+        let is_online =
+            |it: &Partition, node: &i32| snapshot.layout.has_node(*node) && !it.offline.contains(node);
+        snapshot.layout.partition(name).is_some_and(|it| it.in_sync.iter().any(|node| is_online(it, node)))
+    });
+    [report_lost(snapshot, &lost), report_offline(&offline), report_waiting(&waiting)]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// Reports partitions without a leader although an in-sync replica is online.
+fn report_waiting(waiting: &[TopicPartition]) -> Option<Finding> {
+    let sentence = match waiting {
+        [] => return None,
+        [one] => format!("{one} is offline until its election ends"),
+        several => format!(
+            "{} partitions are offline until their elections end: {}",
+            several.len(),
+            abbreviated_list(several)
+        ),
+    };
+    let advice = "start all replicas: after a power loss, an election waits up to 30 s to compare their logs";
+    Some(Finding::error(CHECK, sentence).advise(advice).about(first(waiting)))
 }
 
 /// Reports partitions whose last in-sync replica runs without its log.

@@ -102,6 +102,13 @@ fn missing_log_of_the_last_in_sync_replica_is_named_with_both_remedies() {
 }
 
 #[test]
+fn election_that_waits_for_logs_is_named() {
+    let mut snapshot = cluster(&[1, 2, 3], &["orders 2 1,2,3/"]);
+    snapshot.layout.topics.get_mut("orders").unwrap().partitions[0].in_sync = vec![1];
+    assert_eq!(sentences(&snapshot), ["orders-0 is offline until its election ends"]);
+}
+
+#[test]
 fn node_whose_only_directory_has_failed_is_not_ready() {
     let mut snapshot = cluster(&[1, 2, 3], &[]);
     let dirs = vec![crate::LogDirUsage { is_offline: true, ..crate::LogDirUsage::default() }];

@@ -89,9 +89,15 @@ impl Selection {
             note(&format!("there may be further records: {}", missing.join("; ")));
         }
         files.retain(|file| self.partitions.is_empty() || self.partitions.contains(&file.partition));
-        if 0 < files.extract_if(.., |file| file.is_pending && !self.pending).count() {
-            note("pending records are left out; add --pending to include them");
-        } else if files.is_empty() {
+        // They may be kept a moment later, and would then be discarded without having been printed.
+        if !self.pending && files.iter().any(|file| file.is_pending) {
+            return Err(CliError::no_data(
+                &format!("cannot {verb} the set-aside records of {}", self.topic),
+                &["some are still pending; wait until their replica has caught up, or add --pending"
+                    .to_owned()],
+            ));
+        }
+        if files.is_empty() {
             note(&format!("no set-aside records of {} match", self.topic));
         }
         Ok(files)
@@ -115,7 +121,9 @@ fn list(session: &mut Session, topic: Option<&str>, node: Option<i32>) -> Result
     } else if !found.files.is_empty() {
         session.output.table(&table(&found.files))?;
     } else if found.missing.is_empty() {
-        session.output.line("No records are set aside.")?;
+        session.output.line(&node.map_or("No records are set aside.".to_owned(), |it| {
+            format!("No records are set aside on node {it}.")
+        }))?;
     }
     finish(session, "cannot list all set-aside records", &found.missing)
 }
