@@ -92,6 +92,13 @@ impl Checkers {
                 .is_some_and(|name| self.lost.partitions.contains(&(name.clone(), key.partition)))
     }
 
+    /// Whether a partition of this topic has had a leader that may have lacked records.
+    pub(in crate::cluster) fn has_recovered(&self, topic: &str) -> bool {
+        self.partitions.iter().any(|((id, _, _), state)| {
+            state.recovery_epoch.is_some() && self.names.get(id).is_some_and(|name| name == topic)
+        })
+    }
+
     /// Whether any partition that transactions write to has lost records.
     pub(in crate::cluster) fn has_lost_output(&self) -> bool {
         self.lost.partitions.iter().any(|(name, _)| name == OUTPUT_TOPIC)

@@ -514,8 +514,11 @@ impl Transactor {
         self.retry_at_ms = context.now_ms + 10 + context.rng.below(60);
         self.failures += 1;
         self.routing.invalidate();
-        // As in Kafka, this is the error of a fenced producer if the fencing has used up the epochs.
-        let is_replaced = error == ErrorCode::InvalidProducerIdMapping && self.old_producer_id.is_some();
+        // As in Kafka, this is the error of a fenced producer if the fencing has used up the epochs. The first
+        // fencing after a recovery of the coordinators does that too.
+        let is_replaced = error == ErrorCode::InvalidProducerIdMapping
+            && (self.old_producer_id.is_some()
+                || self.id == 0 && context.checkers.has_recovered(chronik_controller::TRANSACTIONS_TOPIC));
         match if is_replaced { ErrorCode::ProducerFenced } else { error } {
             // Retriable errors.
             ErrorCode::NetworkException
