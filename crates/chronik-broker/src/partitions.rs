@@ -372,7 +372,7 @@ impl Partitions {
                 continue;
             }
             if let Some(topic) = owner.filter(|topic| reassigned.contains(&(topic.id, name.partition)))
-                && set_aside::keep_if_unverified(now, &log, state.map(Arc::as_ref))
+                && set_aside::keep_if_unverified(now, &image, &log, state.map(Arc::as_ref))
             {
                 self.delete_log(now, topic.id, name);
                 continue;

@@ -142,8 +142,11 @@ impl Partitions {
         if is_image_current && !is_back() && self.get(key.0, key.1).is_none() {
             let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
             let node = self.cluster.node_id();
-            let lagging =
-                change.old.as_deref().filter(|old| !old.isr.contains(&node) && !old.is_copying(node));
+            // During a recovery, even a replica in its initial sync may have the only copy of a record.
+            let lagging = change
+                .old
+                .as_deref()
+                .filter(|old| !old.isr.contains(&node) && (old.is_recovering || !old.is_copying(node)));
             self.unlock_and_delete(changing, now, change.topic_id, &name, lagging.and(Some(&*change.new)));
         }
     }
@@ -161,7 +164,7 @@ impl Partitions {
         self.removal_queue.state.lock().deleting = Some(name.clone());
         drop(changing);
         let log = self.logs.get(name).filter(|log| log.topic_id() == topic_id);
-        if log.is_none_or(|log| keep_if_unverified(now, &log, lagging)) {
+        if log.is_none_or(|log| keep_if_unverified(now, &self.cluster.metadata.image(), &log, lagging)) {
             self.delete_log(now, topic_id, name);
         }
         self.removal_queue.state.lock().deleting = None;

@@ -77,8 +77,14 @@ impl Partitions {
 
 /// Prepares the deletion of a replica that was removed while it was out of sync, and so may never have been compared
 /// with the leader of a recovery. Returns whether the log may be deleted.
-pub(super) fn keep_if_unverified(now: Now, log: &Log, state: Option<&PartitionImage>) -> bool {
-    !state.is_some_and(|state| predates_recovery(log, state))
+pub(super) fn keep_if_unverified(
+    now: Now,
+    image: &MetadataImage,
+    log: &Log,
+    state: Option<&PartitionImage>,
+) -> bool {
+    image.format_version() < chronik_metadata::RECOVERY_FORMAT
+        || !state.is_some_and(|state| state.is_recovering || predates_recovery(log, state))
         || log
             .set_aside(now, Offset::ZERO..log.log_end_offset(), || log.truncate_to(now, Offset::ZERO))
             .inspect_err(|error| {

@@ -2,7 +2,8 @@
 
 use chronik_disk::{Fault, FaultRule, Operation};
 use chronik_metadata::{
-    ConfigResource, DeleteTopic, RECOVERY_FORMAT, SetConfig, SetFormatVersion, UpdateIsr,
+    ConfigResource, DeleteTopic, RECOVERY_FORMAT, RegisterBroker, SetConfig, SetFormatVersion, SetReplicas,
+    UpdateIsr,
 };
 use chronik_protocol::messages as m;
 use chronik_types::{ErrorCode, NodeId, Offset};
@@ -146,6 +147,20 @@ fn a_file_is_read_and_discarded_only_under_its_own_topic() {
     assert_eq!(read("shared").batches, records(4..6));
     assert_eq!(discard("shared", false), ErrorCode::None);
     assert!(list(&fixture.restart()).is_empty());
+}
+
+#[test]
+fn a_replica_that_is_removed_before_the_election_of_a_recovery_sets_its_log_aside() {
+    let fixture = follower(RECOVERY_FORMAT);
+    fixture.broker.partitions.clean_up_stray_logs();
+    update_isr(&fixture, &[2]);
+    let endpoints = fixture.image().broker(NodeId(2)).unwrap().endpoints.clone();
+    let rebooted =
+        RegisterBroker { previous_broker_epoch: Some(-1), ..RegisterBroker::new(NodeId(2), 99, endpoints) };
+    apply(&fixture, vec![rebooted.into()]);
+    let epoch = fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().partition_epoch;
+    apply(&fixture, vec![SetReplicas::new(TOPIC, INDEX, epoch, &[2, 3].map(NodeId), None).into()]);
+    assert_eq!(list(&fixture).pop().map(|it| it.start_offset..it.end_offset), Some(0..6));
 }
 
 #[test]
