@@ -43,6 +43,7 @@ CORE = [f"chronik-{name}" for name in ("protocol", "raft", "metadata", "assignme
 WITH_OPENSSL = ("chronik-net", "chronik-tls")
 PLANTED_BUGS = "planted_bugs"
 FUZZ_TARGET = "fuzz::mutated_schemas_and_payloads_break_no_rule"
+FULL_ELECTION_MODEL = "rules_hold_within_full_bounds"
 FULL_SIZE = {"CHRONIK_EVERY_CASE": "1", "CHRONIK_SIMULATION_SEEDS": "2000", "CHRONIK_SIM_SEEDS": "3000"}
 
 
@@ -90,7 +91,8 @@ def test_crate_passes(targets: list[Target], crate: str) -> None:
 
 @pytest.mark.needs("kafka")
 def test_ignored_tests_pass(targets: list[Target]) -> None:
-    assert sum(it.count_passed("--ignored") for it in targets if it.name != PLANTED_BUGS) > 0
+    arguments = ("--ignored", "--skip", FULL_ELECTION_MODEL)
+    assert sum(it.count_passed(*arguments) for it in targets if it.name != PLANTED_BUGS) > 0
 
 
 @pytest.mark.full
@@ -107,6 +109,14 @@ def test_table_levels_off_in_ten_thousand_commits(targets: list[Target]) -> None
     target = next(it for it in targets if (it.crate.name, it.name) == ("chronik-table", "tables"))
     variables = target.variables | {"CHRONIK_TABLE_COMMITS": "10000"}
     assert replace(target, variables=variables).count_passed("files_metadata_and_requests_level_off") == 1
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.rust_targets("--package=chronik-controller", "--test=election_model")
+def test_election_rules_hold_within_full_bounds(targets: list[Target]) -> None:
+    target = next(it for it in targets if (it.crate.name, it.name) == ("chronik-controller", "election_model"))
+    assert target.count_passed("--ignored", "--exact", FULL_ELECTION_MODEL) == 1
 
 
 @pytest.mark.long
