@@ -83,43 +83,21 @@ impl Comparison<'_> {
             let lost_count =
                 log.gaps.iter().map(|gap| i128::from(gap.end_offset) - i128::from(gap.start_offset));
             let emptied_at = self.image.broker(*node).and_then(|broker| broker.emptied_at);
-            (
-                Reverse((last_epoch(log), log.end_offset)),
-                lost_count.sum::<i128>(),
-                Some(*node) != base,
-                emptied_at,
-            )
+            (Reverse(log.rank()), lost_count.sum::<i128>(), Some(*node) != base, emptied_at)
         });
         best.map(|(node, _)| node)
     }
 }
 
-/// The offset of the last record. A log that has lost its last segment ends later.
-fn last_offset(log: &LogReport) -> Option<i64> {
-    let trailing = log.gaps.last().filter(|gap| log.end_offset <= gap.end_offset);
-    let end = trailing.map_or(log.end_offset, |gap| gap.start_offset);
-    end.checked_sub(1).filter(|last| log.start_offset <= *last)
-}
-
-fn epoch_at(log: &LogReport, offset: i64) -> Option<i32> {
-    log.epochs.iter().rfind(|it| it.start_offset <= offset).map(|it| it.epoch)
-}
-
-/// The epoch of the last record, also if retention has deleted it.
-fn last_epoch(log: &LogReport) -> Option<i32> {
-    let is_expired = 0 < log.end_offset && log.gaps.is_empty();
-    epoch_at(log, last_offset(log).or(is_expired.then_some(log.end_offset))?)
-}
-
 /// Whether `log` has each record of `base`, or has deleted it on purpose.
 fn contains(log: &LogReport, base: &LogReport) -> bool {
-    let agrees_at = |last| last < log.start_offset || epoch_at(log, last) == epoch_at(base, last);
+    let agrees_at = |last| last < log.start_offset || log.epoch_at(last) == base.epoch_at(last);
     let is_lost_in_base = |gap: &LogGap| {
         let (start, end) = (gap.start_offset.max(base.start_offset), gap.end_offset.min(base.end_offset));
         end <= start || base.gaps.iter().any(|it| it.start_offset <= start && end <= it.end_offset)
     };
     base.end_offset <= log.end_offset
-        && last_offset(base).is_none_or(agrees_at)
+        && base.last_offset().is_none_or(agrees_at)
         && log.gaps.iter().all(is_lost_in_base)
 }
 

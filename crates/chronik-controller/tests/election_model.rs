@@ -229,7 +229,8 @@ impl Model {
             if reported >> j & 1 == 1 && !self.has(Variant::ReportWithoutSync) {
                 replica.sync();
             }
-            rebooted_report_count += reported >> j & u8::from(replica.is_rebooted);
+            let is_compared = replica.is_rebooted && replica.log <= winner.log;
+            rebooted_report_count += reported >> i & reported >> j & u8::from(is_compared);
             if winner.role == Out {
                 (replica.role, replica.is_rebooted) = (Out, false);
             } else if winner.role == Elr && replica.role == Isr {
@@ -334,10 +335,9 @@ impl Model {
         }
         // `offsets_at_risk`. The product otherwise sets aside the records below its high watermark. That can lag by
         // any amount, so the model assumes the worst case, zero.
-        let predates_recovery = contains(state.before_recovery, last(replica.log));
         // A truncation can take several rounds (KIP-279), each with its own decision.
         for log in prefixes(replica.log).skip(1).filter(|log| contains(*log, replica.log & leader)) {
-            let is_lost = !predates_recovery && !contains(log, replica.log & state.committed);
+            let is_lost = !contains(log | state.before_recovery, replica.log & state.committed);
             step("truncates", is_lost.then_some(Property::Kept), &|next| {
                 (next.replicas[i].log, next.replicas[i].synced) = (log, replica.synced & log);
                 if self.has(Undo) && replica.before_truncation == 0 {
@@ -441,10 +441,9 @@ fn rules_hold_within_full_bounds() {
         assert_eq!(search(3, min_isr, &[Flush, Unclean]), None);
         assert_eq!(search(2, min_isr, &[Toggle, Unclean]), None);
         assert_eq!(search(2, min_isr, &[Undo, Unclean]), None);
-        assert_eq!(search(2, min_isr, &[Flush, Undo]), None);
+        assert_eq!(search(2, min_isr, &[Flush, Undo, Unclean]), None);
+        assert_eq!(search(3, min_isr, &[Flush, VolatileCache]), None);
     }
-    // A rebooted member must not get back a record that a recovery has lost, so truncations must be synced.
-    assert_eq!(search(2, 1, &[Flush, Undo, Unclean]), Some(Property::Kept));
 }
 
 #[test]
@@ -467,8 +466,7 @@ fn trust_in_the_current_flush_setting_can_lose_a_committed_record() {
     assert_eq!(search(1, 2, &[Toggle, Variant::TrustCurrentSetting]), Some(Property::Safe));
 }
 
-/// A known limit of the rules, which ADR 94 describes.
 #[test]
-fn volatile_cache_can_cost_a_record_that_another_replica_has() {
-    assert_eq!(search(1, 2, &[Flush, VolatileCache]), Some(Property::Kept));
+fn volatile_cache_costs_no_record_that_another_replica_has() {
+    assert_eq!(search(1, 2, &[Flush, VolatileCache]), None);
 }

@@ -306,6 +306,19 @@ fn single_rebooted_member_leads_after_the_wait() {
 }
 
 #[test]
+fn rebooted_member_gets_a_recovery_epoch_if_a_better_one_is_fenced_after_its_report() {
+    for (other, is_recovery) in [("0", false), ("00", true)] {
+        let mut world = World::new(&[1, 2]);
+        world.restart(&[1, 2], Synced);
+        world.report(1, "0");
+        world.report(2, other);
+        world.stop(2);
+        assert_eq!([0, REPORT_WAIT_MS].map(|ms| world.elect_after(ms)), [None, Some(1)]);
+        assert_eq!(world.state().recovery_epoch.is_some(), is_recovery);
+    }
+}
+
+#[test]
 fn rebooted_member_is_trusted_again_once_it_has_rejoined_the_isr() {
     let mut world = World::new(&[1, 2]);
     world.restart(&[2], Synced);

@@ -46,6 +46,27 @@ pub struct LogReport {
     pub gaps: Vec<LogGap>,
 }
 
+impl LogReport {
+    /// The offset of the last record. A log that has lost its last segment ends later.
+    pub fn last_offset(&self) -> Option<i64> {
+        let trailing = self.gaps.last().filter(|gap| self.end_offset <= gap.end_offset);
+        let end = trailing.map_or(self.end_offset, |gap| gap.start_offset);
+        end.checked_sub(1).filter(|last| self.start_offset <= *last)
+    }
+
+    /// The leader epoch of an offset.
+    pub fn epoch_at(&self, offset: i64) -> Option<i32> {
+        self.epochs.iter().rfind(|it| it.start_offset <= offset).map(|it| it.epoch)
+    }
+
+    /// Orders logs by the epoch of their last record, also if retention has deleted it, and then by their end offset.
+    pub fn rank(&self) -> (Option<i32>, i64) {
+        let is_expired = 0 < self.end_offset && self.gaps.is_empty();
+        let last = self.last_offset().or(is_expired.then_some(self.end_offset));
+        (last.and_then(|last| self.epoch_at(last)), self.end_offset)
+    }
+}
+
 /// Adds or replaces a replica's report. An outdated one is ignored, so that it does not fail the rest of its batch.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReportLog {
@@ -125,10 +146,13 @@ impl PartitionImage {
         self.reports.iter().find(|report| report.broker_id == node.get())
     }
 
-    /// Whether the leader that was just elected is recovering, or has rebooted and was compared with no other member.
+    /// Whether the leader that was just elected is recovering, or has rebooted and is not known to be as good as another
+    /// member. A better log loses the election if its broker has been fenced since its report.
     pub(super) fn may_leader_lack_records(&self) -> bool {
-        let compared = self.rebooted.iter().filter(|node| self.report_of(**node).is_some());
         self.leader.is_some_and(|leader| {
+            let own = self.report_of(leader).map(LogReport::rank);
+            let reports = self.rebooted.iter().filter_map(|node| self.report_of(*node));
+            let compared = reports.filter(|report| Some(report.rank()) <= own);
             self.is_recovering || self.rebooted.contains(&leader) && compared.count() < 2
         })
     }
