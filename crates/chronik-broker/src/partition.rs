@@ -53,7 +53,6 @@ pub(crate) use mirror::MirrorReset;
 pub(crate) use remote::{AdoptionError, remote_bounds};
 pub(crate) use replication::LeaderContext;
 pub(crate) use role::RoleChangeError;
-pub(crate) use set_aside::predates_recovery;
 pub(crate) use subscribers::{Reader, Slot, Subscriber, Subscription, Watcher};
 pub(crate) use transactions::{MarkerDone, TransactionEnd, marker_batch};
 pub(crate) use worklist::{Check, Worklists};
@@ -129,6 +128,8 @@ pub(crate) struct Partition {
     /// beyond the hole, and admit this replica to the ISR after it has truncated them.
     fetches_from_hole: AtomicBool,
     passed_holes: Mutex<Option<holes::PassedHoles>>,
+    /// The last leader epoch in which a leader has confirmed that this follower's log does not diverge.
+    matched_in: AtomicI32,
     /// The number of handovers that have paused appends. While it is positive and this broker leads, appends stay
     /// queued.
     holds_appends: AtomicUsize,
@@ -223,6 +224,7 @@ impl Partition {
             may_truncate: AtomicBool::new(false),
             fetches_from_hole: AtomicBool::new(false),
             passed_holes: Mutex::default(),
+            matched_in: AtomicI32::new(LeaderEpoch::NONE.get()),
             holds_appends: AtomicUsize::new(0),
             handover_count: AtomicUsize::new(0),
             is_disk_full: AtomicBool::new(false),

@@ -309,14 +309,16 @@ impl Partitions {
         self.removals.lock().deleted_topics.contains(&topic_id)
     }
 
+    /// Whether the log with this name belongs to this topic. It may already belong to a newer one.
+    fn owns_log(&self, topic_id: TopicId, name: &TopicPartition) -> bool {
+        self.logs.topic_id_of(name).is_none_or(|found| [topic_id, TopicId::ZERO].contains(&found))
+            && !self.logs.get(name).is_some_and(|log| log.is_unclaimed())
+    }
+
     fn delete_log(&self, now: Now, topic_id: TopicId, name: &TopicPartition) {
-        // The log may already belong to a newer topic with the same name.
-        let is_other =
-            self.logs.topic_id_of(name).is_some_and(|found| ![topic_id, TopicId::ZERO].contains(&found));
-        if is_other || self.logs.get(name).is_some_and(|log| log.is_unclaimed()) {
-            return;
-        }
-        if let Err(error) = self.logs.delete(now, name) {
+        if self.owns_log(topic_id, name)
+            && let Err(error) = self.logs.delete(now, name)
+        {
             let (topic, partition) = (&*name.topic, name.partition.get());
             tracing::error!(topic, partition, "cannot delete a log: {error}");
         }
@@ -371,10 +373,10 @@ impl Partitions {
             if state.is_some_and(|state| state.replicas.contains(&self.cluster.node_id())) {
                 continue;
             }
-            if let Some(topic) = owner.filter(|topic| reassigned.contains(&(topic.id, name.partition)))
-                && set_aside::keep_if_unverified(now, &image, &log, state.map(Arc::as_ref))
+            if let Some((topic, state)) = owner.zip(state)
+                && reassigned.contains(&(topic.id, name.partition))
             {
-                self.delete_log(now, topic.id, name);
+                self.remove_lagging_log(now, (topic.id, name), state, None);
                 continue;
             }
             if image.topic(&name.topic).is_none() && !deleted.contains(&log.topic_id()) {
@@ -416,11 +418,11 @@ impl Partitions {
             let image = self.cluster.metadata.image();
             // A log whose topic id is unknown is at most set aside.
             let state = topic_of_log(&image, &name, topic_id).and_then(|it| it.partition(name.partition));
-            if state.is_none_or(|state| state.replicas.contains(&self.cluster.node_id())) {
+            let Some(state) = state.filter(|state| !state.replicas.contains(&self.cluster.node_id())) else {
                 continue;
-            }
+            };
             if reassigned.contains(&(topic_id, name.partition)) {
-                self.delete_log(now, topic_id, &name);
+                self.remove_lagging_log(now, (topic_id, &name), state, None);
             } else {
                 self.set_aside(now, &name);
             }

@@ -106,11 +106,12 @@ impl Partition {
             offset <= theirs.end_offset && self.log.epoch_before(offset) == Some(theirs.leader_epoch)
         };
         let agrees_below = response.is_served() || response.diverging.is_some_and(is_common);
-        // Records that a leader has compacted away would look lost, so only a divergence counts for such a log.
-        let committed_end =
-            if is_compacted && response.diverging.is_none() { Offset::ZERO } else { self.high_watermark() };
         let from = if agrees_below { offset } else { end };
-        let at_risk = self.offsets_at_risk(from, committed_end, response.log_start_offset);
+        let at_risk = self.offsets_at_risk(
+            from,
+            is_compacted && response.diverging.is_none(),
+            response.log_start_offset,
+        );
         let truncated = self.log.set_aside(now, at_risk, || self.log.truncate_to(now, end));
         truncated.inspect_err(|_| self.log.report_missing_file())?;
         self.initial_sync.begin_if(restarts);
@@ -223,6 +224,7 @@ impl Partition {
                 Ok(0)
             }
             Step::Append => {
+                self.matched_in.store(response.leader_epoch.get(), Ordering::Relaxed);
                 if !response.records.is_empty() {
                     self.begin_with_batch(now, response.log_start_offset, &response.records)?;
                     let len_bytes = response.records.len() as u64;
@@ -263,7 +265,7 @@ impl Partition {
                     self.topic,
                     self.index,
                 );
-                let at_risk = self.offsets_at_risk(Offset::ZERO, self.high_watermark(), leader_start);
+                let at_risk = self.offsets_at_risk(Offset::ZERO, false, leader_start);
                 self.log.set_aside(now, at_risk, || self.restart_at(now, offset))?;
                 Ok(0)
             }

@@ -3,34 +3,36 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use chronik_log::Log;
-use chronik_metadata::{PartitionImage, RECOVERY_FORMAT};
-use chronik_types::Offset;
+use chronik_metadata::RECOVERY_FORMAT;
+use chronik_types::{LeaderEpoch, Offset};
 
 use super::Partition;
 
-/// Whether any of a log's records may have been committed although the leader lacks it. A log with a record of the
-/// recovery epoch or a later one has already been truncated to match the recovery's leader.
-pub(crate) fn predates_recovery(log: &Log, state: &PartitionImage) -> bool {
-    log.last_record_epoch() < state.recovery_epoch
-}
-
 impl Partition {
-    /// The offsets to set aside before the records from `from` on are dropped. `committed_end` is the high watermark, or
-    /// zero if the leader must have the committed records.
+    /// The offsets to set aside before the records from `from` on are dropped. `is_committed_safe` means that the
+    /// leader or the bucket has the committed records, unless this log predates a recovery.
     pub(super) fn offsets_at_risk(
         &self,
         from: Offset,
-        committed_end: Offset,
+        is_committed_safe: bool,
         leader_start: Offset,
     ) -> Range<Offset> {
         let image = self.services.metadata.image();
         // A link truncates a mirror's committed records on purpose.
         let is_mirror =
             image.topic_by_id(self.topic_id).is_some_and(|it| image.read_only_mirror(it).is_some());
-        let end = if self.state_in(&image).is_some_and(|state| predates_recovery(&self.log, state)) {
+        let recovery_epoch = self.state_in(&image).and_then(|state| state.recovery_epoch);
+        // Any record of an earlier epoch may have been committed.
+        let earlier = recovery_epoch
+            .and_then(|it| self.log.end_offset_for_epoch(LeaderEpoch(it.get().checked_sub(1)?)));
+        let committed_end = self.high_watermark().max(earlier.map_or(Offset::ZERO, |it| it.end_offset));
+        let end = if self.log.last_record_epoch() < recovery_epoch {
             self.log.log_end_offset()
-        } else if RECOVERY_FORMAT <= image.format_version() && !is_mirror && leader_start < committed_end {
+        } else if RECOVERY_FORMAT <= image.format_version()
+            && !is_mirror
+            && !is_committed_safe
+            && leader_start < committed_end
+        {
             committed_end
         } else {
             from
@@ -39,6 +41,11 @@ impl Partition {
         let deleted_below = head.filter(|it| it.is_tiered).map_or(leader_start, |it| Offset(it.start_offset));
         let uploaded_below = head.and_then(|head| self.common_end(head.contents.as_ref()?));
         from.max(deleted_below).max(uploaded_below.unwrap_or(from))..end
+    }
+
+    /// The last leader epoch whose leader had all of this follower's records, as far as this process knows.
+    pub(crate) fn matched_in(&self) -> LeaderEpoch {
+        LeaderEpoch(self.matched_in.load(Ordering::Relaxed))
     }
 
     /// Whether this replica has fetched or adopted all records that it can get back.

@@ -7,12 +7,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_metadata::{Delta, PartitionChange, PartitionImage, TopicImage};
-use chronik_types::{Now, PartitionIndex, TopicId, TopicPartition};
+use chronik_metadata::{Delta, PartitionChange, TopicImage};
+use chronik_types::{PartitionIndex, TopicId, TopicPartition};
 use parking_lot::{Condvar, Mutex, MutexGuard, ReentrantMutexGuard};
 
 use super::Partitions;
-use super::set_aside::keep_if_unverified;
 
 /// The removals that have not finished. The metadata that they come from bounds them.
 #[derive(Default)]
@@ -110,7 +109,7 @@ impl Partitions {
         }
         let changing = self.lock_changing();
         self.close((topic_id, name.partition));
-        self.unlock_and_delete(changing, now, topic_id, name, None);
+        self.unlock_and_delete(changing, name, || self.delete_log(now, topic_id, name));
     }
 
     /// Closes a partition that was reassigned away, and deletes its log. Entries replayed at startup may remove a
@@ -141,32 +140,33 @@ impl Partitions {
         let is_image_current = self.removals.lock().is_image_current;
         if is_image_current && !is_back() && self.get(key.0, key.1).is_none() {
             let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
-            let node = self.cluster.node_id();
-            // During a recovery, even a replica in its initial sync may have the only copy of a record.
-            let lagging = change
-                .old
-                .as_deref()
-                .filter(|old| !old.isr.contains(&node) && (old.is_recovering || !old.is_copying(node)));
-            self.unlock_and_delete(changing, now, change.topic_id, &name, lagging.and(Some(&*change.new)));
+            let was_in_sync =
+                change.old.as_ref().is_some_and(|old| old.isr.contains(&self.cluster.node_id()));
+            self.unlock_and_delete(changing, &name, || {
+                if was_in_sync {
+                    self.delete_log(now, key.0, &name);
+                } else {
+                    self.remove_lagging_log(
+                        now,
+                        (key.0, &name),
+                        &change.new,
+                        partition.map(|it| it.matched_in()),
+                    );
+                }
+            });
         }
     }
 
-    /// Deletes a log, while other partitions can be opened. `lagging` is the state of a partition that has removed this
-    /// replica while it was out of sync.
+    /// Calls `delete` for a log, while other partitions can be opened.
     fn unlock_and_delete(
         &self,
         changing: ReentrantMutexGuard<'_, ()>,
-        now: Now,
-        topic_id: TopicId,
         name: &TopicPartition,
-        lagging: Option<&PartitionImage>,
+        delete: impl FnOnce(),
     ) {
         self.removal_queue.state.lock().deleting = Some(name.clone());
         drop(changing);
-        let log = self.logs.get(name).filter(|log| log.topic_id() == topic_id);
-        if log.is_none_or(|log| keep_if_unverified(now, &self.cluster.metadata.image(), &log, lagging)) {
-            self.delete_log(now, topic_id, name);
-        }
+        delete();
         self.removal_queue.state.lock().deleting = None;
     }
 }

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use chronik_log::{Log, SetAsideFile};
-use chronik_metadata::{MetadataImage, PartitionImage, PartitionKey};
-use chronik_types::{MonotonicMs, Now, Offset, TopicPartition};
+use chronik_metadata::{MetadataImage, PartitionImage, PartitionKey, RECOVERY_FORMAT};
+use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, TopicId, TopicPartition};
 
 use super::Partitions;
-use crate::partition::predates_recovery;
 
 /// How often pending files are checked.
 const SETTLE_MS: u64 = 500;
@@ -73,24 +72,32 @@ impl Partitions {
             ),
         }
     }
-}
 
-/// Prepares the deletion of a replica that was removed while it was out of sync, and so may never have been compared
-/// with the leader of a recovery. Returns whether the log may be deleted.
-pub(super) fn keep_if_unverified(
-    now: Now,
-    image: &MetadataImage,
-    log: &Log,
-    state: Option<&PartitionImage>,
-) -> bool {
-    image.format_version() < chronik_metadata::RECOVERY_FORMAT
-        || !state.is_some_and(|state| state.is_recovering || predates_recovery(log, state))
-        || log
-            .set_aside(now, Offset::ZERO..log.log_end_offset(), || log.truncate_to(now, Offset::ZERO))
-            .inspect_err(|error| {
-                tracing::warn!("Keeping the removed replica of {}: {error}", log.topic_partition());
-            })
-            .is_ok()
+    /// Deletes the log of a replica that was removed while it may have been out of sync. Keeps its records if the other
+    /// replicas may have lost them since the leader epoch `matched_in`, or that of its last record.
+    pub(super) fn remove_lagging_log(
+        &self,
+        now: Now,
+        (topic_id, name): (TopicId, &TopicPartition),
+        state: &PartitionImage,
+        matched_in: Option<LeaderEpoch>,
+    ) {
+        let log = self.logs.get(name).filter(|log| log.topic_id() == topic_id);
+        let matched_in = matched_in.max(log.as_ref().and_then(|log| log.last_record_epoch()));
+        // The replicas of a partition without a leader report a loss only when they return.
+        let is_at_risk = RECOVERY_FORMAT <= self.cluster.metadata.image().format_version()
+            && (state.leader.is_none() || state.is_recovering || matched_in < state.recovery_epoch);
+        let keep = |log: Arc<Log>| {
+            log.set_aside(now, Offset::ZERO..log.log_end_offset(), || log.truncate_to(now, Offset::ZERO))
+                .inspect_err(|error| tracing::warn!("Keeping the removed replica of {name}: {error}"))
+                .is_ok()
+        };
+        if !is_at_risk || log.is_some_and(keep) {
+            self.delete_log(now, topic_id, name);
+        } else if self.owns_log(topic_id, name) {
+            self.set_aside(now, name);
+        }
+    }
 }
 
 fn topic_name(image: &MetadataImage, file: &SetAsideFile) -> String {

@@ -307,7 +307,7 @@ fn a_log_removed_during_a_forced_recovery_becomes_stray() {
     assert!(!has_log(&fixture) && has_stray(&fixture));
 }
 
-fn has_stray(fixture: &Fixture) -> bool {
+pub(super) fn has_stray(fixture: &Fixture) -> bool {
     fixture.disk.read_dir(Path::new(LOG_DIR)).unwrap().iter().any(|entry| entry.name.ends_with("-stray"))
 }
 

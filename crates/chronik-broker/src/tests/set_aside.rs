@@ -2,8 +2,8 @@
 
 use chronik_disk::{Fault, FaultRule, Operation};
 use chronik_metadata::{
-    ConfigResource, DeleteTopic, RECOVERY_FORMAT, RegisterBroker, SetConfig, SetFormatVersion, SetReplicas,
-    UpdateIsr,
+    ConfigResource, DeleteTopic, RECOVERY_FORMAT, Reassignment, RegisterBroker, SetConfig, SetFormatVersion,
+    SetPartitionLeader, SetReplicas, UpdateIsr,
 };
 use chronik_protocol::messages as m;
 use chronik_types::{ErrorCode, NodeId, Offset};
@@ -13,7 +13,7 @@ use super::followers::{
 };
 use super::holes::elect_uncleanly;
 use super::leadership::{INDEX, TOPIC, apply, elect_leader, three_brokers};
-use super::reassignment::remove_local_replica;
+use super::reassignment::{has_stray, remove_local_replica};
 use super::{Fixture, Task, code};
 use crate::partition::LeaderResponse;
 
@@ -75,6 +75,18 @@ fn diverging_records_are_set_aside_only_if_they_may_have_been_committed() {
         assert_eq!(respond(&fixture, diverging(0, 6, (1, end))), end);
         assert_eq!(settled(&fixture.restart()), expected);
     }
+}
+
+/// This replica has led since the recovery, in which another one has lost synced records.
+#[test]
+fn records_from_before_a_recovery_are_set_aside_even_if_the_log_has_later_ones() {
+    let fixture = follower(RECOVERY_FORMAT);
+    recover(&fixture);
+    let epoch = fixture.partition("shared", 0).leader_epoch().get();
+    let records = as_stored(batch("value"), 6, epoch);
+    assert_eq!(respond(&fixture, LeaderResponse { records, ..empty_response(0, 6, 3) }), 7);
+    assert_eq!(respond(&fixture, diverging(0, 7, (1, 4))), 4);
+    assert_eq!(settled(&fixture), [4, 5]);
 }
 
 #[test]
@@ -158,9 +170,60 @@ fn a_replica_that_is_removed_before_the_election_of_a_recovery_sets_its_log_asid
     let rebooted =
         RegisterBroker { previous_broker_epoch: Some(-1), ..RegisterBroker::new(NodeId(2), 99, endpoints) };
     apply(&fixture, vec![rebooted.into()]);
-    let epoch = fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().partition_epoch;
-    apply(&fixture, vec![SetReplicas::new(TOPIC, INDEX, epoch, &[2, 3].map(NodeId), None).into()]);
+    set_replicas(&fixture, &[2, 3], None);
     assert_eq!(list(&fixture).pop().map(|it| it.start_offset..it.end_offset), Some(0..6));
+}
+
+fn set_replicas(fixture: &Fixture, replicas: &[i32], moving: Option<&Reassignment>) {
+    let epoch = fixture.image().topic_by_id(TOPIC).unwrap().partition(INDEX).unwrap().partition_epoch;
+    let replicas: Vec<_> = replicas.iter().copied().map(NodeId).collect();
+    apply(fixture, vec![SetReplicas::new(TOPIC, INDEX, epoch, &replicas, moving).into()]);
+}
+
+/// The in-sync replicas may have lost records, which is known only when they register again.
+#[test]
+fn a_replica_that_is_removed_while_the_partition_has_no_leader_sets_its_log_aside() {
+    let fixture = follower(RECOVERY_FORMAT);
+    fixture.broker.partitions.clean_up_stray_logs();
+    apply(&fixture, vec![SetPartitionLeader::new(TOPIC, INDEX, None).into()]);
+    set_replicas(&fixture, &[2, 3], None);
+    assert_eq!(list(&fixture).pop().map(|it| it.start_offset..it.end_offset), Some(0..6));
+}
+
+#[test]
+fn a_replica_that_is_removed_after_a_recovery_deletes_its_log_only_if_the_leader_has_confirmed_it() {
+    let [origin, target] = [[2, 3], [1, 2]].map(|nodes| nodes.map(NodeId).into());
+    let moving = Reassignment { origin, target, is_automatic: false };
+    for (moving, has_fetched) in [None, Some(&moving)].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let fixture = follower(RECOVERY_FORMAT);
+        fixture.broker.partitions.clean_up_stray_logs();
+        if moving.is_some() {
+            set_replicas(&fixture, &[1, 2, 3], moving);
+        }
+        recover(&fixture);
+        if has_fetched {
+            respond(&fixture, empty_response(0, 6, 9));
+        }
+        set_replicas(&fixture, &[2, 3], None);
+        assert_eq!(list(&fixture).is_empty(), has_fetched, "{moving:?}");
+    }
+}
+
+#[test]
+fn an_unreadable_log_that_is_removed_after_a_recovery_is_kept() {
+    for is_recovery in [false, true] {
+        let stopped = follower(RECOVERY_FORMAT).shut_down();
+        stopped.disk.inject(FaultRule::always(Operation::ReadDir, "shared-0", Fault::Io));
+        let fixture = stopped.start();
+        fixture.broker.partitions.clean_up_stray_logs();
+        assert_eq!(fixture.broker.partitions.logs.failed().len(), 1);
+        if is_recovery {
+            recover(&fixture);
+        }
+        set_replicas(&fixture, &[2, 3], None);
+        assert!(fixture.broker.partitions.logs.failed().is_empty());
+        assert_eq!(has_stray(&fixture), is_recovery);
+    }
 }
 
 #[test]
