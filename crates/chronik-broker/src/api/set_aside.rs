@@ -2,6 +2,7 @@
 //! records that this node has set aside (ADR 95). The files of a topic that the metadata lacks need `ALTER` on the
 //! cluster to be read or discarded.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use chronik_log::SetAsideFile;
@@ -152,11 +153,14 @@ fn admit(
     if !permissions.authorize(operation, Resource::topic(topic)) {
         return Err(rejection(ResourceType::Topic));
     }
-    let mut files = broker.partitions.set_aside_files().into_iter();
-    let (_, file) = files
-        .find(|(name, file)| name == topic && file.path().to_string_lossy() == path)
-        .ok_or((ErrorCode::ResourceNotFound, "The topic has no such file. See `chronik set-aside list`."))?;
-    let is_known = broker.cluster.metadata.image().topic_by_id(file.topic_id).is_some();
+    let not_found =
+        (ErrorCode::ResourceNotFound, "The topic has no such file. See `chronik set-aside list`.");
+    let file = broker.partitions.logs.set_aside_file(Path::new(path)).ok_or(not_found)?;
+    let name = broker.cluster.metadata.image().topic_by_id(file.topic_id).map(|it| it.name.to_string());
+    let is_known = name.is_some();
+    if name.unwrap_or_else(|| file.topic_id.to_string()) != topic {
+        return Err(not_found);
+    }
     if !is_known && !permissions.authorize(Operation::Alter, Resource::CLUSTER) {
         return Err(rejection(ResourceType::Cluster));
     }

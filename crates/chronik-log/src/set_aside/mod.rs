@@ -165,6 +165,11 @@ impl LogManager {
         self.shared.set_aside.files()
     }
 
+    /// The file with set-aside records that has this [path](SetAsideFile::path). Does no IO.
+    pub fn set_aside_file(&self, path: &Path) -> Option<SetAsideFile> {
+        self.shared.set_aside.files.lock().get(path).cloned()
+    }
+
     /// Reads the part of a file that starts at `position`.
     pub fn read_set_aside(&self, file: &SetAsideFile, position: u64) -> Result<SetAsideChunk, LogError> {
         let read = file.read(&*self.disk, position, CHUNK_BYTES as u64);

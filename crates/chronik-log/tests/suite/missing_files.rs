@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::common::compaction::control_batch;
+use crate::common::compaction::*;
 use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::*;
-use chronik_disk::{Crash, Disk, OpenMode, SimDisk};
-use chronik_log::{AppendOrigin, Log, LogConfig, LogError, ReadRequest, Scrubber};
+use chronik_disk::{Crash, Disk, Fault, FaultRule, OpenMode, Operation, SimDisk};
+use chronik_log::{AppendOrigin, CleanupPolicy, Log, LogConfig, LogError, ReadRequest, Scrubber};
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::common::compaction::control_batch;
 use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::*;
-use chronik_disk::{Crash, Disk, DiskFile, OpenMode, SimDisk};
+use chronik_disk::{Crash, Disk, DiskFile, Fault, FaultRule, OpenMode, Operation, SimDisk};
 use chronik_log::{AppendOrigin, LogConfig, ManagerOptions, ReadRequest, Scrubber, ScrubberOptions};
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -129,6 +129,24 @@ fn the_records_between_zeroed_ranges_are_kept() {
     }
     running.try_to_read(0, 1);
     running.check_gaps(&[(0, 2), (5, 7), (8, 20)]);
+}
+
+#[test]
+fn the_bytes_of_an_erased_range_stay_in_a_file_that_recovery_ignores() {
+    let mut running = Running::with_records(9);
+    running.fill(position(2), position(3) + 900, 0);
+    running.fill(position(6), position(6) + 900, 0);
+    let disk = running.node.disk.clone();
+    let contents = disk.read_file(&segment(0, "log")).unwrap();
+    running.try_to_read(2, 1);
+    running.run(5);
+    running.check_gaps(&[(2, 4), (6, 7)]);
+    let entries = disk.read_dir(&partition_dir()).unwrap();
+    assert_eq!(entries.iter().filter(|entry| entry.name.starts_with("damaged-")).count(), 2);
+    for range in [[2, 4], [6, 7]] {
+        let [start, end] = range.map(|at| usize::try_from(position(at)).unwrap());
+        assert!(disk.read_file(&file(&format!("damaged-0-{start}"))).unwrap() == contents[start..end]);
+    }
 }
 
 #[test]

@@ -1,15 +1,15 @@
 //! Records that are set aside before a truncation.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use chronik_disk::{Crash, Fault, FaultRule, Operation};
-use chronik_log::{LogError, read_set_aside_batches};
-use chronik_types::{Offset, TopicId};
+use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation};
+use chronik_log::{CleanupPolicy, LogConfig, LogError, RemoteBounds, read_set_aside_batches};
+use chronik_types::{LeaderEpoch, LogIndex, Offset, TopicId};
 
-use crate::common::{
-    BASE_MS, Node, TOPIC_ID, all_records, append_in, append_values, batch, dir, now_at, partition,
-    records_of, small_segments,
-};
+use crate::common::compaction::all_batches;
+use crate::common::observed::observed;
+use crate::common::*;
 
 /// A node with 40 synced records in four segments.
 fn written() -> Node {
@@ -118,7 +118,19 @@ fn a_read_skips_and_counts_a_corrupt_batch() {
     let chunk = node.manager.read_set_aside(&file, 0).unwrap();
     assert_eq!(chunk.corrupt_bytes + chunk.batches.len() as u64, file.size_bytes);
     assert_set_aside(&node, 6..40);
-    for position in [1, file.size_bytes, u64::MAX] {
+    for position in [file.size_bytes - 1, file.size_bytes, u64::MAX] {
         assert!(node.manager.read_set_aside(&file, position).unwrap().batches.is_empty());
     }
+}
+
+#[test]
+fn a_file_is_found_by_its_path_until_it_is_discarded() {
+    let node = written();
+    truncate(&node, 5).unwrap();
+    for file in node.manager.set_aside_files() {
+        assert_eq!(node.manager.set_aside_file(&file.path()).as_ref(), Some(&file));
+        node.manager.discard_set_aside(&file).unwrap();
+        assert_eq!(node.manager.set_aside_file(&file.path()), None);
+    }
+    assert_eq!(node.manager.set_aside_file(&segment(0, "log")), None);
 }
