@@ -167,7 +167,7 @@ impl Log {
                 let key = FileKey { log: file_generation, base_offset, kind: FileKind::Log };
                 let open = active.or_else(|| self.dir.shared.files.peek(key));
                 let open = open.filter(|file| file.len_bytes().is_ok_and(|len| segment.size_bytes <= len));
-                if self.copy_back(segment, open.as_deref()) {
+                if self.copy_back(segment, open.as_deref())? {
                     listing.0.insert(names::file(base_offset, names::LOG), segment.size_bytes);
                     writer.active_file.take_if(|_| is_active);
                 }
@@ -255,44 +255,50 @@ impl Log {
     }
 
     /// Writes a deleted segment again from its open file. Returns false if that is not possible.
-    fn copy_back(&self, segment: &Segment, open: Option<&dyn DiskFile>) -> bool {
+    fn copy_back(&self, segment: &Segment, open: Option<&dyn DiskFile>) -> Result<bool, LogError> {
         if open.is_none() && 0 < segment.size_bytes {
-            return false;
+            return Ok(false);
         }
         let path = self.file_path(segment.base_offset, names::LOG);
         let temporary = names::with_suffix(&path, names::TMP);
-        let copy = || -> io::Result<()> {
-            self.copy_range(open, 0..segment.size_bytes, &temporary)?;
-            self.dir.disk.rename(&temporary, &path)?;
-            self.dir.disk.sync_dir(&self.path())
-        };
-        let copied = copy();
-        match &copied {
-            Ok(()) => {
-                tracing::warn!(path = %path.display(), "restored the deleted segment from its open file");
-            }
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "cannot restore the deleted segment");
-                drop(self.dir.disk.remove_file(&temporary));
-            }
+        let copied = self.copy_range(open, 0..segment.size_bytes, &temporary).and_then(|()| {
+            self.dir
+                .disk
+                .rename(&temporary, &path)
+                .map_err(|source| LogError::io("rename", &temporary, source))
+        });
+        if let Err(error) = copied {
+            tracing::warn!(path = %path.display(), %error, "cannot restore the deleted segment");
+            drop(self.dir.disk.remove_file(&temporary));
+            return self.check_usable().map(|()| false);
         }
-        copied.is_ok()
+        self.sync_partition_dir()?;
+        tracing::warn!(path = %path.display(), "restored the deleted segment from its open file");
+        Ok(true)
     }
 
     /// Copies a range of bytes to a new file, and syncs it. Without a source, the file is empty.
-    fn copy_range(&self, source: Option<&dyn DiskFile>, range: Range<u64>, to: &Path) -> io::Result<()> {
-        let (file, mut position) = (self.dir.open(to, OpenMode::Create)?, range.start);
-        while let Some(source) = source.filter(|_| position < range.end) {
-            let len_bytes = COPY_BYTES.min(range.end - position);
-            let mut bytes = vec![0; usize::try_from(len_bytes).map_err(io::Error::other)?];
-            if source.read_at(&mut bytes, position)? < bytes.len() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+    fn copy_range(
+        &self,
+        source: Option<&dyn DiskFile>,
+        range: Range<u64>,
+        to: &Path,
+    ) -> Result<(), LogError> {
+        let write = || {
+            let (file, mut position) = (self.dir.open(to, OpenMode::Create)?, range.start);
+            while let Some(source) = source.filter(|_| position < range.end) {
+                let len_bytes = COPY_BYTES.min(range.end - position);
+                let mut bytes = vec![0; usize::try_from(len_bytes).map_err(io::Error::other)?];
+                if source.read_at(&mut bytes, position)? < bytes.len() {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+                file.write_all_at(&bytes, position - range.start)?;
+                position += len_bytes;
             }
-            file.write_all_at(&bytes, position - range.start)?;
-            position += len_bytes;
-        }
-        file.truncate(position - range.start)?;
-        file.sync_data()
+            file.truncate(position - range.start).map(|()| file)
+        };
+        let file = write().map_err(|source| LogError::io("copy a segment to", to, source))?;
+        file.sync_data().map_err(|source| self.dir.sync_failed(to, source))
     }
 
     /// Returns the part of `segment` that the first `len_bytes` of its file hold, with indexes that are not written yet.

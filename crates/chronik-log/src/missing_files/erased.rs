@@ -159,17 +159,17 @@ impl Log {
         for invalid in pieces.iter().zip(ends).map(|(it, end)| it.bytes.end..end).filter(|it| !it.is_empty())
         {
             let kept = self.path().join(format!("damaged-{}-{}", location.segment, invalid.start));
-            self.copy_range(Some(&*file), invalid, &kept).map_err(failed)?;
+            self.copy_range(Some(&*file), invalid, &kept)?;
             tracing::warn!(path = %kept.display(), "kept the unreadable bytes of a segment; this file may be deleted");
         }
         self.sync_partition_dir()?;
         let copied =
             later.iter().try_for_each(|it| self.copy_range(Some(&*file), it.bytes.clone(), &temporary(it)));
-        if let Err(source) = copied {
+        if let Err(error) = copied {
             for piece in later {
                 drop(self.dir.disk.remove_file(&temporary(piece)));
             }
-            return Err(failed(source));
+            return Err(error);
         }
         // In this order, a crash leaves no segments that overlap.
         file.truncate(first.bytes.end)

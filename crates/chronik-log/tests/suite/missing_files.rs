@@ -218,6 +218,20 @@ fn deleted_auxiliary_files_are_rebuilt_with_the_same_contents() {
 }
 
 #[test]
+fn a_failed_sync_of_a_segment_that_is_copied_back_takes_the_log_directory_offline() {
+    for (operation, name) in [(Operation::Sync, ".log.tmp"), (Operation::SyncDir, "orders-0")] {
+        let node = Node::new(small_segments());
+        let log = node.log();
+        append_values(&log, 5);
+        node.disk.remove_file(&segment(0, "log")).unwrap();
+        node.disk.inject(FaultRule::once(operation, name, Fault::Io));
+        scrub(&node);
+        assert!(log.check_usable().is_err() && log.hole().is_none(), "{operation:?}");
+        assert!(node.disk.exists(&dir().join(".chronik_sync_failed")).unwrap(), "{operation:?}");
+    }
+}
+
+#[test]
 fn a_segment_lost_after_a_clean_shutdown_becomes_a_gap_also_across_a_reboot() {
     let bases = reopened().1;
     for at in 0..bases.len() - 1 {

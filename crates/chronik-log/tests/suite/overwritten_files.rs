@@ -150,6 +150,19 @@ fn the_bytes_of_an_erased_range_stay_in_a_file_that_recovery_ignores() {
 }
 
 #[test]
+fn a_failed_sync_during_a_split_takes_the_log_directory_offline() {
+    for name in ["damaged-", ".log.tmp"] {
+        let mut running = Running::with_records(4);
+        let log = running.node.log();
+        running.fill(position(1), position(2), 0);
+        running.node.disk.inject(FaultRule::once(Operation::Sync, name, Fault::Io));
+        running.try_to_read(1, 1);
+        running.run(5);
+        assert!(log.check_usable().is_err(), "{name}");
+    }
+}
+
+#[test]
 fn zeroed_records_that_no_follower_has_fetched_become_a_gap() {
     let running = Running::with_records(9);
     running.node.log().set_high_watermark(Offset(3));
