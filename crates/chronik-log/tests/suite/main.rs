@@ -47,4 +47,5 @@ mod scrub;
 mod scrub_scheduling;
 mod set_aside;
 mod several_dirs;
+mod synced_topics;
 mod transactions;
