@@ -3,12 +3,23 @@
 use std::io;
 
 use chronik_disk::DiskFile;
-use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchHeader};
+use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchHeader, CRC_COVERS_FROM};
 
 /// The read size for scanning whole batches.
 const SCAN_BUFFER_BYTES: usize = 256 * 1024;
 /// The read size for scanning headers, which is the usual distance between two index entries.
 const WALK_BUFFER_BYTES: usize = 4096;
+
+/// The size of one read in the search for a valid batch.
+const SEARCH_BYTES: usize = 64 << 10;
+/// A larger batch is verified in parts before it is read as a whole, because its length may be corrupt.
+const UNVERIFIED_BYTES_MAX: usize = 4 << 20;
+/// The position and the value of a batch's magic byte.
+const MAGIC: (usize, u8) = (16, 2);
+
+/// The number of consecutive failed reads after which data counts as corrupt. A single failure may be a bit flip during
+/// the read.
+pub(crate) const FAILED_READS_MIN: usize = 3;
 
 /// The maximum number of rereads of a header that differs on each read.
 const HEADER_REREADS_MAX: usize = 5;
@@ -132,6 +143,9 @@ impl<'a> BatchWalker<'a> {
     pub(crate) fn next_batch(&mut self) -> Result<Option<(FoundBatch, &[u8])>, ScanError> {
         let Some(found) = self.peek_confirmed()? else { return Ok(None) };
         self.position = found.end_position();
+        if UNVERIFIED_BYTES_MAX < found.header.size_bytes {
+            self.check_crc_in_parts(&found)?;
+        }
         let bytes = self.bytes_at(found.position, found.header.size_bytes)?;
         if bytes.len() < found.header.size_bytes {
             let error =
@@ -143,6 +157,62 @@ impl<'a> BatchWalker<'a> {
             .check_crc(bytes)
             .map_err(|error| ScanError::Batch { position: found.position, error })?;
         Ok(Some((found, bytes)))
+    }
+
+    fn check_crc_in_parts(&mut self, found: &FoundBatch) -> Result<(), ScanError> {
+        let (size_bytes, mut computed) = (found.header.size_bytes, 0);
+        for at in (CRC_COVERS_FROM..size_bytes).step_by(SCAN_BUFFER_BYTES) {
+            let part = self.bytes_at(found.position + at as u64, SCAN_BUFFER_BYTES.min(size_bytes - at))?;
+            computed = crc32c::crc32c_append(computed, part);
+        }
+        let error = BatchError::Crc { stored: found.header.crc, computed };
+        if computed == found.header.crc {
+            Ok(())
+        } else {
+            Err(ScanError::Batch { position: found.position, error })
+        }
+    }
+
+    /// Returns the next batch if it is valid and `belongs` to the file. Otherwise stays at its position.
+    pub(crate) fn next_valid(
+        &mut self,
+        belongs: impl Fn(&BatchHeader) -> bool,
+    ) -> io::Result<Option<FoundBatch>> {
+        let position = self.position;
+        for _ in 0..FAILED_READS_MIN {
+            match self.next_batch() {
+                Ok(Some((found, _))) if belongs(&found.header) => return Ok(Some(found)),
+                Err(ScanError::Io(error)) => return Err(error),
+                Ok(_) | Err(ScanError::Batch { .. }) => {
+                    self.position = position;
+                    self.buffer.clear();
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Finds the first valid batch after the byte at `position` that `belongs` to the file. It tries every byte, and
+    /// does not move the walker.
+    pub(crate) fn search_after(
+        &self,
+        position: u64,
+        belongs: impl Fn(&BatchHeader) -> bool,
+    ) -> io::Result<Option<FoundBatch>> {
+        let mut buffer = vec![0; SEARCH_BYTES + BATCH_HEADER_BYTES];
+        for start in (position.saturating_add(1)..self.end).step_by(SEARCH_BYTES) {
+            let len = self.file.read_at(&mut buffer, start)?;
+            let bytes = buffer.get(..len).filter(|bytes| bytes.contains(&MAGIC.1)).unwrap_or_default();
+            for (at, header) in (start..).zip(bytes.windows(BATCH_HEADER_BYTES)) {
+                if header.get(MAGIC.0) == Some(&MAGIC.1)
+                    && BatchHeader::parse(header).is_ok_and(|it| belongs(&it))
+                    && let Some(found) = Self::headers(self.file, at, self.end).next_valid(&belongs)?
+                {
+                    return Ok(Some(found));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Peeks at the next header, and rereads it if it is not as [expected](Self::expect).

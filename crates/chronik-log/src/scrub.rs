@@ -19,7 +19,7 @@ use crate::epoch_cache::EpochCache;
 use crate::file_cache::FileKind;
 use crate::missing_files::FILES_SUSPECTED;
 use crate::reader::choose_segment;
-use crate::scan::{BatchWalker, ScanError};
+use crate::scan::{BatchWalker, FAILED_READS_MIN, ScanError};
 use crate::stats::add;
 use crate::throttle::Throttle;
 use crate::{Log, LogManager};
@@ -31,10 +31,6 @@ const STEP_BYTES: u64 = 512 * 1024;
 /// The number of bytes to verify after a reader's report. This is the default fetch size, because clients do not say
 /// which batch of a fetch was corrupt.
 const REPORTED_RANGE_BYTES: u64 = 1 << 20;
-
-/// The number of consecutive failed reads after which a batch counts as corrupt. A single failure may be a bit flip
-/// during the read.
-pub(crate) const FAILED_READS_MIN: usize = 3;
 
 /// The maximum number of ranges queued for rechecks. The next pass finds any further corruption again.
 const RECHECKS_MAX: usize = 256;

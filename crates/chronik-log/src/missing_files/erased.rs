@@ -12,15 +12,11 @@ use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
 use chronik_types::Now;
 
 use crate::log::Writer;
-use crate::scan::{BatchWalker, FoundBatch, ScanError};
-use crate::scrub::{Corruption, FAILED_READS_MIN, SegmentSnapshot};
+use crate::scan::{BatchWalker, FoundBatch};
+use crate::scrub::{Corruption, SegmentSnapshot};
 use crate::segment::Segment;
 use crate::{Log, LogError, names};
 
-/// The size of one read in the search for the next valid batch.
-const SEARCH_BYTES: usize = 64 << 10;
-/// The position and the value of a batch's magic byte.
-const MAGIC: (usize, u8) = (16, 2);
 /// The size up to which a range without zeros may be a single batch, whatever `max.message.bytes` is now.
 const SINGLE_BATCH_BYTES: usize = 1 << 20;
 
@@ -46,42 +42,18 @@ impl DamagedSegment<'_> {
         BatchWalker::batches(self.file, position, self.snapshot.size_bytes)
     }
 
-    /// The next batch, if it is valid and belongs to the segment.
-    fn next_valid<'a>(&'a self, walker: &mut BatchWalker<'a>) -> io::Result<Option<FoundBatch>> {
-        let position = walker.position();
-        for _ in 0..FAILED_READS_MIN {
-            match walker.next_batch() {
-                Ok(Some((found, _))) if self.snapshot.mismatch(&found.header, None).is_none() => {
-                    return Ok(Some(found));
-                }
-                Err(ScanError::Io(error)) => return Err(error),
-                Ok(_) | Err(ScanError::Batch { .. }) => *walker = self.walk_from(position),
-            }
-        }
-        Ok(None)
+    fn has(&self, header: &BatchHeader) -> bool {
+        self.snapshot.mismatch(header, None).is_none()
     }
 
-    /// The first valid batch after `position`. It tries every byte, because the index omits most batches.
     fn search_after(&self, position: u64) -> io::Result<Option<FoundBatch>> {
-        let mut buffer = vec![0; SEARCH_BYTES + BATCH_HEADER_BYTES];
-        for start in (position + 1..self.snapshot.size_bytes).step_by(SEARCH_BYTES) {
-            let len = self.file.read_at(&mut buffer, start)?;
-            let bytes = buffer.get(..len).filter(|bytes| bytes.contains(&MAGIC.1)).unwrap_or_default();
-            for (at, header) in (start..).zip(bytes.windows(BATCH_HEADER_BYTES)) {
-                if header.get(MAGIC.0) == Some(&MAGIC.1)
-                    && BatchHeader::parse(header).is_ok_and(|it| self.snapshot.mismatch(&it, None).is_none())
-                    && let Some(found) = self.next_valid(&mut self.walk_from(at))?
-                {
-                    return Ok(Some(found));
-                }
-            }
-        }
-        Ok(None)
+        self.walk_from(position).search_after(position, |it| self.has(it))
     }
 
     fn is_erased_at(&self, start: u64, batch_bytes_max: usize) -> io::Result<bool> {
         // The scrubber blames a valid batch that follows a compaction gap.
-        let start = self.next_valid(&mut self.walk_from(start))?.map_or(start, |it| it.end_position());
+        let start =
+            self.walk_from(start).next_valid(|it| self.has(it))?.map_or(start, |it| it.end_position());
         let end = self.search_after(start)?.map_or(self.snapshot.size_bytes, |it| it.position);
         let mut headers = BatchWalker::headers(self.file, start, end);
         while let Ok(Some(_)) = headers.next_header() {}
@@ -98,7 +70,7 @@ impl DamagedSegment<'_> {
         let mut next = Some((next_offset, 0));
         while let Some((base_offset, start)) = next {
             let mut walker = self.walk_from(start);
-            while let Some(found) = self.next_valid(&mut walker)? {
+            while let Some(found) = walker.next_valid(|it| self.has(it))? {
                 // A record's value may have passed for a batch.
                 if found.header.base_offset.get() < next_offset {
                     return Err(io::Error::other("its remaining batches are out of order"));

@@ -74,20 +74,21 @@ impl SetAsideFile {
     pub(super) fn read(&self, disk: &dyn Disk, position: u64, max_bytes: u64) -> io::Result<SetAsideChunk> {
         let file = disk.open(&self.path(), OpenMode::Read)?;
         let mut walker = BatchWalker::batches(&*file, position, self.size_bytes);
-        let mut chunk = SetAsideChunk::default();
+        let (mut chunk, mut last_offset) = (SetAsideChunk::default(), None);
         while walker.position() - position < max_bytes {
             match walker.next_batch() {
                 Ok(Some((found, bytes))) if self.covers(&found.header) => {
                     chunk.batches.extend_from_slice(bytes);
+                    last_offset = found.header.last_offset();
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return Ok(chunk),
                 Err(ScanError::Io(error)) => return Err(error),
                 Err(ScanError::Batch { position: corrupt, .. }) => {
-                    // Without a valid header, the next batch cannot be found.
-                    if walker.position() == corrupt {
-                        walker.seek(self.size_bytes);
-                    }
+                    // No checksum covers the length, so it does not show where the next batch starts.
+                    let follows = |it: &BatchHeader| self.covers(it) && last_offset < Some(it.base_offset);
+                    let next = walker.search_after(corrupt, follows)?;
+                    walker.seek(next.map_or(self.size_bytes, |it| it.position));
                     chunk.corrupt_bytes += walker.position() - corrupt;
                 }
             }

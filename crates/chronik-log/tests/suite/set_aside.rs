@@ -124,6 +124,43 @@ fn a_read_skips_and_counts_a_corrupt_batch() {
 }
 
 #[test]
+fn a_read_finds_the_batches_after_a_broken_header() {
+    // The length becomes negative, too long for the file, longer or shorter. Then the magic byte changes.
+    for (at, mask) in [(8, 0x80), (9, 1), (10, 1), (11, 1), (16, 1)] {
+        let node = written();
+        truncate(&node, 5).unwrap();
+        let file = node.manager.set_aside_files().remove(0);
+        node.disk.corrupt(&file.path(), at, mask).unwrap();
+        assert_set_aside(&node, 6..40);
+        let chunk = node.manager.read_set_aside(&file, 0).unwrap();
+        assert_eq!(chunk.corrupt_bytes + chunk.batches.len() as u64, file.size_bytes);
+    }
+}
+
+#[test]
+fn a_corrupt_length_does_not_size_a_read() {
+    let (node, observer) = observed(LogConfig::default());
+    for _ in 0..40 {
+        append(&node.log(), batch(BASE_MS, &[&vec![7; 250_000]])).unwrap();
+    }
+    truncate(&node, 0).unwrap();
+    let file = node.manager.set_aside_files().remove(0);
+    node.disk.corrupt(&file.path(), 9, 0x80).unwrap();
+    let chunk = node.manager.read_set_aside(&file, 0).unwrap();
+    assert!(observer.largest_read_bytes() <= 1 << 20, "{}", observer.largest_read_bytes());
+    assert_eq!(records_of(&chunk.batches)[0].0, 1);
+}
+
+#[test]
+fn a_batch_of_many_megabytes_is_read() {
+    let node = Node::new(LogConfig { max_message_bytes: 8 << 20, ..LogConfig::default() });
+    append(&node.log(), batch(BASE_MS, &[&vec![7; 5 << 20]])).unwrap();
+    truncate(&node, 0).unwrap();
+    let file = node.manager.set_aside_files().remove(0);
+    assert_eq!(node.manager.read_set_aside(&file, 0).unwrap().batches.len() as u64, file.size_bytes);
+}
+
+#[test]
 fn a_file_is_found_by_its_path_until_it_is_discarded() {
     let node = written();
     truncate(&node, 5).unwrap();

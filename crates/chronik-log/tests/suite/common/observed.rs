@@ -18,6 +18,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct Observer {
     extra_bytes: AtomicU64,
     read_bytes: AtomicU64,
+    largest_read_bytes: AtomicU64,
     gate: Mutex<Gate>,
     arrived: Condvar,
     released: Condvar,
@@ -37,6 +38,10 @@ impl Observer {
 
     pub(crate) fn read_bytes(&self) -> u64 {
         self.read_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn largest_read_bytes(&self) -> u64 {
+        self.largest_read_bytes.load(Ordering::Relaxed)
     }
 
     /// Holds the syncs of paths that contain `pattern`.
@@ -92,6 +97,7 @@ impl FileLayer for ObservedFile {
 
     fn read_at(&self, buffer: &mut [u8], offset_bytes: u64) -> io::Result<usize> {
         self.1.read_bytes.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+        self.1.largest_read_bytes.fetch_max(buffer.len() as u64, Ordering::Relaxed);
         self.0.read_at(buffer, offset_bytes)
     }
 
