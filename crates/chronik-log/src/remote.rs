@@ -152,6 +152,8 @@ impl Log {
         let config = Some(self.config()).filter(|config| config.is_tiered && !self.is_unclaimed())?;
         let (start, bound) =
             (self.log_start_offset(), self.remote_bounds().evictable_below.min(self.high_watermark()));
+        // Set-aside records can only be compared with local ones.
+        let bound = self.first_pending_offset().filter(|_| !is_early).map_or(bound, |it| it.min(bound));
         let (view, mut size_left, mut evictable) = (self.view.lock(), self.size_bytes(), start);
         for (at, segment) in view.segments.iter().enumerate() {
             let next = view.segments.get(at + 1);

@@ -44,12 +44,16 @@ pub struct SetAsideChunk {
 impl SetAsideFile {
     /// The file's path.
     pub fn path(&self) -> PathBuf {
-        let Self { topic_id: TopicId(id), partition, offsets, leader_epoch, size_bytes, .. } = self;
+        let Self { topic_id, partition, offsets, leader_epoch, size_bytes, .. } = self;
         let (start, end) = (offsets.start.get(), offsets.end.get());
         let state = if self.is_pending { "pending" } else { "records" };
-        self.log_dir.join(format!(
-            "{SET_ASIDE}{id:032x}_{partition}_{start:020}_{end:020}_{leader_epoch}_{size_bytes}.{state}"
-        ))
+        let prefix = Self::name_prefix(*topic_id, *partition);
+        self.log_dir.join(format!("{prefix}{start:020}_{end:020}_{leader_epoch}_{size_bytes}.{state}"))
+    }
+
+    /// The start of the names of a partition's files.
+    pub(super) fn name_prefix(TopicId(id): TopicId, partition: PartitionIndex) -> String {
+        format!("{SET_ASIDE}{id:032x}_{partition}_")
     }
 
     pub(super) fn parse(log_dir: &Path, entry: &DirEntry) -> Option<Self> {

@@ -97,6 +97,16 @@ impl Log {
         truncate()
     }
 
+    /// The first offset of the partition's pending files in this log's directory.
+    pub(crate) fn first_pending_offset(&self) -> Option<Offset> {
+        let key = (self.topic_id(), self.partition.partition);
+        let files = Some(self.dir.shared.set_aside.files.lock()).filter(|files| !files.is_empty())?;
+        let from = self.dir.path.join(SetAsideFile::name_prefix(key.0, key.1));
+        let mut own =
+            files.range(from..).map(|(_, file)| file).take_while(|it| (it.topic_id, it.partition) == key);
+        own.find(|file| file.is_pending).map(|file| file.offsets.start)
+    }
+
     fn set_segment_aside(&self, segment: &Segment, offsets: Range<Offset>) -> Result<(), LogError> {
         let (dir, path) = (&self.dir, self.file_path(segment.base_offset, names::LOG));
         let (topic_id, partition) = (self.topic_id(), self.partition.partition);

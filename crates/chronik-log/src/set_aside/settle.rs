@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::BatchHeader;
-use chronik_types::Offset;
+use chronik_types::{LeaderEpoch, Offset};
 
 use super::SetAsideFile;
 use crate::file_cache::FileKind;
@@ -51,14 +51,14 @@ impl LogManager {
 }
 
 impl Log {
-    /// The offsets from the first to the last batch of a file that this log lacks, and has not deleted.
+    /// The offsets from the first to the last batch of a file that this log lacks, and has neither deleted nor evicted.
     fn missing_of(
         &self,
         file: &SetAsideFile,
         contents: &dyn DiskFile,
     ) -> Result<Option<Range<Offset>>, LogError> {
         let failed = |source| LogError::io("read", &file.path(), source);
-        let mut walker = BatchWalker::batches(contents, 0, contents.len_bytes().map_err(failed)?);
+        let mut walker = BatchWalker::batches(contents, 0, file.size_bytes);
         let mut cursor = HeaderCursor { log: self, current: None };
         let is_compacted = self.config().cleanup_policy.compact;
         let (mut missing, mut next): (Option<Range<Offset>>, _) = (None, file.offsets.start);
@@ -67,11 +67,9 @@ impl Log {
                 Ok(Some(found)) => found,
                 Ok(None) => return Ok(missing),
                 Err(ScanError::Io(source)) => return Err(failed(source)),
-                // The rest cannot be compared, but logs that agree on an offset's epoch agree before it.
                 Err(ScanError::Batch { .. }) => {
                     let end = file.offsets.end;
-                    let has_rest = end <= next
-                        || end <= self.log_end_offset() && self.epoch_before(end) == Some(file.leader_epoch);
+                    let has_rest = end <= next || self.has_rest_of(file, next, &mut cursor)?;
                     return Ok(if has_rest {
                         missing
                     } else {
@@ -85,15 +83,55 @@ impl Log {
             }
             let start = batch.base_offset.max(file.offsets.start);
             next = next.max(Offset(found.last_offset().saturating_add(1)).min(file.offsets.end));
-            // Compaction may have removed the batch. A later one of its epoch proves that it was in this history.
+            // Compaction keeps a batch's last offset. An absent batch may have been lost, here or on a leader.
             let is_same = |own: BatchHeader| {
-                own.partition_leader_epoch == batch.partition_leader_epoch
+                (own.partition_leader_epoch, own.last_offset())
+                    == (batch.partition_leader_epoch, batch.last_offset())
                     && (is_compacted || (own.base_offset, own.crc) == (batch.base_offset, batch.crc))
             };
-            if !cursor.seek(start.get())?.is_some_and(is_same) && self.retained_start_offset() < next {
+            if !cursor.seek(start.get())?.is_some_and(is_same)
+                && !self.has_removed(next, batch.partition_leader_epoch)
+                && !self.has_removed(next, file.leader_epoch)
+            {
                 missing = Some(missing.map_or(start, |it| it.start)..next);
             }
         }
+    }
+
+    /// Whether this log has a file's records from `start` on, which cannot be compared. Logs that agree on an offset's
+    /// epoch agree before it, apart from their gaps.
+    fn has_rest_of(
+        &self,
+        file: &SetAsideFile,
+        start: Offset,
+        cursor: &mut HeaderCursor<'_>,
+    ) -> Result<bool, LogError> {
+        let end = file.offsets.end;
+        let mut offset = self.log_start_offset().clamp(start, end);
+        if start < offset && !self.has_removed(offset, file.leader_epoch)
+            || offset < end && self.epoch_before(end) != Some(file.leader_epoch)
+        {
+            return Ok(false);
+        }
+        while offset < end {
+            let own = cursor.seek(offset.get())?.filter(|own| own.base_offset <= offset);
+            let Some(last_offset) = own.and_then(|own| own.last_offset()) else { return Ok(false) };
+            offset = Offset(last_offset.get().saturating_add(1));
+        }
+        Ok(true)
+    }
+
+    /// Whether the records below `end` are deleted, or are in the bucket and lead up to a record of `epoch`.
+    fn has_removed(&self, end: Offset, epoch: LeaderEpoch) -> bool {
+        if end <= self.retained_start_offset() {
+            // The start also passes an accepted gap.
+            return self.lost_offset_count() == 0;
+        }
+        // The log continues the bucket's history, and an epoch has only one history.
+        let start = self.log_start_offset();
+        end <= start
+            && Some(end) <= self.remote_bounds().uploaded_end
+            && self.view.lock().epochs.epoch_for_offset(start.get()) == Some(epoch.get())
     }
 }
 

@@ -160,6 +160,101 @@ fn a_batch_of_many_megabytes_is_read() {
     assert_eq!(node.manager.read_set_aside(&file, 0).unwrap().batches.len() as u64, file.size_bytes);
 }
 
+/// Sets the offsets from 5 on aside, and fetches them again, except for those that the leader has `lost`.
+fn fetched_again(config: LogConfig, lost: Range<i64>) -> Node {
+    let node = Node { config: Arc::new(config), ..written() };
+    let log = node.log();
+    let batches = all_batches(&log, 1_000);
+    truncate(&node, 5).unwrap();
+    for (_, batch) in (0..).zip(batches).skip(5).filter(|(offset, _)| !lost.contains(offset)) {
+        log.append_as_follower(now_at(0), batch.into(), LeaderEpoch(0)).unwrap();
+    }
+    log.set_high_watermark(Offset(40));
+    node
+}
+
+fn kept_offsets(node: &Node) -> Vec<i64> {
+    node.manager
+        .set_aside_files()
+        .iter()
+        .flat_map(|it| it.offsets.start.get()..it.offsets.end.get())
+        .collect()
+}
+
+#[test]
+fn a_gap_in_a_compacted_log_does_not_pass_for_compaction() {
+    for lost in [0..0, 7..10] {
+        let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
+        let node = fetched_again(config, lost.clone());
+        settle(&node, true);
+        assert_set_aside(&node, lost);
+    }
+}
+
+#[test]
+fn a_gap_keeps_the_records_after_a_broken_header() {
+    for (lost, kept) in [(0..0, 0..0), (7..10, 5..13)] {
+        let node = fetched_again(small_segments(), lost);
+        node.disk.corrupt(&node.manager.set_aside_files()[0].path(), 16, 1).unwrap();
+        settle(&node, true);
+        assert_eq!(kept_offsets(&node), kept.collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn an_accepted_gap_at_the_log_start_does_not_pass_for_a_deletion() {
+    let node = fetched_again(small_segments(), 0..0);
+    let log = node.log();
+    node.manager.shutdown(now_at(0)).unwrap();
+    drop(log);
+    node.disk.remove_file(&segment(0, "log")).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    let log = node.log();
+    log.guard_gaps(Offset::ZERO);
+    log.accept_gaps(&log.gaps(), Offset::ZERO).unwrap();
+    settle(&node, true);
+    assert_set_aside(&node, 5..13);
+}
+
+fn tiered() -> LogConfig {
+    LogConfig { is_tiered: true, retention_bytes: Some(0), ..small_segments() }
+}
+
+fn upload(node: &Node, end: i64) {
+    let log = node.log();
+    let (tiered_start, evictable_below) = (Some(Offset::ZERO), Offset(end));
+    log.set_remote_bounds(
+        RemoteBounds { tiered_start, evictable_below, uploaded_end: Some(Offset(end)) },
+        LogIndex(1),
+    );
+}
+
+#[test]
+fn evicted_records_stay_unless_the_log_continues_their_epoch() {
+    for (epoch, kept) in [(0, 0..0), (1, 5..40)] {
+        let node = Node { config: Arc::new(tiered()), ..written() };
+        truncate(&node, 5).unwrap();
+        let log = node.log();
+        log.truncate_fully_and_start_at(now_at(0), Offset(50)).unwrap();
+        log.append_as_follower(now_at(0), copied(batch(BASE_MS, &[b"later"]), 50, epoch), LeaderEpoch(1))
+            .unwrap();
+        upload(&node, 50);
+        settle(&node, true);
+        assert_set_aside(&node, kept);
+    }
+}
+
+#[test]
+fn records_are_compared_before_they_are_evicted() {
+    let node = fetched_again(tiered(), 0..0);
+    upload(&node, 40);
+    let log = node.log();
+    assert_eq!(log.evictable_end(now_at(0), false), None);
+    assert!(log.evictable_end(now_at(0), true).is_some(), "a full disk must not wait");
+    settle(&node, false);
+    assert_eq!((log.evictable_end(now_at(0), false), kept_offsets(&node)), (Some(Offset(40)), vec![]));
+}
+
 #[test]
 fn a_file_is_found_by_its_path_until_it_is_discarded() {
     let node = written();
