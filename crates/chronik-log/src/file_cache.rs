@@ -165,6 +165,11 @@ impl FileCache {
         Some(pinned)
     }
 
+    /// Removes one file from the cache.
+    pub(crate) fn remove(&self, key: FileKey) {
+        let _removed = self.files.lock().remove(&key);
+    }
+
     /// Removes the files of one segment from the cache.
     pub(crate) fn remove_segment(&self, log: u64, base_offset: i64) {
         self.remove_segments(log, base_offset, base_offset);

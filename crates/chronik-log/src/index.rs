@@ -16,16 +16,22 @@ use std::io;
 use chronik_disk::DiskFile;
 
 use crate::bytes_io::{ByteReader, put_i64, put_u32};
+use crate::scan::FAILED_READS_MIN;
 
 pub(crate) use search::IndexSearch;
 
 /// The size of the largest entry that any index has.
 const ENTRY_BYTES_MAX: usize = 34;
 
+/// The number of entries that one checksum covers.
+const BLOCK_ENTRIES: usize = 1024;
+
 /// An entry of an index.
 pub(crate) trait IndexEntry: Copy {
     /// The encoded size of an entry.
     const BYTES: usize;
+    /// Whether the index keeps checksums of its file in memory, because readers cannot verify an entry by its batch.
+    const HAS_CHECKSUMS: bool = false;
     fn encode(self, out: &mut Vec<u8>);
     fn decode(bytes: &[u8]) -> Option<Self>;
 }
@@ -85,11 +91,20 @@ pub(crate) struct Index<E> {
     tail: Vec<E>,
     /// The last entry in the file.
     last_on_disk: Option<E>,
+    /// Describes the entries in the file, if the index [has checksums](IndexEntry::HAS_CHECKSUMS).
+    blocks: Vec<Block<E>>,
+}
+
+/// Up to [`BLOCK_ENTRIES`] consecutive entries of a file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Block<E> {
+    crc: u32,
+    pub(crate) last: E,
 }
 
 impl<E> Default for Index<E> {
     fn default() -> Self {
-        Self { on_disk_count: 0, tail: Vec::new(), last_on_disk: None }
+        Self { on_disk_count: 0, tail: Vec::new(), last_on_disk: None, blocks: Vec::new() }
     }
 }
 
@@ -105,9 +120,21 @@ pub(crate) enum Found<E> {
 }
 
 impl<E: IndexEntry> Index<E> {
-    /// An index whose entries are all in its file.
+    /// An index whose entries are all in its file. It lacks checksums, so no [block](Self::read_block) can be read.
     pub(crate) fn on_disk(count: u32, last_on_disk: Option<E>) -> Self {
-        Self { on_disk_count: count, tail: Vec::new(), last_on_disk }
+        Self { on_disk_count: count, last_on_disk, ..Self::default() }
+    }
+
+    /// An index whose file has these entries.
+    pub(crate) fn of_written(entries: &[E]) -> Self {
+        let mut index = Self::default();
+        index.add_written(entries);
+        index
+    }
+
+    /// An index whose entries are not in its file yet.
+    pub(crate) fn of_unwritten(tail: Vec<E>) -> Self {
+        Self { tail, ..Self::default() }
     }
 
     pub(crate) fn last(&self) -> Option<E> {
@@ -137,11 +164,61 @@ impl<E: IndexEntry> Index<E> {
 
     /// Records that the first `count` unwritten entries are now in the file.
     pub(crate) fn mark_written(&mut self, count: usize) {
-        if let Some(last) = self.tail.drain(..count.min(self.tail.len())).last() {
-            self.last_on_disk = Some(last);
+        let mut tail = std::mem::take(&mut self.tail);
+        self.add_written(tail.drain(..count.min(tail.len())).as_slice());
+        tail.shrink_to(64);
+        self.tail = tail;
+    }
+
+    fn add_written(&mut self, entries: &[E]) {
+        let mut rest = if E::HAS_CHECKSUMS { entries } else { &[] };
+        let mut filled = self.on_disk_count as usize % BLOCK_ENTRIES;
+        while let (part @ [.., last], later) = rest.split_at(rest.len().min(BLOCK_ENTRIES - filled)) {
+            let crc = self.blocks.pop_if(|_| 0 < filled).map_or(0, |block| block.crc);
+            self.blocks.push(Block { crc: crc32c::crc32c_append(crc, &encode_all(part)), last: *last });
+            (rest, filled) = (later, 0);
         }
-        self.tail.shrink_to(64);
-        self.on_disk_count = self.on_disk_count.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
+        self.last_on_disk = entries.last().copied().or(self.last_on_disk);
+        self.on_disk_count =
+            self.on_disk_count.saturating_add(u32::try_from(entries.len()).unwrap_or(u32::MAX));
+    }
+
+    pub(crate) fn blocks(&self) -> &[Block<E>] {
+        &self.blocks
+    }
+
+    /// Reads the entries of a block. Returns `None` if they are not the ones that were written.
+    pub(crate) fn read_block(&self, file: &dyn DiskFile, number: usize) -> io::Result<Option<Vec<E>>> {
+        let Some(block) = self.blocks.get(number) else { return Ok(None) };
+        let first = number * BLOCK_ENTRIES;
+        let mut bytes =
+            vec![0; (self.on_disk_count as usize).saturating_sub(first).min(BLOCK_ENTRIES) * E::BYTES];
+        for _ in 0..FAILED_READS_MIN {
+            let read = file.read_at(&mut bytes, (first * E::BYTES) as u64)?;
+            if read == bytes.len() && crc32c::crc32c(&bytes) == block.crc {
+                return Ok(bytes.chunks_exact(E::BYTES).map(E::decode).collect());
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether `file` has the written entries, as far as the checksums, or else the last entry, can show.
+    pub(crate) fn is_stored_in(&self, file: &dyn DiskFile) -> io::Result<bool>
+    where
+        E: PartialEq,
+    {
+        for number in 0..self.blocks.len() {
+            if self.read_block(file, number)?.is_none() {
+                return Ok(false);
+            }
+        }
+        let Some(last) = self.on_disk_count.checked_sub(1) else { return Ok(true) };
+        for _ in 0..FAILED_READS_MIN {
+            if read_entry(file, last)? == self.last_on_disk {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Finds the last entry for which `at_or_below` holds; it must hold for all entries before that one.
@@ -167,7 +244,16 @@ impl<E: IndexEntry> Index<E> {
         }
         if let (Some(file), true) = (file, self.on_disk_count > 0) {
             let count = partition_point_on_disk(file, self.on_disk_count, &keep)?;
+            let (number, kept) = (count as usize / BLOCK_ENTRIES, count as usize % BLOCK_ENTRIES);
+            let entries = self.read_block(file, number)?;
             file.truncate(u64::from(count) * E::BYTES as u64)?;
+            self.blocks.truncate((count as usize).div_ceil(BLOCK_ENTRIES));
+            // A damaged block keeps its checksum, and so stays damaged.
+            if let Some(part @ [.., last]) = entries.as_ref().and_then(|entries| entries.get(..kept))
+                && let Some(block) = self.blocks.last_mut()
+            {
+                *block = Block { crc: crc32c::crc32c(&encode_all(part)), last: *last };
+            }
             self.on_disk_count = count;
             self.last_on_disk = match count.checked_sub(1) {
                 Some(at) => read_entry(file, at)?,

@@ -1,4 +1,4 @@
-//! Finds the files of an open log that another program has deleted or shortened, and restores what it can (ADR 75).
+//! Finds the files of an open log that another program has deleted or changed, and restores what it can (ADR 75).
 //!
 //! | File | Outcome |
 //! |---|---|
@@ -8,6 +8,8 @@
 //! | An index | rebuilt from its segment |
 //! | The directory, the topic id, the leader epochs or the `hole` file | written again from memory |
 //! | A producer snapshot | forgotten; an earlier one and the segments replace it |
+//!
+//! An index, a topic id or leader epochs with the wrong contents count as deleted.
 
 mod erased;
 
@@ -21,15 +23,16 @@ use std::sync::atomic::Ordering;
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_types::{Now, Offset, TopicId};
 
+use crate::epoch_cache::EpochCache;
 use crate::file_cache::{FileKey, FileKind};
 use crate::index::{Index, IndexEntry, encode_all};
 use crate::log::Writer;
 use crate::recovery::{read_marker, rebuild_producers};
-use crate::scan::{BatchWalker, ScanError};
+use crate::scan::{BatchWalker, FAILED_READS_MIN, ScanError};
 use crate::segment::{BatchSummary, Segment};
 use crate::{Log, LogError, names, partition_metadata};
 
-/// The offset of a report to the scrubber that asks for [`Log::check_files`].
+/// The offset of a report to the scrubber that asks for [`Log::verify_files`].
 pub(crate) const FILES_SUSPECTED: i64 = -1;
 
 /// How often a log that is being written checks that its active segment exists, in milliseconds. Appends to a deleted
@@ -128,9 +131,20 @@ impl Log {
         Ok(())
     }
 
-    /// Compares the files with the log's state, and handles the differences. Returns whether it has changed anything.
+    /// Compares the names and sizes of the files with the log's state, and handles the differences. Returns whether it
+    /// has changed anything.
     pub(crate) fn check_files(&self, now: Now) -> bool {
-        self.restore_files(now).unwrap_or_else(|error| {
+        self.try_to_restore_files(now, None)
+    }
+
+    /// Like [`check_files`](Self::check_files), but also reads the topic id, the leader epochs, and the indexes of the
+    /// segments that end at or after `from`.
+    pub(crate) fn verify_files(&self, now: Now, from: Offset) {
+        self.try_to_restore_files(now, Some(from));
+    }
+
+    fn try_to_restore_files(&self, now: Now, verify_from: Option<Offset>) -> bool {
+        self.restore_files(now, verify_from).unwrap_or_else(|error| {
             if self.check_usable().is_ok() {
                 tracing::warn!(partition = %self.partition, %error, "cannot check or restore the log's files");
             }
@@ -138,9 +152,9 @@ impl Log {
         })
     }
 
-    fn restore_files(&self, now: Now) -> Result<bool, LogError> {
+    fn restore_files(&self, now: Now, verify_from: Option<Offset>) -> Result<bool, LogError> {
         // Concurrent changes can only cause a false alarm here, so appends need not wait.
-        if !self.is_created() || self.list_if_incomplete()?.is_none() {
+        if !self.is_created() || self.list_if_incomplete(verify_from)?.is_none() {
             return Ok(false);
         }
         let _segments_lock = self.segments_lock.lock();
@@ -148,7 +162,8 @@ impl Log {
         let mut writer = self.writer.lock();
         self.check_usable()?;
         // Nothing may be written in the place of a log directory that was removed or unmounted.
-        let Some(mut listing) = self.list_if_incomplete()?.filter(|_| self.dir.is_in_place()) else {
+        let Some(mut listing) = self.list_if_incomplete(verify_from)?.filter(|_| self.dir.is_in_place())
+        else {
             return Ok(false);
         };
         writer.snapshots.retain(|offset| listing.len_of(*offset, names::SNAPSHOT).is_some());
@@ -223,14 +238,17 @@ impl Log {
     }
 
     /// Lists the partition's directory. Returns `None` if it has all files that the log needs.
-    fn list_if_incomplete(&self) -> Result<Option<Listing>, LogError> {
+    fn list_if_incomplete(&self, verify_from: Option<Offset>) -> Result<Option<Listing>, LogError> {
         // Files only grow, so the segments are read first.
         let (segments, path) = (self.view.lock().segments.clone(), self.path());
         let entries = match self.dir.disk.read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(|source| LogError::io("list", &path, source))?,
         };
-        let listing = Listing(entries.into_iter().map(|entry| (entry.name, entry.len_bytes)).collect());
+        let mut listing = Listing(entries.into_iter().map(|entry| (entry.name, entry.len_bytes)).collect());
+        if let Some(from) = verify_from {
+            self.omit_damaged(&mut listing, &segments, from);
+        }
         let has_records = segments.iter().any(|segment| 0 < segment.size_bytes);
         let is_complete = segments.iter().all(|segment| listing.has_files_of(segment))
             && (listing.0.contains_key(names::PARTITION_METADATA) || self.topic_id() == TopicId::ZERO)
@@ -240,9 +258,52 @@ impl Log {
         Ok((!is_complete).then_some(listing))
     }
 
+    /// Removes the files with the wrong contents from `listing`. A file that cannot be read stays.
+    fn omit_damaged(&self, listing: &mut Listing, segments: &[Segment], from: Offset) {
+        for segment in segments.iter().filter(|segment| from.get() <= segment.next_offset) {
+            let base_offset = segment.base_offset;
+            self.omit_damaged_index(listing, base_offset, names::INDEX, &segment.offset_index);
+            self.omit_damaged_index(listing, base_offset, names::TIME_INDEX, &segment.time_index);
+            self.omit_damaged_index(listing, base_offset, names::TXN_INDEX, &segment.txn_index);
+        }
+        let mut omit_unless = |name: &str, is_intact: &dyn Fn(&[u8]) -> bool| {
+            let is_damaged =
+                |_| self.dir.disk.read_file(&self.path().join(name)).is_ok_and(|it| !is_intact(&it));
+            if (0..FAILED_READS_MIN).all(is_damaged) {
+                listing.0.remove(name);
+            }
+        };
+        omit_unless(names::PARTITION_METADATA, &|it| partition_metadata::parse(it) == Some(self.topic_id()));
+        // The file is not rewritten for epochs without records, or for every new log start offset.
+        let with_records = |mut epochs: EpochCache| {
+            epochs.truncate_from_start(self.log_start_offset().get());
+            epochs.truncate_from_end(self.log_end_offset().get());
+            epochs
+        };
+        let epochs = self.view.lock().epochs.clone();
+        let expected = Some(with_records(epochs));
+        omit_unless(names::LEADER_EPOCH_CHECKPOINT, &|it| {
+            std::str::from_utf8(it).ok().and_then(EpochCache::from_file).map(with_records) == expected
+        });
+    }
+
+    fn omit_damaged_index<E: IndexEntry + PartialEq>(
+        &self,
+        listing: &mut Listing,
+        base_offset: i64,
+        extension: &str,
+        index: &Index<E>,
+    ) {
+        let open = || self.dir.open(&self.file_path(base_offset, extension), OpenMode::Read);
+        if 0 < index.on_disk_count() && open().and_then(|file| index.is_stored_in(&*file)).is_ok_and(|it| !it)
+        {
+            listing.0.remove(&names::file(base_offset, extension));
+        }
+    }
+
     fn restore_small_files(&self, writer: &mut Writer, listing: &Listing) -> Result<(), LogError> {
         let (disk, path) = (&self.dir.disk, self.path());
-        tracing::warn!(path = %path.display(), "files of the log are missing or truncated; restoring them");
+        tracing::warn!(path = %path.display(), "files of the log are missing, truncated or corrupt; restoring them");
         if !listing.0.contains_key(names::PARTITION_METADATA) && self.topic_id() != TopicId::ZERO {
             let contents = partition_metadata::format(self.topic_id());
             disk.create_dir_all(&path)

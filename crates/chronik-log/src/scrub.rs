@@ -3,7 +3,7 @@
 //! Without scrubbing, silent corruption is noticed only when a record is read, possibly from the last replica that has
 //! it. A [`Scrubber`] periodically reads all logs at a throttled rate, and gives priority to ranges that readers
 //! report. It returns each corrupt batch to its caller, which fetches another replica's copy and calls [`Log::repair`].
-//! The scrubber rechecks the batch until it is valid. It also has each log [check its files](Log::check_files).
+//! The scrubber rechecks the batch until it is valid. It also has each log [verify its files](Log::verify_files).
 
 mod yielding;
 
@@ -210,7 +210,7 @@ impl Scrubber {
             && let Some((log, offset)) = self.manager.take_corruption_report()
         {
             if offset == FILES_SUSPECTED {
-                log.check_files(time);
+                log.verify_files(time, Offset::ZERO);
                 return ScrubStep { next: now, corruption: None };
             }
             // Records that no follower can read would never be committed.
@@ -299,7 +299,7 @@ impl Scrubber {
         }
         let scan = self.pass.take().or_else(|| {
             let log = self.manager.log_after(self.last.as_ref())?;
-            log.check_files(time);
+            log.verify_files(time, Offset::ZERO);
             Some(RangeScan::new(log, 0, None, u64::MAX))
         });
         let Some(mut scan) = scan else {

@@ -10,25 +10,23 @@
 //! | 8 | last stable offset after the abort |
 //!
 //! Entries are sorted by marker offset. A segment without aborted transactions has no such file.
+//!
+//! The file has no checksum. Recovery validates its entries and their number, and from then on every read is verified
+//! against checksums in memory. An index that fails either check is rebuilt from the batches.
 
 use std::io;
-use std::ops::Range;
-use std::sync::Arc;
 
-use chronik_disk::DiskFile;
 use chronik_types::{Offset, ProducerId};
 
 use crate::bytes_io::{ByteReader, put_i16, put_i64};
-use crate::file_cache::FileKind;
-use crate::index::{IndexEntry, IndexSearch};
+use crate::file_cache::{FileKey, FileKind};
+use crate::index::{Index, IndexEntry};
 use crate::log::Log;
 use crate::reader::ATTEMPTS_MAX;
 use crate::stats::add;
 use crate::{LogError, ReadRequest, ReadResult};
 
 const VERSION: i16 = 0;
-/// How many entries are read at a time.
-const ENTRIES_READ: u32 = 1024;
 
 /// A transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +42,20 @@ pub struct AbortedTransaction {
     pub last_stable_offset: Offset,
 }
 
+impl AbortedTransaction {
+    /// Whether this can be an entry of the segment at `base_offset`. Zeros never are.
+    pub(crate) fn is_plausible(&self, base_offset: i64) -> bool {
+        let marker_offset = self.marker_offset.get();
+        0 <= self.producer_id.get()
+            && base_offset <= marker_offset
+            && (0..marker_offset).contains(&self.first_offset.get())
+            && self.last_stable_offset.get() <= marker_offset.saturating_add(1)
+    }
+}
+
 impl IndexEntry for AbortedTransaction {
     const BYTES: usize = 34;
+    const HAS_CHECKSUMS: bool = true;
 
     fn encode(self, out: &mut Vec<u8>) {
         put_i16(out, VERSION);
@@ -66,23 +76,6 @@ impl IndexEntry for AbortedTransaction {
             last_stable_offset: Offset(reader.read_i64()?),
         })
     }
-}
-
-/// Reads a range of entries. Stops early at the end of the file or at an invalid entry.
-pub(crate) fn read_entries(file: &dyn DiskFile, range: Range<u32>) -> io::Result<Vec<AbortedTransaction>> {
-    let count = range.end.saturating_sub(range.start) as usize;
-    let mut bytes = vec![0; count * AbortedTransaction::BYTES];
-    let read = file.read_at(&mut bytes, u64::from(range.start) * AbortedTransaction::BYTES as u64)?;
-    bytes.truncate(read);
-    Ok(bytes.chunks_exact(AbortedTransaction::BYTES).map_while(AbortedTransaction::decode).collect())
-}
-
-/// A snapshot of one segment's index, so that a search can continue without the view lock.
-struct SegmentIndex {
-    base_offset: i64,
-    next_offset: i64,
-    on_disk_count: u32,
-    tail: Vec<AbortedTransaction>,
 }
 
 /// Collects the aborted transactions that overlap an offset range.
@@ -156,31 +149,23 @@ impl Log {
     ) -> io::Result<Vec<AbortedTransaction>> {
         let mut search = Search { from, to, found: Vec::new() };
         let mut searched = None;
-        while let Some(index) = self.next_index(from, searched)? {
-            let SegmentIndex { base_offset, next_offset, on_disk_count, tail } = index;
+        while let Some((base_offset, index)) = self.next_index(from, searched)? {
             searched = Some(base_offset);
-            if on_disk_count > 0 {
+            let first = index.blocks().partition_point(|block| block.last.marker_offset < from);
+            for number in first..index.blocks().len() {
                 let file = self.open_file(file_generation, base_offset, FileKind::TxnIndex)?;
-                let marker = |entry: &AbortedTransaction| entry.marker_offset.get();
-                let mut at = 0;
-                if base_offset < from.get() && ENTRIES_READ < on_disk_count {
-                    let mut index = IndexSearch::new(Arc::clone(&file), on_disk_count);
-                    (at, _) = index.find(marker, from.get() - 1, base_offset..next_offset, None)?;
-                }
-                while at < on_disk_count {
-                    let end = at.saturating_add(ENTRIES_READ).min(on_disk_count);
-                    let entries = read_entries(&*file, at..end)?;
-                    if entries.len() < (end - at) as usize {
-                        self.report_missing_file();
-                        return Err(io::Error::other("the transaction index is truncated"));
-                    }
-                    if !search.take(&entries) {
-                        return Ok(search.found);
-                    }
-                    at = end;
+                let Some(entries) = index.read_block(&*file, number)? else {
+                    // The open file may have been replaced with an intact one.
+                    let key = FileKey { log: file_generation, base_offset, kind: FileKind::TxnIndex };
+                    self.dir.shared.files.remove(key);
+                    self.report_missing_file();
+                    return Err(io::Error::other("the transaction index is truncated or corrupt"));
+                };
+                if !search.take(&entries) {
+                    return Ok(search.found);
                 }
             }
-            if !search.take(&tail) {
+            if !search.take(index.unwritten()) {
                 break;
             }
         }
@@ -189,7 +174,11 @@ impl Log {
 
     /// The first non-empty index after the segment that was `searched` last, or else from the segment that contains
     /// `from`. Usually there is none. Fails if that segment is gone, because the next ones may have been deleted too.
-    fn next_index(&self, from: Offset, searched: Option<i64>) -> io::Result<Option<SegmentIndex>> {
+    fn next_index(
+        &self,
+        from: Offset,
+        searched: Option<i64>,
+    ) -> io::Result<Option<(i64, Index<AbortedTransaction>)>> {
         let view = self.view.lock();
         let first = match searched {
             None => view.segments.partition_point(|segment| segment.next_offset <= from.get()),
@@ -201,12 +190,7 @@ impl Log {
         let mut segments = view.segments.get(first..).unwrap_or_default().iter();
         Ok(segments.find(|segment| segment.txn_index.len() > 0).map(|segment| {
             add(&self.dir.shared.counters.examined_file_count, 1);
-            SegmentIndex {
-                base_offset: segment.base_offset,
-                next_offset: segment.next_offset,
-                on_disk_count: segment.txn_index.on_disk_count(),
-                tail: segment.txn_index.unwritten().to_vec(),
-            }
+            (segment.base_offset, segment.txn_index.clone())
         }))
     }
 }

@@ -29,7 +29,7 @@ impl Recovery<'_> {
             return Ok(None);
         }
         let Some((snapshot, producers)) = self.last_snapshot(base_offset, next_base) else { return Ok(None) };
-        let (txn_index, indexed_below) = self.aborts_below(known, snapshot);
+        let (txn_index, indexed_below) = self.aborts_below(known, snapshot, next_base);
         let Some(prefix) = self.indexed_prefix(known, len, check_from.min(indexed_below)) else {
             return Ok(None);
         };
@@ -62,10 +62,15 @@ impl Recovery<'_> {
     }
 
     /// The transaction index up to `snapshot`, and the offset below which it lacks no entry.
-    fn aborts_below(&self, known: &Segment, snapshot: i64) -> (Index<AbortedTransaction>, i64) {
+    fn aborts_below(
+        &self,
+        known: &Segment,
+        snapshot: i64,
+        next_base: Option<i64>,
+    ) -> (Index<AbortedTransaction>, i64) {
         let follows = |before: Option<&AbortedTransaction>, entry: &AbortedTransaction| {
-            entry.first_offset < entry.marker_offset
-                && entry.last_stable_offset.get() <= entry.marker_offset.get().saturating_add(1)
+            entry.is_plausible(known.base_offset)
+                && next_base.is_none_or(|next_base| entry.marker_offset.get() < next_base)
                 && before.is_none_or(|before| {
                     before.marker_offset < entry.marker_offset
                         && before.last_stable_offset <= entry.first_offset.min(entry.last_stable_offset)
@@ -156,5 +161,5 @@ impl Recovery<'_> {
 /// An index of the leading entries of a file for which `keep` holds.
 fn leading<E: IndexEntry>(entries: &[E], keep: impl Fn(&E) -> bool) -> Index<E> {
     let (kept, _) = entries.split_at(entries.partition_point(keep));
-    Index::on_disk(u32::try_from(kept.len()).unwrap_or(u32::MAX), kept.last().copied())
+    Index::of_written(kept)
 }

@@ -41,7 +41,7 @@ impl Recovery<'_> {
                 && let Some(next_base) = next_base
                 && let Some(mut segment) = self.recover_from_tail(base_offset, len, next_base)?
             {
-                self.load_txn_index(&mut segment, None)?;
+                self.load_txn_index(&mut segment, None, next_base)?;
                 return Ok(segment);
             }
             return self.rescan(base_offset, len, next_base, base_offset);
@@ -80,7 +80,8 @@ impl Recovery<'_> {
             self.rebuild_indexes(&mut segment)?;
         }
         let known_count = segment.txn_index.on_disk_count();
-        self.load_txn_index(&mut segment, Some(known_count))?;
+        let end_offset = segment.next_offset;
+        self.load_txn_index(&mut segment, Some(known_count), end_offset)?;
         if checked_bytes < len {
             if !self.has_journal_entry(JournalEntryKind::Append) && !self.prior.rebooted {
                 self.warn(
@@ -107,7 +108,7 @@ impl Recovery<'_> {
         let Some(next_base) = next_base else { return self.rescan(base_offset, len, None, cleaned_end) };
         let is_all_synced = next_base <= cleaned_end || self.swapped_in.contains(&base_offset);
         if is_all_synced && let Some(mut segment) = self.recover_from_tail(base_offset, len, next_base)? {
-            self.load_txn_index(&mut segment, None)?;
+            self.load_txn_index(&mut segment, None, next_base)?;
             // The segment's batches were not replayed, so the producer state must come from a later snapshot.
             if self.producers_end.is_some_and(|end| end < segment.next_offset) {
                 self.producers_end = None;

@@ -7,64 +7,59 @@ use super::producers::{read_marker, rebuild_producers};
 use crate::index::{Index, IndexEntry};
 use crate::scan::{BatchWalker, ScanError};
 use crate::segment::Segment;
-use crate::txn_index::{AbortedTransaction, read_entries};
+use crate::txn_index::AbortedTransaction;
 use crate::{LogError, names};
 
 impl Recovery<'_> {
-    /// Loads the transaction index of a trusted segment. Entries beyond the trusted part are truncated, and the scan
-    /// adds them again.
+    /// Loads the transaction index of a trusted segment. Entries from `end_offset` on are truncated, and the scan adds
+    /// them again.
     ///
-    /// `known_count` is the number of entries that the checkpoint lists. It is also 0 in checkpoints of earlier
-    /// versions, which did not use this index and left Kafka's files unchanged.
+    /// `known_count` is the number of entries that the checkpoint lists. Without it, the whole file must be valid.
     pub(super) fn load_txn_index(
         &mut self,
         segment: &mut Segment,
         known_count: Option<u32>,
+        end_offset: i64,
     ) -> Result<(), LogError> {
         let base_offset = segment.base_offset;
-        let len = self.file_len(base_offset, names::TXN_INDEX).unwrap_or(0);
-        let known_count = known_count.unwrap_or(0);
         segment.txn_index = Index::default();
-        if len == 0 && known_count == 0 {
+        if self.file_len(base_offset, names::TXN_INDEX).is_none() && known_count.unwrap_or(0) == 0 {
             return Ok(());
         }
-        let entries = self.read_txn_index(segment, len)?;
-        let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
-        if count < known_count {
-            self.warn(base_offset, names::TXN_INDEX, "the index is missing or truncated; rebuilding it");
+        let len = self.file_len(base_offset, names::TXN_INDEX).unwrap_or(0);
+        let entries = self.read_txn_index(base_offset)?;
+        let (kept, _) = entries.split_at(entries.partition_point(|it| it.marker_offset.get() < end_offset));
+        let kept_bytes = (kept.len() * AbortedTransaction::BYTES) as u64;
+        if known_count.map_or(len == 0 || kept_bytes < len, |count| kept.len() != count as usize) {
+            self.warn(
+                base_offset,
+                names::TXN_INDEX,
+                "the index is missing, truncated or corrupt; rebuilding it",
+            );
             self.unindexed_aborts.insert(base_offset);
             return Ok(());
         }
-        let len_bytes = u64::from(count) * AbortedTransaction::BYTES as u64;
-        if len_bytes < len {
-            self.truncate_file(base_offset, names::TXN_INDEX, len_bytes)?;
+        if kept_bytes < len {
+            self.truncate_file(base_offset, names::TXN_INDEX, kept_bytes)?;
         }
-        segment.txn_index = Index::on_disk(count, entries.last().copied());
+        segment.txn_index = Index::of_written(kept);
         Ok(())
     }
 
-    /// Reads the leading index entries that are in order and within the segment's offset range.
-    fn read_txn_index(&self, segment: &Segment, len: u64) -> Result<Vec<AbortedTransaction>, LogError> {
-        if len == 0 {
+    /// Reads the leading index entries that are plausible and in order.
+    fn read_txn_index(&self, base_offset: i64) -> Result<Vec<AbortedTransaction>, LogError> {
+        if self.file_len(base_offset, names::TXN_INDEX).unwrap_or(0) == 0 {
             return Ok(Vec::new());
         }
-        let path = self.dir.file_path(&self.partition, segment.base_offset, names::TXN_INDEX);
-        let count = u32::try_from(len / AbortedTransaction::BYTES as u64).unwrap_or(u32::MAX);
-        let mut entries = self
-            .dir
-            .open(&path, OpenMode::Read)
-            .and_then(|file| read_entries(&*file, 0..count))
-            .map_err(|source| LogError::io("read", &path, source))?;
-        let mut previous_end = segment.base_offset;
-        let is_in_order = |entry: &AbortedTransaction| {
-            let marker_offset = entry.marker_offset.get();
-            let follows = previous_end <= marker_offset && marker_offset < segment.next_offset;
-            previous_end = marker_offset.saturating_add(1);
-            follows
+        let path = self.dir.file_path(&self.partition, base_offset, names::TXN_INDEX);
+        let bytes = self.dir.disk.read_file(&path).map_err(|source| LogError::io("read", &path, source))?;
+        let mut previous = None;
+        let entries = bytes.chunks_exact(AbortedTransaction::BYTES).map_while(AbortedTransaction::decode);
+        let follows = |entry: &AbortedTransaction| {
+            entry.is_plausible(base_offset)
+                && previous.replace(entry.marker_offset) < Some(entry.marker_offset)
         };
-        let count = entries.iter().map(is_in_order).take_while(|follows| *follows).count();
-        entries.truncate(count);
-        Ok(entries)
+        Ok(entries.take_while(follows).collect())
     }
 
     /// Rebuilds the transaction indexes of segments that were scanned without valid producer state. An aborted

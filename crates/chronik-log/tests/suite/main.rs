@@ -26,6 +26,7 @@ mod full_disk_checkpoints;
 mod full_disk_replica;
 mod idle_logs;
 mod lookup;
+mod lost_markers;
 mod lost_records;
 mod manager;
 mod many_segments;

@@ -218,6 +218,47 @@ fn deleted_auxiliary_files_are_rebuilt_with_the_same_contents() {
 }
 
 #[test]
+fn overwritten_auxiliary_files_are_rebuilt_with_the_same_contents() {
+    let other_topic = b"version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ\n".as_slice();
+    let mut wrong = Vec::new();
+    for (path, other) in [
+        (segment(0, "index"), [1; 400].as_slice()),
+        (segment(0, "timeindex"), &[1; 400]),
+        (file("leader-epoch-checkpoint"), b"0\n1\n3 0\n"),
+        (file("partition.metadata"), other_topic),
+    ] {
+        let contents = reopened().0.disk.read_file(&path).unwrap();
+        for damaged in [&vec![0; contents.len()], &contents[..3], &[], other] {
+            for is_running in [true, false] {
+                let (mut node, _) = reopened();
+                node.disk.replace_file(&path, damaged).unwrap();
+                if !is_running {
+                    node = node.restart(Crash::Process, "boot-1");
+                }
+                scrub(&node);
+                if node.disk.read_file(&path).unwrap() != contents || node.log().hole().is_some() {
+                    wrong.push(format!("{}: {} bytes, running: {is_running}", path.display(), damaged.len()));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_truncation_does_not_take_its_largest_timestamp_from_a_zeroed_index() {
+    let node = Node::new(small_segments());
+    let log = node.log();
+    for at in 0..30 {
+        append(&log, batch(BASE_MS - at, &[b"value"])).unwrap();
+    }
+    let path = segment(0, "timeindex");
+    node.disk.replace_file(&path, &vec![0; node.disk.read_file(&path).unwrap().len()]).unwrap();
+    log.truncate_to(now_at(0), Offset(10)).unwrap();
+    assert_eq!(log.segments_from(now_at(0), Offset::ZERO)[0].retention_ms, BASE_MS);
+}
+
+#[test]
 fn a_failed_sync_of_a_segment_that_is_copied_back_takes_the_log_directory_offline() {
     for (operation, name) in [(Operation::Sync, ".log.tmp"), (Operation::SyncDir, "orders-0")] {
         let node = Node::new(small_segments());
