@@ -30,7 +30,7 @@ use crate::log::Writer;
 use crate::recovery::{read_marker, rebuild_producers};
 use crate::scan::{BatchWalker, FAILED_READS_MIN, ScanError};
 use crate::segment::{BatchSummary, Segment};
-use crate::{Log, LogError, names, partition_metadata};
+use crate::{AbortedTransaction, Log, LogError, names, partition_metadata};
 
 /// The offset of a report to the scrubber that asks for [`Log::verify_files`].
 pub(crate) const FILES_SUSPECTED: i64 = -1;
@@ -172,7 +172,7 @@ impl Log {
             let view = self.view.lock();
             (view.segments.clone(), view.file_generation)
         };
-        let (mut kept, mut holes) = (Vec::new(), self.holes());
+        let (mut kept, mut holes) = (Vec::<Segment>::new(), self.holes());
         let (mut rescanned, mut emptied) = (Vec::new(), Vec::new());
         for segment in &segments {
             let base_offset = segment.base_offset;
@@ -192,7 +192,7 @@ impl Log {
                 continue;
             }
             let len_bytes = listing.len_of(base_offset, names::LOG).unwrap_or(0);
-            let found = self.rescan(&writer, &kept, segment, len_bytes)?;
+            let found = self.rescan(&writer, &kept, segment, len_bytes, self.read_aborts(segment)?)?;
             let is_short = found.size_bytes < segment.size_bytes;
             if is_short && self.log_start_offset().get() < segment.next_offset {
                 tracing::error!(
@@ -206,6 +206,9 @@ impl Log {
             }
             if found.size_bytes == 0 && is_short {
                 emptied.push(base_offset);
+                if let Some(previous) = kept.last_mut() {
+                    self.add_aborts(previous, found.txn_index.unwritten())?;
+                }
             } else {
                 rescanned.push(base_offset);
                 kept.push(found);
@@ -363,20 +366,24 @@ impl Log {
     }
 
     /// Returns the part of `segment` that the first `len_bytes` of its file hold, with indexes that are not written yet.
+    /// Without `aborts`, the transaction index is derived from the markers.
     fn rescan(
         &self,
         writer: &Writer,
         before: &[Segment],
         segment: &Segment,
         len_bytes: u64,
+        aborts: Option<Vec<AbortedTransaction>>,
     ) -> Result<Segment, LogError> {
         let (base_offset, is_short) = (segment.base_offset, len_bytes < segment.size_bytes);
         let mut found = Segment::new(base_offset, segment.created_ms);
         found.last_append_ms = segment.last_append_ms;
+        let has_aborts = aborts.is_some();
+        found.txn_index = Index::of_unwritten(aborts.unwrap_or_default());
         if len_bytes == 0 {
             return Ok(found);
         }
-        let mut producers = if segment.txn_index.len() == 0 {
+        let mut producers = if has_aborts {
             None
         } else {
             Some(rebuild_producers(&self.dir, &self.partition, before, &writer.snapshots, base_offset)?.0)
@@ -409,6 +416,18 @@ impl Log {
         Ok(found)
     }
 
+    /// Gives the segment before a gap the aborted transactions whose markers were in the gap.
+    fn add_aborts(&self, segment: &mut Segment, aborts: &[AbortedTransaction]) -> Result<(), LogError> {
+        if aborts.is_empty() {
+            return Ok(());
+        }
+        let changed = || LogError::FileDeleted(self.file_path(segment.base_offset, names::TXN_INDEX));
+        let mut entries = self.read_aborts(segment)?.ok_or_else(changed)?;
+        entries.extend(aborts);
+        segment.txn_index = Index::of_unwritten(entries);
+        self.store_index(segment.base_offset, names::TXN_INDEX, &mut segment.txn_index)
+    }
+
     /// Removes a partial batch from the end of a rescanned segment, and writes its indexes.
     fn store_segment(&self, segment: &mut Segment) -> Result<(), LogError> {
         let base_offset = segment.base_offset;
@@ -431,6 +450,10 @@ impl Log {
         extension: &str,
         index: &mut Index<E>,
     ) -> Result<(), LogError> {
+        if 0 < index.on_disk_count() {
+            // It was stored after the rescan.
+            return Ok(());
+        }
         let path = self.file_path(base_offset, extension);
         let written = self.dir.disk.replace_file(&path, &encode_all(index.unwritten()));
         written.map_err(|source| self.dir.write_failed("write", &path, source))?;

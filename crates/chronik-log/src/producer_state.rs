@@ -116,6 +116,27 @@ impl ProducerState {
         self.open.first_offset()
     }
 
+    /// The first offset of a producer's open transaction.
+    pub(crate) fn open_since(&self, producer_id: i64) -> Option<i64> {
+        self.entries.get(&producer_id)?.current_txn_first_offset
+    }
+
+    /// Corrects the open transactions after a replay across a gap, which may have had their markers. `actual` maps a
+    /// producer id and a first offset to the true first offset, if one is open. Returns whether anything has changed.
+    pub(crate) fn correct_open_transactions(&mut self, actual: impl Fn(i64, i64) -> Option<i64>) -> bool {
+        let corrected = |producer_id| {
+            let entry = self.entries.get(&producer_id)?;
+            let first_offset = actual(producer_id, entry.current_txn_first_offset?);
+            (first_offset != entry.current_txn_first_offset)
+                .then_some((producer_id, ProducerEntry { current_txn_first_offset: first_offset, ..*entry }))
+        };
+        let changes: Vec<_> = self.open.producers().filter_map(corrected).collect();
+        for (producer_id, entry) in &changes {
+            self.replace(*producer_id, Some(*entry));
+        }
+        !changes.is_empty()
+    }
+
     /// The id and epoch of each producer with an open transaction.
     pub(crate) fn open(&self) -> impl Iterator<Item = (i64, i16)> {
         self.open.producers().filter_map(|producer_id| Some((producer_id, self.open_in(producer_id)?)))

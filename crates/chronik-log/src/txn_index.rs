@@ -11,11 +11,15 @@
 //!
 //! Entries are sorted by marker offset. A segment without aborted transactions has no such file.
 //!
+//! An entry outlives a lost marker, because nothing else shows the transaction's outcome. It then belongs to the
+//! segment before the gap.
+//!
 //! The file has no checksum. Recovery validates its entries and their number, and from then on every read is verified
 //! against checksums in memory. An index that fails either check is rebuilt from the batches.
 
 use std::io;
 
+use chronik_disk::OpenMode;
 use chronik_types::{Offset, ProducerId};
 
 use crate::bytes_io::{ByteReader, put_i16, put_i64};
@@ -23,8 +27,9 @@ use crate::file_cache::{FileKey, FileKind};
 use crate::index::{Index, IndexEntry};
 use crate::log::Log;
 use crate::reader::ATTEMPTS_MAX;
+use crate::segment::Segment;
 use crate::stats::add;
-use crate::{LogError, ReadRequest, ReadResult};
+use crate::{LogError, ReadRequest, ReadResult, names};
 
 const VERSION: i16 = 0;
 
@@ -101,8 +106,8 @@ impl Search {
 }
 
 impl Log {
-    /// Reads batches and the aborted transactions that overlap them: those whose marker is at or after the requested
-    /// offset and that start before the end of the returned data.
+    /// Reads batches and the aborted transactions that overlap them: those whose marker is at or after both the
+    /// requested offset and the first batch, and that start before the end of the returned data.
     pub fn read_committed(
         &self,
         request: ReadRequest,
@@ -123,7 +128,9 @@ impl Log {
             if result.len_bytes == 0 {
                 return Ok((result, Vec::new()));
             }
-            let found = self.aborted_between(file_generation, request.start_offset, result.next_offset);
+            // A consumer that missed a lost marker would skip the producer's later transactions too.
+            let from = request.start_offset.max(result.first_offset);
+            let found = self.aborted_between(file_generation, from, result.next_offset);
             self.check_no_gap_after(request.start_offset)?;
             // Concurrent compaction may have removed index entries for records that were just read.
             let is_current = self.view.lock().file_generation == file_generation;
@@ -170,6 +177,27 @@ impl Log {
             }
         }
         Ok(search.found)
+    }
+
+    /// All entries of a segment's index, or `None` if its file is missing or damaged.
+    pub(crate) fn read_aborts(&self, segment: &Segment) -> Result<Option<Vec<AbortedTransaction>>, LogError> {
+        let (index, path) = (&segment.txn_index, self.file_path(segment.base_offset, names::TXN_INDEX));
+        let read = || -> io::Result<_> {
+            let mut entries = Vec::new();
+            if 0 < index.on_disk_count() {
+                let file = self.dir.open(&path, OpenMode::Read)?;
+                for number in 0..index.blocks().len() {
+                    let Some(block) = index.read_block(&*file, number)? else { return Ok(None) };
+                    entries.extend(block);
+                }
+            }
+            entries.extend(index.unwritten());
+            Ok(Some(entries))
+        };
+        match read() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map_err(|source| LogError::io("read", &path, source)),
+        }
     }
 
     /// The first non-empty index after the segment that was `searched` last, or else from the segment that contains

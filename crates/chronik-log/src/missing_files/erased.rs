@@ -3,19 +3,23 @@
 //! A range is erased if it has zeros in the place of a batch header, or if it has a broken header and is larger than any
 //! batch. A few flipped bits never are. The valid batches after the range become a segment of their own, and the first
 //! segment ends before it, like one that was shortened. The invalid bytes are kept in files named `damaged-*`.
+//!
+//! The range may have had transaction markers. So the pieces share the entries of the segment's transaction index, and
+//! each later piece gets a producer snapshot without the transactions that have ended in the range.
 
 use std::io;
 use std::ops::Range;
 
 use chronik_disk::{DiskFile, OpenMode};
 use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
-use chronik_types::Now;
+use chronik_types::{Now, Offset};
 
 use crate::log::Writer;
+use crate::recovery::rebuild_producers;
 use crate::scan::{BatchWalker, FoundBatch};
 use crate::scrub::{Corruption, SegmentSnapshot};
 use crate::segment::Segment;
-use crate::{Log, LogError, names};
+use crate::{AbortedTransaction, Log, LogError, names};
 
 /// The size up to which a range without zeros may be a single batch, whatever `max.message.bytes` is now.
 const SINGLE_BATCH_BYTES: usize = 1 << 20;
@@ -24,6 +28,14 @@ const SINGLE_BATCH_BYTES: usize = 1 << 20;
 struct Piece {
     base_offset: i64,
     bytes: Range<u64>,
+}
+
+/// The aborted transactions that overlap a segment. Each part is `None` if its index is damaged.
+struct Aborts {
+    /// The entries of its own index.
+    own: Option<Vec<AbortedTransaction>>,
+    /// Those whose markers follow it.
+    later: Option<Vec<AbortedTransaction>>,
 }
 
 /// Whether the file has only zeros in the place of a header.
@@ -125,6 +137,7 @@ impl Log {
         let Some(snapshot) = snapshot() else { return Ok(false) };
         let pieces = DamagedSegment { file: &*file, snapshot: &snapshot }.pieces().map_err(failed)?;
         let Some((first, later)) = pieces.split_first() else { return Ok(false) };
+        let aborts = self.aborts_of(location.segment)?;
         let path_of = |piece: &Piece| self.file_path(piece.base_offset, names::LOG);
         let temporary = |piece: &Piece| names::with_suffix(&path_of(piece), names::TMP);
         let ends = later.iter().map(|it| it.bytes.start).chain([snapshot.size_bytes]);
@@ -151,19 +164,78 @@ impl Log {
         writer.active_file.take_if(|_| {
             self.view.lock().segments.last().is_some_and(|it| it.base_offset == location.segment)
         });
-        self.publish_pieces(&writer, location.segment, &pieces)
+        self.publish_pieces(&mut writer, location.segment, &pieces, &aborts)
             .inspect_err(|error| self.dir.take_offline(error))?;
         Ok(true)
     }
 
+    fn aborts_of(&self, base_offset: i64) -> Result<Aborts, LogError> {
+        let (segment, file_generation) = {
+            let view = self.view.lock();
+            (view.segments.iter().rfind(|it| it.base_offset == base_offset).cloned(), view.file_generation)
+        };
+        let segment = segment.ok_or(LogError::Closed)?;
+        let end = Offset(segment.next_offset);
+        Ok(Aborts {
+            own: self.read_aborts(&segment)?,
+            later: self.aborted_between(file_generation, end, end).ok(),
+        })
+    }
+
+    /// Writes the producer snapshot for a piece that follows a gap. Otherwise a replay across the gap would give a
+    /// transaction that has ended there the outcome of its producer's next one.
+    fn snapshot_after_gap(
+        &self,
+        writer: &mut Writer,
+        before: &[Segment],
+        offset: i64,
+        aborts: &Aborts,
+    ) -> Result<(), LogError> {
+        let (Some(own), Some(later)) = (&aborts.own, &aborts.later) else { return Ok(()) };
+        // An earlier segment may be corrupt too.
+        let Ok((mut producers, _)) =
+            rebuild_producers(&self.dir, &self.partition, before, &writer.snapshots, offset)
+        else {
+            return Ok(());
+        };
+        let spans_gap =
+            |it: &&AbortedTransaction| (it.first_offset.get()..=it.marker_offset.get()).contains(&offset);
+        let aborted: Vec<_> = own.iter().chain(later).filter(spans_gap).collect();
+        // One that is committed after the gap may end here, because it needs no index entry.
+        producers.correct_open_transactions(|producer_id, first_offset| {
+            let aborted_since = aborted.iter().find(|it| it.producer_id.get() == producer_id);
+            let since =
+                aborted_since.map(|it| it.first_offset.get()).or(writer.producers.open_since(producer_id));
+            since.filter(|since| *since <= first_offset)
+        });
+        let path = self.file_path(offset, names::SNAPSHOT);
+        let written = self.dir.disk.replace_file(&path, &producers.to_snapshot());
+        written.map_err(|source| self.dir.write_failed("write", &path, source))?;
+        writer.snapshots.insert(offset);
+        Ok(())
+    }
+
     /// Replaces a segment with its pieces. Each includes the erased range after it, so that its file counts as shortened.
-    fn publish_pieces(&self, writer: &Writer, base_offset: i64, pieces: &[Piece]) -> Result<(), LogError> {
+    fn publish_pieces(
+        &self,
+        writer: &mut Writer,
+        base_offset: i64,
+        pieces: &[Piece],
+        aborts: &Aborts,
+    ) -> Result<(), LogError> {
         let mut segments = self.view.lock().segments.clone();
         let later = segments.split_off(segments.partition_point(|it| it.base_offset <= base_offset));
         let whole = segments.pop().ok_or(LogError::Closed)?;
-        for Piece { base_offset, bytes } in pieces {
+        let ends = pieces.iter().skip(1).map(|it| it.base_offset).chain([i64::MAX]);
+        for (Piece { base_offset, bytes }, end_offset) in pieces.iter().zip(ends) {
+            if whole.base_offset < *base_offset {
+                self.snapshot_after_gap(writer, &segments, *base_offset, aborts)?;
+            }
+            let is_in_piece =
+                |it: &AbortedTransaction| (*base_offset..end_offset).contains(&it.marker_offset.get());
+            let own = aborts.own.as_ref().map(|own| own.iter().copied().filter(is_in_piece).collect());
             let piece = Segment { base_offset: *base_offset, ..whole.clone() };
-            let mut found = self.rescan(writer, &segments, &piece, bytes.end - bytes.start)?;
+            let mut found = self.rescan(writer, &segments, &piece, bytes.end - bytes.start, own)?;
             self.store_segment(&mut found)?;
             segments.push(found);
         }

@@ -217,6 +217,9 @@ impl Recovery<'_> {
             .collect();
         for (offset, extension) in orphans {
             self.warn(offset, &extension, "removing an index file that has no segment");
+            if extension == names::TXN_INDEX {
+                self.remember_aborts(offset);
+            }
             self.remove_file(offset, &extension)?;
         }
         Ok(())

@@ -44,7 +44,7 @@ use crate::partition_metadata;
 use crate::producer_state::ProducerState;
 use crate::segment::Segment;
 use crate::topic_id_sync::PendingTopicIdSync;
-use crate::{LogConfig, LogError, names};
+use crate::{AbortedTransaction, LogConfig, LogError, holes, names};
 
 pub(crate) use producers::{read_marker, rebuild_producers};
 
@@ -105,6 +105,8 @@ struct Recovery<'a> {
     snapshots: BTreeSet<i64>,
     /// The base offsets of segments whose transaction index is incomplete.
     unindexed_aborts: BTreeSet<i64>,
+    /// The entries that this recovery has removed from transaction indexes.
+    dropped_aborts: Vec<AbortedTransaction>,
     /// The offset below which a resumed scan finds only aborts that are in the transaction index.
     aborts_indexed_below: i64,
     /// The index files that this recovery has written, by base offset and extension.
@@ -171,6 +173,7 @@ pub(crate) fn recover(
         producers_invalid_from: None,
         snapshots: BTreeSet::new(),
         unindexed_aborts: BTreeSet::new(),
+        dropped_aborts: Vec::new(),
         aborts_indexed_below: i64::MIN,
         written_indexes: BTreeSet::new(),
         swapped_in: BTreeSet::new(),
@@ -195,6 +198,7 @@ impl Recovery<'_> {
     fn run(mut self, entries: &[DirEntry]) -> Result<Log, LogError> {
         let topic_id = self.topic_id;
         self.read_hole_file(entries)?;
+        let earlier_holes = self.hole_file.as_deref().and_then(holes::parse).unwrap_or_default();
         let bases: Vec<(i64, u64)> = self
             .files
             .iter()
@@ -223,6 +227,8 @@ impl Recovery<'_> {
             if let Some(offset) = possible_loss {
                 self.record_hole(offset, base_offset);
             }
+            // The producer state lacks the batches of a gap, but a later snapshot has them.
+            self.producers_end.take_if(|end| *end < base_offset);
             let next_base = bases.get(at + 1).map(|&(next, _)| next);
             let segment = self.recover_segment(base_offset, len, next_base)?;
             if possible_loss.is_some() && next_base.is_none() && segment.size_bytes == 0 {
@@ -255,8 +261,9 @@ impl Recovery<'_> {
         self.complete_epochs(&segments, offsets.log_start)?;
         let holes = self.recover_holes(&segments, &offsets)?;
         self.remove_orphans(&segments)?;
-        let producers = self.recover_producers(&segments, offsets.log_end)?;
+        // This needs the snapshots after a hole, which the next step removes.
         self.index_aborts(&mut segments)?;
+        let producers = self.recover_producers(&segments, offsets.log_end, &earlier_holes)?;
         self.sync_indexes(&segments, &offsets)?;
         let cleaned_up_to = self.cleaned_up_to();
         self.epochs_changed |= self.prior.has_failed_sync && !self.epochs.entries().is_empty();
@@ -667,13 +674,52 @@ impl Recovery<'_> {
         self.sync_partition_dir()
     }
 
-    fn recover_producers(&mut self, segments: &[Segment], log_end: i64) -> Result<ProducerState, LogError> {
+    /// Replaces the first of the `outdated` snapshots after a hole with one that lacks the lost batches, but knows which
+    /// transactions they have ended. Does nothing if a replay gives the same transactions.
+    fn keep_transactions_after(
+        &mut self,
+        hole: i64,
+        segments: &[Segment],
+        outdated: &BTreeSet<i64>,
+    ) -> Result<(), LogError> {
+        let (before, after) = segments.split_at(segments.partition_point(|it| it.base_offset <= hole));
+        let (Some(_), Some(next), Some(last)) = (before.last(), after.first(), after.last()) else {
+            return Ok(());
+        };
+        let Some(&offset) = outdated.range(next.base_offset..=last.next_offset).next() else { return Ok(()) };
+        let path = self.dir.file_path(&self.partition, offset, names::SNAPSHOT);
+        let Some(old) = self.dir.disk.read_file(&path).ok().as_deref().and_then(ProducerState::from_snapshot)
+        else {
+            return Ok(());
+        };
+        let (mut producers, corrupt) =
+            rebuild_producers(self.dir, &self.partition, segments, &self.snapshots, offset)?;
+        self.snapshots.retain(|snapshot| !corrupt.contains(snapshot));
+        if producers.correct_open_transactions(|producer_id, _| old.open_since(producer_id)) {
+            let written = self.dir.disk.replace_file(&path, &producers.to_snapshot());
+            written.map_err(|source| self.dir.write_failed("write", &path, source))?;
+            self.snapshots.insert(offset);
+        }
+        Ok(())
+    }
+
+    /// `earlier_holes` were found by an earlier process, which has kept the outcomes of their transactions.
+    fn recover_producers(
+        &mut self,
+        segments: &[Segment],
+        log_end: i64,
+        earlier_holes: &[i64],
+    ) -> Result<ProducerState, LogError> {
         let right_up_to = self.producers_invalid_from.unwrap_or(i64::MAX);
         let last = right_up_to.min(log_end);
-        let beyond: Vec<i64> = self.snapshots.iter().copied().filter(|&offset| last < offset).collect();
+        let beyond: BTreeSet<i64> = self.snapshots.extract_if(.., |&offset| last < offset).collect();
+        for &hole in earlier_holes.iter().filter(|&&hole| last <= hole) {
+            self.keep_transactions_after(hole, segments, &beyond)?;
+        }
         for &offset in &beyond {
-            self.snapshots.remove(&offset);
-            self.remove_file(offset, names::SNAPSHOT)?;
+            if !self.snapshots.contains(&offset) {
+                self.remove_file(offset, names::SNAPSHOT)?;
+            }
         }
         if !beyond.is_empty() {
             self.sync_partition_dir()?;

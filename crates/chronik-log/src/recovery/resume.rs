@@ -36,6 +36,7 @@ impl Recovery<'_> {
         let mut segment = Segment { txn_index, ..prefix };
         self.trim_index(base_offset, names::INDEX, &segment.offset_index)?;
         self.trim_index(base_offset, names::TIME_INDEX, &segment.time_index)?;
+        self.remember_aborts(base_offset);
         self.trim_index(base_offset, names::TXN_INDEX, &segment.txn_index)?;
         (self.producers, self.producers_end) = (producers, Some(snapshot));
         self.aborts_indexed_below = indexed_below;

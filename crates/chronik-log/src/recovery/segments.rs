@@ -80,7 +80,7 @@ impl Recovery<'_> {
             self.rebuild_indexes(&mut segment)?;
         }
         let known_count = segment.txn_index.on_disk_count();
-        let end_offset = segment.next_offset;
+        let end_offset = next_base.filter(|_| is_closed).unwrap_or(segment.next_offset);
         self.load_txn_index(&mut segment, Some(known_count), end_offset)?;
         if checked_bytes < len {
             if !self.has_journal_entry(JournalEntryKind::Append) && !self.prior.rebooted {
@@ -162,6 +162,7 @@ impl Recovery<'_> {
                 self.truncate_file(base_offset, extension, 0)?;
             }
         }
+        self.remember_aborts(base_offset);
         self.remove_txn_index(base_offset)?;
         self.scan(&mut segment, len, next_base, check_from)?;
         Ok(segment)

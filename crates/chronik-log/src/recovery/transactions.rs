@@ -1,5 +1,7 @@
 //! Validates and rebuilds the transaction indexes, which list each segment's aborted transactions.
 
+use std::collections::BTreeSet;
+
 use chronik_disk::OpenMode;
 
 use super::Recovery;
@@ -28,7 +30,8 @@ impl Recovery<'_> {
         }
         let len = self.file_len(base_offset, names::TXN_INDEX).unwrap_or(0);
         let entries = self.read_txn_index(base_offset)?;
-        let (kept, _) = entries.split_at(entries.partition_point(|it| it.marker_offset.get() < end_offset));
+        let (kept, later) =
+            entries.split_at(entries.partition_point(|it| it.marker_offset.get() < end_offset));
         let kept_bytes = (kept.len() * AbortedTransaction::BYTES) as u64;
         if known_count.map_or(len == 0 || kept_bytes < len, |count| kept.len() != count as usize) {
             self.warn(
@@ -37,12 +40,41 @@ impl Recovery<'_> {
                 "the index is missing, truncated or corrupt; rebuilding it",
             );
             self.unindexed_aborts.insert(base_offset);
+            self.dropped_aborts.extend(entries);
             return Ok(());
         }
+        self.dropped_aborts.extend(later);
         if kept_bytes < len {
             self.truncate_file(base_offset, names::TXN_INDEX, kept_bytes)?;
         }
         segment.txn_index = Index::of_written(kept);
+        Ok(())
+    }
+
+    /// Remembers the entries of an index before it is shortened or removed, in case their markers are lost.
+    pub(super) fn remember_aborts(&mut self, base_offset: i64) {
+        let entries = self.read_txn_index(base_offset).unwrap_or_default();
+        self.dropped_aborts.extend(entries);
+    }
+
+    /// Adds each dropped entry whose marker was in a gap to the segment before the gap.
+    fn index_lost_aborts(&mut self, segments: &mut [Segment]) -> Result<(), LogError> {
+        let mut extended = BTreeSet::new();
+        self.dropped_aborts.sort_by_key(|entry| entry.marker_offset);
+        for entry in std::mem::take(&mut self.dropped_aborts) {
+            let next = segments.partition_point(|it| it.base_offset <= entry.marker_offset.get());
+            if let Some(at) = next.checked_sub(1).filter(|_| next < segments.len())
+                && let Some(segment) = segments.get_mut(at)
+                && segment.next_offset <= entry.marker_offset.get()
+                && segment.txn_index.last().is_none_or(|last| last.marker_offset < entry.marker_offset)
+            {
+                segment.txn_index.push(entry);
+                extended.insert(segment.base_offset);
+            }
+        }
+        for segment in segments.iter_mut().filter(|it| extended.contains(&it.base_offset)) {
+            self.append_index(segment.base_offset, names::TXN_INDEX, &mut segment.txn_index)?;
+        }
         Ok(())
     }
 
@@ -65,6 +97,11 @@ impl Recovery<'_> {
     /// Rebuilds the transaction indexes of segments that were scanned without valid producer state. An aborted
     /// transaction may have started in an earlier segment.
     pub(super) fn index_aborts(&mut self, segments: &mut [Segment]) -> Result<(), LogError> {
+        // If the segments after a gap are lost too, its offsets are assigned again.
+        let has_lost_marker = |it: &&Segment| {
+            it.txn_index.last().is_some_and(|last| it.next_offset <= last.marker_offset.get())
+        };
+        self.unindexed_aborts.extend(segments.last().filter(has_lost_marker).map(|it| it.base_offset));
         for base_offset in std::mem::take(&mut self.unindexed_aborts) {
             let Ok(at) = segments.binary_search_by_key(&base_offset, |segment| segment.base_offset) else {
                 continue;
@@ -103,7 +140,7 @@ impl Recovery<'_> {
                 self.remove_txn_index(base_offset)?;
             }
         }
-        Ok(())
+        self.index_lost_aborts(segments)
     }
 
     pub(super) fn remove_txn_index(&mut self, base_offset: i64) -> Result<(), LogError> {

@@ -112,6 +112,84 @@ fn run(mut node: Node, events: &str) -> Node {
 }
 
 #[test]
+fn transactions_keep_their_outcomes_if_a_zeroed_range_had_their_markers() {
+    // The second part is written after the restarts.
+    let scripts = [
+        ("t[C.]tA.", ""),
+        ("t[A.]tC.", ""),
+        ("t[Ct]A.", ""),
+        ("t[C.]A.", ""),
+        ("t[C.]t", "A."),
+        ("t[C.].", "tA."),
+        ("t[A.].", "tC."),
+        ("t[A.]", "tC."),
+        ("t[..]tA", "tC"),
+        ("t[..]t", "A."),
+        ("t[..]t", "C."),
+        ("t[..]t|A", "."),
+        ("t|[A.]tC", "."),
+        ("t|[C.]tA", "."),
+        ("t[C.]|tA", "."),
+    ];
+    let mut wrong = Vec::new();
+    for (before, after) in scripts {
+        for (is_checkpointed, events) in [false, true]
+            .into_iter()
+            .flat_map(|it| ["", "K", "KK", "S", "cK", "cR", "KcR", "acR", "aS"].map(|events| (it, events)))
+        {
+            let node = run(file_backed(small_segments()), "c");
+            let (base_offset, range) = write(&node, before);
+            let node = run(node, if is_checkpointed { "c" } else { "" });
+            let file = node.disk.open(&segment(base_offset, "log"), OpenMode::ReadWrite).unwrap();
+            file.write_all_at(&vec![0; usize::try_from(range.end - range.start).unwrap()], range.start)
+                .unwrap();
+            scrub(&node);
+            assert_eq!(node.log().gaps().len(), 1, "{before}");
+            let node = run(run(node, events), "a");
+            write(&node, after);
+            let found = consume(&node.log()).unwrap();
+            let later = consume(&run(node, "cRa").log()).unwrap();
+            let expected = committed(&format!("{before}{after}"));
+            if found != expected || later != expected {
+                wrong.push(format!("{before} {after} {is_checkpointed} {events}: {found:?}, then {later:?}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn an_abort_outlives_its_marker_if_only_the_segment_is_shortened_or_deleted() {
+    for script in ["t[A]|tC", "t|[A.]|tC", "t[A]"] {
+        for is_running in [true, false] {
+            let node = file_backed(small_segments());
+            let (base_offset, range) = write(&node, script);
+            let mut node = run(node, "S");
+            if !is_running {
+                node.manager.shutdown(now_at(0)).unwrap();
+            }
+            let path = segment(base_offset, "log");
+            match range.start {
+                0 => node.disk.remove_file(&path).unwrap(),
+                len => node.disk.open(&path, OpenMode::ReadWrite).unwrap().truncate(len).unwrap(),
+            }
+            if is_running {
+                scrub(&node);
+            } else {
+                node = restart(node, Crash::Process, "boot-1");
+            }
+            let node = run(node, "aS");
+            write(&node, "tC");
+            assert_eq!(
+                consume(&node.log()).unwrap(),
+                committed(&format!("{script}tC")),
+                "{script} {is_running}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_damaged_transaction_index_is_rebuilt_and_never_read_as_complete() {
     type Damage = fn(&mut Vec<u8>, Vec<u8>);
     let damages: [(&str, Damage); 7] = [
