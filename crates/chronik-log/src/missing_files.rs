@@ -4,6 +4,7 @@
 //! |---|---|
 //! | A deleted or replaced segment that is still open | copied back from its descriptor |
 //! | Any other deleted or shortened segment | the lost records become a [gap](Log::gaps) |
+//! | Any other closed segment that has grown | scanned again, because it may be a copy from before its compaction |
 //! | A segment with an [erased] range | split there; the lost records become a gap |
 //! | An index | rebuilt from its segment |
 //! | The directory, the topic id, the leader epochs or the `hole` file | written again from memory |
@@ -54,6 +55,11 @@ pub(crate) struct WritePosition {
 /// The sizes of the files in a partition's directory, by name.
 struct Listing(BTreeMap<String, u64>);
 
+/// Whether a file of this length can be the segment's. Only the active one grows before its size is published.
+fn fits(segment: &Segment, is_active: bool, len_bytes: u64) -> bool {
+    segment.size_bytes == len_bytes || is_active && segment.size_bytes < len_bytes
+}
+
 impl Listing {
     fn len_of(&self, base_offset: i64, extension: &str) -> Option<u64> {
         self.0.get(&names::file(base_offset, extension)).copied()
@@ -63,9 +69,13 @@ impl Listing {
         u64::from(index.on_disk_count()) * E::BYTES as u64 <= self.len_of(base_offset, extension).unwrap_or(0)
     }
 
-    fn has_files_of(&self, segment: &Segment) -> bool {
+    fn has_records_of(&self, segment: &Segment, is_active: bool) -> bool {
+        self.len_of(segment.base_offset, names::LOG).is_some_and(|len| fits(segment, is_active, len))
+    }
+
+    fn has_files_of(&self, segment: &Segment, is_active: bool) -> bool {
         let base_offset = segment.base_offset;
-        Some(segment.size_bytes) <= self.len_of(base_offset, names::LOG)
+        self.has_records_of(segment, is_active)
             && self.has_index(base_offset, names::INDEX, &segment.offset_index)
             && self.has_index(base_offset, names::TIME_INDEX, &segment.time_index)
             && self.has_index(base_offset, names::TXN_INDEX, &segment.txn_index)
@@ -131,6 +141,22 @@ impl Log {
         Ok(())
     }
 
+    /// Fails if the file from which a closed segment is read has another size than the segment.
+    pub(crate) fn check_not_replaced(&self, base_offset: i64) -> Result<(), LogError> {
+        let view = self.view.lock();
+        let closed = view.segments.iter().rev().skip(1).find(|it| it.base_offset == base_offset);
+        let Some(size_bytes) = closed.map(|it| it.size_bytes) else { return Ok(()) };
+        let file_generation = view.file_generation;
+        drop(view);
+        let file = self.open_file(file_generation, base_offset, FileKind::Log);
+        if file.and_then(|file| file.len_bytes()).is_ok_and(|len| len != size_bytes) {
+            self.report_missing_file();
+            let error = io::Error::other("another program has replaced the segment");
+            return Err(self.read_failed(base_offset, error.into()));
+        }
+        Ok(())
+    }
+
     /// Compares the names and sizes of the files with the log's state, and handles the differences. Returns whether it
     /// has changed anything.
     pub(crate) fn check_files(&self, now: Now) -> bool {
@@ -173,27 +199,38 @@ impl Log {
             (view.segments.clone(), view.file_generation)
         };
         let (mut kept, mut holes) = (Vec::<Segment>::new(), self.holes());
-        let (mut rescanned, mut emptied) = (Vec::new(), Vec::new());
+        let (mut rescanned, mut emptied, mut dirty_from) = (Vec::new(), Vec::new(), None);
         for segment in &segments {
             let base_offset = segment.base_offset;
-            if listing.len_of(base_offset, names::LOG) < Some(segment.size_bytes) {
-                let is_active = segments.last().is_some_and(|last| last.base_offset == base_offset);
+            let is_active = segments.last().is_some_and(|last| last.base_offset == base_offset);
+            if !listing.has_records_of(segment, is_active) {
                 let active = writer.active_file.as_ref().filter(|_| is_active).map(|it| Arc::clone(&it.file));
                 let key = FileKey { log: file_generation, base_offset, kind: FileKind::Log };
                 let open = active.or_else(|| self.dir.shared.files.peek(key));
-                let open = open.filter(|file| file.len_bytes().is_ok_and(|len| segment.size_bytes <= len));
+                let open =
+                    open.filter(|file| file.len_bytes().is_ok_and(|len| fits(segment, is_active, len)));
                 if self.copy_back(segment, open.as_deref())? {
                     listing.0.insert(names::file(base_offset, names::LOG), segment.size_bytes);
                     writer.active_file.take_if(|_| is_active);
                 }
             }
-            if listing.has_files_of(segment) {
+            if listing.has_files_of(segment, is_active) {
                 kept.push(segment.clone());
                 continue;
             }
             let len_bytes = listing.len_of(base_offset, names::LOG).unwrap_or(0);
-            let found = self.rescan(&writer, &kept, segment, len_bytes, self.read_aborts(segment)?)?;
-            let is_short = found.size_bytes < segment.size_bytes;
+            let (found, is_short) = if !is_active && segment.size_bytes < len_bytes {
+                let found = self.rescan(&writer, &kept, segment, len_bytes, None)?;
+                // The copy may have superseded records, and may be only one of the segments that were merged.
+                dirty_from.get_or_insert(base_offset);
+                let is_short = found.next_offset < segment.next_offset;
+                (found, is_short)
+            } else {
+                let len_bytes = len_bytes.min(segment.size_bytes);
+                let found = self.rescan(&writer, &kept, segment, len_bytes, self.read_aborts(segment)?)?;
+                let is_short = found.size_bytes < segment.size_bytes;
+                (found, is_short)
+            };
             if is_short && self.log_start_offset().get() < segment.next_offset {
                 tracing::error!(
                     "{} has lost offsets {} to {}, because {} was deleted, shortened or overwritten",
@@ -234,6 +271,9 @@ impl Log {
             self.store_segment(segment)?;
         }
         self.publish_segments(kept, holes);
+        if dirty_from.is_some_and(|offset| Some(Offset(offset)) < self.cleaned_up_to()) {
+            self.set_cleaned_up_to(dirty_from);
+        }
         for base_offset in emptied {
             self.retire_segment(&mut writer, now, base_offset, 0)?;
         }
@@ -253,7 +293,7 @@ impl Log {
             self.omit_damaged(&mut listing, &segments, from);
         }
         let has_records = segments.iter().any(|segment| 0 < segment.size_bytes);
-        let is_complete = segments.iter().all(|segment| listing.has_files_of(segment))
+        let is_complete = segments.iter().rev().enumerate().all(|(at, it)| listing.has_files_of(it, at == 0))
             && (listing.0.contains_key(names::PARTITION_METADATA) || self.topic_id() == TopicId::ZERO)
             && (listing.0.contains_key(names::LEADER_EPOCH_CHECKPOINT)
                 || !has_records
@@ -375,7 +415,10 @@ impl Log {
         len_bytes: u64,
         aborts: Option<Vec<AbortedTransaction>>,
     ) -> Result<Segment, LogError> {
-        let (base_offset, is_short) = (segment.base_offset, len_bytes < segment.size_bytes);
+        let base_offset = segment.base_offset;
+        // A longer file is another one, so its batches must match the segment's offsets and epochs.
+        let expected =
+            (segment.size_bytes < len_bytes).then(|| self.segment_snapshot_at(base_offset)).flatten();
         let mut found = Segment::new(base_offset, segment.created_ms);
         found.last_append_ms = segment.last_append_ms;
         let has_aborts = aborts.is_some();
@@ -390,8 +433,14 @@ impl Log {
         };
         let mut scan = || -> Result<(), ScanError> {
             let file = self.dir.open(&self.file_path(base_offset, names::LOG), OpenMode::Read)?;
-            let mut walker = BatchWalker::headers(&*file, 0, len_bytes.min(segment.size_bytes));
+            let mut walker = BatchWalker::headers(&*file, 0, len_bytes);
             while let Some(batch) = walker.next_header()? {
+                if expected
+                    .as_ref()
+                    .is_some_and(|it| it.mismatch(&batch.header, Some(found.next_offset)).is_some())
+                {
+                    break;
+                }
                 if let Some(producers) = &mut producers {
                     let applied = producers.replay(&batch.header, read_marker(&*file, &batch)?);
                     if let Some(aborted) = applied.and_then(|applied| applied.ended?.aborted) {
@@ -409,7 +458,7 @@ impl Log {
             Ok(())
         };
         match scan() {
-            Err(ScanError::Batch { .. }) if is_short => {}
+            Err(ScanError::Batch { .. }) if len_bytes != segment.size_bytes => {}
             scanned => scanned.map_err(|error| self.read_failed(base_offset, error))?,
         }
         found.add_time_entry();

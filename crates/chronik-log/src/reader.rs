@@ -176,6 +176,7 @@ impl Log {
                 Ok(Some(result)) => return Ok(result),
                 // The segment ends in a gap before the offset, so continue in the next one.
                 Ok(None) => {
+                    self.check_not_replaced(target.base_offset)?;
                     let request = ReadRequest { start_offset: Offset(target.next_offset), ..request };
                     return self.read_from(request, source);
                 }

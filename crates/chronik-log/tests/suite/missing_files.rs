@@ -259,6 +259,42 @@ fn a_truncation_does_not_take_its_largest_timestamp_from_a_zeroed_index() {
 }
 
 #[test]
+fn a_compacted_segment_that_is_replaced_by_its_uncompacted_copy_is_read_again() {
+    // With equal batches, the former size is a batch boundary of the copy.
+    for (is_open, first_value, is_merged) in
+        [(false, "value", false), (false, "v", false), (true, "v", false), (false, "v", true)]
+    {
+        let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
+        let node = file_backed(config.clone());
+        let log = node.log();
+        append_keyed(&log, None, &["key"], Some(first_value));
+        for _ in 1..if is_merged { 20 } else { 10 } {
+            append_keyed(&log, None, &["key"], Some("value"));
+        }
+        roll_segment(&log);
+        let (copy, copy_end) = (node.disk.read_file(&segment(0, "log")).unwrap(), bases(&node.disk)[1]);
+        log.update_config(Arc::new(LogConfig { segment_bytes: 5_000, ..config }));
+        clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
+        let end = log.log_end_offset().get();
+        if is_open {
+            assert_eq!(offsets(&log), [end - 2, end - 1]);
+        }
+        node.disk.replace_file(&segment(0, "log"), &copy).unwrap();
+        let read = log.read(request(&log, 5));
+        assert!(read.map_or(true, |it| it.first_offset.get() <= end - 2), "the key's last record is skipped");
+        scrub(&node);
+        if is_merged {
+            assert_eq!(gaps(&log), [(copy_end, end - 1)]);
+            continue;
+        }
+        let expected: Vec<_> = (if is_open { end - 2 } else { 0 }..end).collect();
+        assert_eq!((offsets(&log), log.hole()), (expected.clone(), None));
+        let node = restart(node, Crash::Process, "boot-1");
+        assert_eq!((offsets(&node.log()), node.log().hole()), (expected, None));
+    }
+}
+
+#[test]
 fn a_failed_sync_of_a_segment_that_is_copied_back_takes_the_log_directory_offline() {
     for (operation, name) in [(Operation::Sync, ".log.tmp"), (Operation::SyncDir, "orders-0")] {
         let node = Node::new(small_segments());
