@@ -3,7 +3,7 @@
 //! Without scrubbing, silent corruption is noticed only when a record is read, possibly from the last replica that has
 //! it. A [`Scrubber`] periodically reads all logs at a throttled rate, and gives priority to ranges that readers
 //! report. It returns each corrupt batch to its caller, which fetches another replica's copy and calls [`Log::repair`].
-//! The scrubber rechecks the batch until it is valid. It also has each log [check its files](Log::check_files).
+//! The scrubber rechecks the batch until it is valid. It also has each log [verify its files](Log::verify_files).
 
 mod yielding;
 
@@ -19,7 +19,7 @@ use crate::epoch_cache::EpochCache;
 use crate::file_cache::FileKind;
 use crate::missing_files::FILES_SUSPECTED;
 use crate::reader::choose_segment;
-use crate::scan::{BatchWalker, ScanError};
+use crate::scan::{BatchWalker, FAILED_READS_MIN, ScanError};
 use crate::stats::add;
 use crate::throttle::Throttle;
 use crate::{Log, LogManager};
@@ -31,10 +31,6 @@ const STEP_BYTES: u64 = 512 * 1024;
 /// The number of bytes to verify after a reader's report. This is the default fetch size, because clients do not say
 /// which batch of a fetch was corrupt.
 const REPORTED_RANGE_BYTES: u64 = 1 << 20;
-
-/// The number of consecutive failed reads after which a batch counts as corrupt. A single failure may be a bit flip
-/// during the read.
-pub(crate) const FAILED_READS_MIN: usize = 3;
 
 /// The maximum number of ranges queued for rechecks. The next pass finds any further corruption again.
 const RECHECKS_MAX: usize = 256;
@@ -214,7 +210,7 @@ impl Scrubber {
             && let Some((log, offset)) = self.manager.take_corruption_report()
         {
             if offset == FILES_SUSPECTED {
-                log.check_files(time);
+                log.verify_files(time, Offset::ZERO);
                 return ScrubStep { next: now, corruption: None };
             }
             // Records that no follower can read would never be committed.
@@ -303,7 +299,7 @@ impl Scrubber {
         }
         let scan = self.pass.take().or_else(|| {
             let log = self.manager.log_after(self.last.as_ref())?;
-            log.check_files(time);
+            log.verify_files(time, Offset::ZERO);
             Some(RangeScan::new(log, 0, None, u64::MAX))
         });
         let Some(mut scan) = scan else {

@@ -44,12 +44,16 @@ pub struct SetAsideChunk {
 impl SetAsideFile {
     /// The file's path.
     pub fn path(&self) -> PathBuf {
-        let Self { topic_id: TopicId(id), partition, offsets, leader_epoch, size_bytes, .. } = self;
+        let Self { topic_id, partition, offsets, leader_epoch, size_bytes, .. } = self;
         let (start, end) = (offsets.start.get(), offsets.end.get());
         let state = if self.is_pending { "pending" } else { "records" };
-        self.log_dir.join(format!(
-            "{SET_ASIDE}{id:032x}_{partition}_{start:020}_{end:020}_{leader_epoch}_{size_bytes}.{state}"
-        ))
+        let prefix = Self::name_prefix(*topic_id, *partition);
+        self.log_dir.join(format!("{prefix}{start:020}_{end:020}_{leader_epoch}_{size_bytes}.{state}"))
+    }
+
+    /// The start of the names of a partition's files.
+    pub(super) fn name_prefix(TopicId(id): TopicId, partition: PartitionIndex) -> String {
+        format!("{SET_ASIDE}{id:032x}_{partition}_")
     }
 
     pub(super) fn parse(log_dir: &Path, entry: &DirEntry) -> Option<Self> {
@@ -74,20 +78,21 @@ impl SetAsideFile {
     pub(super) fn read(&self, disk: &dyn Disk, position: u64, max_bytes: u64) -> io::Result<SetAsideChunk> {
         let file = disk.open(&self.path(), OpenMode::Read)?;
         let mut walker = BatchWalker::batches(&*file, position, self.size_bytes);
-        let mut chunk = SetAsideChunk::default();
+        let (mut chunk, mut last_offset) = (SetAsideChunk::default(), None);
         while walker.position() - position < max_bytes {
             match walker.next_batch() {
                 Ok(Some((found, bytes))) if self.covers(&found.header) => {
                     chunk.batches.extend_from_slice(bytes);
+                    last_offset = found.header.last_offset();
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return Ok(chunk),
                 Err(ScanError::Io(error)) => return Err(error),
                 Err(ScanError::Batch { position: corrupt, .. }) => {
-                    // Without a valid header, the next batch cannot be found.
-                    if walker.position() == corrupt {
-                        walker.seek(self.size_bytes);
-                    }
+                    // No checksum covers the length, so it does not show where the next batch starts.
+                    let follows = |it: &BatchHeader| self.covers(it) && last_offset < Some(it.base_offset);
+                    let next = walker.search_after(corrupt, follows)?;
+                    walker.seek(next.map_or(self.size_bytes, |it| it.position));
                     chunk.corrupt_bytes += walker.position() - corrupt;
                 }
             }

@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::common::compaction::control_batch;
+use crate::common::compaction::*;
 use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::*;
-use chronik_disk::{Crash, Disk, OpenMode, SimDisk};
-use chronik_log::{AppendOrigin, Log, LogConfig, LogError, ReadRequest, Scrubber};
+use chronik_disk::{Crash, Disk, Fault, FaultRule, OpenMode, Operation, SimDisk};
+use chronik_log::{AppendOrigin, CleanupPolicy, Log, LogConfig, LogError, ReadRequest, Scrubber};
 use chronik_protocol::records::BatchOptions;
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -214,6 +214,97 @@ fn deleted_auxiliary_files_are_rebuilt_with_the_same_contents() {
         node.disk.remove_file(&path).unwrap();
         scrub(&node);
         assert_eq!((node.disk.read_file(&path).unwrap(), node.log().hole()), (contents, None), "{path:?}");
+    }
+}
+
+#[test]
+fn overwritten_auxiliary_files_are_rebuilt_with_the_same_contents() {
+    let other_topic = b"version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ\n".as_slice();
+    let mut wrong = Vec::new();
+    for (path, other) in [
+        (segment(0, "index"), [1; 400].as_slice()),
+        (segment(0, "timeindex"), &[1; 400]),
+        (file("leader-epoch-checkpoint"), b"0\n1\n3 0\n"),
+        (file("partition.metadata"), other_topic),
+    ] {
+        let contents = reopened().0.disk.read_file(&path).unwrap();
+        for damaged in [&vec![0; contents.len()], &contents[..3], &[], other] {
+            for is_running in [true, false] {
+                let (mut node, _) = reopened();
+                node.disk.replace_file(&path, damaged).unwrap();
+                if !is_running {
+                    node = node.restart(Crash::Process, "boot-1");
+                }
+                scrub(&node);
+                if node.disk.read_file(&path).unwrap() != contents || node.log().hole().is_some() {
+                    wrong.push(format!("{}: {} bytes, running: {is_running}", path.display(), damaged.len()));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_truncation_does_not_take_its_largest_timestamp_from_a_zeroed_index() {
+    let node = Node::new(small_segments());
+    let log = node.log();
+    for at in 0..30 {
+        append(&log, batch(BASE_MS - at, &[b"value"])).unwrap();
+    }
+    let path = segment(0, "timeindex");
+    node.disk.replace_file(&path, &vec![0; node.disk.read_file(&path).unwrap().len()]).unwrap();
+    log.truncate_to(now_at(0), Offset(10)).unwrap();
+    assert_eq!(log.segments_from(now_at(0), Offset::ZERO)[0].retention_ms, BASE_MS);
+}
+
+#[test]
+fn a_compacted_segment_that_is_replaced_by_its_uncompacted_copy_is_read_again() {
+    // With equal batches, the former size is a batch boundary of the copy.
+    for (is_open, first_value, is_merged) in
+        [(false, "value", false), (false, "v", false), (true, "v", false), (false, "v", true)]
+    {
+        let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
+        let node = file_backed(config.clone());
+        let log = node.log();
+        append_keyed(&log, None, &["key"], Some(first_value));
+        for _ in 1..if is_merged { 20 } else { 10 } {
+            append_keyed(&log, None, &["key"], Some("value"));
+        }
+        roll_segment(&log);
+        let (copy, copy_end) = (node.disk.read_file(&segment(0, "log")).unwrap(), bases(&node.disk)[1]);
+        log.update_config(Arc::new(LogConfig { segment_bytes: 5_000, ..config }));
+        clean(&mut worker(&node.manager, small_steps()), now_at(1_000));
+        let end = log.log_end_offset().get();
+        if is_open {
+            assert_eq!(offsets(&log), [end - 2, end - 1]);
+        }
+        node.disk.replace_file(&segment(0, "log"), &copy).unwrap();
+        let read = log.read(request(&log, 5));
+        assert!(read.map_or(true, |it| it.first_offset.get() <= end - 2), "the key's last record is skipped");
+        scrub(&node);
+        if is_merged {
+            assert_eq!(gaps(&log), [(copy_end, end - 1)]);
+            continue;
+        }
+        let expected: Vec<_> = (if is_open { end - 2 } else { 0 }..end).collect();
+        assert_eq!((offsets(&log), log.hole()), (expected.clone(), None));
+        let node = restart(node, Crash::Process, "boot-1");
+        assert_eq!((offsets(&node.log()), node.log().hole()), (expected, None));
+    }
+}
+
+#[test]
+fn a_failed_sync_of_a_segment_that_is_copied_back_takes_the_log_directory_offline() {
+    for (operation, name) in [(Operation::Sync, ".log.tmp"), (Operation::SyncDir, "orders-0")] {
+        let node = Node::new(small_segments());
+        let log = node.log();
+        append_values(&log, 5);
+        node.disk.remove_file(&segment(0, "log")).unwrap();
+        node.disk.inject(FaultRule::once(operation, name, Fault::Io));
+        scrub(&node);
+        assert!(log.check_usable().is_err() && log.hole().is_none(), "{operation:?}");
+        assert!(node.disk.exists(&dir().join(".chronik_sync_failed")).unwrap(), "{operation:?}");
     }
 }
 

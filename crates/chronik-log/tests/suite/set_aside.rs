@@ -1,15 +1,15 @@
 //! Records that are set aside before a truncation.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use chronik_disk::{Crash, Fault, FaultRule, Operation};
-use chronik_log::{LogError, read_set_aside_batches};
-use chronik_types::{Offset, TopicId};
+use chronik_disk::{Crash, Disk, Fault, FaultRule, Operation};
+use chronik_log::{CleanupPolicy, LogConfig, LogError, RemoteBounds, read_set_aside_batches};
+use chronik_types::{LeaderEpoch, LogIndex, Offset, TopicId};
 
-use crate::common::{
-    BASE_MS, Node, TOPIC_ID, all_records, append_in, append_values, batch, dir, now_at, partition,
-    records_of, small_segments,
-};
+use crate::common::compaction::all_batches;
+use crate::common::observed::observed;
+use crate::common::*;
 
 /// A node with 40 synced records in four segments.
 fn written() -> Node {
@@ -118,7 +118,151 @@ fn a_read_skips_and_counts_a_corrupt_batch() {
     let chunk = node.manager.read_set_aside(&file, 0).unwrap();
     assert_eq!(chunk.corrupt_bytes + chunk.batches.len() as u64, file.size_bytes);
     assert_set_aside(&node, 6..40);
-    for position in [1, file.size_bytes, u64::MAX] {
+    for position in [file.size_bytes - 1, file.size_bytes, u64::MAX] {
         assert!(node.manager.read_set_aside(&file, position).unwrap().batches.is_empty());
     }
+}
+
+#[test]
+fn a_read_finds_the_batches_after_a_broken_header() {
+    // The length becomes negative, too long for the file, longer or shorter. Then the magic byte changes.
+    for (at, mask) in [(8, 0x80), (9, 1), (10, 1), (11, 1), (16, 1)] {
+        let node = written();
+        truncate(&node, 5).unwrap();
+        let file = node.manager.set_aside_files().remove(0);
+        node.disk.corrupt(&file.path(), at, mask).unwrap();
+        assert_set_aside(&node, 6..40);
+        let chunk = node.manager.read_set_aside(&file, 0).unwrap();
+        assert_eq!(chunk.corrupt_bytes + chunk.batches.len() as u64, file.size_bytes);
+    }
+}
+
+#[test]
+fn a_corrupt_length_does_not_size_a_read() {
+    let (node, observer) = observed(LogConfig::default());
+    for _ in 0..40 {
+        append(&node.log(), batch(BASE_MS, &[&vec![7; 250_000]])).unwrap();
+    }
+    truncate(&node, 0).unwrap();
+    let file = node.manager.set_aside_files().remove(0);
+    node.disk.corrupt(&file.path(), 9, 0x80).unwrap();
+    let chunk = node.manager.read_set_aside(&file, 0).unwrap();
+    assert!(observer.largest_read_bytes() <= 1 << 20, "{}", observer.largest_read_bytes());
+    assert_eq!(records_of(&chunk.batches)[0].0, 1);
+}
+
+#[test]
+fn a_batch_of_many_megabytes_is_read() {
+    let node = Node::new(LogConfig { max_message_bytes: 8 << 20, ..LogConfig::default() });
+    append(&node.log(), batch(BASE_MS, &[&vec![7; 5 << 20]])).unwrap();
+    truncate(&node, 0).unwrap();
+    let file = node.manager.set_aside_files().remove(0);
+    assert_eq!(node.manager.read_set_aside(&file, 0).unwrap().batches.len() as u64, file.size_bytes);
+}
+
+/// Sets the offsets from 5 on aside, and fetches them again, except for those that the leader has `lost`.
+fn fetched_again(config: LogConfig, lost: Range<i64>) -> Node {
+    let node = Node { config: Arc::new(config), ..written() };
+    let log = node.log();
+    let batches = all_batches(&log, 1_000);
+    truncate(&node, 5).unwrap();
+    for (_, batch) in (0..).zip(batches).skip(5).filter(|(offset, _)| !lost.contains(offset)) {
+        log.append_as_follower(now_at(0), batch.into(), LeaderEpoch(0)).unwrap();
+    }
+    log.set_high_watermark(Offset(40));
+    node
+}
+
+fn kept_offsets(node: &Node) -> Vec<i64> {
+    node.manager
+        .set_aside_files()
+        .iter()
+        .flat_map(|it| it.offsets.start.get()..it.offsets.end.get())
+        .collect()
+}
+
+#[test]
+fn a_gap_in_a_compacted_log_does_not_pass_for_compaction() {
+    for lost in [0..0, 7..10] {
+        let config = LogConfig { cleanup_policy: CleanupPolicy::COMPACT, ..small_segments() };
+        let node = fetched_again(config, lost.clone());
+        settle(&node, true);
+        assert_set_aside(&node, lost);
+    }
+}
+
+#[test]
+fn a_gap_keeps_the_records_after_a_broken_header() {
+    for (lost, kept) in [(0..0, 0..0), (7..10, 5..13)] {
+        let node = fetched_again(small_segments(), lost);
+        node.disk.corrupt(&node.manager.set_aside_files()[0].path(), 16, 1).unwrap();
+        settle(&node, true);
+        assert_eq!(kept_offsets(&node), kept.collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn an_accepted_gap_at_the_log_start_does_not_pass_for_a_deletion() {
+    let node = fetched_again(small_segments(), 0..0);
+    let log = node.log();
+    node.manager.shutdown(now_at(0)).unwrap();
+    drop(log);
+    node.disk.remove_file(&segment(0, "log")).unwrap();
+    let node = node.restart(Crash::Process, "boot-1");
+    let log = node.log();
+    log.guard_gaps(Offset::ZERO);
+    log.accept_gaps(&log.gaps(), Offset::ZERO).unwrap();
+    settle(&node, true);
+    assert_set_aside(&node, 5..13);
+}
+
+fn tiered() -> LogConfig {
+    LogConfig { is_tiered: true, retention_bytes: Some(0), ..small_segments() }
+}
+
+fn upload(node: &Node, end: i64) {
+    let log = node.log();
+    let (tiered_start, evictable_below) = (Some(Offset::ZERO), Offset(end));
+    log.set_remote_bounds(
+        RemoteBounds { tiered_start, evictable_below, uploaded_end: Some(Offset(end)) },
+        LogIndex(1),
+    );
+}
+
+#[test]
+fn evicted_records_stay_unless_the_log_continues_their_epoch() {
+    for (epoch, kept) in [(0, 0..0), (1, 5..40)] {
+        let node = Node { config: Arc::new(tiered()), ..written() };
+        truncate(&node, 5).unwrap();
+        let log = node.log();
+        log.truncate_fully_and_start_at(now_at(0), Offset(50)).unwrap();
+        log.append_as_follower(now_at(0), copied(batch(BASE_MS, &[b"later"]), 50, epoch), LeaderEpoch(1))
+            .unwrap();
+        upload(&node, 50);
+        settle(&node, true);
+        assert_set_aside(&node, kept);
+    }
+}
+
+#[test]
+fn records_are_compared_before_they_are_evicted() {
+    let node = fetched_again(tiered(), 0..0);
+    upload(&node, 40);
+    let log = node.log();
+    assert_eq!(log.evictable_end(now_at(0), false), None);
+    assert!(log.evictable_end(now_at(0), true).is_some(), "a full disk must not wait");
+    settle(&node, false);
+    assert_eq!((log.evictable_end(now_at(0), false), kept_offsets(&node)), (Some(Offset(40)), vec![]));
+}
+
+#[test]
+fn a_file_is_found_by_its_path_until_it_is_discarded() {
+    let node = written();
+    truncate(&node, 5).unwrap();
+    for file in node.manager.set_aside_files() {
+        assert_eq!(node.manager.set_aside_file(&file.path()).as_ref(), Some(&file));
+        node.manager.discard_set_aside(&file).unwrap();
+        assert_eq!(node.manager.set_aside_file(&file.path()), None);
+    }
+    assert_eq!(node.manager.set_aside_file(&segment(0, "log")), None);
 }
