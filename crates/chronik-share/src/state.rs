@@ -1,5 +1,6 @@
 //! The stored state of a share partition, and the requests that read and change it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -98,7 +99,7 @@ macro_rules! convert_batches {
 pub struct ShareState {
     /// Rises when the group coordinator resets the state.
     pub state_epoch: i32,
-    /// The epoch of the last leader that has read the state.
+    /// The epoch of the last leader that has read the state, or the partition's leader epoch at a later reset.
     pub leader_epoch: i32,
     /// All earlier records are done.
     pub start_offset: i64,
@@ -199,10 +200,45 @@ pub enum StateRequest {
     /// Like `Write`, but fenced unless the writer's leader epoch has read this state. A group that is deleted and created
     /// again reuses its state epochs, so they do not tell the two states apart. Chronik's leaders send this.
     WriteAfterRead(ShareState),
+    /// Forgets the offsets whose records the partition has lost, unless the stored epochs differ from these.
+    Truncate {
+        /// The stored state epoch.
+        state_epoch: i32,
+        /// The stored leader epoch.
+        leader_epoch: i32,
+        /// The end of that leader epoch in the log.
+        end_offset: i64,
+    },
     /// Deletes the state.
     Delete,
     /// Returns the state without its batches.
     Summarize,
+}
+
+impl StateRequest {
+    /// The request as it is sent to another node. `Truncate` has no API, and becomes a write with a state epoch of
+    /// −2 − N, which earlier releases reject as invalid.
+    pub fn for_node(&self) -> Cow<'_, Self> {
+        let &Self::Truncate { state_epoch, leader_epoch, end_offset } = self else {
+            return Cow::Borrowed(self);
+        };
+        Cow::Owned(Self::Write(ShareState {
+            state_epoch: (NO_EPOCH - 1).saturating_sub(state_epoch),
+            leader_epoch,
+            start_offset: end_offset,
+            ..ShareState::default()
+        }))
+    }
+
+    /// The meaning of a write that another node has sent.
+    pub fn written_by_node(state: ShareState) -> Self {
+        let ShareState { state_epoch, leader_epoch, start_offset: end_offset, .. } = state;
+        if state_epoch < NO_EPOCH {
+            Self::Truncate { state_epoch: NO_EPOCH - 1 - state_epoch, leader_epoch, end_offset }
+        } else {
+            Self::WriteAfterRead(state)
+        }
+    }
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl<M: StateMessage> Api for ShareGroupState<M> {
         let outcomes = Outcomes::new(broker, context, requests.len(), Box::new(respond));
         for (position, (id, mut request)) in requests.into_iter().enumerate() {
             if is_from_node && let StateRequest::Write(state) = request {
-                request = StateRequest::WriteAfterRead(state);
+                request = StateRequest::written_by_node(state);
             }
             let outcomes = outcomes.clone();
             broker.share_states.handle(now, &id, &request, move |result| outcomes.set(position, result));

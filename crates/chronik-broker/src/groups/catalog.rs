@@ -42,6 +42,13 @@ impl Catalog for ImageCatalog {
         self.image().and_then(|image| Some(image.remote_head(key)?.start_offset)).unwrap_or(0)
     }
 
+    fn leader_epoch(&self, topic_id: TopicId, index: i32) -> i32 {
+        let epoch = self.image().and_then(|image| {
+            Some(image.topic_by_id(topic_id)?.partition(PartitionIndex(index))?.leader_epoch.get())
+        });
+        epoch.unwrap_or(0)
+    }
+
     fn overrides(&self, group_type: GroupType, group_id: &str) -> GroupOverrides {
         self.image().map(|image| group_overrides(&image, group_type, group_id)).unwrap_or_default()
     }

@@ -117,7 +117,7 @@ impl ShareStates {
                     self.send::<InitializeShareGroupStateRequest>(to, channel, calls);
                 }
                 StateRequest::Read { .. } => self.send::<ReadShareGroupStateRequest>(to, channel, calls),
-                StateRequest::Write(_) | StateRequest::WriteAfterRead(_) => {
+                StateRequest::Write(_) | StateRequest::WriteAfterRead(_) | StateRequest::Truncate { .. } => {
                     self.send::<WriteShareGroupStateRequest>(to, channel, calls);
                 }
                 StateRequest::Delete => self.send::<DeleteShareGroupStateRequest>(to, channel, calls),
@@ -134,8 +134,9 @@ impl ShareStates {
     }
 
     fn send<M: StateMessage>(self: &Arc<Self>, to: NodeId, channel: usize, calls: Vec<Call>) {
+        let sent: Vec<_> = calls.iter().map(|call| (&call.id, call.request.for_node())).collect();
         let request =
-            M::from_requests(&calls[0].id.group, calls.iter().map(|call| (&call.id, &call.request)));
+            M::from_requests(&calls[0].id.group, sent.iter().map(|(id, request)| (*id, &**request)));
         let states = Arc::clone(self);
         let done = move |_, response: Option<M::Response>| {
             states.queues.release(to, channel);

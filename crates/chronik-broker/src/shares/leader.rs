@@ -7,12 +7,12 @@
 //! Nothing notifies a leader that an empty group was reset or deleted, and a client that has unsubscribed keeps its
 //! session open. The stored state is therefore verified before a new member gets records, and by every write.
 
+mod load;
 mod results;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use chronik_coordinator::StateResult;
 use chronik_share::{
     Acknowledgement, Acquired, Batch, DeadLetters, Demand, Settings, SharePartition, SharePartitionId,
     ShareState, StateRequest, Version,
@@ -378,22 +378,13 @@ impl ShareLeader {
     }
 
     fn run(self: &Arc<Self>, now: Now, shares: &Arc<Shares>, task: Task) {
-        let leader = Arc::clone(self);
         match task {
-            Task::Load => {
-                let request = StateRequest::Read { leader_epoch: self.leader_epoch.get() };
-                shares
-                    .states
-                    .call(now, self.id.clone(), request, move |now, result| leader.loaded(now, result));
-            }
-            Task::Verify => {
-                shares.states.call(now, self.id.clone(), StateRequest::Summarize, move |now, result| {
-                    leader.verified(now, result);
-                });
-            }
+            Task::Load => self.load(now, shares),
+            Task::Verify => self.call(now, StateRequest::Summarize, Self::verified),
             Task::Write(version, changes) => {
-                let done = move |now, result: StateResult| leader.written(now, result.map(|_| version));
-                shares.states.call(now, self.id.clone(), StateRequest::WriteAfterRead(changes), done);
+                self.call(now, StateRequest::WriteAfterRead(changes), move |leader, now, result| {
+                    leader.written(now, result.map(|_| version));
+                });
             }
             Task::DeadLetters(letters) => shares.write_dead_letters(now, self, &letters),
             Task::Respond(all, result) => all.into_iter().for_each(|done| done(result.clone())),

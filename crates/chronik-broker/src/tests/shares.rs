@@ -3,6 +3,7 @@
 mod backoff;
 mod counters;
 mod dead_letters;
+mod lost_records;
 mod responses;
 
 use std::path::Path;

@@ -32,6 +32,10 @@ pub trait Catalog: Send + Sync {
     fn start_offset(&self, _topic_id: TopicId, _index: i32) -> i64 {
         0
     }
+    /// A partition's leader epoch.
+    fn leader_epoch(&self, _topic_id: TopicId, _index: i32) -> i32 {
+        0
+    }
 }
 
 /// The catalog that all group coordinators of a node share. The default has no topics.

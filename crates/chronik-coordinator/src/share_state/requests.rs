@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use chronik_share::{SharePartitionId, ShareState, StateRequest};
+use chronik_share::{NO_EPOCH, SharePartitionId, ShareState, StateRequest};
 use chronik_types::{ErrorCode, Now};
 
 use super::records::{Change, Stored, Update};
@@ -77,6 +77,7 @@ impl ShareCoordinator {
             StateRequest::Write(state) | StateRequest::WriteAfterRead(state) => {
                 [state.state_epoch, state.leader_epoch]
             }
+            StateRequest::Truncate { state_epoch, leader_epoch, .. } => [*state_epoch, *leader_epoch],
             StateRequest::Delete | StateRequest::Summarize => [0; 2],
         };
         if id.index < 0 || epochs.iter().any(|epoch| *epoch < 0) {
@@ -103,8 +104,15 @@ impl ShareCoordinator {
                     stored.state.state_epoch == state_epoch
                         && start_offset <= stored.state.start_offset.min(0)
                 });
-                (!is_duplicate)
-                    .then(|| Change::Snapshot(Stored::initial(now, before, state_epoch, start_offset)))
+                (!is_duplicate).then(|| {
+                    let mut initial = Stored::initial(now, before, state_epoch, start_offset);
+                    // A reset refers to the current log, so an earlier loss of records must not truncate it.
+                    if initial.state.leader_epoch != NO_EPOCH {
+                        let current = self.config.catalog.leader_epoch(id.topic_id, id.index);
+                        initial.state.leader_epoch = initial.state.leader_epoch.max(current);
+                    }
+                    Change::Snapshot(initial)
+                })
             }
             &StateRequest::Read { leader_epoch } => {
                 let stored = check_leader(leader_epoch)?;
@@ -130,6 +138,14 @@ impl ShareCoordinator {
                     stored,
                     ShareState { leader_epoch, start_offset, complete_count, ..state.clone() },
                 ))
+            }
+            &StateRequest::Truncate { state_epoch, leader_epoch, end_offset } => {
+                let mut next =
+                    latest.as_deref().filter(|_| 0 <= end_offset).ok_or(ErrorCode::InvalidRequest)?.clone();
+                let is_current =
+                    (next.state.state_epoch, next.state.leader_epoch) == (state_epoch, leader_epoch);
+                next.state.truncate_to(end_offset);
+                is_current.then(|| Change::Snapshot(next.into_next_snapshot(now)))
             }
             StateRequest::Delete => latest.is_some().then_some(Change::Delete),
             StateRequest::Summarize => {

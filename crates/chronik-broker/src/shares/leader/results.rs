@@ -84,7 +84,7 @@ impl ShareLeader {
 
     /// Handles a failed call to the coordinator. Changes stay applied and are written again, but the acknowledgements
     /// that wait for them fail.
-    fn failed(self: &Arc<Self>, now: Now, error: ErrorCode) {
+    pub(super) fn failed(self: &Arc<Self>, now: Now, error: ErrorCode) {
         let mut state = self.state.lock();
         let is_first = state.coordinator.end(now, true);
         let is_loaded = state.records.is_some();
