@@ -5,6 +5,7 @@ use chronik_disk::Crash;
 use chronik_metadata::{
     AssignPartition, CreateTopic, RECOVERY_FORMAT, SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
+use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use chronik_types::{ErrorCode, NodeId, Offset, TopicId};
 
 use super::leadership::{INDEX, apply, three_brokers};
@@ -40,7 +41,16 @@ fn renew_epoch(fixture: &Fixture, topic: TopicId) {
     fixture.advance(100);
 }
 
+/// The topic gets a new leader epoch too.
 fn lose_state_from(fixture: Fixture, offset: i64) -> Fixture {
+    let fixture = lose_only_state_from(fixture, offset);
+    if fixture.broker.cluster.is_in_cluster() {
+        renew_epoch(&fixture, TopicId(8));
+    }
+    fixture
+}
+
+fn lose_only_state_from(fixture: Fixture, offset: i64) -> Fixture {
     let partition = fixture.partition(TRANSACTIONS_TOPIC, 0);
     partition.log().truncate_to(fixture.clock.now(), Offset(offset)).unwrap();
     partition.set_follower_high_watermark(Offset(offset));
@@ -53,7 +63,6 @@ fn lose_state_from(fixture: Fixture, offset: i64) -> Fixture {
             &fixture,
             vec![SetPartitionLeader::new(STATE, INDEX, None).into(), isr.into(), election.into()],
         );
-        renew_epoch(&fixture, TopicId(8));
         fixture
     } else {
         fixture.crash(Crash::Process).start()
@@ -113,6 +122,47 @@ fn the_next_producer_does_not_commit_a_forgotten_transaction_which_is_aborted_so
         assert!(!is_stable(&fixture));
         (0..120).for_each(|_| fixture.advance(1_000));
         assert!(is_stable(&fixture));
+    }
+}
+
+#[test]
+fn a_forgotten_transaction_is_aborted_soon_although_its_partition_keeps_its_leader() {
+    for mut fixture in nodes() {
+        for _ in 0..2 {
+            let kept_count = fixture.partition(TRANSACTIONS_TOPIC, 0).log().log_end_offset().get() + 1;
+            start_and_write(&fixture);
+            fixture = lose_only_state_from(fixture, kept_count);
+            assert!(!is_stable(&fixture));
+            (0..120).for_each(|_| fixture.advance(1_000));
+            assert!(is_stable(&fixture));
+            (0..20).for_each(|_| fixture.advance(60_000));
+        }
+    }
+}
+
+#[test]
+fn a_long_transaction_that_the_coordinator_still_knows_is_not_aborted() {
+    for fixture in nodes() {
+        let init = InitProducerIdRequest {
+            transactional_id: Some("t".to_owned()),
+            transaction_timeout_ms: 600_000,
+            producer_id: -1,
+            producer_epoch: -1,
+            ..Default::default()
+        };
+        let given: InitProducerIdResponse = fixture.call(4, &init);
+        let producer = (given.producer_id, given.producer_epoch);
+        let write = |fixture: &Fixture, sequence| {
+            outcomes(&produce(fixture, 11, &[(0, batch(producer.0, producer.1, sequence))]), 11)[0].0
+        };
+        assert_eq!(
+            (add(&fixture, producer, &[0]), write(&fixture, 0)),
+            (vec![ErrorCode::None], ErrorCode::None)
+        );
+        let fixture = lose_only_state_from(fixture, 2);
+        (0..300).for_each(|_| fixture.advance(1_000));
+        assert_eq!((is_stable(&fixture), write(&fixture, 1)), (false, ErrorCode::None));
+        assert_eq!((end(&fixture, producer, true), is_stable(&fixture)), (ErrorCode::None, true));
     }
 }
 

@@ -9,13 +9,14 @@
 //! that has just restarted may not know yet which transactions it coordinates, and one of them may be an acknowledged
 //! commit.
 //!
-//! If the coordinators have lost records, a transaction from an earlier leader epoch is queried without that timeout.
+//! A coordinator that has lost records may have forgotten any open transaction. For the length of that timeout after
+//! such a loss, the leader therefore queries the coordinators for all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_controller::TRANSACTIONS_TOPIC;
-use chronik_types::{MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
+use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, PartitionIndex, ProducerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::partition::{Check, Partition};
@@ -54,6 +55,8 @@ pub(crate) struct HangingTransactions {
     open_since: Mutex<BTreeMap<Key, MonotonicMs>>,
     /// The transactions that no coordinator knew in the last query.
     unknown: Mutex<BTreeSet<Key>>,
+    /// The loss epochs of the coordinators' partitions, and when this broker first saw them.
+    losses: Mutex<(Vec<(PartitionIndex, LeaderEpoch)>, MonotonicMs)>,
 }
 
 impl HangingTransactions {
@@ -65,8 +68,8 @@ impl HangingTransactions {
         active_producers: Arc<dyn ActiveProducers>,
     ) {
         let (partitions, receiver) = (Arc::clone(partitions), Arc::clone(receiver));
-        let (open_since, unknown) = (Mutex::default(), Mutex::default());
-        let checker = Arc::new(Self { partitions, receiver, active_producers, open_since, unknown });
+        let (open_since, unknown, losses) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let checker = Arc::new(Self { partitions, receiver, active_producers, open_since, unknown, losses });
         checker.arm(now);
     }
 
@@ -77,12 +80,24 @@ impl HangingTransactions {
         }
     }
 
-    /// The transactions that have been open for too long.
+    /// When this broker first saw the latest loss of a coordinator's records, if there was one.
+    fn loss_seen_at(&self, now: Now) -> Option<MonotonicMs> {
+        let (cluster, image) = (&self.partitions.cluster, self.partitions.cluster.metadata.image());
+        let shards = image.topic(TRANSACTIONS_TOPIC)?.partitions();
+        let epochs: Vec<_> =
+            shards.filter_map(|(index, state)| Some((index, cluster.loss_epoch(&image, state)?))).collect();
+        let mut losses = self.losses.lock();
+        if losses.0 != epochs {
+            *losses = (epochs, now.monotonic);
+        }
+        (!losses.0.is_empty()).then_some(losses.1)
+    }
+
+    /// The transactions that have been open for too long, or that a coordinator may have forgotten.
     fn overdue(&self, now: Now) -> Vec<(Arc<Partition>, ProducerId, Offset)> {
         let limit_ms = self.active_producers.timeout_ms_max().saturating_add(GRACE_MS);
-        let (cluster, image) = (&self.partitions.cluster, self.partitions.cluster.metadata.image());
-        let mut shards = image.topic(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| topic.partitions());
-        let has_lost_state = shards.any(|(_, state)| cluster.loss_epoch(&image, state).is_some());
+        let may_be_forgotten =
+            self.loss_seen_at(now).is_some_and(|at| now.monotonic.since_ms(at) <= limit_ms);
         let mut open_since = self.open_since.lock();
         let mut open = BTreeMap::new();
         let mut overdue = Vec::new();
@@ -103,8 +118,6 @@ impl HangingTransactions {
                 let key = (partition.topic_id, partition.index, producer.producer_id, first_offset);
                 let since = open_since.get(&key).copied().unwrap_or(now.monotonic);
                 open.insert(key, since);
-                let may_be_forgotten =
-                    has_lost_state && first_offset < partition.start_of_epoch(partition.leader_epoch());
                 if may_be_forgotten || limit_ms <= now.monotonic.since_ms(since) {
                     overdue.push((Arc::clone(&partition), producer.producer_id, first_offset));
                 }
