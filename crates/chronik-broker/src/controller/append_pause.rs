@@ -3,11 +3,10 @@
 //! Otherwise the leader change would lose records that were acknowledged with `acks=1` but not replicated yet.
 //! Producers wait during the pause, and are then redirected to the new leader.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 
 use chronik_types::{MonotonicMs, Now};
-use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::partition::Partition;
@@ -18,8 +17,11 @@ use crate::timers::Expire;
 const CATCH_UP_MS: u64 = 50;
 /// Fetches take longer with more partitions, so one millisecond is added for this many partitions.
 const PARTITIONS_PER_MS: u64 = 10;
-/// The upper limit of the catch-up time: a third of the default handover timeout.
+/// The upper limit of the catch-up time, unless the broker is stopping.
 pub(super) const CATCH_UP_MS_MAX: u64 = 500;
+/// How long a follower may make no progress before a leader that must stop leaves it behind, in milliseconds. One fetch
+/// can take this long on a slow disk.
+const STALL_MS: u64 = 250;
 /// The longest pause during a proposal, in milliseconds. A controller failover delays the proposal for longer.
 const PROPOSAL_MS_MAX: u64 = 500;
 /// The polling interval, in milliseconds.
@@ -34,6 +36,19 @@ pub(super) struct PausedAppends {
 }
 
 impl PausedAppends {
+    fn begin(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>) -> Self {
+        for partition in &partitions {
+            partition.hold_appends();
+            partition.begin_handover();
+        }
+        let (is_resumed, is_released) = (AtomicBool::new(false), AtomicBool::new(false));
+        Self { partitions, cluster: Arc::clone(cluster), is_resumed, is_released }
+    }
+
+    fn is_all_committed(&self) -> bool {
+        self.partitions.iter().all(|partition| partition.is_all_committed())
+    }
+
     /// Ends the handover, and resumes appends.
     pub(super) fn release(&self) {
         if !self.is_released.swap(true, Ordering::AcqRel) {
@@ -93,44 +108,62 @@ pub(super) fn pause_for(
     catch_up_ms: u64,
     ready: Ready,
 ) {
-    for partition in &partitions {
-        partition.hold_appends();
-        partition.begin_handover();
-    }
-    let now = cluster.clock.now();
-    let until = now.monotonic.plus_ms(catch_up_ms);
-    let paused = PausedAppends {
-        partitions,
-        cluster: Arc::clone(cluster),
-        is_resumed: AtomicBool::new(false),
-        is_released: AtomicBool::new(false),
+    let paused = PausedAppends::begin(cluster, partitions);
+    wait_until(cluster, catch_up_ms, paused, |paused, _| paused.is_all_committed(), ready);
+}
+
+/// Like [`pause_for`], but gives up early if no partition that is behind makes progress.
+pub(super) fn pause_while_progressing(
+    cluster: &Arc<Cluster>,
+    partitions: Vec<Arc<Partition>>,
+    catch_up_ms: u64,
+    ready: Ready,
+) {
+    let stall_ms = STALL_MS.saturating_add(partitions.len() as u64 / PARTITIONS_PER_MS);
+    let mut check_at = cluster.clock.now().monotonic.plus_ms(stall_ms);
+    let mut high_watermarks: Vec<_> = partitions.iter().map(|it| it.high_watermark()).collect();
+    let is_over = move |paused: &PausedAppends, now: MonotonicMs| {
+        if now < check_at {
+            return paused.is_all_committed();
+        }
+        check_at = now.plus_ms(stall_ms);
+        let mut has_progress = false;
+        for (partition, checked) in paused.partitions.iter().zip(&mut high_watermarks) {
+            let before = std::mem::replace(checked, partition.high_watermark());
+            has_progress |= before < *checked && !partition.is_all_committed();
+        }
+        !has_progress
     };
-    let waiting = Mutex::new(Some((paused, ready)));
-    Arc::new(CatchingUp { cluster: Arc::downgrade(cluster), until, waiting }).expire(now);
+    wait_until(cluster, catch_up_ms, PausedAppends::begin(cluster, partitions), is_over, ready);
 }
 
-struct CatchingUp {
-    cluster: Weak<Cluster>,
+/// Polls `is_over` for at most `wait_ms`, and then passes `subject` to `then`.
+pub(super) fn wait_until<T: Send + 'static>(
+    cluster: &Arc<Cluster>,
+    wait_ms: u64,
+    subject: T,
+    is_over: impl FnMut(&T, MonotonicMs) -> bool + Send + 'static,
+    then: Box<dyn FnOnce(T) + Send>,
+) {
+    let now = cluster.clock.now().monotonic;
+    poll(cluster, now, now.plus_ms(wait_ms), subject, is_over, then);
+}
+
+fn poll<T: Send + 'static>(
+    cluster: &Arc<Cluster>,
+    now: MonotonicMs,
     until: MonotonicMs,
-    waiting: Mutex<Option<(PausedAppends, Ready)>>,
-}
-
-impl Expire for CatchingUp {
-    fn expire(self: Arc<Self>, now: Now) {
-        let Some(cluster) = self.cluster.upgrade() else { return };
-        let mut waiting = self.waiting.lock();
-        let is_behind =
-            |paused: &PausedAppends| !paused.partitions.iter().all(|partition| partition.is_all_committed());
-        let has_time = now.monotonic < self.until && !cluster.is_stopping();
-        if has_time && waiting.as_ref().is_some_and(|(paused, _)| is_behind(paused)) {
-            drop(waiting);
-            cluster.timers.arm(now.monotonic.plus_ms(CATCH_UP_CHECK_MS), self);
-            return;
-        }
-        let taken = waiting.take();
-        drop(waiting);
-        if let Some((paused, ready)) = taken {
-            ready(paused);
-        }
+    subject: T,
+    mut is_over: impl FnMut(&T, MonotonicMs) -> bool + Send + 'static,
+    then: Box<dyn FnOnce(T) + Send>,
+) {
+    if until <= now || cluster.is_stopping() || is_over(&subject, now) {
+        return then(subject);
     }
+    let weak = Arc::downgrade(cluster);
+    cluster.timers.run_at(now.plus_ms(CATCH_UP_CHECK_MS), move |now| {
+        if let Some(cluster) = weak.upgrade() {
+            poll(&cluster, now.monotonic, until, subject, is_over, then);
+        }
+    });
 }

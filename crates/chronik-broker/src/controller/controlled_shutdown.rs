@@ -38,7 +38,14 @@ impl Controller {
                 Err(error) => done(Err(error)),
             });
         };
-        append_pause::pause(&self.cluster, self.led_with_others(), Box::new(ready));
+        // The other half of the timeout is left for the proposal.
+        let catch_up_ms = self.cluster.config.controlled_shutdown_timeout_ms / 2;
+        append_pause::pause_while_progressing(
+            &self.cluster,
+            self.led_with_others(),
+            catch_up_ms,
+            Box::new(ready),
+        );
     }
 
     /// If the cluster has committed this broker's handover, the number of partitions that it still leads. The apply

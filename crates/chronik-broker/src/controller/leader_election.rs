@@ -17,6 +17,7 @@ use rpds::RedBlackTreeMapSync;
 use super::Controller;
 
 use super::coordinator_return::CoordinatorReturns;
+use super::preferred_leaders::is_elected;
 
 /// The interval between preferred leader elections, in milliseconds.
 const PREFERRED_LEADERS_MS: u64 = 5_000;
@@ -228,15 +229,16 @@ impl Controller {
             state.is_rebalancing = true;
             drop(state);
             let controller = Arc::clone(self);
-            let planned_at = image.applied_index();
+            let planned = elections.clone();
             let done = move |outcome| {
                 if let Err(error) = outcome {
                     tracing::debug!("Preferred leader election failed; will retry: {error}");
                 }
                 let (cluster, mut state) = (&controller.cluster, controller.leader_election.0.lock());
                 state.is_rebalancing = false;
-                if cluster.metadata.image().applied_index() == planned_at {
-                    // The next step would pause the same partitions again.
+                let image = cluster.metadata.image();
+                if !planned.iter().any(|election| is_elected(&image, election)) {
+                    // The next step would only repeat the same elections.
                     let retry_at = cluster.clock.now().monotonic.plus_ms(PREFERRED_LEADERS_MS);
                     state.preferred_at = state.preferred_at.max(Some(retry_at));
                 }

@@ -1,7 +1,10 @@
 //! Moves partitions to their preferred leaders without losing records that were acknowledged with `acks=1`.
 //!
 //! Only a partition's current leader can pause its appends, so other nodes forward the election to it as `ElectLeaders`.
-//! A partition keeps its leader if that broker is unreachable, or if the preferred replica does not catch up.
+//! A partition keeps its leader if that broker is unreachable, or if the preferred replica does not catch up. Appends
+//! are paused only after that replica has shown that it can: it must first fetch the existing records in the same time.
+//!
+//! A node that may never be able to forward the election proposes it without a pause, as Kafka does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +15,13 @@ use chronik_metadata::{
 };
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
+use chronik_types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::Controller;
 use super::append_pause::{self, CATCH_UP_MS_MAX, PausedAppends};
 use crate::cluster::Planned;
+use crate::partition::Partition;
 
 /// The `ElectLeaders` version used between brokers.
 const VERSION: i16 = 2;
@@ -45,6 +49,31 @@ impl Round {
             done(outcome);
         }
     }
+}
+
+/// An election for a partition that this broker leads.
+struct Handover {
+    partition: Arc<Partition>,
+    successor: NodeId,
+    /// The log end offset when the election began.
+    end_offset: Offset,
+}
+
+impl Handover {
+    fn is_keeping_up(&self) -> bool {
+        self.partition.is_replicated_to(self.successor, self.end_offset)
+    }
+}
+
+/// Removes the elections of these handovers.
+fn cancel<'a>(elections: &mut Vec<SetPartitionLeader>, handovers: impl Iterator<Item = &'a Handover>) {
+    let keys: BTreeSet<_> = handovers.map(|it| (it.partition.topic_id, it.partition.index)).collect();
+    elections.retain(|election| !keys.contains(&key_of(election)));
+}
+
+/// Whether the partition has the leader that the election proposed.
+pub(super) fn is_elected(image: &MetadataImage, election: &SetPartitionLeader) -> bool {
+    state_in(image, election).is_some_and(|state| state.leader == election.leader.map(NodeId))
 }
 
 fn key_of(election: &SetPartitionLeader) -> (TopicId, PartitionIndex) {
@@ -76,7 +105,7 @@ impl Controller {
         let round = Arc::new(Round { image, pending: Mutex::new((parts.len(), Some(done))) });
         for (leader, elections) in parts {
             if leader == own {
-                self.pause_and_elect(Arc::clone(&round), elections);
+                self.elect_unless_lagging(Arc::clone(&round), elections);
             } else {
                 self.forward_elections(Arc::clone(&round), leader, elections);
             }
@@ -107,7 +136,7 @@ impl Controller {
             if response.map_or(is_controller_only, |it| {
                 it.error_code == ErrorCode::ClusterAuthorizationFailed.code()
             }) {
-                controller.pause_and_elect(round, elections);
+                controller.elect_unless_lagging(round, elections);
             } else {
                 round.finish_part(Ok(()));
             }
@@ -115,21 +144,38 @@ impl Controller {
         self.election_channel.send_twice(leader, request, VERSION, done);
     }
 
-    fn pause_and_elect(&self, round: Arc<Round>, mut elections: Vec<SetPartitionLeader>) {
-        let open = elections.iter().map(key_of).filter_map(|(id, index)| self.partitions.get(id, index));
-        // A mirror's next leader fetches any missing records from the source, and groups wait for their commits.
-        let led = open
-            .filter(|it| it.check_role().is_ok() && !it.is_mirror() && &*it.topic != OFFSETS_TOPIC)
-            .collect();
+    fn elect_unless_lagging(self: &Arc<Self>, round: Arc<Round>, mut elections: Vec<SetPartitionLeader>) {
+        let handovers = elections.iter().filter_map(|election| {
+            let (topic_id, index) = key_of(election);
+            // A mirror's next leader fetches any missing records from the source, and groups wait for their commits.
+            let partition = (self.partitions.get(topic_id, index))
+                .filter(|it| it.check_role().is_ok() && !it.is_mirror() && &*it.topic != OFFSETS_TOPIC)?;
+            let end_offset = partition.log().log_end_offset();
+            Some(Handover { partition, successor: NodeId(election.leader?), end_offset })
+        });
+        let (handovers, controller) = (handovers.collect(), Arc::clone(self));
+        let pause = move |handovers: Vec<Handover>| {
+            let (ready, lagging): (Vec<_>, Vec<_>) = handovers.into_iter().partition(Handover::is_keeping_up);
+            cancel(&mut elections, lagging.iter());
+            controller.pause_and_elect(round, elections, ready);
+        };
+        let is_over = |handovers: &Vec<Handover>, _| handovers.iter().all(Handover::is_keeping_up);
+        append_pause::wait_until(&self.cluster, CATCH_UP_MS_MAX, handovers, is_over, Box::new(pause));
+    }
+
+    fn pause_and_elect(
+        &self,
+        round: Arc<Round>,
+        mut elections: Vec<SetPartitionLeader>,
+        handovers: Vec<Handover>,
+    ) {
+        let led = handovers.iter().map(|it| Arc::clone(&it.partition)).collect();
         let cluster = Arc::clone(&self.cluster);
         let propose = move |paused: PausedAppends| {
-            let successors: BTreeMap<_, _> =
-                elections.iter().filter_map(|it| Some((key_of(it), NodeId(it.leader?)))).collect();
-            let behind = paused.partitions.iter().filter(|it| {
-                successors.get(&(it.topic_id, it.index)).is_some_and(|node| !it.is_all_replicated_to(*node))
-            });
-            let behind: BTreeSet<_> = behind.map(|it| (it.topic_id, it.index)).collect();
-            elections.retain(|election| !behind.contains(&key_of(election)));
+            cancel(
+                &mut elections,
+                handovers.iter().filter(|it| !it.partition.is_all_replicated_to(it.successor)),
+            );
             let (paused, planned_on) = (Arc::new(paused), Arc::clone(&round.image));
             paused.limit();
             let plan = move |image: &MetadataImage, _is_last| {

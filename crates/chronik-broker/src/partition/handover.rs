@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use chronik_types::{NodeId, Now};
+use chronik_types::{NodeId, Now, Offset};
 
 use super::replicas::deposed;
 use super::{AppendJob, Confirmation, Partition};
@@ -20,8 +20,13 @@ impl Partition {
     /// Whether an in-sync follower has all records. Appends must be paused.
     pub(crate) fn is_all_replicated_to(&self, node: NodeId) -> bool {
         let Some(_appending) = self.appending.try_lock() else { return false };
+        self.is_replicated_to(node, self.log.log_end_offset())
+    }
+
+    /// Whether an in-sync follower has all records below `end_offset`.
+    pub(crate) fn is_replicated_to(&self, node: NodeId, end_offset: Offset) -> bool {
         let fetched = self.replicas.lock().leader().and_then(|it| it.replica(node)?.log_end_offset);
-        Some(self.log.log_end_offset()) <= fetched.max(Some(self.high_watermark()))
+        Some(end_offset) <= fetched.max(Some(self.high_watermark()))
     }
 
     /// Checks the batches that do not wait for replicas. The lease may have expired while they were queued.

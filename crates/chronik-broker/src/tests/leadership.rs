@@ -167,7 +167,7 @@ fn a_controlled_shutdown_waits_only_briefly_for_a_stalled_follower() {
     let handed_over = Arc::new(Mutex::new(None));
     let slot = Arc::clone(&handed_over);
     fixture.broker.controller.hand_over(Box::new(move |outcome| *slot.lock() = Some(outcome)));
-    fixture.advance(49);
+    fixture.advance(249);
     assert!(handed_over.lock().is_none() && written.lock().is_none());
     fixture.advance(1);
     assert!(matches!(*handed_over.lock(), Some(Ok(0))));

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_disk::Crash;
 use chronik_metadata::{
-    AssignPartition, CreateTopic, RECOVERY_FORMAT, SetFormatVersion, SetPartitionLeader, UpdateIsr,
+    AssignPartition, CreateTopic, RECOVERY_FORMAT, Roles, SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use chronik_types::{ErrorCode, MonotonicMs, NodeId, TopicId};
+use chronik_types::{ErrorCode, MonotonicMs, NodeId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::followers::batch;
@@ -18,7 +19,8 @@ use super::produce::request;
 use super::reassignment::reassign;
 use super::transactions::outcomes;
 use super::{Fixture, Pending, Task, code, take_response};
-use crate::{PeerCallback, PeerChannel, PeerClient};
+use crate::config::KraftConfig;
+use crate::{PeerCallback, PeerChannel, PeerClient, PeerError};
 
 const DISPLACED: TopicId = TopicId(8);
 
@@ -88,17 +90,30 @@ fn check_result(election: Option<Pending>, expected: ErrorCode) {
     }
 }
 
+/// The preferred replica fetches the first record, after a second one was written. Returns a paused write.
+fn pause_with_one_unreplicated_record(fixture: &Fixture) -> Pending {
+    assert!(is_acknowledged(&write(fixture)));
+    replica_fetch(fixture, 2, 1, 0);
+    fixture.advance(1);
+    write(fixture)
+}
+
+fn respond(done: PeerCallback, error: ErrorCode) {
+    let response = ElectLeadersResponse { error_code: error.code(), ..Default::default() };
+    done(Ok(encode_response(0, &response, 2).unwrap().slice(FRAME_LENGTH_BYTES..)));
+}
+
 #[test]
 fn the_preferred_replica_is_elected_once_it_has_all_records() {
     for is_requested in [false, true] {
         let (fixture, _) = led_by(1);
         assert!(is_acknowledged(&write(&fixture)));
         let election = begin_election(&fixture, is_requested);
-        let late = write(&fixture);
+        let late = pause_with_one_unreplicated_record(&fixture);
         fixture.advance(200);
         assert_eq!((leader(&fixture), late.lock().is_none()), (1, true));
         // Broker 3 has stalled.
-        replica_fetch(&fixture, 2, 1, 0);
+        replica_fetch(&fixture, 2, 2, 0);
         fixture.advance(300);
         assert_eq!((leader(&fixture), is_acknowledged(&late)), (2, false));
         check_result(election, ErrorCode::None);
@@ -111,7 +126,7 @@ fn a_preferred_replica_that_does_not_catch_up_is_not_elected() {
         let (fixture, _) = led_by(1);
         write(&fixture);
         let election = begin_election(&fixture, is_requested);
-        let late = write(&fixture);
+        let late = pause_with_one_unreplicated_record(&fixture);
         fixture.advance(500);
         assert_eq!((leader(&fixture), is_acknowledged(&late)), (1, true));
         check_result(election, ErrorCode::PreferredLeaderNotAvailable);
@@ -130,11 +145,92 @@ fn a_preferred_election_is_left_to_the_current_leader_unless_it_refuses_the_requ
         if error.is_none() {
             elect_leader_of(&fixture, DISPLACED, 2);
         }
-        let response = ElectLeadersResponse { error_code: error.code(), ..Default::default() };
-        done(Ok(encode_response(0, &response, 2).unwrap().slice(FRAME_LENGTH_BYTES..)));
+        respond(done, error);
         assert_eq!((to, leader(&fixture)), (NodeId(3), 2));
         check_result(election, ErrorCode::None);
     }
+}
+
+#[test]
+fn a_lagging_preferred_replica_never_pauses_writes() {
+    let (fixture, _) = led_by(1);
+    // The replica stays 800 ms behind.
+    for step in 0..160_i64 {
+        assert!(is_acknowledged(&write(&fixture)));
+        replica_fetch(&fixture, 2, (step - 7).max(0), 0);
+        fixture.run(Task::Controller);
+        fixture.advance(100);
+    }
+    assert_eq!(leader(&fixture), 1);
+}
+
+/// A controller-only node may have no access to the brokers' listener, and leaderships would then never return.
+#[test]
+fn only_a_controller_only_node_elects_without_the_current_leader() {
+    for (roles, expected) in [(Roles::Combined, 3), (Roles::Controller, 2)] {
+        let (fixture, peers) = led_by(3);
+        let mut stopped = fixture.crash(Crash::Process);
+        let main_listener = "PLAINTEXT".to_owned();
+        stopped.config.kraft =
+            Some(KraftConfig { roles, main_listener, replication_protocol: 0, starts_alone: false });
+        let fixture = stopped.start_unregistered_with(None, Arc::clone(&peers) as Arc<dyn PeerClient>);
+        let election = SetPartitionLeader::new(DISPLACED, INDEX, Some(NodeId(2)));
+        let done = Box::new(|outcome: Result<(), _>| assert!(outcome.is_ok()));
+        fixture.broker.controller.elect_preferred(fixture.image(), vec![election], done);
+        for _ in 0..2 {
+            assert_eq!(leader(&fixture), 3);
+            let (_, done) = peers.0.lock().pop().unwrap();
+            done(Err(PeerError("connection refused".to_owned())));
+        }
+        assert_eq!(leader(&fixture), expected);
+    }
+}
+
+#[test]
+fn the_next_step_follows_quickly_only_if_a_leader_was_elected() {
+    let (fixture, peers) = led_by(2);
+    let (topic_id, replicas) = (TopicId(9), [2, 1, 3].map(NodeId));
+    let mut commands = vec![CreateTopic::new("many", topic_id, 502, 3).into()];
+    for index in (0..502).map(PartitionIndex) {
+        commands.push(AssignPartition::new(topic_id, index, &replicas).into());
+        commands.push(SetPartitionLeader::new(topic_id, index, Some(NodeId(3))).into());
+        commands.push(UpdateIsr::new(topic_id, index, &replicas, None).into());
+    }
+    apply(&fixture, commands);
+    let request_after = |ms| {
+        fixture.advance(ms);
+        fixture.run(Task::Controller);
+        peers.0.lock().pop().map(|(_, done)| done)
+    };
+    assert!(request_after(0).is_none());
+    let first = request_after(5_000).unwrap();
+    // An unrelated change is no progress.
+    apply(&fixture, vec![UpdateIsr::new(DISPLACED, INDEX, &replicas[..2], None).into()]);
+    respond(first, ErrorCode::None);
+    assert!(request_after(4_999).is_none());
+    let second = request_after(1).unwrap();
+    elect_leader_of(&fixture, topic_id, 2);
+    respond(second, ErrorCode::None);
+    assert!(request_after(250).is_some());
+}
+
+/// Stops a leader whose followers fetch one record every 200 ms. Returns the duration of the handover.
+fn hand_over_to_slow_followers(record_count: usize) -> i64 {
+    let fixture = three_brokers();
+    (0..record_count).for_each(|_| assert!(is_acknowledged(&write(&fixture))));
+    fixture.broker.controller.hand_over(Box::new(|outcome| assert!(outcome.is_ok())));
+    let mut elapsed_ms = 0;
+    while leader(&fixture) == 1 {
+        elapsed_ms += 50;
+        (2..=3).for_each(|node| replica_fetch(&fixture, node, elapsed_ms / 200, 0));
+        fixture.advance(50);
+    }
+    elapsed_ms
+}
+
+#[test]
+fn a_controlled_shutdown_waits_for_slow_followers_for_up_to_half_of_its_timeout() {
+    assert_eq!([1, 3, 100].map(hand_over_to_slow_followers), [200, 600, 750]);
 }
 
 #[test]
