@@ -13,7 +13,7 @@ use std::sync::Arc;
 use chronik_controller::{
     ApiError, ElectionError, ElectionType, REPORT_WAIT_MS, RequestedElections, is_listed_topic,
 };
-use chronik_metadata::{MetadataImage, ProposeError};
+use chronik_metadata::{Command, MetadataImage, ProposeError};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -98,44 +98,56 @@ impl Api for ElectLeaders {
             Ok(image) if election == ElectionType::Preferred => {
                 preferred::elect(&broker_then, image, wanted, done);
             }
-            Ok(image) => elect(&broker_then.cluster, &image, election, wanted, wait_until, done),
+            Ok(image) => elect_unclean(&broker_then.cluster, &image, wanted.map(Arc::from), wait_until, done),
             Err(error) => done(Err(ApiError::from(&error))),
         });
         outcomes.wait(timeout_ms);
     }
 }
 
-fn elect(
+fn elect_unclean(
     cluster: &Arc<Cluster>,
     image: &MetadataImage,
-    election: ElectionType,
-    wanted: Option<Vec<TopicPartitions>>,
+    wanted: Option<Arc<[TopicPartitions]>>,
     wait_until: MonotonicMs,
     done: Done,
 ) {
-    let now = cluster.clock.now().monotonic;
-    if now < wait_until && plan(image, election, wanted.as_deref()).1.awaits_reports() {
-        let weak = Arc::downgrade(cluster);
-        return cluster.timers.run_at(now.plus_ms(REPORT_CHECK_MS), move |_| {
-            if let Some(cluster) = weak.upgrade().filter(|cluster| !cluster.is_stopping()) {
-                elect(&cluster, &cluster.metadata.image(), election, wanted, wait_until, done);
-            }
-        });
-    }
+    let (now, named) = (cluster.clock.now().monotonic, wanted.clone());
+    // The outcome is `None` while reports are awaited.
     let plan = move |image: &MetadataImage, _is_last| {
-        let (results, elections) = plan(image, election, wanted.as_deref());
-        let commands = elections.into_commands();
-        if ELECTIONS_PER_REQUEST_MAX < commands.len() {
-            let message = format!("More than {ELECTIONS_PER_REQUEST_MAX} elections in one request.");
-            let outcome = Err(ApiError::new(ErrorCode::PolicyViolation, message));
-            return Planned { commands: Vec::new(), outcome };
+        let (results, elections) = plan(image, ElectionType::Unclean, named.as_deref());
+        if now < wait_until && elections.awaits_reports() {
+            return Planned { commands: Vec::new(), outcome: None };
         }
-        Planned { commands, outcome: Ok(results) }
+        match limited(elections) {
+            Ok(commands) => Planned { commands, outcome: Some(Ok(results)) },
+            Err(error) => Planned { commands: Vec::new(), outcome: Some(Err(error)) },
+        }
     };
-    let elected = |outcome: Result<Result<_, ApiError>, ProposeError>| {
-        done(outcome.unwrap_or_else(|error| Err(ApiError::from(&error))));
+    let proposer = Arc::clone(cluster);
+    let elected = move |outcome: Result<Option<_>, ProposeError>| match outcome {
+        Ok(Some(results)) => done(results),
+        Ok(None) => {
+            let weak = Arc::downgrade(&proposer);
+            proposer.timers.run_at(now.plus_ms(REPORT_CHECK_MS), move |_| {
+                if let Some(cluster) = weak.upgrade().filter(|cluster| !cluster.is_stopping()) {
+                    elect_unclean(&cluster, &cluster.metadata.image(), wanted, wait_until, done);
+                }
+            });
+        }
+        Err(error) => done(Err(ApiError::from(&error))),
     };
     cluster.propose_planned(None, image, Box::new(plan), Box::new(elected));
+}
+
+/// Returns the commands of the elections, unless they are too many for one request.
+fn limited(elections: RequestedElections<'_>) -> Result<Vec<Command>, ApiError> {
+    let commands = elections.into_commands();
+    if ELECTIONS_PER_REQUEST_MAX < commands.len() {
+        let message = format!("More than {ELECTIONS_PER_REQUEST_MAX} elections in one request.");
+        return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+    }
+    Ok(commands)
 }
 
 /// Returns the result for each partition and the elections to propose. If the request covers all partitions, those that

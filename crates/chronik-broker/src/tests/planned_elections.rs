@@ -214,6 +214,32 @@ fn the_next_step_follows_quickly_only_if_a_leader_was_elected() {
     assert!(request_after(250).is_some());
 }
 
+/// As in Kafka, whose preferred election falls back to any clean candidate if the partition has no leader.
+#[test]
+fn a_preferred_election_succeeds_if_a_leaderless_partition_gets_another_clean_leader() {
+    let (fixture, _) = led_by(3);
+    let isr = UpdateIsr::new(DISPLACED, INDEX, &[NodeId(3)], None);
+    apply(&fixture, vec![isr.into(), SetPartitionLeader::new(DISPLACED, INDEX, None).into()]);
+    let election = begin_election(&fixture, true);
+    assert_eq!(leader(&fixture), 3);
+    check_result(election, ErrorCode::None);
+}
+
+#[test]
+fn an_unclean_election_waits_for_reports_for_half_of_its_timeout() {
+    let (fixture, _) = led_by(3);
+    let isr = UpdateIsr::new(DISPLACED, INDEX, &[NodeId(3)], None);
+    let fence = chronik_metadata::FenceBroker::new(NodeId(3), None);
+    apply(&fixture, vec![isr.into(), fence.into(), SetPartitionLeader::new(DISPLACED, INDEX, None).into()]);
+    let request = ElectLeadersRequest { topic_partitions: None, timeout_ms: 1_000, election_type: 1 };
+    let election = fixture.send(2, &request);
+    fixture.advance(400);
+    assert!(election.lock().is_none());
+    fixture.advance(100);
+    check_result(Some(election), ErrorCode::None);
+    assert_ne!(leader(&fixture), 3);
+}
+
 /// Stops a leader whose followers fetch one record every 200 ms. Returns the duration of the handover.
 fn hand_over_to_slow_followers(record_count: usize) -> i64 {
     let fixture = three_brokers();
