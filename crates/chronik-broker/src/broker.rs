@@ -328,7 +328,6 @@ impl Broker {
         self.groups.record_topic_changes(image, delta);
         self.share_states.record_topic_changes(image, delta);
         self.controller.follow_image(image, delta);
-        self.controller.follow_flush_configs(image, delta, broker_configs_changed);
         self.remote.wake_if_in_use(image);
         self.metadata_queue.push(self.cluster.node_id(), image, delta, broker_configs_changed);
     }
@@ -338,7 +337,8 @@ impl Broker {
     pub fn apply_metadata(&self) -> Option<MonotonicMs> {
         self.metadata_queue.drain(|changes| {
             let delta = &changes.delta;
-            self.partitions.apply(delta, changes.broker_configs_changed);
+            let configs = self.partitions.apply(delta, changes.broker_configs_changed);
+            self.controller.follow_flush_configs(&changes.image, delta, configs);
             if changes.broker_configs_changed {
                 self.groups.follow_broker_configs();
             }

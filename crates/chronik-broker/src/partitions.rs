@@ -8,12 +8,12 @@ mod removal;
 mod set_aside;
 mod traffic;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
-use chronik_log::{DirRules, Log, LogError, LogManager, wait_for_lock};
+use chronik_log::{DirRules, Log, LogConfig, LogError, LogManager, wait_for_lock};
 use chronik_metadata::{
     ConfigResource, Delta, MetadataImage, PARITY_FORMAT, PartitionChange, PartitionImage, PartitionKey,
     TopicImage,
@@ -148,15 +148,15 @@ impl Partitions {
     }
 
     /// Updates the partitions in `delta` to the newest image. `all_configs` means that broker configs changed too.
-    /// Called on the apply thread.
-    pub(crate) fn apply(&self, delta: &Delta, all_configs: bool) {
+    /// Returns the topic configs that it has resolved. Called on the apply thread.
+    pub(crate) fn apply(&self, delta: &Delta, all_configs: bool) -> BTreeMap<TopicId, Arc<LogConfig>> {
         self.await_removal_of_returning(delta);
         // Wait for any partition that is being opened with an older image, so that it is in `open`.
         drop(self.lock_changing());
         let image = self.cluster.metadata.image();
         // Update logs too, because a recovered log may have no open partition yet.
-        if all_configs {
-            self.update_configs(&image, image.topics());
+        let configs = if all_configs {
+            self.update_configs(&image, image.topics())
         } else {
             let changed = delta.configs_changed.iter().filter_map(|resource| match resource {
                 ConfigResource::Topic(name) => image.topic(name),
@@ -165,8 +165,8 @@ impl Partitions {
                 | ConfigResource::ClientMetrics(_)
                 | ConfigResource::Group(_) => None,
             });
-            self.update_configs(&image, changed);
-        }
+            self.update_configs(&image, changed)
+        };
         for change in &delta.partitions_changed {
             if let Some(partition) = self.get(change.topic_id, change.partition) {
                 self.update_role_or_postpone(&partition);
@@ -192,6 +192,7 @@ impl Partitions {
                 }
             }
         }
+        configs
     }
 
     /// Whether the apply thread has role changes to try again.
@@ -252,9 +253,13 @@ impl Partitions {
         work();
     }
 
-    /// Applies the current configs to the logs of these topics.
-    fn update_configs<'a>(&self, image: &MetadataImage, topics: impl Iterator<Item = &'a Arc<TopicImage>>) {
-        let values = self.cluster.configs.values();
+    /// Applies the current configs to the logs of these topics, and returns them.
+    fn update_configs<'a>(
+        &self,
+        image: &MetadataImage,
+        topics: impl Iterator<Item = &'a Arc<TopicImage>>,
+    ) -> BTreeMap<TopicId, Arc<LogConfig>> {
+        let (values, mut configs) = (self.cluster.configs.values(), BTreeMap::new());
         for topic in topics {
             let config = topic_log_config(image, &values, &topic.name);
             for (index, _) in topic.partitions() {
@@ -268,7 +273,9 @@ impl Partitions {
                     self.update_role_or_postpone(&partition);
                 }
             }
+            configs.insert(topic.id, config);
         }
+        configs
     }
 
     /// Closes a partition, and keeps its traffic in the broker's totals.

@@ -30,8 +30,8 @@ mod synced_topics;
 mod topic_creation;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use chronik_metadata::{ConfigResource, Delta, MetadataImage};
 use chronik_types::{BrokerEpoch, LogIndex, MonotonicMs, NodeId, Now, Term, TopicId};
@@ -106,6 +106,7 @@ pub struct Controller {
     /// Whether this incarnation has registered. A delayed proposal of an earlier one can still replace it.
     has_registered: AtomicBool,
     is_registering: AtomicBool,
+    waker: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl Controller {
@@ -138,7 +139,13 @@ impl Controller {
             change_lines: ChangeLines::default(),
             has_registered: AtomicBool::new(false),
             is_registering: AtomicBool::new(false),
+            waker: OnceLock::new(),
         }
+    }
+
+    /// Sets the function that schedules [`Self::run`]. Only the first call has an effect.
+    pub(crate) fn set_waker(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        self.waker.get_or_init(|| wake);
     }
 
     /// Runs all controller work that is due. Returns when to run again unless the metadata changes first.

@@ -3,12 +3,11 @@
 //!
 //! The config alone is no evidence, because it may be newer than the records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_metadata::{
-    Command, ConfigResource, Delta, KeepSyncedReplicas, MetadataImage, RECOVERY_FORMAT, TopicImage,
-};
+use chronik_log::LogConfig;
+use chronik_metadata::{Command, Delta, KeepSyncedReplicas, MetadataImage, RECOVERY_FORMAT};
 use chronik_types::{BrokerEpoch, MonotonicMs, Now, TopicId};
 use parking_lot::Mutex;
 
@@ -35,28 +34,27 @@ struct State {
 }
 
 impl Controller {
-    /// Follows the changes of `flush.messages`. `all_configs` means that broker configs have changed.
-    pub(crate) fn follow_flush_configs(&self, image: &MetadataImage, delta: &Delta, all_configs: bool) {
-        let mut state = self.synced_topics.0.lock();
-        for topic in &delta.topics_deleted {
-            state.is_outdated |= state.configured.remove(&topic.id);
+    /// Follows the changes of `flush.messages`, given the topic configs that are already resolved for `delta`. Called
+    /// on the apply thread.
+    pub(crate) fn follow_flush_configs(
+        &self,
+        image: &MetadataImage,
+        delta: &Delta,
+        mut configs: BTreeMap<TopicId, Arc<LogConfig>>,
+    ) {
+        for topic in &delta.topics_created {
+            configs.entry(topic.id).or_insert_with(|| self.cluster.log_config_of(image, &topic.name));
         }
-        let mut update = |topic: &Arc<TopicImage>| {
-            let is_synced = self.cluster.log_config_of(image, &topic.name).flush_messages == Some(1);
-            state.is_outdated |= if is_synced {
-                state.configured.insert(topic.id)
-            } else {
-                state.configured.remove(&topic.id)
-            };
-        };
-        delta.topics_created.iter().for_each(&mut update);
-        for resource in &delta.configs_changed {
-            if let ConfigResource::Topic(name) = resource {
-                image.topic(name).into_iter().for_each(&mut update);
-            }
+        let changed = configs.iter().map(|(id, config)| (*id, config.flush_messages == Some(1)));
+        let (mut state, mut has_changed) = (self.synced_topics.0.lock(), false);
+        for (id, is_synced) in changed.chain(delta.topics_deleted.iter().map(|topic| (topic.id, false))) {
+            has_changed |= if is_synced { state.configured.insert(id) } else { state.configured.remove(&id) };
         }
-        if all_configs {
-            image.topics().for_each(update);
+        state.is_outdated |= has_changed;
+        drop(state);
+        // The controller may have run for this metadata change already.
+        if has_changed && let Some(wake) = self.waker.get() {
+            wake();
         }
     }
 

@@ -137,6 +137,7 @@ impl Node {
         logs.set_maintenance_waker(Box::new(waker(Task::Maintenance)));
         logs.set_scrub_waker(Box::new(waker(Task::Scrub)));
         logs.dirs().set_waker(Box::new(waker(Task::Controller)));
+        broker.controller.set_waker(Box::new(waker(Task::Controller)));
         broker.remote.executor.set_waker(Box::new(waker(Task::Remote)));
         broker.remote.wake_if_in_use(&metadata.image());
         broker.tables.executor.set_waker(Box::new(waker(Task::Tables)));

@@ -29,7 +29,7 @@ type Callback = Box<dyn FnOnce() + Send>;
 pub(crate) struct MetadataChanges {
     /// The image after the last entry.
     pub(crate) image: Arc<MetadataImage>,
-    /// The merged deltas, without created topics and members. A partition's `old` state has this node as a replica if
+    /// The merged deltas, without members. A partition's `old` state has this node as a replica if
     /// any state before the last one had.
     pub(crate) delta: Delta,
     /// Whether the effective broker configs have changed.
@@ -41,6 +41,7 @@ pub(crate) struct MetadataChanges {
 struct MergedDeltas {
     /// `None` while nothing is merged.
     image: Option<Arc<MetadataImage>>,
+    topics_created: BTreeMap<TopicId, Arc<TopicImage>>,
     topics_deleted: Vec<Arc<TopicImage>>,
     partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, PartitionChange>>,
     configs: BTreeSet<ConfigResource>,
@@ -54,8 +55,10 @@ impl MergedDeltas {
         self.image = Some(Arc::clone(image));
         for topic in &delta.topics_deleted {
             self.partitions.remove(&topic.id);
+            self.topics_created.remove(&topic.id);
             self.topics_deleted.push(Arc::clone(topic));
         }
+        self.topics_created.extend(delta.topics_created.iter().map(|topic| (topic.id, Arc::clone(topic))));
         for change in &delta.partitions_changed {
             match self.partitions.entry(change.topic_id).or_default().entry(change.partition) {
                 Entry::Vacant(entry) => drop(entry.insert(change.clone())),
@@ -77,6 +80,7 @@ impl MergedDeltas {
         Some(MetadataChanges {
             image: self.image?,
             delta: Delta {
+                topics_created: self.topics_created.into_values().collect(),
                 topics_deleted: self.topics_deleted,
                 partitions_changed: self.partitions.into_values().flat_map(BTreeMap::into_values).collect(),
                 configs_changed: self.configs.into_iter().collect(),

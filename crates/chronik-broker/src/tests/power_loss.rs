@@ -1,19 +1,21 @@
 //! What a replica syncs before the cluster relies on it across a power loss (ADR 94).
 
 use std::path::Path;
+use std::sync::Arc;
 
 use chronik_disk::{Crash, Disk as _};
 use chronik_metadata::{
-    ConfigResource, FenceBroker, LogReport, RECOVERY_FORMAT, SetConfig, SetFormatVersion, SetPartitionLeader,
-    UpdateIsr,
+    ConfigResource, CreateTopic, DeleteTopic, FenceBroker, LogReport, RECOVERY_FORMAT, SetConfig,
+    SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
-use chronik_types::{BrokerEpoch, NodeId, Offset};
+use chronik_types::{BrokerEpoch, NodeId, Offset, TopicId};
 
 use super::followers::replicate_first_record;
 use super::leadership::{INDEX, TOPIC, apply, elect_leader, produce, replica_fetch, three_brokers};
 use super::{Fixture, LOG_DIR, NODE};
 use crate::PreviousRegistration;
 use crate::node::Task;
+use crate::registration_file::RegistrationFile;
 
 /// A follower with one unsynced record.
 fn follower(format: u32) -> Fixture {
@@ -77,6 +79,32 @@ fn flush_config_is_trusted_only_after_earlier_records_are_synced_and_the_upgrade
         assert_eq!(fixture.partition("shared", 0).log().recovery_point(), Offset(is_trusted.into()));
         assert_eq!(is_in_sync_after_power_loss(fixture, false), is_trusted);
     }
+}
+
+#[test]
+fn broker_flush_config_is_resolved_on_the_apply_thread_also_for_new_topics() {
+    let fixture = follower(RECOVERY_FORMAT);
+    let file = RegistrationFile::new(Arc::new(fixture.disk.clone()), Path::new(LOG_DIR), String::new());
+    let is_listed_after = |task, topic_id| {
+        fixture.run(task);
+        run_controller(&fixture);
+        file.synced_topics().contains(&topic_id)
+    };
+    fixture.hold_applies();
+    let config =
+        SetConfig::new(&ConfigResource::BrokerDefault, "log.flush.interval.messages", Some("1".to_owned()));
+    let created = TopicId(8);
+    for (command, topic_id) in
+        [(config.into(), TOPIC), (CreateTopic::new("new", created, 1, 1).into(), created)]
+    {
+        apply(&fixture, vec![command]);
+        assert_eq!(
+            [Task::Controller, Task::Apply].map(|task| is_listed_after(task, topic_id)),
+            [false, true]
+        );
+    }
+    apply(&fixture, vec![DeleteTopic::new(created).into()]);
+    assert!(!is_listed_after(Task::Apply, created));
 }
 
 #[test]
