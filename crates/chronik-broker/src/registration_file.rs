@@ -48,6 +48,15 @@ pub struct PreviousRegistration {
     pub incarnations: Vec<u128>,
 }
 
+impl PreviousRegistration {
+    /// Adds an incarnation, and forgets the oldest beyond the limit.
+    fn followed_by(mut self, incarnation: Option<u128>) -> Self {
+        self.incarnations.extend(incarnation);
+        self.incarnations.drain(..self.incarnations.len().saturating_sub(INCARNATIONS_MAX));
+        self
+    }
+}
+
 /// The file that records this node's registration.
 #[derive(Clone)]
 pub struct RegistrationFile {
@@ -94,14 +103,19 @@ impl RegistrationFile {
 
     /// Returns the registration under which the logs were last written, unless they may have lost records since.
     pub fn previous(&self) -> Option<PreviousRegistration> {
-        let own = self.read(&self.path)?;
+        let own = self.read_trusted(&self.path)?;
         // A process that is killed between two writes leaves copies that differ in their incarnations.
-        let agrees = |path: &Path| self.read(path).is_some_and(|copy| copy.epoch == own.epoch);
+        let agrees = |path: &Path| self.read_trusted(path).is_some_and(|copy| copy.epoch == own.epoch);
         self.copies.iter().all(|(path, is_known)| !is_known || agrees(path)).then_some(own)
     }
 
-    fn read(&self, path: &Path) -> Option<PreviousRegistration> {
-        let record = Record::parse(&self.disk.read_file(path).ok()?)?;
+    /// Returns `None` if the file is missing, unreadable or incomplete.
+    fn read(&self, path: &Path) -> Option<Record> {
+        Record::parse(&self.disk.read_file(path).ok()?)
+    }
+
+    fn read_trusted(&self, path: &Path) -> Option<PreviousRegistration> {
+        let record = self.read(path)?;
         (record.is_clean || self.is_of_this_boot(&record)).then_some(record.registration)
     }
 
@@ -111,8 +125,7 @@ impl RegistrationFile {
 
     /// Returns whether the file shows that the previous process ran since the machine booted.
     pub(crate) fn is_same_boot(&self) -> bool {
-        let record = self.disk.read_file(&self.path).ok().and_then(|contents| Record::parse(&contents));
-        record.is_some_and(|record| self.is_of_this_boot(&record))
+        self.read(&self.path).is_some_and(|record| self.is_of_this_boot(&record))
     }
 
     /// Removes the file, so that the disk counts as a new one until the next registration.
@@ -127,15 +140,13 @@ impl RegistrationFile {
 
     /// Returns the last broker epoch recorded on this disk, even if records were lost since.
     pub fn disk_epoch(&self) -> Option<BrokerEpoch> {
-        Record::parse(&self.disk.read_file(&self.path).ok()?).map(|record| record.registration.epoch)
+        self.read(&self.path).map(|record| record.registration.epoch)
     }
 
     /// Returns the topics that all copies list as synced.
     pub(crate) fn synced_topics(&self) -> BTreeSet<TopicId> {
-        let read = |path: &Path| {
-            let record = Record::parse(&self.disk.read_file(path).ok()?)?;
-            Some((record.registration.epoch, record.synced_topics))
-        };
+        let read =
+            |path: &Path| self.read(path).map(|record| (record.registration.epoch, record.synced_topics));
         let own = read(&self.path);
         let do_agree = self.copies.iter().all(|(path, is_known)| !is_known || read(path) == own);
         own.filter(|_| do_agree).map(|(_, topics)| topics).unwrap_or_default()
@@ -167,33 +178,16 @@ impl RegistrationFile {
         let mut process = self.process.lock();
         process.incarnation = Some(incarnation);
         match previous.filter(|_| !process.is_invalidated) {
-            Some(PreviousRegistration { epoch, incarnations }) => {
-                let forgotten = incarnations.len().saturating_sub(INCARNATIONS_MAX - 1);
-                let incarnations = incarnations.iter().skip(forgotten).copied().chain([incarnation]);
-                self.write(
-                    PreviousRegistration { epoch: *epoch, incarnations: incarnations.collect() },
-                    false,
-                )
-            }
+            Some(previous) => self.write(previous.clone().followed_by(Some(incarnation)), false),
             // There is nothing to invalidate, and the next process must also find no file.
             None if self.is_first() => Ok(()),
-            None => self.invalidate_files().and_then(|()| self.add_incarnation(incarnation)),
+            None => self.invalidate_files(Some(incarnation)),
         }
-    }
-
-    /// Adds an incarnation to the invalidated file, where it only identifies the disk.
-    fn add_incarnation(&self, incarnation: u128) -> io::Result<()> {
-        let Some(mut record) = Record::parse(&self.disk.read_file(&self.path)?) else { return Ok(()) };
-        let incarnations = &mut record.registration.incarnations;
-        incarnations.push(incarnation);
-        incarnations.drain(..incarnations.len().saturating_sub(INCARNATIONS_MAX));
-        self.write_at(&self.path, &record.to_text())
     }
 
     /// Returns the incarnations that have run on this disk since [`Self::disk_epoch`], even if records were lost.
     pub(crate) fn disk_incarnations(&self) -> Vec<u128> {
-        let record = self.disk.read_file(&self.path).ok().and_then(|contents| Record::parse(&contents));
-        record.map(|record| record.registration.incarnations).unwrap_or_default()
+        self.read(&self.path).map(|record| record.registration.incarnations).unwrap_or_default()
     }
 
     /// Records a graceful shutdown under `epoch`, or under the previous registration if this process never had one
@@ -213,27 +207,29 @@ impl RegistrationFile {
     pub fn invalidate_permanently(&self) -> io::Result<()> {
         let mut process = self.process.lock();
         process.is_invalidated = true;
-        self.invalidate_files()
+        self.invalidate_files(None)
     }
 
     /// Invalidates the file until the next registration, which reports the possible data loss.
     pub fn invalidate(&self) -> io::Result<()> {
         let mut process = self.process.lock();
         process.is_final = true;
-        self.invalidate_files()
+        self.invalidate_files(None)
     }
 
-    fn invalidate_files(&self) -> io::Result<()> {
+    /// Also adds `incarnation`, which then only identifies the disk.
+    fn invalidate_files(&self, incarnation: Option<u128>) -> io::Result<()> {
+        let invalidate = |path: &Path| self.invalidate_at(path, incarnation);
         // One invalid file suffices, because all must agree.
-        let in_copy = || self.copies.iter().any(|(path, _)| self.invalidate_at(path).is_ok());
-        self.invalidate_at(&self.path).or_else(|error| if in_copy() { Ok(()) } else { Err(error) })
+        let in_copy = || self.copies.iter().any(|(path, _)| invalidate(path).is_ok());
+        invalidate(&self.path).or_else(|error| if in_copy() { Ok(()) } else { Err(error) })
     }
 
-    fn invalidate_at(&self, path: &Path) -> io::Result<()> {
+    fn invalidate_at(&self, path: &Path, incarnation: Option<u128>) -> io::Result<()> {
         // An empty boot id matches no boot. The epoch is kept if space allows, because it still identifies the disk.
-        let known = self.disk.read_file(path).ok().and_then(|contents| Record::parse(&contents));
-        let text = known.map_or_else(String::new, |known| {
-            Record { boot_id: String::new(), is_clean: false, synced_topics: BTreeSet::new(), ..known }
+        let text = self.read(path).map_or_else(String::new, |known| {
+            let registration = known.registration.followed_by(incarnation);
+            Record { registration, boot_id: String::new(), is_clean: false, synced_topics: BTreeSet::new() }
                 .to_text()
         });
         let written = self.disk.replace_file(path, text.as_bytes());
@@ -464,6 +460,21 @@ mod tests {
         failing.begin(known(11, &[]).as_ref(), 3).unwrap();
         failing.end(None).unwrap();
         assert_eq!(on("b").previous(), None);
+    }
+
+    #[test]
+    fn start_after_a_loss_invalidates_the_file_and_adds_the_incarnation_in_one_write() {
+        let (disk, on) = machine();
+        on("a").persist(BrokerEpoch(7), true).unwrap();
+        let operations_of = |change: &dyn Fn(RegistrationFile) -> io::Result<()>| {
+            let before = disk.operation_count();
+            change(on("a")).unwrap();
+            disk.operation_count() - before
+        };
+        let begin_count = operations_of(&|file| file.begin(None, 3));
+        assert_eq!((on("a").previous(), on("a").disk_incarnations()), (None, vec![3]));
+        // It also checks whether the file exists.
+        assert!(begin_count <= operations_of(&|file| file.invalidate()) + 1);
     }
 
     /// A restart without a reboot is clean, even on a full disk (KIP-966).
