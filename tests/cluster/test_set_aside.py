@@ -24,6 +24,7 @@ pytestmark = [
 ]
 
 TOPIC = "orders"
+OTHER_TOPIC = "refunds"
 SETTINGS = {"CHRONIK_LOG_SEGMENT_BYTES": "1048576"}
 RECORDS = [
     {"key_base64": "/wA=", "value": None, "headers": [{"name": "a", "value": None}, {"name": "a", "value": ""}]},
@@ -47,6 +48,26 @@ def transact(producer: Producer, value: bytes) -> None:
     expect("undelivered records", producer.flush(60), 0)
 
 
+def elect_uncleanly(chronik: Tool, node: Node) -> None:
+    """Start a replica that is out of sync, and make it the leader."""
+    node.spawn()
+    node.wait_until_ready()
+
+    def is_elected() -> bool:
+        chronik.run("leader", "elect", TOPIC, "--unclean", "--yes")
+        return node.describe(TOPIC)[0].leader == node.node_id
+
+    eventually("the replica is elected", is_elected)
+
+
+def warnings_of(chronik: Tool, *command: str) -> str:
+    """Return the standard error of a dry run, whose JSON must not mention set-aside records."""
+    done = chronik.run(*command, "--dry-run", "--format", "json")
+    assert done.returncode == 0, done.stderr
+    assert "aside" not in json.dumps(json.loads(done.stdout))
+    return done.stderr.decode()
+
+
 def without_offsets(printed: bytes) -> list[object]:
     return [json.loads(line) | {"offset": 0} for line in printed.splitlines()]
 
@@ -56,6 +77,8 @@ def test_records_that_an_unclean_election_drops_are_reported_printed_and_discard
         leader = start_with_topic(cluster, 2)
         chronik = Tool(binary, cluster.bootstrap)
         chronik.text("topic", "alter", TOPIC, "min.insync.replicas=1", "--yes")
+        with leader.connect() as connection:
+            expect("CreateTopics", create_topics(connection, {OTHER_TOPIC: (1, 2)})[OTHER_TOPIC][0], 0)
         chronik.text("produce", TOPIC, "replicated")
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "writer"})
         producer.init_transactions(60)
@@ -72,14 +95,7 @@ def test_records_that_an_unclean_election_drops_are_reported_printed_and_discard
         expect("the committed records", len(committed.splitlines()), len(RECORDS) + 1)
         transact(producer, b"undecided")
         leader.stop()
-        follower.spawn()
-        follower.wait_until_ready()
-
-        def is_elected() -> bool:
-            chronik.run("leader", "elect", TOPIC, "--unclean", "--yes")
-            return follower.describe(TOPIC)[0].leader == follower.node_id
-
-        eventually("the follower is elected", is_elected)
+        elect_uncleanly(chronik, follower)
         expect("missing nodes", len(chronik.json("set-aside", "list", code=1)["missing"]), 1)
         chronik.text("set-aside", "print", TOPIC, code=1)
         chronik.text("set-aside", "discard", TOPIC, "--yes", code=1)
@@ -104,12 +120,54 @@ def test_records_that_an_unclean_election_drops_are_reported_printed_and_discard
         chronik.text("produce", TOPIC, "--format", "json", given=printed.stdout)
         assert without_offsets(chronik.raw(*consume)) == without_offsets(committed)
 
+        destructive = [("topic", "delete", TOPIC), ("node", "remove", str(leader.node_id))]
+        for command in destructive:
+            assert named in warnings_of(chronik, *command)
+        assert "set-aside" not in warnings_of(chronik, "topic", "delete", OTHER_TOPIC)
+        assert "set-aside" not in warnings_of(chronik, "node", "remove", str(follower.node_id))
+
         chronik.text("set-aside", "discard", TOPIC, code=2)
         chronik.text("set-aside", "discard", TOPIC, "--dry-run")
         assert named in chronik.text("status", code=10)
         chronik.text("set-aside", "discard", TOPIC, "--yes")
         expect("the files", list(leader.data_dir.glob("set-aside*")), [])
         chronik.text("status", "--wait", "1m")
+        for command in destructive:
+            assert "set-aside" not in warnings_of(chronik, *command)
+
+
+def test_pending_records_are_printed_and_discarded_only_on_request(binary: Path) -> None:
+    with Cluster(binary, settings=SETTINGS) as cluster:
+        first = start_with_topic(cluster, 2)
+        chronik = Tool(binary, cluster.bootstrap)
+        chronik.text("topic", "alter", TOPIC, "min.insync.replicas=1", "--yes")
+        chronik.text("produce", TOPIC, "replicated")
+        second = next(it for it in cluster.nodes if it is not first and it.segment_files(TOPIC, 0))
+        second.stop()
+        chronik.text("produce", TOPIC, "dropped")
+        first.stop()
+        elect_uncleanly(chronik, second)
+        first.spawn()
+        first.wait_until_ready()
+        eventually("the record is set aside", lambda: any(first.data_dir.glob("set-aside_*.records")))
+
+        # A file stays pending while its replica is out of sync, and so while the partition has no leader.
+        first.stop()
+        second.stop()
+        for kept in list(first.data_dir.glob("set-aside_*.records")):
+            kept.rename(kept.with_suffix(".pending"))
+        first.spawn()
+        first.wait_until_ready()
+        selection = (TOPIC, "--node", str(first.node_id))
+        eventually("the file is listed", lambda: b"pending" in chronik.run("set-aside", "list", *selection).stdout)
+        for command in [("print",), ("discard", "--yes")]:
+            refused = chronik.run("set-aside", *command, *selection)
+            assert (refused.returncode, refused.stdout) == (1, b"")
+            assert b"still pending" in refused.stderr
+        printed = chronik.json_lines("set-aside", "print", *selection, "--pending")
+        expect("the values", [it["value"] for it in printed], ["dropped"])
+        chronik.text("set-aside", "discard", *selection, "--pending", "--yes")
+        expect("the files", list(first.data_dir.glob("set-aside*")), [])
 
 
 @pytest.mark.parametrize("lost", [([0], [0], [0, 1, 2]), ([1], [1], [3])], ids=["oldest", "different"])

@@ -60,14 +60,9 @@ pub(super) fn check_missing(snapshot: &Snapshot) -> Vec<Finding> {
 pub(super) fn check_set_aside(snapshot: &Snapshot) -> Vec<Finding> {
     let files: Vec<&SetAsideFile> = snapshot.set_aside.iter().filter(|file| !file.is_pending).collect();
     let Some(first) = files.first() else { return Vec::new() };
-    let runs = files.chunk_by(|file, next| file.is_followed_by(next)).filter_map(|run| {
-        let SetAsideFile { topic, partition, node, start_offset, .. } = run.first()?;
-        let last = run.last()?.end_offset.saturating_sub(1);
-        Some(format!("offsets {start_offset} to {last} of {topic}-{partition} on node {node}"))
-    });
     let sentence = format!(
         "records that may have been committed are set aside, and consumers cannot read them: {}",
-        abbreviated_list(&runs.collect::<Vec<_>>())
+        SetAsideFile::summarize(&files)
     );
     let advice = format!(
         "save them with 'chronik set-aside print {0}', then run 'chronik set-aside discard {0}'",

@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::error::{AdminError, node_failure_message, reason};
 use crate::layout::Layout;
 use crate::snapshot::fenced;
+use crate::text::abbreviated_list;
 
 pub use reader::SetAsideReader;
 
@@ -111,6 +112,16 @@ impl SetAside {
 }
 
 impl SetAsideFile {
+    /// Names the first offset ranges of sorted files, and counts the others.
+    pub fn summarize(files: &[&Self]) -> String {
+        let runs = files.chunk_by(|file, next| file.is_followed_by(next)).filter_map(|run| {
+            let Self { topic, partition, node, start_offset, .. } = run.first()?;
+            let last = run.last()?.end_offset.saturating_sub(1);
+            Some(format!("offsets {start_offset} to {last} of {topic}-{partition} on node {node}"))
+        });
+        abbreviated_list(&runs.collect::<Vec<_>>())
+    }
+
     /// Whether `next` continues this file on the same replica.
     pub(crate) fn is_followed_by(&self, next: &Self) -> bool {
         (&self.topic, self.partition, self.node, self.end_offset)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_admin::{AdminError, counted, lost_rack, member_nodes, remove_node};
+use chronik_admin::{AdminError, SetAside, counted, lost_rack, member_nodes, remove_node};
 use chronik_client::Deadline;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -52,6 +52,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     if let Some(rack) = session.execute(|client, deadline| lost_rack(client, node, deadline))? {
         note(&format!("node {node} is the last active node in rack {rack}: replicas will span fewer racks"));
     }
+    // Kafka, earlier releases and offline nodes list nothing, which must not prevent the removal.
+    let set_aside = session.execute(|client, deadline| SetAside::list(client, None, Some(node), deadline));
+    super::set_aside::warn_about(set_aside.unwrap_or_default().files.iter(), "do not move to other nodes");
     let mut found = session.execute(member_nodes)?;
     found.retain(|member| member.node == node);
     let table = table(&found);

@@ -7,7 +7,7 @@ use clap_complete::engine::ArgValueCompleter;
 use crate::completion::{nodes, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, bytes, note};
+use crate::output::{Table, bytes, note, warn};
 use crate::session::Session;
 
 /// Recover or discard the records that replicas have set aside after a data loss.
@@ -166,6 +166,18 @@ fn discard(
             .iter()
             .try_for_each(|file| session.execute(|client, deadline| file.discard(client, false, deadline)))
     })
+}
+
+/// Warns, for each topic, about the sorted files that a change would destroy or strand.
+pub(super) fn warn_about<'a>(files: impl Iterator<Item = &'a SetAsideFile>, consequence: &str) {
+    let files: Vec<_> = files.collect();
+    warn(files.chunk_by(|one, other| one.topic == other.topic).filter_map(|files| {
+        Some(format!(
+            "set-aside records {consequence}: {}; save them first with 'chronik set-aside print {}'",
+            SetAsideFile::summarize(files),
+            files.first()?.topic,
+        ))
+    }));
 }
 
 /// Fails after the output if that is incomplete.

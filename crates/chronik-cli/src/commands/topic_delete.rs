@@ -67,6 +67,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     session.execute(|client, deadline| check_topic_deletion(client, &snapshot, &names, deadline))?;
     let topics = topic_list::summarize(session, &mut snapshot, |name| selected.contains(name))?;
     super::table::note_kept_rows(session, &names, "drop")?;
+    let set_aside = snapshot.set_aside.iter().filter(|file| selected.contains(&file.topic));
+    super::set_aside::warn_about(set_aside, "are deleted with their topic");
     let plan = Plan { table: topic_list::table(&topics), changes: topics, deletes: names };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| delete_topics(client, &plan.deletes, deadline))
