@@ -107,11 +107,9 @@ impl Partition {
         };
         let agrees_below = response.is_served() || response.diverging.is_some_and(is_common);
         let from = if agrees_below { offset } else { end };
-        let at_risk = self.offsets_at_risk(
-            from,
-            is_compacted && response.diverging.is_none(),
-            response.log_start_offset,
-        );
+        // Records that a leader has compacted away would look lost, so only a divergence counts for such a log.
+        let is_committed_safe = is_compacted && response.diverging.is_none();
+        let at_risk = self.offsets_at_risk(from, is_committed_safe, response.log_start_offset);
         let truncated = self.log.set_aside(now, at_risk, || self.log.truncate_to(now, end));
         truncated.inspect_err(|_| self.log.report_missing_file())?;
         self.initial_sync.begin_if(restarts);
