@@ -6,7 +6,7 @@ use chronik_metadata::{
     AssignPartition, CreateTopic, RECOVERY_FORMAT, SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
 use chronik_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use chronik_types::{ErrorCode, NodeId, Offset, TopicId};
+use chronik_types::{ErrorCode, NodeId, Offset, ProducerEpoch, ProducerId, TopicId};
 
 use super::leadership::{INDEX, apply, three_brokers};
 use super::transaction_coordinator::{add, begin, end};
@@ -161,6 +161,11 @@ fn a_long_transaction_that_the_coordinator_still_knows_is_not_aborted() {
         );
         let fixture = lose_only_state_from(fixture, 2);
         (0..300).for_each(|_| fixture.advance(1_000));
+        let (id, epoch) = (ProducerId(producer.0), ProducerEpoch(producer.1));
+        assert!(
+            fixture.partition("a", 0).log().has_open_transaction(id, epoch),
+            "it needs no new verification"
+        );
         assert_eq!((is_stable(&fixture), write(&fixture, 1)), (false, ErrorCode::None));
         assert_eq!((end(&fixture, producer, true), is_stable(&fixture)), (ErrorCode::None, true));
     }

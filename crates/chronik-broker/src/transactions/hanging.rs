@@ -129,10 +129,15 @@ impl HangingTransactions {
 
     fn check(self: &Arc<Self>, now: Now) {
         let mut suspects = self.overdue(now);
-        // Mark them in the log. A producer that continues one must then be verified by its coordinator, which clears
-        // the mark.
-        suspects.retain(|(partition, producer_id, first_offset)| {
-            partition.log().mark_possibly_hanging(*producer_id, *first_offset)
+        let key = |(partition, producer_id, first_offset): &(Arc<Partition>, ProducerId, Offset)| {
+            (partition.topic_id, partition.index, *producer_id, *first_offset)
+        };
+        // Before the second query, mark them in the log. A producer that continues one must then be verified by its
+        // coordinator, which clears the mark.
+        let unknown_before = self.unknown.lock().clone();
+        suspects.retain(|suspect @ (partition, producer_id, first_offset)| {
+            !unknown_before.contains(&key(suspect))
+                || partition.log().mark_possibly_hanging(*producer_id, *first_offset)
         });
         if suspects.is_empty() {
             return;
@@ -142,11 +147,7 @@ impl HangingTransactions {
         let done = move |now, known: Option<BTreeSet<ProducerId>>| {
             let Some(known) = known else { return };
             suspects.retain(|(_, producer_id, _)| !known.contains(producer_id));
-            let key = |(partition, producer_id, first_offset): &(Arc<Partition>, ProducerId, Offset)| {
-                (partition.topic_id, partition.index, *producer_id, *first_offset)
-            };
-            let unknown = suspects.iter().map(key).collect();
-            let unknown_before = std::mem::replace(&mut *checker.unknown.lock(), unknown);
+            *checker.unknown.lock() = suspects.iter().map(key).collect();
             for suspect in suspects.iter().filter(|suspect| unknown_before.contains(&key(suspect))) {
                 let (partition, producer_id, first_offset) = suspect;
                 abort(&checker.receiver, now, partition, *producer_id, *first_offset);
