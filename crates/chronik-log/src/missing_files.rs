@@ -180,18 +180,17 @@ impl Log {
 
     fn restore_files(&self, now: Now, verify_from: Option<Offset>) -> Result<bool, LogError> {
         // Concurrent changes can only cause a false alarm here, so appends need not wait.
-        if !self.is_created() || self.list_if_incomplete(verify_from)?.is_none() {
+        if !self.is_created() {
             return Ok(false);
         }
+        let Some(verified) = self.list_if_incomplete(verify_from, None)? else { return Ok(false) };
         let _segments_lock = self.segments_lock.lock();
         let _sync_lock = self.sync_lock.lock();
         let mut writer = self.writer.lock();
         self.check_usable()?;
         // Nothing may be written in the place of a log directory that was removed or unmounted.
-        let Some(mut listing) = self.list_if_incomplete(verify_from)?.filter(|_| self.dir.is_in_place())
-        else {
-            return Ok(false);
-        };
+        let listing = self.list_if_incomplete(verify_from, Some(&verified))?;
+        let Some(mut listing) = listing.filter(|_| self.dir.is_in_place()) else { return Ok(false) };
         writer.snapshots.retain(|offset| listing.len_of(*offset, names::SNAPSHOT).is_some());
         self.restore_small_files(&mut writer, &listing)?;
         let (segments, file_generation) = {
@@ -280,8 +279,13 @@ impl Log {
         Ok(true)
     }
 
-    /// Lists the partition's directory. Returns `None` if it has all files that the log needs.
-    fn list_if_incomplete(&self, verify_from: Option<Offset>) -> Result<Option<Listing>, LogError> {
+    /// Lists the partition's directory. Returns `None` if it has all files that the log needs. Indexes that are in
+    /// `verified` are not read again.
+    fn list_if_incomplete(
+        &self,
+        verify_from: Option<Offset>,
+        verified: Option<&Listing>,
+    ) -> Result<Option<Listing>, LogError> {
         // Files only grow, so the segments are read first.
         let (segments, path) = (self.view.lock().segments.clone(), self.path());
         let entries = match self.dir.disk.read_dir(&path) {
@@ -290,7 +294,11 @@ impl Log {
         };
         let mut listing = Listing(entries.into_iter().map(|entry| (entry.name, entry.len_bytes)).collect());
         if let Some(from) = verify_from {
-            self.omit_damaged(&mut listing, &segments, from);
+            let is_suspect = |segment: &&Segment| {
+                from.get() <= segment.next_offset
+                    && verified.is_none_or(|it| !it.has_files_of(segment, false))
+            };
+            self.omit_damaged(&mut listing, segments.iter().filter(is_suspect));
         }
         let has_records = segments.iter().any(|segment| 0 < segment.size_bytes);
         let is_complete = segments.iter().rev().enumerate().all(|(at, it)| listing.has_files_of(it, at == 0))
@@ -302,8 +310,8 @@ impl Log {
     }
 
     /// Removes the files with the wrong contents from `listing`. A file that cannot be read stays.
-    fn omit_damaged(&self, listing: &mut Listing, segments: &[Segment], from: Offset) {
-        for segment in segments.iter().filter(|segment| from.get() <= segment.next_offset) {
+    fn omit_damaged<'a>(&self, listing: &mut Listing, segments: impl Iterator<Item = &'a Segment>) {
+        for segment in segments {
             let base_offset = segment.base_offset;
             self.omit_damaged_index(listing, base_offset, names::INDEX, &segment.offset_index);
             self.omit_damaged_index(listing, base_offset, names::TIME_INDEX, &segment.time_index);
