@@ -383,7 +383,7 @@ impl Partitions {
             if let Some((topic, state)) = owner.zip(state)
                 && reassigned.contains(&(topic.id, name.partition))
             {
-                self.remove_lagging_log(now, (topic.id, name), state, None);
+                self.delete_unless_needed(now, (topic.id, name), state, None);
                 continue;
             }
             if image.topic(&name.topic).is_none() && !deleted.contains(&log.topic_id()) {
@@ -429,7 +429,7 @@ impl Partitions {
                 continue;
             };
             if reassigned.contains(&(topic_id, name.partition)) {
-                self.remove_lagging_log(now, (topic_id, &name), state, None);
+                self.delete_unless_needed(now, (topic_id, &name), state, None);
             } else {
                 self.set_aside(now, &name);
             }

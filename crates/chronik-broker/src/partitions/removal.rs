@@ -140,19 +140,10 @@ impl Partitions {
         let is_image_current = self.removals.lock().is_image_current;
         if is_image_current && !is_back() && self.get(key.0, key.1).is_none() {
             let name = TopicPartition { topic: Arc::clone(&change.topic), partition: change.partition };
-            let was_in_sync =
-                change.old.as_ref().is_some_and(|old| old.isr.contains(&self.cluster.node_id()));
+            let in_sync = change.old.as_ref().filter(|old| old.isr.contains(&self.cluster.node_id()));
+            let matched_in = in_sync.map(|old| old.leader_epoch).max(partition.map(|it| it.matched_in()));
             self.unlock_and_delete(changing, &name, || {
-                if was_in_sync {
-                    self.delete_log(now, key.0, &name);
-                } else {
-                    self.remove_lagging_log(
-                        now,
-                        (key.0, &name),
-                        &change.new,
-                        partition.map(|it| it.matched_in()),
-                    );
-                }
+                self.delete_unless_needed(now, (key.0, &name), &change.new, matched_in);
             });
         }
     }

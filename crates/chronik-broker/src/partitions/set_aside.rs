@@ -73,9 +73,9 @@ impl Partitions {
         }
     }
 
-    /// Deletes the log of a replica that was removed while it may have been out of sync. Keeps its records if the other
-    /// replicas may have lost them since the leader epoch `matched_in`, or that of its last record.
-    pub(super) fn remove_lagging_log(
+    /// Deletes the log of a removed replica. Keeps its records if the other replicas may have lost them since the leader
+    /// epoch `matched_in`, or that of its last record.
+    pub(super) fn delete_unless_needed(
         &self,
         now: Now,
         (topic_id, name): (TopicId, &TopicPartition),

@@ -209,6 +209,19 @@ fn a_replica_that_is_removed_after_a_recovery_deletes_its_log_only_if_the_leader
     }
 }
 
+/// A node that was cut off applies all these entries at once.
+#[test]
+fn an_in_sync_replica_that_learns_of_a_recovery_together_with_its_removal_sets_its_log_aside() {
+    let fixture = follower(RECOVERY_FORMAT);
+    fixture.broker.partitions.clean_up_stray_logs();
+    update_isr(&fixture, &[1, 2, 3]);
+    fixture.hold_applies();
+    recover(&fixture);
+    set_replicas(&fixture, &[2, 3], None);
+    fixture.run(Task::Apply);
+    assert_eq!(list(&fixture).pop().map(|it| it.start_offset..it.end_offset), Some(0..6));
+}
+
 #[test]
 fn an_unreadable_log_that_is_removed_after_a_recovery_is_kept() {
     for is_recovery in [false, true] {
