@@ -364,6 +364,11 @@ impl Consumer {
         if self.is_compacted && expected < read.next_offset {
             context.checkers.skips(key, expected, read.next_offset);
             expected = read.next_offset;
+        } else if expected < read.next_offset
+            && context.checkers.attribute_to_gap(key, expected..read.next_offset)
+        {
+            // An empty batch stands for offsets that all replicas have lost.
+            expected = read.next_offset;
         }
         context.trace.record(format_args!("{} read {key} from {position} to {expected}", context.now_ms));
         self.positions.insert(key, expected);
