@@ -105,14 +105,12 @@ impl Recovery<'_> {
         next_base: Option<i64>,
     ) -> Result<Segment, LogError> {
         let cleaned_end = self.cleaned_end();
+        // A replay would miss the markers that compaction has removed, and leave their transactions open.
+        self.producers_end.take_if(|end| *end < next_base.unwrap_or(i64::MAX));
         let Some(next_base) = next_base else { return self.rescan(base_offset, len, None, cleaned_end) };
         let is_all_synced = next_base <= cleaned_end || self.swapped_in.contains(&base_offset);
         if is_all_synced && let Some(mut segment) = self.recover_from_tail(base_offset, len, next_base)? {
             self.load_txn_index(&mut segment, None, next_base)?;
-            // The segment's batches were not replayed, so the producer state must come from a later snapshot.
-            if self.producers_end.is_some_and(|end| end < segment.next_offset) {
-                self.producers_end = None;
-            }
             return Ok(segment);
         }
         self.reread(base_offset, len, Some(next_base), cleaned_end)

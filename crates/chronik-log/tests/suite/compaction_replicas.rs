@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use crate::common::compaction::*;
 use crate::common::*;
+use chronik_disk::Crash;
 use chronik_log::{
     Cleaner, CleanerWorker, CleanupPolicy, CompactedOffsetDone, Log, LogConfig, OtherReplicas,
 };
-use chronik_protocol::records::BatchHeader;
-use chronik_types::{LeaderEpoch, Offset};
+use chronik_protocol::records::{BatchHeader, BatchOptions};
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch};
 use parking_lot::Mutex;
 
 /// The other replicas' lowest compacted offset. With `None` the queries wait in the list.
@@ -81,6 +82,31 @@ fn write_history(log: &Log) {
     append_keyed(log, Some(8), &["k"], Some("committed"));
     append_marker(log, 8, true);
     append_keyed(log, None, &["k"], Some("last"));
+}
+
+#[test]
+fn a_transaction_stays_ended_if_its_marker_is_removed_before_the_next_checkpoint() {
+    let mut replica = Replica::new(Some(i64::MAX));
+    let log = replica.node.log();
+    append_keyed(&log, Some(7), &["k"], Some("aborted"));
+    for ms in [0, 120_000] {
+        replica.now_ms = ms;
+        replica.node.manager.maintain(now_at(ms));
+    }
+    // The coordinator fences the producer, so none of its batches has to stay.
+    let fenced = BatchOptions { producer_epoch: ProducerEpoch(1), ..transactional(7) };
+    append_committed(&log, control_batch(fenced, BASE_MS, false));
+    append_keyed(&log, Some(8), &["k"], Some("committed"));
+    append_marker(&log, 8, true);
+    for key in ["a", "b", "c", "d"] {
+        append_keyed(&log, None, &[key], Some(&"x".repeat(1_900)));
+        replica.run();
+    }
+    assert_eq!(replica.offsets(), [2, 3, 4, 5, 6, 7]);
+    append_keyed(&log, Some(9), &["k"], Some("open"));
+    let node = restart(replica.node, Crash::Process, "boot-1");
+    let open = node.log().open_transactions();
+    assert_eq!(open.iter().map(|it| it.producer_id.get()).collect::<Vec<_>>(), [9]);
 }
 
 #[test]

@@ -306,7 +306,7 @@ pub(crate) fn roll_segment(log: &Log) {
     append_keyed(log, None, &["filler"], Some(&"x".repeat(len)));
 }
 
-fn transactional(producer: i64) -> BatchOptions {
+pub(crate) fn transactional(producer: i64) -> BatchOptions {
     BatchOptions {
         producer_id: ProducerId(producer),
         producer_epoch: ProducerEpoch(0),
@@ -315,7 +315,7 @@ fn transactional(producer: i64) -> BatchOptions {
     }
 }
 
-fn append_committed(log: &Log, batch: BytesMut) {
+pub(crate) fn append_committed(log: &Log, batch: BytesMut) {
     log.append(now_at(0), batch, AppendOrigin::Coordinator, LeaderEpoch(0)).unwrap();
     log.set_high_watermark(log.log_end_offset());
 }
