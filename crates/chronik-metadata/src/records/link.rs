@@ -9,7 +9,9 @@ use chronik_types::{LeaderEpoch, LogIndex, PartitionIndex, TopicId};
 use prost::{Enumeration, Message};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
-use super::{PARITY_FORMAT, PartitionKey, PartitionMessage, Record, Section, TopicImage, join, split};
+use super::{
+    PARITY_FORMAT, PartitionKey, PartitionMessage, RECOVERY_FORMAT, Record, Section, TopicImage, join, split,
+};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
@@ -294,8 +296,12 @@ pub struct SetMirror {
 impl Record for SetMirror {
     fn apply(&self, draft: &mut Draft<'_>) -> Result<CommandOutput, CommandError> {
         let mirror = &self.mirror;
-        let version = draft.next.mirror_named(&mirror.topic).map_or(0, |current| current.version);
-        if version != mirror.version || draft.next.link(&mirror.link).is_none() {
+        let current = draft.next.mirror_named(&mirror.topic);
+        let version = current.map_or(0, |current| current.version);
+        // The versions of a mirror that replaces another begin at 1 again.
+        let is_replaced = RECOVERY_FORMAT <= draft.base.format_version()
+            && current.is_some_and(|current| current.topic_id != mirror.topic_id);
+        if version != mirror.version || is_replaced || draft.next.link(&mirror.link).is_none() {
             return Err(changed("mirror", &mirror.topic));
         }
         let links = draft.links_mut();

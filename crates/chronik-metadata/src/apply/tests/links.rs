@@ -3,6 +3,7 @@
 use chronik_types::ProducerId;
 
 use super::*;
+use crate::RECOVERY_FORMAT;
 
 const PASSWORD: &str = "correct horse";
 
@@ -41,6 +42,16 @@ fn a_link_or_mirror_changes_only_from_the_expected_version() {
     let image = accept(&image, vec![set_link(8, 7).into(), set_mirror(1, MirrorState::Stopped).into()]);
     assert_eq!(image.link("old").unwrap().revision, 8);
     assert_eq!(image.mirror_named("orders").unwrap().state(), MirrorState::Stopped);
+}
+
+/// A node that was cut off proposes to stop a mirror that `link resume --truncate` has replaced meanwhile.
+#[test]
+fn a_delayed_change_of_a_replaced_mirror_is_refused_despite_its_version() {
+    let (mut removal, mut replacement) = [1, 0].map(|it| set_mirror(it, MirrorState::Mirroring)).into();
+    (removal.removes, replacement.mirror.topic_id) = (true, TopicId(99).into());
+    let format = SetFormatVersion::new(RECOVERY_FORMAT);
+    let image = accept(&mirrored(), vec![format.into(), removal.into(), replacement.into()]);
+    refuse(&image, set_mirror(1, MirrorState::Stopped));
 }
 
 #[test]
