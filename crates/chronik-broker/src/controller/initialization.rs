@@ -97,15 +97,17 @@ impl Controller {
             // `__meta` was deleted, and starting nodes wait for it.
             state.phase = Phase::Waiting { until: now.monotonic };
         }
+        if image.cluster_id().is_none() {
+            // No broker registers before this node, which may first have to wait for a restore's bucket.
+            state.phase = Phase::Waiting { until: now.monotonic.plus_ms(NODES_AWAITED_MS) };
+            return soon;
+        }
         let Phase::Waiting { until } = state.phase else { return None };
         let unassigned: Vec<_> = image.unassigned_topics().collect();
         let active: Vec<NodeId> = image.active_brokers().map(|broker| broker.id).collect();
         let are_missing = self.cluster.nodes(&image).iter().any(|node| !active.contains(node));
         let has_work = is_meta_missing || !unassigned.is_empty();
-        if active.is_empty()
-            || image.cluster_id().is_none()
-            || has_work && are_missing && now.monotonic < until
-        {
+        if active.is_empty() || has_work && are_missing && now.monotonic < until {
             return soon;
         }
         let registered: Vec<NodeId> = image.brokers().map(|broker| broker.id).collect();

@@ -32,8 +32,8 @@ use chronik_protocol::messages::{
 use chronik_types::{DiskId, NodeId, PartitionIndex};
 use parking_lot::Mutex;
 
-use super::Fixture;
 use super::leadership::apply;
+use super::{Fixture, HeldMetadata, StoppedNode, Task, TestDisk};
 use crate::config::{BrokerConfig, ClusterNode};
 use crate::peer::CLIENT_ID;
 use crate::{PeerCallback, PeerChannel, PeerClient, PeerError};
@@ -164,6 +164,30 @@ fn reassign(fixture: &Fixture, topic: &str, replicas: Option<&[i32]>) {
     let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
     let response: AlterPartitionReassignmentsResponse = fixture.call(1, &request);
     assert_eq!(response.responses[0].partitions[0].error_code, 0, "{response:?}");
+}
+
+/// No broker registers while a restore waits for the old cluster to stop writing.
+#[test]
+fn first_topic_waits_for_all_nodes_even_if_the_cluster_starts_long_after_its_election() {
+    let node = |id| ClusterNode { id: NodeId(id), host: "h".to_owned(), kafka_port: 2, raft_port: 1 };
+    let cluster_nodes = [1, 2, 3].map(node).to_vec();
+    let settings = Settings { replication_factor: 3, ..Settings::default() }.into();
+    let config = BrokerConfig { settings, cluster_nodes, ..BrokerConfig::default() };
+    let metadata = Arc::new(HeldMetadata::new());
+    let stopped = StoppedNode { config, metadata, clock: Arc::default(), disk: TestDisk::default() };
+    let fixture = stopped.start_unregistered(None);
+    apply(&fixture, vec![SetFormatVersion::new(2).into()]);
+    for _ in 0..50 {
+        fixture.advance(100);
+        fixture.run(Task::Controller);
+    }
+    let fixture = fixture.finish_startup();
+    for id in [2, 3] {
+        fixture.run(Task::Controller);
+        fixture.add_broker(id, false);
+    }
+    fixture.run(Task::Controller);
+    assert_eq!(replica_lists(&fixture, META_TOPIC)[0].len(), 3);
 }
 
 #[test]
