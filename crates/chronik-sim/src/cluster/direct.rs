@@ -27,8 +27,7 @@ use super::world::World;
 pub(super) const VERSION: i16 = 7;
 /// The time limit for a step with its retries. A promotion whose broker has died is ended after 12 seconds.
 const STEP_MS_MAX: u64 = 90_000;
-/// A prime, so that a check does not always meet a periodic task, such as a checkpoint, in the same phase.
-const RETRY_MS: u64 = 293;
+const RETRY_MS: u64 = 300;
 /// Kafka's codes for the resource types.
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;

@@ -340,7 +340,9 @@ impl World {
                 && log.check_usable().is_ok()
                 && segments.iter().all(|segment| exists(segment.base_offset).unwrap_or(false))
         };
-        if damaged.scrubbed_at_ms <= self.now_ms && damaged.log_on(node).is_some_and(is_whole) {
+        // The files may have been those of a deleted topic with this name, whose successor has no log yet.
+        let needs_no_log = damaged.end == Offset::ZERO && node.serving().is_some();
+        if damaged.scrubbed_at_ms <= self.now_ms && damaged.log_on(node).map_or(needs_no_log, is_whole) {
             self.trace
                 .record(format_args!("{} node {} has all of {} again", self.now_ms, node.id, damaged.name));
             self.missing.damaged = None;
