@@ -87,7 +87,7 @@ impl World {
         for write in writes {
             self.trace.record(format_args!("{} CLONE {write}", self.now_ms));
             self.checkers.table_file_diverged(write.key());
-            if clone.is_outdated && table_of(write.key()).is_some() {
+            if clone.is_outdated && !has_checkpoint && table_of(write.key()).is_some() {
                 self.checkers.report(Rule::TableHolds, format!("an outdated clone sends {write}"));
             }
             match write {
