@@ -238,7 +238,10 @@ fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, Lo
         }
         log.switch_dir(&manager.dirs.open, index);
         writer.active_file = None;
-        writer.journal_generation = None;
+        // Until the next checkpoint, only this entry shows that the directory has a log with records.
+        let has_records = log.log_start_offset() < log.log_end_offset();
+        writer.journal_generation =
+            has_records.then(|| log.write_journal_entry(JournalEntryKind::Append, 0).ok()).flatten();
         // The target's checkpoint has nothing that a delta could extend.
         writer.checkpointed = crate::checkpoint::delta::Checkpointed::default();
         writer.producers.mark_all_changed();

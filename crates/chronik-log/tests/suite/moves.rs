@@ -59,6 +59,19 @@ fn move_keeps_records_epochs_producers_transactions_and_the_start_offset() {
     assert_eq!((state(&manager.get(&partition()).unwrap()), manager.has_lost_records()), (before, false));
 }
 
+#[test]
+fn moved_log_is_missed_if_it_is_deleted_after_a_kill_and_before_a_checkpoint() {
+    let mut machine = Machine::new(small_segments());
+    let manager = machine.start();
+    machine.create(&manager, &partition(), A, 30);
+    manager.maintain(now_at(120_000));
+    move_to(&manager, B);
+    machine.crash(Crash::Process);
+    machine.options.is_same_boot = true;
+    machine.disks[B].remove_dir_all(&Path::new(B).join("orders-0")).unwrap();
+    assert!(machine.start().is_failed(&partition()));
+}
+
 /// KAFKA-16082 and KAFKA-16297. The failure of a disk is followed by more appends, unless it takes the log offline.
 #[test]
 fn crash_or_disk_failure_at_each_step_leaves_one_current_replica() {
