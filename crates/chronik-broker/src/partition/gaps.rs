@@ -79,8 +79,12 @@ impl Partition {
         if self.log.is_awaiting_repair() && first.is_some_and(may_be_elsewhere) {
             return Ok(());
         }
-        self.record_leading_with_holes();
-        let lost_count = self.log.accept_gaps(&gaps, self.uploaded_end())?;
+        let uploaded_end = self.uploaded_end();
+        // Otherwise the log keeps its holes, until it has fetched or deleted their offsets.
+        if gaps.first().is_none_or(|first| uploaded_end <= first.start) {
+            self.record_leading_with_holes();
+        }
+        let lost_count = self.log.accept_gaps(&gaps, uploaded_end)?;
         if let Some((first, last)) = first.zip(gaps.last()).filter(|_| 0 < lost_count) {
             tracing::error!(
                 "{}-{} has lost {lost_count} offsets between {first} and {}, and no other replica has them. Consumers \

@@ -11,6 +11,8 @@ use super::adoption::lose_from;
 use super::retention::{delete_records, set_config};
 use super::uploads::{COMPACTED, put};
 use super::{EVICTION_MS, Setup, TIERED, TOPIC, code};
+use crate::node::Task;
+use crate::tests::gaps::{remove_segment, use_small_segments};
 
 /// Long enough for a routine check and for the retries of an adoption.
 const REPAIR_MS: u64 = 120_000;
@@ -42,6 +44,23 @@ fn stalled(position: usize) -> (Setup, (String, Bytes)) {
     setup.pass(REPAIR_MS);
     assert_eq!((setup.stats().adopting_count, setup.stats().damaged_count), (1, 1));
     (setup, object)
+}
+
+#[test]
+fn leader_repairs_objects_again_once_its_log_has_no_gap_any_more() {
+    let setup = Setup::new(&[]);
+    use_small_segments(&setup.fixture.partition(TOPIC, 0));
+    setup.upload(5);
+    let setup = setup.restart_with(|_| ());
+    remove_segment(&setup.fixture.disk, TOPIC, 0);
+    for task in [Task::Scrub, Task::Scrub, Task::Controller] {
+        setup.fixture.run(task);
+    }
+    assert!(setup.fixture.partition(TOPIC, 0).log().hole().is_some());
+    lose(&setup, ".data", 4);
+    delete_records(&setup, 4);
+    setup.pass(REPAIR_MS);
+    assert_eq!(lost_count(&setup), 0);
 }
 
 #[test]
