@@ -255,7 +255,14 @@ impl World {
             }
         }
         let chosen = candidates.get(self.missing.rng.index(candidates.len()))?;
-        let end = self.nodes.iter().filter_map(|node| Some(chosen.log_on(node)?.high_watermark())).max()?;
+        // An empty mirror skips to its source's start before its followers do (ADR 61).
+        let is_mirror =
+            image.topic_by_id(chosen.topic_id).and_then(|it| image.read_only_mirror(it)).is_some();
+        let committed_end = |log: Arc<Log>| {
+            let is_empty = is_mirror && log.high_watermark() <= log.retained_start_offset();
+            if is_empty { Offset::ZERO } else { log.high_watermark() }
+        };
+        let end = self.nodes.iter().filter_map(|node| chosen.log_on(node)).map(committed_end).max()?;
         Some(Damaged { end, ..chosen.clone() })
     }
 
