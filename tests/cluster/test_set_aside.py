@@ -68,6 +68,18 @@ def warnings_of(chronik: Tool, *command: str) -> str:
     return done.stderr.decode()
 
 
+def expect_no_warning(chronik: Tool, *commands: tuple[str, ...]) -> None:
+    for command in commands:
+        assert "set-aside" not in warnings_of(chronik, *command)
+
+
+def commit_one_and_abort_one(producer: Producer) -> None:
+    transact(producer, b"committed")
+    producer.commit_transaction(60)
+    transact(producer, b"aborted")
+    producer.abort_transaction(60)
+
+
 def without_offsets(printed: bytes) -> list[object]:
     return [json.loads(line) | {"offset": 0} for line in printed.splitlines()]
 
@@ -86,10 +98,7 @@ def test_records_that_an_unclean_election_drops_are_reported_printed_and_discard
         follower.stop()
         for record in RECORDS:
             chronik.text("produce", TOPIC, "--format", "json", given=json.dumps(record).encode())
-        transact(producer, b"committed")
-        producer.commit_transaction(60)
-        transact(producer, b"aborted")
-        producer.abort_transaction(60)
+        commit_one_and_abort_one(producer)
         consume = ("consume", TOPIC, "--from", "1", "--format", "json")
         committed = chronik.raw(*consume)
         expect("the committed records", len(committed.splitlines()), len(RECORDS) + 1)
@@ -121,10 +130,8 @@ def test_records_that_an_unclean_election_drops_are_reported_printed_and_discard
         assert without_offsets(chronik.raw(*consume)) == without_offsets(committed)
 
         destructive = [("topic", "delete", TOPIC), ("node", "remove", str(leader.node_id))]
-        for command in destructive:
-            assert named in warnings_of(chronik, *command)
-        assert "set-aside" not in warnings_of(chronik, "topic", "delete", OTHER_TOPIC)
-        assert "set-aside" not in warnings_of(chronik, "node", "remove", str(follower.node_id))
+        assert all(named in warnings_of(chronik, *command) for command in destructive)
+        expect_no_warning(chronik, ("topic", "delete", OTHER_TOPIC), ("node", "remove", str(follower.node_id)))
 
         chronik.text("set-aside", "discard", TOPIC, code=2)
         chronik.text("set-aside", "discard", TOPIC, "--dry-run")
@@ -132,8 +139,7 @@ def test_records_that_an_unclean_election_drops_are_reported_printed_and_discard
         chronik.text("set-aside", "discard", TOPIC, "--yes")
         expect("the files", list(leader.data_dir.glob("set-aside*")), [])
         chronik.text("status", "--wait", "1m")
-        for command in destructive:
-            assert "set-aside" not in warnings_of(chronik, *command)
+        expect_no_warning(chronik, *destructive)
 
 
 def test_pending_records_are_printed_and_discarded_only_on_request(binary: Path) -> None:
