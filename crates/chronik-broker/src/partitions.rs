@@ -33,6 +33,7 @@ use crate::partition::{
 };
 
 pub use metadata_queue::MetadataQueue;
+pub(crate) use set_aside::set_aside_topic;
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 

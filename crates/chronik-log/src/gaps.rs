@@ -107,6 +107,12 @@ impl Log {
         self.dir.shared.record_loss(&self.partition);
     }
 
+    /// Whether the bucket has records of these gaps. [`accept_gaps`](Self::accept_gaps) then keeps the holes, until the
+    /// log has fetched or deleted their offsets.
+    pub fn has_uploaded_gap(gaps: &[Range<Offset>], uploaded_end: Offset) -> bool {
+        gaps.first().is_some_and(|first| first.start < uploaded_end)
+    }
+
     /// Accepts that no other replica has the records of `gaps`, unless the log has other gaps by now. Those below
     /// `uploaded_end` are in the bucket, and stay guarded. Returns the number of offsets that are newly lost.
     pub fn accept_gaps(&self, gaps: &[Range<Offset>], uploaded_end: Offset) -> Result<u64, LogError> {
@@ -116,7 +122,7 @@ impl Log {
             return Ok(0);
         }
         let lost_count = if self.is_awaiting_repair() { offset_count(gaps, uploaded_end) } else { 0 };
-        let is_uploaded = gaps.first().is_some_and(|first| first.start < uploaded_end);
+        let is_uploaded = Self::has_uploaded_gap(gaps, uploaded_end);
         if !is_uploaded {
             self.remove_holes_from(i64::MIN)?;
         }

@@ -37,9 +37,13 @@ impl Log {
     /// new end. Returns false if no records had to be removed.
     pub fn truncate_to(&self, now: Now, offset: Offset) -> Result<bool, LogError> {
         if offset < self.log_end_offset() {
-            // A truncation that fails halfway, at a deleted file, would take the log directory offline. It also
-            // trusts the indexes that it shortens.
-            self.verify_files(now, offset);
+            // A truncation that fails halfway, at a deleted file, would take the log directory offline.
+            if offset <= self.log_start_offset() {
+                self.check_files(now);
+            } else {
+                // It also trusts the indexes that it shortens.
+                self.verify_files(now, offset);
+            }
         }
         let _segments_lock = self.segments_lock.lock();
         let mut writer = self.writer.lock();

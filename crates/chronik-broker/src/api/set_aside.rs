@@ -18,6 +18,7 @@ use super::entry::{self, Api, RequiredAcl, error_response};
 use crate::authorization::rejection;
 use crate::broker::Broker;
 use crate::context::RequestContext;
+use crate::partitions::set_aside_topic;
 
 /// The most files in one response.
 const FILES_MAX: usize = 10_000;
@@ -156,11 +157,11 @@ fn admit(
     let not_found =
         (ErrorCode::ResourceNotFound, "The topic has no such file. See `chronik set-aside list`.");
     let file = broker.partitions.logs.set_aside_file(Path::new(path)).ok_or(not_found)?;
-    let name = broker.cluster.metadata.image().topic_by_id(file.topic_id).map(|it| it.name.to_string());
-    let is_known = name.is_some();
-    if name.unwrap_or_else(|| file.topic_id.to_string()) != topic {
+    let image = broker.cluster.metadata.image();
+    if set_aside_topic(&image, &file) != topic {
         return Err(not_found);
     }
+    let is_known = image.topic_by_id(file.topic_id).is_some();
     if !is_known && !permissions.authorize(Operation::Alter, Resource::CLUSTER) {
         return Err(rejection(ResourceType::Cluster));
     }

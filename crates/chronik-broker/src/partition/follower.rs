@@ -17,6 +17,7 @@ use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset};
 
 use super::Partition;
 use super::replicas::Role;
+use super::set_aside::CommittedRecords;
 
 /// This partition's part of a leader's fetch response.
 #[derive(Clone, Debug)]
@@ -108,8 +109,12 @@ impl Partition {
         let agrees_below = response.is_served() || response.diverging.is_some_and(is_common);
         let from = if agrees_below { offset } else { end };
         // Records that a leader has compacted away would look lost, so only a divergence counts for such a log.
-        let is_committed_safe = is_compacted && response.diverging.is_none();
-        let at_risk = self.offsets_at_risk(from, is_committed_safe, response.log_start_offset);
+        let committed = if is_compacted && response.diverging.is_none() {
+            CommittedRecords::Safe
+        } else {
+            CommittedRecords::AtRisk
+        };
+        let at_risk = self.offsets_at_risk(from, committed, response.log_start_offset);
         let truncated = self.log.set_aside(now, at_risk, || self.log.truncate_to(now, end));
         truncated.inspect_err(|_| self.log.report_missing_file())?;
         self.initial_sync.begin_if(restarts);
@@ -263,7 +268,7 @@ impl Partition {
                     self.topic,
                     self.index,
                 );
-                let at_risk = self.offsets_at_risk(Offset::ZERO, false, leader_start);
+                let at_risk = self.offsets_at_risk(Offset::ZERO, CommittedRecords::AtRisk, leader_start);
                 self.log.set_aside(now, at_risk, || self.restart_at(now, offset))?;
                 Ok(0)
             }

@@ -15,7 +15,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use chronik_log::LogError;
+use chronik_log::{Log, LogError};
 use chronik_metadata::MetadataImage;
 use chronik_replication::follower::decode_hole_end;
 use chronik_types::Offset;
@@ -80,8 +80,7 @@ impl Partition {
             return Ok(());
         }
         let uploaded_end = self.uploaded_end();
-        // Otherwise the log keeps its holes, until it has fetched or deleted their offsets.
-        if gaps.first().is_none_or(|first| uploaded_end <= first.start) {
+        if !Log::has_uploaded_gap(&gaps, uploaded_end) {
             self.record_leading_with_holes();
         }
         let lost_count = self.log.accept_gaps(&gaps, uploaded_end)?;

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::replicas::Role;
+use super::set_aside::CommittedRecords;
 use super::{Check, Partition, marker_batch};
 
 /// The state of a partition that only remote storage uses.
@@ -176,7 +177,8 @@ impl Partition {
             let contents = head.contents.as_ref().filter(|_| !config.cleanup_policy.compact);
             let common = contents.and_then(|contents| self.common_end(contents));
             let common = common.map(|end| self.log.hole_within().map_or(end, |hole| hole.min(end)));
-            let at_risk = self.offsets_at_risk(Offset::ZERO, true, Offset(head.start_offset));
+            let at_risk =
+                self.offsets_at_risk(Offset::ZERO, CommittedRecords::Safe, Offset(head.start_offset));
             if let Some(end) = common.filter(|end| needed_from <= *end && self.log.log_start_offset() < *end)
             {
                 self.log.set_aside(now, at_risk, || self.log.truncate_to(now, end))?;

@@ -8,13 +8,20 @@ use chronik_types::{LeaderEpoch, Offset};
 
 use super::Partition;
 
+/// Whether the committed records that a replica drops may be the only copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CommittedRecords {
+    /// The leader or the bucket has them, unless this log predates a recovery.
+    Safe,
+    AtRisk,
+}
+
 impl Partition {
-    /// The offsets to set aside before the records from `from` on are dropped. `is_committed_safe` means that the
-    /// leader or the bucket has the committed records, unless this log predates a recovery.
+    /// The offsets to set aside before the records from `from` on are dropped.
     pub(super) fn offsets_at_risk(
         &self,
         from: Offset,
-        is_committed_safe: bool,
+        committed: CommittedRecords,
         leader_start: Offset,
     ) -> Range<Offset> {
         let image = self.services.metadata.image();
@@ -30,7 +37,7 @@ impl Partition {
             self.log.log_end_offset()
         } else if RECOVERY_FORMAT <= image.format_version()
             && !is_mirror
-            && !is_committed_safe
+            && committed == CommittedRecords::AtRisk
             && leader_start < committed_end
         {
             committed_end

@@ -24,7 +24,7 @@ impl Partitions {
     /// The files with set-aside records, each with its topic's name, or its id if the metadata lacks the topic.
     pub fn set_aside_files(&self) -> Vec<(String, SetAsideFile)> {
         let image = self.cluster.metadata.image();
-        self.logs.set_aside_files().into_iter().map(|file| (topic_name(&image, &file), file)).collect()
+        self.logs.set_aside_files().into_iter().map(|file| (set_aside_topic(&image, &file), file)).collect()
     }
 
     /// Returns a guard for a request's disk job, unless there are too many.
@@ -52,7 +52,7 @@ impl Partitions {
 
     fn settle_file(&self, file: &SetAsideFile) {
         let (image, index) = (self.cluster.metadata.image(), file.partition);
-        let name = TopicPartition { topic: topic_name(&image, file).into(), partition: index };
+        let name = TopicPartition { topic: set_aside_topic(&image, file).into(), partition: index };
         if self.logs.is_failed(&name) || self.awaits_deletion(file.topic_id) {
             return;
         }
@@ -100,6 +100,7 @@ impl Partitions {
     }
 }
 
-fn topic_name(image: &MetadataImage, file: &SetAsideFile) -> String {
+/// The name of a file's topic, or its id if the metadata lacks the topic.
+pub(crate) fn set_aside_topic(image: &MetadataImage, file: &SetAsideFile) -> String {
     image.topic_by_id(file.topic_id).map_or_else(|| file.topic_id.to_string(), |topic| topic.name.to_string())
 }
