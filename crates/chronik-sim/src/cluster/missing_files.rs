@@ -113,6 +113,10 @@ impl Damaged {
         Some(image.topic_by_id(self.topic_id)?.partition(self.name.partition)?)
     }
 
+    fn is_mirror(&self, image: &MetadataImage) -> bool {
+        image.topic_by_id(self.topic_id).and_then(|it| image.read_only_mirror(it)).is_some()
+    }
+
     fn is_uploaded(&self, image: &MetadataImage) -> bool {
         let key = PartitionKey { topic_id: self.topic_id, index: self.name.partition };
         image
@@ -256,10 +260,8 @@ impl World {
         }
         let chosen = candidates.get(self.missing.rng.index(candidates.len()))?;
         // An empty mirror skips to its source's start before its followers do (ADR 61).
-        let is_mirror =
-            image.topic_by_id(chosen.topic_id).and_then(|it| image.read_only_mirror(it)).is_some();
         let committed_end = |log: Arc<Log>| {
-            let is_empty = is_mirror && log.high_watermark() <= log.retained_start_offset();
+            let is_empty = chosen.is_mirror(&image) && log.high_watermark() <= log.retained_start_offset();
             if is_empty { Offset::ZERO } else { log.high_watermark() }
         };
         let end = self.nodes.iter().filter_map(|node| chosen.log_on(node)).map(committed_end).max()?;
@@ -325,11 +327,9 @@ impl World {
             return;
         };
         let is_short = |log: Arc<Log>| log.log_end_offset() < damaged.end;
-        // A link may copy a compacted partition again from its start.
-        let is_mirror =
-            image.topic_by_id(damaged.topic_id).and_then(|it| image.read_only_mirror(it)).is_some();
         if self.nodes.iter().all(|node| node.serving().is_some() || node.membership.is_gone())
-            && !(is_mirror && self.plan.is_compacted)
+            // A link may copy a compacted partition again from its start.
+            && !(damaged.is_mirror(&image) && self.plan.is_compacted)
             && self.nodes.iter().filter_map(|node| damaged.log_on(node)).all(is_short)
             && !damaged.is_uploaded(&image)
             && state.leader.is_some()
