@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -436,6 +437,29 @@ impl LogDir {
             self.sync_journal(&path, &*file)?;
         }
         Ok(generation)
+    }
+
+    /// Durably journals that a log has synced segments with these offsets, as if each was swapped in by the cleaner.
+    /// Recovery then expects them, although no checkpoint lists them.
+    pub(crate) fn journal_segments(
+        &self,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        segments: impl IntoIterator<Item = Range<i64>>,
+    ) -> Result<(), LogError> {
+        self.require_synced_checkpoint();
+        self.mark_changed();
+        let mut journal = self.journal.lock();
+        let (path, mut file) = (journal.path(), None);
+        for Range { start, end } in segments {
+            for (kind, offset) in [(JournalEntryKind::Clean, end), (JournalEntryKind::Cleaned, start)] {
+                let appended = journal.append(&*self.disk, partition, topic_id, kind, offset);
+                file =
+                    Some(appended.map_err(|source| self.write_failed("write the journal", &path, source))?);
+            }
+        }
+        drop(journal);
+        file.map_or(Ok(()), |file| self.sync_journal(&path, &*file))
     }
 
     /// Copies a partition's entries from older journals before those are deleted. Call [`LogDir::sync_journal_now`]

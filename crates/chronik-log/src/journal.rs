@@ -52,7 +52,8 @@ pub(crate) enum JournalEntryKind {
     /// the swap, the last such entry gives the end of the replaced range.
     Clean = 6,
     /// The swap that the last [`Clean`](Self::Clean) entry announced is complete, and the new segment starts at this
-    /// entry's offset. Between the two entries, recovery cannot know which segments to expect.
+    /// entry's offset. Between the two entries, recovery cannot know which segments to expect. The pair also lists a
+    /// synced segment that the checkpoint lacks.
     Cleaned = 7,
 }
 

@@ -44,6 +44,7 @@ pub(crate) struct Checkpointed {
     /// The file generation, the truncation count and the first base offset. While they stay, so do the closed segments.
     segments_version: (u64, u64, i64),
     closed_count: usize,
+    end_offset: i64,
     pub(super) producer_count: usize,
     /// The producers that have changed since, and already count toward the next checkpoint.
     pub(super) counted_producer_count: usize,
@@ -58,10 +59,17 @@ impl Checkpointed {
         Self {
             segments_version: (view.file_generation, view.truncation_count, first_base),
             closed_count: view.segments.len().saturating_sub(1),
+            end_offset: view.segments.last().map_or(0, |segment| segment.next_offset),
             producer_count,
             counted_producer_count: 0,
             item_count: (1 + view.segments.len() + stored_count) as u64,
         }
+    }
+
+    /// Whether the checkpoint is known to list records of the segment with this base offset.
+    pub(crate) fn lists(&self, view: &View, base_offset: i64) -> bool {
+        let (_, truncation_count, _) = self.segments_version;
+        truncation_count == view.truncation_count && base_offset < self.end_offset
     }
 }
 

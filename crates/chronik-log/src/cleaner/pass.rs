@@ -430,6 +430,10 @@ impl Pass {
         let (true, Some(last)) = (output.changed || replaced.len() > 1, replaced.last()) else {
             // The output is identical to the existing segment.
             discard(&self.log, base_offset);
+            let was_dirty = |it: &&Segment| self.cleanable_range.first_dirty_offset < it.next_offset;
+            if let Some(segment) = replaced.first().filter(was_dirty) {
+                self.log.journal_unchanged(self.truncation_count, segment)?;
+            }
             return Ok(());
         };
         let before: u64 = replaced.iter().map(|segment| segment.size_bytes).sum();

@@ -82,6 +82,28 @@ impl Log {
         }
     }
 
+    /// Journals a segment that its first cleaning has left unchanged, unless the checkpoint lists it. Recovery would
+    /// otherwise take its loss for a gap that compaction has left.
+    pub(super) fn journal_unchanged(&self, truncation_count: u64, segment: &Segment) -> Result<(), LogError> {
+        let _segments_lock = self.segments_lock.lock();
+        self.check_usable()?;
+        let is_unlisted = {
+            let (writer, view) = (self.writer.lock(), self.view.lock());
+            find(&view, truncation_count, std::slice::from_ref(segment)).is_some()
+                && !writer.checkpointed.lists(&view, segment.base_offset)
+        };
+        if !is_unlisted || segment.size_bytes == 0 {
+            return Ok(());
+        }
+        self.ensure_topic_id_durable()?;
+        self.mark_changed();
+        let offsets = std::iter::once(segment.base_offset..segment.next_offset);
+        match self.dir.journal_segments(&self.partition, self.topic_id(), offsets) {
+            Ok(()) | Err(LogError::DiskFull { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Renames the `.cleaned` files to `.swap`, so that recovery completes the swap. The data file comes last, because
     /// its rename is the commit point.
     fn rename_to_swap(&self, base_offset: i64) -> Result<(), LogError> {

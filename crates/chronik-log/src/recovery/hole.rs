@@ -31,7 +31,7 @@ impl Recovery<'_> {
         let recorded: BTreeSet<i64> = recorded.into_iter().flatten().collect();
         let mut found = std::mem::take(&mut self.lost_from);
         let mut missing: BTreeSet<i64> = self.missing_segments(segments).into_iter().collect();
-        missing.extend(self.missing_clean_segments(segments));
+        missing.extend(self.missing_indexed_segments(segments));
         missing.extend(self.missing_new_segments(segments));
         for offset in missing {
             self.warn(offset, names::LOG, "the segment is missing, but later segments exist");
@@ -197,14 +197,14 @@ impl Recovery<'_> {
         missing.map(|base_offset| base_offset.max(start)).collect()
     }
 
-    /// Returns the base offsets of missing segments in the cleaned part of the log, where gaps are normal. The journal
-    /// omits the segments that the cleaner has left unchanged, so only their indexes show that they existed. A swap
-    /// never leaves an index behind.
-    fn missing_clean_segments(&self, segments: &[Segment]) -> Vec<i64> {
+    /// Returns the base offsets of missing segments that only their indexes show, in a log whose gaps may be normal. A
+    /// swap never leaves an index behind. A power loss may, but only after the cleaned part.
+    fn missing_indexed_segments(&self, segments: &[Segment]) -> Vec<i64> {
         if self.prior.last_writer != LastWriter::Chronik {
             return Vec::new();
         }
-        let cleaned = self.known_start()..self.cleaned_end().max(self.cleaned_up_to().unwrap_or(i64::MIN));
+        let cleaned_end = self.cleaned_end().max(self.cleaned_up_to().unwrap_or(i64::MIN));
+        let certain = self.known_start()..if self.prior.rebooted { cleaned_end } else { i64::MAX };
         let is_in_gap = |offset: &i64| {
             let count = segments.partition_point(|segment| segment.base_offset <= *offset);
             let (before, after) = segments.split_at(count);
@@ -214,7 +214,7 @@ impl Recovery<'_> {
         let indexes = self.files.keys().filter(|(_, extension)| extension == names::INDEX);
         indexes
             .map(|(offset, _)| *offset)
-            .filter(|offset| cleaned.contains(offset))
+            .filter(|offset| certain.contains(offset))
             .filter(is_in_gap)
             .collect()
     }

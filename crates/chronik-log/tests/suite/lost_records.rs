@@ -437,16 +437,16 @@ fn cleaned() -> Node {
     cleaned_after(true, false)
 }
 
-fn cleaned_after(checkpoint: bool, has_unique_keys: bool) -> Node {
-    let config = LogConfig {
+fn compacted_config() -> LogConfig {
+    LogConfig {
         cleanup_policy: CleanupPolicy { compact: true, delete: true },
         min_cleanable_dirty_ratio: 0.0,
         retention_ms: None,
         ..small_segments()
-    };
-    let node = Node::new(config);
-    node.disk.disable_reservations();
-    let log = node.log();
+    }
+}
+
+fn append_keys(log: &Log, has_unique_keys: bool) {
     for at in 0..40_i64 {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         let key = format!("{}", if has_unique_keys || at % 2 == 0 { at } else { 1 });
@@ -455,12 +455,22 @@ fn cleaned_after(checkpoint: bool, has_unique_keys: bool) -> Node {
     }
     log.set_high_watermark(Offset(40));
     log.sync().unwrap();
+}
+
+fn run_cleaner(node: &Node) {
+    let mut cleaner = Cleaner::new(Arc::clone(&node.manager), CleanerOptions::default()).worker();
+    while cleaner.step(now_at(10_500)) <= now_at(10_500).monotonic || cleaner.is_busy() {}
+    assert!(node.log().cleaned_up_to().is_some());
+}
+
+fn cleaned_after(checkpoint: bool, has_unique_keys: bool) -> Node {
+    let node = Node::new(compacted_config());
+    node.disk.disable_reservations();
+    append_keys(&node.log(), has_unique_keys);
     if checkpoint {
         node.manager.maintain(now_at(10_000));
     }
-    let mut cleaner = Cleaner::new(Arc::clone(&node.manager), CleanerOptions::default()).worker();
-    while cleaner.step(now_at(10_500)) <= now_at(10_500).monotonic || cleaner.is_busy() {}
-    assert!(log.cleaned_up_to().is_some());
+    run_cleaner(&node);
     node
 }
 
@@ -495,7 +505,7 @@ fn a_lost_cleaned_segment_is_not_mistaken_for_a_deleted_one() {
 }
 
 /// The power fails before the first checkpoint, and the disk loses a cleaned segment. With unique keys, the cleaner has
-/// left it unchanged, so the journal does not list it.
+/// left it unchanged.
 #[test]
 fn a_cleaned_segment_lost_before_the_first_checkpoint_is_detected() {
     for has_unique_keys in [false, true] {
@@ -508,6 +518,37 @@ fn a_cleaned_segment_lost_before_the_first_checkpoint_is_detected() {
         let node = Node::on(disk, config, "boot-2");
         assert_eq!((node.log().hole(), node.manager.has_lost_records()), (Some(Offset(gone)), true));
     }
+}
+
+/// Kills a node whose checkpoint is older than its compacted log, and removes these files of the second segment.
+fn assert_unlisted_loss_is_detected(is_cleaned: bool, extensions: &[&str]) {
+    let earlier = Node::new(compacted_config());
+    earlier.manager.shutdown(now_at(0)).unwrap();
+    let disk = earlier.disk.clone();
+    drop(earlier);
+    let node = Node::on(disk.clone(), compacted_config(), "boot-1");
+    append_keys(&node.log(), true);
+    if is_cleaned {
+        run_cleaner(&node);
+    }
+    disk.crash(Crash::Process);
+    drop(node);
+    let gone = bases(&disk)[1];
+    for extension in extensions {
+        disk.remove_file(&segment(gone, extension)).unwrap();
+    }
+    let node = Node::on(disk, compacted_config(), "boot-1");
+    assert_eq!((node.log().hole(), node.manager.has_lost_records()), (Some(Offset(gone)), true));
+}
+
+#[test]
+fn the_loss_of_an_unlisted_unchanged_segment_and_its_indexes_is_detected() {
+    assert_unlisted_loss_is_detected(true, &["log", "index", "timeindex"]);
+}
+
+#[test]
+fn the_loss_of_an_unlisted_dirty_segment_is_detected_by_its_index() {
+    assert_unlisted_loss_is_detected(false, &["log"]);
 }
 
 /// A node with a fully synced log of several segments, and their base offsets.
