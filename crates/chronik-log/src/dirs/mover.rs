@@ -258,21 +258,26 @@ fn switch(manager: &LogManager, copy: &mut LogCopy, now: Now) -> Result<bool, Lo
 }
 
 /// Gives a complete copy the partition's name, durably. The journal entries void what the directory knows of an earlier
-/// log of that name, and stand in for its checkpoint: they keep the log start offset, and show that all records are
-/// synced, so that a gap between them is no loss.
+/// log of that name, and stand in for its checkpoint: they keep the log start offset, list the segments, and show that
+/// all records are synced, so that a gap between them is no loss.
 fn publish(copy: &LogCopy) -> Result<(), LogError> {
     let (log, target) = (&copy.log, &copy.target);
     target.write_deferred_deletion(&log.partition)?;
     target.write_journal_entry(&log.partition, TopicId::ZERO, JournalEntryKind::Delete, 0)?;
     let start = log.log_start_offset().get();
     target.write_journal_entry(&log.partition, log.topic_id(), JournalEntryKind::LogStart, start)?;
-    // This kind of entry syncs the journal.
-    target.write_journal_entry(
-        &log.partition,
-        log.topic_id(),
-        JournalEntryKind::Clean,
-        log.log_end_offset().get(),
-    )?;
+    let mut segments: Vec<_> = {
+        let view = log.view.lock();
+        view.segments.iter().filter(|it| 0 < it.size_bytes).map(|it| it.base_offset..it.next_offset).collect()
+    };
+    // Both branches sync the journal.
+    let end = log.log_end_offset().get();
+    if let Some(last) = segments.last_mut() {
+        last.end = end;
+        target.journal_segments(&log.partition, log.topic_id(), segments)?;
+    } else {
+        target.write_journal_entry(&log.partition, log.topic_id(), JournalEntryKind::Clean, end)?;
+    }
     let path = target.partition_path(&log.partition);
     target
         .disk

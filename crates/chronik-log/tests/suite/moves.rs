@@ -72,6 +72,25 @@ fn moved_log_is_missed_if_it_is_deleted_after_a_kill_and_before_a_checkpoint() {
     assert!(machine.start().is_failed(&partition()));
 }
 
+#[test]
+fn segment_of_a_moved_log_becomes_a_hole_if_it_is_deleted_after_a_kill_and_before_a_checkpoint() {
+    let mut machine = Machine::new(small_segments());
+    let manager = machine.start();
+    let log = machine.create(&manager, &partition(), A, 50);
+    let segments = log.segments_from(now_at(0), Offset::ZERO);
+    assert!(2 < segments.len());
+    let gone = segments[1].base_offset;
+    move_to(&manager, B);
+    machine.crash(Crash::Process);
+    machine.options.is_same_boot = true;
+    for extension in ["log", "index", "timeindex"] {
+        let path = Path::new(B).join(format!("orders-0/{:020}.{extension}", gone.get()));
+        machine.disks[B].remove_file(&path).unwrap();
+    }
+    let manager = machine.start();
+    assert_eq!((manager.get(&partition()).unwrap().hole(), manager.has_lost_records()), (Some(gone), true));
+}
+
 /// KAFKA-16082 and KAFKA-16297. The failure of a disk is followed by more appends, unless it takes the log offline.
 #[test]
 fn crash_or_disk_failure_at_each_step_leaves_one_current_replica() {
