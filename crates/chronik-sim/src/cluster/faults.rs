@@ -7,7 +7,7 @@
 use chronik_disk::{Crash, DiskState, Fault as DiskFault, FaultRule, Operation};
 use chronik_log::LogError;
 use chronik_metadata::MetadataLog as _;
-use chronik_types::MonotonicMs;
+use chronik_types::{MonotonicMs, TopicPartition};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -111,6 +111,7 @@ impl World {
                     return false;
                 };
                 self.trace.record(format_args!("{} {} is lost", self.now_ms, path.display()));
+                self.nodes[node].lost_file = Some(path);
             }
             // If a machine is permanently lost, no complete replica might remain.
             Fault::PowerLossAll if self.nodes.iter().any(|node| node.membership == Membership::Dead) => {
@@ -347,12 +348,16 @@ impl World {
             }
             let Some(process) = &node.process else { continue };
             let is_registered = process.broker.cluster.registration(&image) == Some(false);
-            let is_in_sync = image
-                .topics()
-                .flat_map(|topic| topic.partitions())
-                .all(|(_, state)| !state.replicas.contains(&node.id) || state.isr.contains(&node.id));
+            let is_in_sync = image.topics().all(|topic| {
+                topic.partitions().filter(|(_, state)| state.replicas.contains(&node.id)).all(
+                    |(partition, state)| {
+                        let name = TopicPartition { topic: Arc::clone(&topic.name), partition };
+                        state.isr.contains(&node.id) && !node.is_rebooted_without_segment(&name, state)
+                    },
+                )
+            });
             if is_registered && is_in_sync {
-                node.has_lost = false;
+                (node.has_lost, node.lost_file) = (false, None);
             }
         }
     }

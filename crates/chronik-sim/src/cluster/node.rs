@@ -1,7 +1,7 @@
 //! A simulated machine and its process. The process is the production node, with a simulated clock, network and disk.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use chronik_broker::{Broker, BrokerConfig, Clock, Recovery};
 use chronik_config::Settings;
 use chronik_disk::{Disk, DiskLock, DiskState, SimDisk};
 use chronik_log::{Cleaner, CleanerOptions, CleanerWorker, LogManager, ManagerOptions};
-use chronik_metadata::MetadataLog as _;
+use chronik_metadata::{MetadataLog as _, PartitionImage};
 use chronik_raft::{RaftConfig, RaftDriver, RaftHandle, RaftWriter};
 use chronik_remote::Store;
 use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartition};
@@ -116,6 +116,8 @@ pub(super) struct Node {
     rejected_before: u64,
     /// Whether the disk may have lost data that the node has not recovered yet.
     pub(super) has_lost: bool,
+    /// The file that the disk has lost last in a power loss, even if it was synced.
+    pub(super) lost_file: Option<PathBuf>,
     /// Whether a sync has failed, which only a restart repairs.
     pub(super) sync_failed: bool,
     /// The number of failed syncs before the process started.
@@ -167,11 +169,22 @@ impl Node {
             full_until_ms: 0,
             rejected_before: 0,
             has_lost: false,
+            lost_file: None,
             sync_failed: false,
             failed_syncs_before: 0,
             is_stopping: false,
             excuse: Excuse::default(),
         }
+    }
+
+    /// Whether this member of a synced topic's ISR has lost a segment in its reboot. It may have no evidence of that, so
+    /// it stays a member, but leads only after a comparison of the logs (ADR 94).
+    pub(super) fn is_rebooted_without_segment(&self, name: &TopicPartition, state: &PartitionImage) -> bool {
+        let is_segment = |path: &PathBuf| {
+            path.extension().is_some_and(|it| it == "log")
+                && path.parent().is_some_and(|dir| dir.ends_with(name.to_string()))
+        };
+        state.rebooted.contains(&self.id) && self.lost_file.as_ref().is_some_and(is_segment)
     }
 
     /// Limits the disk's free space until the given time.

@@ -58,6 +58,9 @@ impl Checkers {
                         if other.has_lost && process.broker.cluster.registration(&image) != Some(false) {
                             return None;
                         }
+                        if other.is_rebooted_without_segment(&name, state) {
+                            return None;
+                        }
                         // A node that has applied the topic's deletion no longer has the log. Its image may still show
                         // the topic, because a restarted process learns only later how far the metadata log is
                         // committed.
