@@ -94,7 +94,10 @@ impl World {
                 Operation::Delete { keys } => {
                     self.checkers.clone_deleted(&self.bucket.store, &keys, clone.is_outdated);
                 }
-                Operation::Put { key, .. } => has_checkpoint |= is_checkpoint(&key),
+                Operation::Put { key, .. } => {
+                    self.checkers.clone_wrote(&self.bucket.store, &key);
+                    has_checkpoint |= is_checkpoint(&key);
+                }
                 _ => {}
             }
         }
