@@ -55,6 +55,10 @@ pub enum DoubleFault {
     ///
     /// If recovery finds no trace of the segment, the history ends, because committed records may be lost.
     ShortenedAfterKill,
+    /// A mirror's followers have not fetched some records when its leader loses their segment.
+    ///
+    /// If that leader is alone in the ISR while it has the gap, the history ends, because it gives those records up.
+    UnreplicatedMirrorGap,
     /// Committed records may be lost, and a partition ends up starting after segments that a power loss has destroyed.
     ///
     /// A replica's recovery must have reported them as lost.
@@ -80,13 +84,14 @@ pub enum DoubleFault {
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
         Self::LostMarker,
         Self::EarlierCopyLeads,
         Self::ShortenedAfterKill,
+        Self::UnreplicatedMirrorGap,
         Self::LostFirstSegments,
         Self::SameSkippedIds,
         Self::LostRecords,
@@ -104,6 +109,7 @@ impl DoubleFault {
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::EarlierCopyLeads => plan.link.is_some(),
             Self::ShortenedAfterKill => plan.deletes_files,
+            Self::UnreplicatedMirrorGap => plan.deletes_files && plan.link.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
             Self::DivergedTable => plan.tables.is_some() && has_mistake,
         }
@@ -115,7 +121,8 @@ impl DoubleFault {
             Self::UnwrittenDeparture
             | Self::UnrepairedManifest
             | Self::RepairInOlderCopy
-            | Self::EarlierCopyLeads => 2,
+            | Self::EarlierCopyLeads
+            | Self::UnreplicatedMirrorGap => 2,
             Self::LostMarker | Self::LostFirstSegments | Self::LostProducerState => 15,
             Self::ShortenedAfterKill | Self::SameSkippedIds => 20,
             Self::DivergedTable => 30,
