@@ -148,7 +148,6 @@ planted_bug_tests! {
         detects_stuck_producers: AcknowledgeRejected breaks Convergence "is waiting for responses";
         detects_unassigned_partitions: AssignNever breaks Convergence "have an owner";
         detects_preferred_leaders_not_restored: StopControllers under Pause | CutNode breaks Convergence "is led by";
-        detects_logs_stuck_after_full_disk: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "incomplete ISR";
         detects_unrepaired_corruption: StopScrubbers under CorruptOnDisk breaks Convergence "has not repaired its disk";
         detects_stale_follower_high_watermarks: StaleFollowerWatermarks breaks Convergence "high watermarks and log end offsets";
         detects_unread_records: HideLastRecords breaks Convergence "is read up to";
@@ -172,6 +171,10 @@ planted_bug_tests! {
     }
     with [power_cuts] {
         detects_truncation_of_surviving_records: TruncateSurvivors breaks Survivors;
+    }
+    // Only the recovery of unsynced records needs disk space, and the outage of one disk often outlasts a restart.
+    with [power_cuts, disks] {
+        detects_logs_stuck_after_full_disk: StopMaintenance under DiskFull | PowerLossAll breaks Convergence "incomplete ISR";
     }
     with [missing_files] {
         detects_empty_logs_that_replace_complete_ones: HideMissingFiles breaks MissingFiles "no replica reaches";
