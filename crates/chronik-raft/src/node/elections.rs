@@ -1,6 +1,13 @@
-//! Decides when this node starts an election.
+//! Decides when this node starts an election, and lets an election end however long its votes take to sync.
+//!
+//! A candidate whose timeout ends asks for pre-votes again, and raft would then ignore the votes of its election. They
+//! are still valid, because a pre-vote changes no term. So the candidacy resumes when such a vote arrives (ADR 97).
+
+use std::collections::BTreeSet;
 
 use chronik_types::NodeId;
+use raft::StateRole;
+use raft::eraftpb::{Message, MessageType};
 
 use super::RaftNode;
 use crate::driver::TICK_MS;
@@ -19,9 +26,49 @@ pub(super) fn election_ticks(timeouts: &RaftTimeouts) -> usize {
     usize::try_from(timeouts.election_ms().div_ceil(TICK_MS)).unwrap_or(usize::MAX)
 }
 
+/// An election that this process has begun, and that has no known winner.
+pub(super) struct Candidacy {
+    term: u64,
+    /// The nodes that have voted for this one, itself included.
+    votes: BTreeSet<u64>,
+}
+
 impl RaftNode {
+    /// Begins or ends the candidacy to match raft's state. Call it before each input to raft.
+    fn follow_candidacy(&mut self) {
+        let raft = &self.raw.raft;
+        self.candidacy.take_if(|it| it.term != raft.term || raft.leader_id != 0);
+        if raft.state == StateRole::Candidate && self.candidacy.is_none() {
+            self.candidacy = Some(Candidacy { term: raft.term, votes: BTreeSet::from([raft.id]) });
+        }
+    }
+
+    /// Prepares raft for a message. Returns `false` if it must be dropped.
+    pub(super) fn admit_to_election(&mut self, message: &Message) -> bool {
+        self.follow_candidacy();
+        let kind = message.get_msg_type();
+        // The response would leave together with the vote, and depose the leader that the vote elects.
+        if kind == MessageType::MsgRequestPreVote && self.is_syncing_vote() {
+            return false;
+        }
+        let is_vote = kind == MessageType::MsgRequestVoteResponse && !message.reject;
+        if let Some(candidacy) = self.candidacy.as_mut().filter(|it| is_vote && it.term == message.term) {
+            let raft = &mut self.raw.raft;
+            if raft.state != StateRole::Candidate && raft.promotable() {
+                (raft.state, raft.election_elapsed) = (StateRole::Candidate, 0);
+                raft.mut_prs().reset_votes();
+                for voter in &candidacy.votes {
+                    raft.mut_prs().record_vote(*voter, true);
+                }
+            }
+            candidacy.votes.insert(message.from);
+        }
+        true
+    }
+
     /// Advances the logical clock by one tick.
     pub fn tick(&mut self) {
+        self.follow_candidacy();
         // A follower needs ticks only for elections.
         if self.stalled.is_some() || self.is_rejoining() {
             return;

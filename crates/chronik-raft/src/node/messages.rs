@@ -86,6 +86,9 @@ impl RaftNode {
         self.track_leader_applied(&message);
         self.probe_after_committed(&message);
         self.compare_candidate_log(&message);
+        if !self.admit_to_election(&message) {
+            return Ok(());
+        }
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.is_log_empty() {
             // Do not confirm a `ReadIndex` request: the lost log may have come from a newer leader.
             message.context = Bytes::new();

@@ -39,6 +39,7 @@ use crate::writer::RaftWriter;
 use compaction::Compaction;
 pub use config::RaftConfig;
 use config::raw_node;
+use elections::Candidacy;
 pub use error::{RaftError, StepError};
 use formats::Formats;
 pub use lease::{CONTACT_INTERVAL_MS, CONTACT_TIMEOUT_MS};
@@ -87,6 +88,7 @@ pub struct RaftNode {
     reads: Reads,
     lease: Lease,
     fencings: Fencings,
+    candidacy: Option<Candidacy>,
     liveness: Liveness,
     formats: Formats,
     progress: Progress,
@@ -161,6 +163,7 @@ impl RaftNode {
             reads: Reads::default(),
             lease: Lease::default(),
             fencings: Fencings::default(),
+            candidacy: None,
             liveness: Liveness::default(),
             formats: Formats::default(),
             progress: Progress::default(),

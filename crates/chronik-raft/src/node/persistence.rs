@@ -239,6 +239,20 @@ impl RaftNode {
         self.in_flight.is_some() && self.raw.raft.prs().is_singleton()
     }
 
+    /// Whether a vote of this node, for itself or another, waits for a write.
+    pub(super) fn is_syncing_vote(&self) -> bool {
+        let written = match &self.in_flight {
+            Some(InFlight { purpose: Purpose::Append(append), .. }) => append.messages.as_slice(),
+            Some(_) => &[],
+            None => return false,
+        };
+        written.iter().chain(&self.raw.raft.msgs).any(|message| {
+            let kind = message.get_msg_type();
+            kind == MessageType::MsgRequestVote
+                || kind == MessageType::MsgRequestVoteResponse && !message.reject
+        })
+    }
+
     /// Prepares a message that arrives during a write. Returns `false` if it must be dropped.
     pub(super) fn admit_during_write(&self, message: &mut Message) -> bool {
         let (log, kind) = (&self.raw.raft.raft_log, message.get_msg_type());

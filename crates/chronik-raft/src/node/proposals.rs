@@ -33,6 +33,12 @@ const RESEND_MS: u64 = 200;
 /// Caps the resend delay at eight times [`RESEND_MS`].
 const RESEND_DOUBLINGS_MAX: u32 = 3;
 
+/// After a commit that came too late, proposals get twice its time for this long, and at most this long. Otherwise a
+/// caller that needs the outcome would retry forever on slow disks (ADR 97).
+const LATE_COMMIT_MS_MAX: u64 = 60_000;
+/// The number of expired proposals that are remembered for that.
+const EXPIRED_COUNT_MAX: usize = 64;
+
 /// The proposals that have not completed.
 pub(super) struct Proposals {
     incarnation: u64,
@@ -42,6 +48,10 @@ pub(super) struct Proposals {
     due: Option<MonotonicMs>,
     /// The leadership under which all proposals were last checked.
     seen: Leadership,
+    /// The start times of the latest proposals that have timed out.
+    expired: BTreeMap<u64, MonotonicMs>,
+    /// When one of them was last committed after all, and how long that took in milliseconds.
+    late_commit: Option<(MonotonicMs, u64)>,
 }
 
 struct Outstanding {
@@ -71,6 +81,8 @@ impl Proposals {
             outstanding: BTreeMap::new(),
             due: None,
             seen: Leadership::default(),
+            expired: BTreeMap::new(),
+            late_commit: None,
         }
     }
 
@@ -134,7 +146,10 @@ impl RaftNode {
             return done(Err(error));
         }
         self.proposals.next_sequence = sequence.saturating_add(1);
-        let deadline = now.plus_ms(self.config.proposal_timeout_ms);
+        let late_commit = self.proposals.late_commit.filter(|(at, _)| now.since_ms(*at) < LATE_COMMIT_MS_MAX);
+        let extended_ms =
+            late_commit.map_or(0, |(_, took_ms)| took_ms.saturating_mul(2).min(LATE_COMMIT_MS_MAX));
+        let deadline = now.plus_ms(self.config.proposal_timeout_ms.max(extended_ms));
         let stage = Stage::NoLeader;
         self.proposals.outstanding.insert(
             sequence,
@@ -326,10 +341,15 @@ impl RaftNode {
         let own = id.filter(|id| {
             id.node_id == self.config.node_id.get() && id.incarnation == self.proposals.incarnation
         });
+        if let Some(started_at) = own.and_then(|id| self.proposals.expired.remove(&id.sequence)) {
+            self.proposals.late_commit = Some((self.now, self.now.since_ms(started_at)));
+        }
         let Some(proposal) = own.and_then(|id| self.proposals.outstanding.remove(&id.sequence)) else {
             return;
         };
-        self.metrics.proposal_latency_ms.record(self.now.since_ms(proposal.started_at));
+        let took_ms = self.now.since_ms(proposal.started_at);
+        self.proposals.late_commit.take_if(|_| took_ms < self.config.proposal_timeout_ms / 2);
+        self.metrics.proposal_latency_ms.record(took_ms);
         (proposal.done)(match outcome {
             BatchOutcome::Applied(outputs) => Ok(Applied { index: first_index, outputs }),
             BatchOutcome::Refused { command_position, error } => {
@@ -352,12 +372,16 @@ impl RaftNode {
 
     /// Fails the proposals that have timed out.
     pub(super) fn expire_proposals(&mut self, now: MonotonicMs) {
-        let timeout_ms = self.config.proposal_timeout_ms;
         let leader = self.leader();
         while let Some(oldest) = self.proposals.outstanding.first_entry()
             && oldest.get().deadline <= now
         {
-            let proposal = oldest.remove();
+            let (sequence, proposal) = oldest.remove_entry();
+            self.proposals.expired.insert(sequence, proposal.started_at);
+            if EXPIRED_COUNT_MAX < self.proposals.expired.len() {
+                self.proposals.expired.pop_first();
+            }
+            let timeout_ms = proposal.deadline.since_ms(proposal.started_at);
             (proposal.done)(Err(if proposal.sent_count == 0 {
                 ProposeError::NotLeader { leader }
             } else {

@@ -118,3 +118,39 @@ fn node_whose_disk_is_always_behind_still_compacts() {
     cluster.start(1).unwrap();
     assert!(cluster.has(1, 25));
 }
+
+#[test]
+fn election_ends_however_long_the_votes_take_to_sync() {
+    let times_ms = [0, 300, 700, 1_500, 4_000, 9_000];
+    for sync_ms in times_ms.into_iter().flat_map(|one| times_ms.map(|other| [0, one, other])) {
+        let mut cluster = cluster_with_stalled(&[1, 2]);
+        cluster.stop(0);
+        // A vote request, a vote and the leader's first entry are synced in turn, and one election may be split.
+        let end = cluster.now.plus_ms(3_000 + 4 * (sync_ms[1] + sync_ms[2]));
+        let (applied, mut writing_ms) = (cluster.node(1).image().applied_index(), [0; 3]);
+        while cluster.node(1).image().applied_index() == applied {
+            assert!(cluster.now < end, "syncs of {sync_ms:?} ms: terms {:?}", cluster.terms());
+            cluster.pass_ms(TICK_MS);
+            for at in [1, 2] {
+                writing_ms[at] =
+                    if cluster.node(at).in_flight.is_some() { writing_ms[at] + TICK_MS } else { 0 };
+                if sync_ms[at] <= writing_ms[at] && run_writer(&cluster, at) {
+                    writing_ms[at] = 0;
+                    cluster.settle();
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn retried_proposal_succeeds_although_each_commit_outlasts_the_timeout() {
+    let mut cluster = cluster_with_stalled(&[0, 1, 2]);
+    let outcomes = [1, 2].map(|number| {
+        let outcome = cluster.submit(1, topic(number));
+        cluster.pass_ms(8_000);
+        finish_writes(&mut cluster);
+        outcome.lock().take().unwrap().is_ok()
+    });
+    assert_eq!(outcomes, [false, true]);
+}
