@@ -42,7 +42,7 @@ COMPOSITION = {"assembly", "broker", "quorum_lease"}
 # The broker's top module. It may use every other module, and it alone may use `chronik-raft`.
 BROKER_TOP = "node"
 SERVER = [
-    ["os", "http_client", "node_sources", "text"],
+    ["os", "http_client", "node_sources", "resolver", "text"],
     ["data_dir", "memory"],
     ["config"],
     ["client_limits", "health", "logging", "quorum", "remote_storage"],

@@ -13,8 +13,9 @@ use crate::error::ClientError;
 /// Connects to the first resolved IP address that accepts. `localhost` may resolve to both `::1` and `127.0.0.1`, while
 /// the node listens on only one.
 pub(crate) fn dial(address: &Address, deadline: Deadline) -> Result<TcpStream, ClientError> {
-    let deadline = deadline.at_most(CONNECT_MAX);
+    // A lookup takes 5 s if the first name server is down.
     let candidates = resolve(address, deadline)?;
+    let deadline = deadline.at_most(CONNECT_MAX);
     let mut failure = io::Error::from(io::ErrorKind::TimedOut);
     for (tried, candidate) in candidates.iter().enumerate() {
         let Some(left) = deadline.remaining() else { break };
@@ -33,9 +34,10 @@ pub(crate) fn dial(address: &Address, deadline: Deadline) -> Result<TcpStream, C
 
 /// Tries every IP address that `address` resolves to, and returns whether each accepts connections.
 pub fn survey(address: &Address, deadline: Deadline) -> Result<Vec<(SocketAddr, bool)>, ClientError> {
+    let candidates = resolve(address, deadline)?;
     let deadline = deadline.at_most(CONNECT_MAX);
     let mut seen = Vec::new();
-    for candidate in resolve(address, deadline)? {
+    for candidate in candidates {
         let left = deadline.remaining().unwrap_or(Duration::from_millis(1));
         let is_open = TcpStream::connect_timeout(&candidate, left / 2).is_ok();
         seen.push((candidate, is_open));

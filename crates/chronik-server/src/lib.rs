@@ -25,5 +25,6 @@ mod publisher;
 mod quorum;
 mod remote_storage;
 mod replica_client;
+mod resolver;
 mod text;
 pub mod threads;

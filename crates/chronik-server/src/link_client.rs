@@ -28,7 +28,7 @@ const LOST_ADDRESSES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug)]
 struct Limits {
-    /// The time to connect and authenticate.
+    /// The time to look up the name, connect and authenticate.
     connect: Duration,
     /// The time without a byte of the response.
     stall: Duration,
@@ -41,7 +41,7 @@ struct Limits {
 }
 
 const LIMITS: Limits = Limits {
-    connect: Duration::from_secs(5),
+    connect: Duration::from_secs(15),
     stall: Duration::from_secs(10),
     idle: Duration::from_mins(1),
     threads: 1024,

@@ -33,8 +33,8 @@ use crate::threads::OnPanic;
 const TASK_NAME: &str = "replica-fetcher";
 /// The connect timeout. A leader on the same network accepts within milliseconds.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// The timeout of the node handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
+/// The timeout of the node handshake, which may include a Kerberos login. Keepalives detect a dead host sooner.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(15);
 /// How long a node may be silent, beyond the fetch wait, after a request other than a replica fetch. Such a request is
 /// sent again, to another node if the partition has moved.
 const SILENCE_EXTRA: Duration = Duration::from_secs(2);
@@ -82,8 +82,7 @@ impl NodeCredentials {
     /// Connects to another node's Kafka port.
     async fn connect(&self, to: NodeId, address: &(String, u16)) -> io::Result<Stream> {
         let dial = || async {
-            let socket =
-                with_timeout(CONNECT_MAX, TcpStream::connect((address.0.as_str(), address.1))).await?;
+            let socket = crate::resolver::connect(&address.0, address.1, CONNECT_MAX).await?;
             configure_socket(&socket)?;
             Ok::<_, io::Error>(socket)
         };
@@ -134,6 +133,8 @@ impl Timeouts {
                 | PeerChannel::CatchUp(_)
                 | PeerChannel::InitialSync
                 | PeerChannel::Elections
+                | PeerChannel::ShareState(_)
+                | PeerChannel::DeadLetters
                 | PeerChannel::LinkRefresh
                 | PeerChannel::SchemaChanges
         );

@@ -151,7 +151,9 @@ async fn keep_probing(survey: Arc<Mutex<Survey>>, proof: NodeAuthentication, hel
 /// accepts too.
 async fn is_broker(peer: &Peer) -> bool {
     let requesting = async {
-        let mut socket = TcpStream::connect((peer.host.as_str(), peer.kafka_port)).await?;
+        let mut socket =
+            crate::resolver::connect(&peer.host, peer.kafka_port, Duration::from_millis(PROBE_MS_MAX))
+                .await?;
         socket.write_all(&API_VERSIONS_REQUEST).await?;
         // A broker sends a length, then the correlation id.
         let length = socket.read_u32().await?;

@@ -91,14 +91,14 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
     if let Err(error) = configure_socket(&socket) {
         tracing::debug!("Setting up the connection from {from} failed: {error}");
     }
-    if let Some(admin_clients) = &shared.admin_clients {
-        // As a request's length, the first byte of the handshake would announce a gigabyte. TLS begins with another.
-        let mut first = [0];
-        match timeout(Duration::from_millis(HELLO_MS_MAX), socket.peek(&mut first)).await {
-            Ok(Ok(1)) if first == [b'C'] => {}
-            Ok(Ok(1)) => return drop(socket.into_std().map(|stream| admin_clients.try_send(stream))),
-            Ok(_) | Err(_) => return,
-        }
+    // A caller that stays silent must soon give back its permit.
+    let mut first = [0];
+    if !matches!(timeout(Duration::from_millis(HELLO_MS_MAX), socket.peek(&mut first)).await, Ok(Ok(1))) {
+        return;
+    }
+    // As a request's length, the first byte of the handshake would announce a gigabyte. TLS begins with another.
+    if let Some(admin_clients) = shared.admin_clients.as_ref().filter(|_| first != [b'C']) {
+        return drop(socket.into_std().map(|stream| admin_clients.try_send(stream)));
     }
     let validating = async {
         let (mut stream, hello, is_authenticated) = read_hello(&shared.proof, socket).await?;
@@ -136,25 +136,26 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         handshake::send_verdict(&mut stream, &hello, &verdict).await?;
         Ok::<_, HandshakeError>((stream, hello, verdict))
     };
-    let (stream, hello, verdict) = match timeout(Duration::from_millis(HELLO_MS_MAX), validating).await {
-        Ok(Ok(validated)) => validated,
-        Ok(Err(HandshakeError::Frame(FrameError::Io(error))))
-            if error.kind() == io::ErrorKind::PermissionDenied =>
-        {
-            if shared.is_new(ANY_NODE, &error.to_string()) {
-                tracing::warn!("Rejected a connection from {from} to the Raft port: {error}");
+    let (stream, hello, verdict) =
+        match timeout(Duration::from_millis(super::outgoing::CONNECT_MS_MAX), validating).await {
+            Ok(Ok(validated)) => validated,
+            Ok(Err(HandshakeError::Frame(FrameError::Io(error))))
+                if error.kind() == io::ErrorKind::PermissionDenied =>
+            {
+                if shared.is_new(ANY_NODE, &error.to_string()) {
+                    tracing::warn!("Rejected a connection from {from} to the Raft port: {error}");
+                }
+                return;
             }
-            return;
-        }
-        Ok(Err(error)) => {
-            tracing::debug!("A connection from {from} to the Raft port ended: {error}");
-            return;
-        }
-        Err(_) => {
-            tracing::debug!("A connection from {from} to the Raft port timed out in the handshake");
-            return;
-        }
-    };
+            Ok(Err(error)) => {
+                tracing::debug!("A connection from {from} to the Raft port ended: {error}");
+                return;
+            }
+            Err(_) => {
+                tracing::debug!("A connection from {from} to the Raft port timed out in the handshake");
+                return;
+            }
+        };
     if let Err(rejection) = verdict {
         after_rejection(&shared, &hello, &rejection).await;
         return;

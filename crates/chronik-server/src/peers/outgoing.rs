@@ -31,13 +31,15 @@ use super::handshake::{
 };
 use super::{Shared, checks};
 use crate::config::{Contact, Peer, node_security_remedy};
+use crate::resolver;
 
 /// The pause after the first attempt that failed; it doubles up to [`PAUSE_MS_MAX`].
 const PAUSE_MS_MIN: u64 = 20;
 /// The longest pause between attempts. A peer that returns is found within this time.
 const PAUSE_MS_MAX: u64 = 500;
-/// How long connecting may take, handshake included, in milliseconds.
-const CONNECT_MS_MAX: u64 = 2_000;
+/// How long connecting may take, handshake included, in milliseconds. Each handshake that times out doubles the limit.
+const CONNECT_MS_MIN: u64 = 2_000;
+pub(super) const CONNECT_MS_MAX: u64 = 16_000;
 /// The TCP connect timeout, in milliseconds. After packet loss, a new attempt is faster than the kernel's SYN
 /// retransmission, whose delay doubles each time.
 const DIAL_MS_MAX: u64 = 1_000;
@@ -46,8 +48,9 @@ const DIAL_MS_MAX: u64 = 1_000;
 const DIAL_MS_MIN: u64 = 100;
 /// The timeout of a join request, in milliseconds. It includes the leader's reachability check.
 pub(super) const ADMISSION_MS_MAX: u64 = 15_000;
-/// The timeout for delivering one snapshot, in milliseconds.
+/// The timeout for delivering one snapshot, in milliseconds, besides the time that it takes at the slowest rate.
 const SNAPSHOT_MS_MAX: u64 = 60_000;
+const SNAPSHOT_BYTES_PER_MS_MIN: u64 = 64;
 /// How long sent data may stay unacknowledged, in milliseconds: about a session timeout. After a network partition, an
 /// old connection's retransmission backoff is as long as the partition was; a new connection works at once.
 const SILENCE_MS_MAX: u32 = 2_000;
@@ -68,17 +71,29 @@ struct Backoff {
     /// again right after it returns, and its partitions wait until that is detected.
     after_brief_ms: u64,
     dial_ms: u64,
+    connect_ms: u64,
 }
 
 impl Backoff {
     fn new() -> Self {
-        Self { after_failure_ms: PAUSE_MS_MIN, after_brief_ms: PAUSE_MS_MIN, dial_ms: DIAL_MS_MIN }
+        Self {
+            after_failure_ms: PAUSE_MS_MIN,
+            after_brief_ms: PAUSE_MS_MIN,
+            dial_ms: DIAL_MS_MIN,
+            connect_ms: CONNECT_MS_MIN,
+        }
     }
 
     /// Connecting failed.
     fn failed(&mut self) -> u64 {
         self.dial_ms = self.dial_ms.saturating_mul(2).min(DIAL_MS_MAX);
         doubled(&mut self.after_failure_ms)
+    }
+
+    /// The peer has accepted the connection, but the handshake has timed out.
+    fn timed_out(&mut self) -> u64 {
+        self.connect_ms = self.connect_ms.saturating_mul(2).min(CONNECT_MS_MAX);
+        self.failed()
     }
 
     /// The peer's process has exited, which explains a short-lived connection.
@@ -95,7 +110,7 @@ impl Backoff {
 
     /// A connection has ended.
     fn closed(&mut self, lasted_ms: u64) -> u64 {
-        (self.after_failure_ms, self.dial_ms) = (PAUSE_MS_MIN, DIAL_MS_MIN);
+        (self.after_failure_ms, self.dial_ms, self.connect_ms) = (PAUSE_MS_MIN, DIAL_MS_MIN, CONNECT_MS_MIN);
         if lasted_ms < SETTLED_MS {
             return doubled(&mut self.after_brief_ms);
         }
@@ -141,7 +156,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, channel: Arc<Channel>) {
             // directory.
             shared.on_rejected(channel.id, rejection);
         }
-        let mut connected = connect(&shared, &peer, Stream::Messages, backoff.dial_ms).await;
+        let mut connected =
+            connect(&shared, &peer, Stream::Messages, backoff.dial_ms, backoff.connect_ms).await;
         if let Err(NotConnected::Refused(rejection)) = &mut connected
             && rejection.kind == RejectionKind::Cluster
             && !checks::other_cluster(&shared, &peer, false).await
@@ -200,7 +216,11 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, channel: Arc<Channel>) {
             Err(NotConnected::Other(error)) => {
                 tracing::debug!("Cannot connect to node {} at {}: {error}", channel.id, address(&peer));
                 channel.not_found();
-                backoff.failed()
+                if matches!(error, HandshakeError::Unresponsive) {
+                    backoff.timed_out()
+                } else {
+                    backoff.failed()
+                }
             }
         };
         if 0 < pause_ms {
@@ -216,8 +236,9 @@ pub(super) async fn send_snapshots(shared: Arc<Shared>, channel: Arc<Channel>) {
         let Some(bytes) = channel.next_snapshot() else { continue };
         let len_bytes = bytes.len();
         let peer = channel.connection_address();
+        let limit_ms = SNAPSHOT_MS_MAX + len_bytes as u64 / SNAPSHOT_BYTES_PER_MS_MIN;
         let sending = send_snapshot(&shared, &peer, bytes);
-        let arrived = match timeout(Duration::from_millis(SNAPSHOT_MS_MAX), sending).await {
+        let arrived = match timeout(Duration::from_millis(limit_ms), sending).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {
                 tracing::warn!("A metadata snapshot did not reach node {}: {error}", channel.id);
@@ -262,10 +283,11 @@ async fn connect(
     peer: &Peer,
     stream: Stream,
     dial_ms: u64,
+    timeout_ms: u64,
 ) -> Result<tls::Stream, NotConnected> {
     let mut hello = hello(shared, peer.id, stream);
     let contact = Contact::of(peer);
-    let first = connect_and_handshake(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await;
+    let first = connect_and_handshake(shared, &contact, &hello, dial_ms, timeout_ms).await;
     let is_older = matches!(
         &first,
         Err(NotConnected::Other(
@@ -279,7 +301,7 @@ async fn connect(
     }
     // The peer knows only version 1, and may have closed the connection before its response could be read.
     hello.info = None;
-    Ok(connect_and_handshake(shared, &contact, &hello, dial_ms, CONNECT_MS_MAX).await?.0)
+    Ok(connect_and_handshake(shared, &contact, &hello, dial_ms, timeout_ms).await?.0)
 }
 
 /// Connects and runs the handshake. Returns the connection and the peer's greeting.
@@ -310,22 +332,20 @@ async fn connect_and_handshake(
             Err(error) => Err(NotConnected::Other(error)),
         }
     };
-    timeout(Duration::from_millis(timeout_ms), connecting).await.unwrap_or_else(|_| {
-        let error = io::Error::from(io::ErrorKind::TimedOut);
-        Err(NotConnected::Other(HandshakeError::NotReached(error)))
-    })
+    resolver::prepare(&contact.host).await;
+    let connected = timeout(Duration::from_millis(timeout_ms), connecting).await;
+    connected.unwrap_or(Err(NotConnected::Other(HandshakeError::Unresponsive)))
 }
 
 async fn dial(contact: &Contact, dial_ms: u64) -> Result<TcpStream, NotConnected> {
-    let dialing = TcpStream::connect((contact.host.as_str(), contact.raft_port));
-    let dialed = timeout(Duration::from_millis(dial_ms), dialing).await;
-    let socket = match dialed.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        Ok(socket) => socket,
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            return Err(NotConnected::PortClosed);
-        }
-        Err(error) => return Err(NotConnected::Other(HandshakeError::NotReached(error))),
-    };
+    let socket =
+        match resolver::connect(&contact.host, contact.raft_port, Duration::from_millis(dial_ms)).await {
+            Ok(socket) => socket,
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                return Err(NotConnected::PortClosed);
+            }
+            Err(error) => return Err(NotConnected::Other(HandshakeError::NotReached(error))),
+        };
     if let Err(error) = configure_socket(&socket) {
         tracing::debug!("Setting up the connection to {contact} failed: {error}");
     }
@@ -417,7 +437,7 @@ async fn send_messages(channel: &Channel, stream: tls::Stream) -> io::Error {
 
 /// Connects for one purpose, once.
 pub(super) async fn connect_or_fail(shared: &Shared, peer: &Peer, stream: Stream) -> io::Result<tls::Stream> {
-    Ok(connect(shared, peer, stream, DIAL_MS_MAX).await?)
+    Ok(connect(shared, peer, stream, DIAL_MS_MAX, CONNECT_MS_MAX).await?)
 }
 
 async fn send_snapshot(shared: &Shared, peer: &Peer, bytes: Bytes) -> io::Result<()> {

@@ -14,8 +14,9 @@ use super::handshake::{self, Greeting, HandshakeError, Hello, Stream};
 use super::outgoing::{NotConnected, connect_authenticated, hello};
 use crate::config::{Contact, Peer};
 
-/// How long a probe may take, in milliseconds. Another node's handshake may wait for two of them.
-pub(super) const PROBE_MS_MAX: u64 = 800;
+/// How long a probe may take, in milliseconds. Another node's handshake may wait for two of them. Between
+/// continents, the round trips of a secured one take 1.5 s.
+pub(super) const PROBE_MS_MAX: u64 = 2_000;
 /// How much of that time connecting may take. An open connection without a response means that a process is there.
 const DIAL_MS_MAX: u64 = 700;
 /// The longest status. The incarnations that it lists take less than 3 KB.
@@ -56,6 +57,8 @@ pub(super) async fn exchange(
         let greeting = verdict.map_err(NotConnected::Refused)?;
         Ok((greeting, read_frame(&mut stream, STATUS_BYTES_MAX).await.ok()))
     };
+    // A name that is still being looked up must not pass for an absent node.
+    crate::resolver::prepare(&contact.host).await;
     let response = timeout(Duration::from_millis(PROBE_MS_MAX), requesting).await;
     response.unwrap_or(Err(NotConnected::Other(HandshakeError::Unresponsive)))
 }
