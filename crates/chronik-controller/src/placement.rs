@@ -97,7 +97,9 @@ impl Placer {
         replication_factor: usize,
     ) -> Result<Replicas, ApiError> {
         check_count(partition_count)?;
-        let start = Start::NewTopic(&self.preferred_counts);
+        // The leaders of a larger topic follow each other, and fit best after the previous topic's.
+        let order = (partition_count == 1).then(|| self.start_order());
+        let start = Start::NewTopic(order.as_ref().unwrap_or(&self.preferred_counts));
         let replicas = assign_spread(
             &self.brokers,
             partition_count,
@@ -106,6 +108,21 @@ impl Placer {
             &self.follower_counts,
         );
         self.planned(replicas)
+    }
+
+    /// Orders the brokers as the leader of a new topic with one partition: by their preferred leaderships, and then in a rotation that changes
+    /// with each round of topics. Otherwise, if each service creates three topics on three brokers, the main topics
+    /// would all get the same leader.
+    fn start_order(&self) -> BTreeMap<NodeId, usize> {
+        let count = self.preferred_counts.len().max(2);
+        let active = self.brokers.iter().filter(|broker| broker.is_active);
+        let round =
+            active.filter_map(|broker| self.preferred_counts.get(&broker.node).copied()).min().unwrap_or(0);
+        // Unlike the number of the round, the sum of its digits has no period.
+        let digits = std::iter::successors(Some(round), |rest| Some(rest / count));
+        let rotation = digits.take_while(|rest| 0 < *rest).map(|rest| rest % count).sum::<usize>() % count;
+        let positions = self.preferred_counts.iter().enumerate();
+        positions.map(|(at, (node, led))| (*node, led * count + (at + count - rotation) % count)).collect()
     }
 
     /// Places additional partitions of an existing topic, with the same replication factor.

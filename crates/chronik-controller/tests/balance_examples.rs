@@ -111,3 +111,34 @@ fn three_nodes_with_ten_thousand_partitions_get_a_fourth() {
     let summary = Summary::new(&plan_of("1 2 3 4", &lists));
     assert_eq!(format!("{}: {summary}", Cause::Joined(NodeId(4))), "node 4 joined: 7,500 replicas, 7 GB");
 }
+
+#[test]
+fn each_topic_stays_evenly_led_while_nodes_are_added_one_by_one() {
+    let partition = |number: i32| Partition {
+        topic: TopicId((1 + number / 12).unsigned_abs().into()),
+        index: PartitionIndex(number % 12),
+        wanted: 3,
+        replicas: (0..3).map(|at| NodeId((number + at) % 3 + 1)).collect(),
+        bytes: Some(1_000_000),
+        leadership_cost: LeadershipCost::Low,
+    };
+    let mut partitions: Vec<_> = (0..72).map(partition).collect();
+    for count in 4..=6 {
+        let node = |id| Node { id: NodeId(id), rack: None, disk: None, state: NodeState::Active };
+        let nodes: Vec<_> = (1..=count).map(node).collect();
+        for change in plan(&nodes, &partitions).moves {
+            let moved = partitions.iter_mut().find(|it| (it.topic, it.index) == (change.topic, change.index));
+            moved.expect("the partition exists").replicas = change.target;
+        }
+        for topic in partitions.chunks(12) {
+            let led: Vec<_> = nodes
+                .iter()
+                .map(|node| topic.iter().filter(|it| it.replicas[0] == node.id).count())
+                .collect();
+            assert!(
+                led.iter().all(|one| led.iter().all(|other| *one <= other + 1)),
+                "{count} nodes lead {led:?}"
+            );
+        }
+    }
+}

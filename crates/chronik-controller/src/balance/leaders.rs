@@ -2,8 +2,11 @@
 //!
 //! A leadership moves by swapping the first replica with another one. The cheapest leaderships move first, and costlier
 //! ones only if those do not suffice.
+//!
+//! Then each topic is balanced too, as far as that leaves the totals balanced: for each leadership that moves, a chain of
+//! others moves back, none of which makes its own topic less balanced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::layout::Layout;
 use super::path::{Hop, Search};
@@ -21,11 +24,23 @@ pub(super) fn balance(layout: &mut Layout) {
             }
         }
     }
+    let mut by_topic = BTreeMap::<usize, Vec<usize>>::new();
+    for (number, part) in
+        layout.parts.iter().enumerate().filter(|(_, it)| it.leadership_cost == LeadershipCost::Low)
+    {
+        by_topic.entry(part.topic).or_default().push(number);
+    }
+    // One topic's chain can unblock another's. Every chain reduces the imbalance, so this ends.
+    while by_topic.values().filter(|parts| 1 < parts.len() && balancer.balance_topic(layout, parts)).count()
+        != 0
+    {}
 }
 
 struct LeaderBalancer {
     /// How many partitions each node leads.
     counts: Vec<usize>,
+    /// The same by topic and node.
+    topic_counts: BTreeMap<(usize, usize), usize>,
     /// For each pair of nodes, the partitions that the first leads and the second could lead, by cost. Entries become
     /// stale when a leadership moves, and are dropped lazily.
     candidates: Vec<BTreeMap<usize, BTreeMap<LeadershipCost, Vec<usize>>>>,
@@ -33,11 +48,14 @@ struct LeaderBalancer {
 
 impl LeaderBalancer {
     fn of(layout: &Layout) -> Self {
-        let mut counts = vec![0; layout.nodes.len()];
-        for leader in layout.parts.iter().filter_map(|part| part.replicas.first()) {
-            counts[*leader] += 1;
+        let (mut counts, mut topic_counts) = (vec![0; layout.nodes.len()], BTreeMap::new());
+        for (topic, leader) in
+            layout.parts.iter().filter_map(|part| Some((part.topic, *part.replicas.first()?)))
+        {
+            counts[leader] += 1;
+            *topic_counts.entry((topic, leader)).or_default() += 1;
         }
-        Self { counts, candidates: vec![BTreeMap::new(); layout.nodes.len()] }
+        Self { counts, topic_counts, candidates: vec![BTreeMap::new(); layout.nodes.len()] }
     }
 
     /// Also allows leaderships of this cost to move.
@@ -90,12 +108,83 @@ impl LeaderBalancer {
         )
     }
 
+    fn count_in(&self, topic: usize, node: usize) -> usize {
+        self.topic_counts.get(&(topic, node)).copied().unwrap_or(0)
+    }
+
+    /// Balances the leaderships of the topic with these partitions. Returns whether any has moved.
+    fn balance_topic(&mut self, layout: &mut Layout, parts: &[usize]) -> bool {
+        let (topic, mut search, mut has_moved) =
+            (layout.parts[parts[0]].topic, Search::new(layout.nodes.len()), false);
+        loop {
+            let hops = |from: usize, is_new: &dyn Fn(usize) -> bool| {
+                let led = parts.iter().filter(|part| layout.parts[**part].replicas.first() == Some(&from));
+                let all = led.flat_map(|part| layout.parts[*part].replicas.iter().map(|to| (*to, *part)));
+                let by_node: BTreeMap<usize, usize> = all
+                    .filter(|(to, _)| is_new(*to) && layout.nodes[*to].state == NodeState::Active)
+                    .collect();
+                by_node.into_iter().map(|(to, part)| Hop { part, from, to }).collect()
+            };
+            let Some(path) = search.path(&layout.active_nodes, |node| self.count_in(topic, node), hops)
+            else {
+                return has_moved;
+            };
+            let (receiver, giver) = (path[0].to, path[path.len() - 1].from);
+            let lists: Vec<_> = path.iter().map(|hop| layout.parts[hop.part].replicas.clone()).collect();
+            for hop in &path {
+                self.transfer(layout, *hop);
+            }
+            if let Some(chain) = self.compensation(layout, receiver, giver) {
+                for hop in chain {
+                    self.transfer(layout, hop);
+                }
+                has_moved = true;
+                continue;
+            }
+            for (Hop { part, from, to }, list) in path.into_iter().zip(lists) {
+                self.transfer(layout, Hop { part, from: to, to: from });
+                layout.parts[part].replicas = list;
+            }
+            search.settle(giver);
+        }
+    }
+
+    /// After `receiver` has got a leadership from `giver`, finds a chain from it to a node that may keep one more.
+    fn compensation(&self, layout: &Layout, receiver: usize, giver: usize) -> Option<Vec<Hop>> {
+        // These end with no more than the giver had.
+        let may_keep = |node: usize| self.counts[node] - usize::from(node == receiver) <= self.counts[giver];
+        let mut hop_to: Vec<Option<Hop>> = vec![None; layout.nodes.len()];
+        let mut next = VecDeque::from([receiver]);
+        while let Some(from) = next.pop_front() {
+            if may_keep(from) {
+                return Some(std::iter::successors(hop_to[from], |hop| hop_to[hop.from]).collect());
+            }
+            for (&to, by_cost) in &self.candidates[from] {
+                if to == receiver || hop_to[to].is_some() {
+                    continue;
+                }
+                let is_harmless = |part: &&usize| {
+                    let part = &layout.parts[**part];
+                    part.replicas.first() == Some(&from)
+                        && self.count_in(part.topic, to) < self.count_in(part.topic, from)
+                };
+                let parts = by_cost.get(&LeadershipCost::Low).into_iter().flatten();
+                hop_to[to] = parts.rev().find(is_harmless).map(|part| Hop { part: *part, from, to });
+                next.extend(hop_to[to].map(|hop| hop.to));
+            }
+        }
+        None
+    }
+
     fn transfer(&mut self, layout: &mut Layout, hop: Hop) {
         let replicas = &mut layout.parts[hop.part].replicas;
         if let Some(position) = replicas.iter().position(|node| *node == hop.to) {
             replicas.swap(0, position);
             self.counts[hop.from] -= 1;
             self.counts[hop.to] += 1;
+            let topic = layout.parts[hop.part].topic;
+            *self.topic_counts.entry((topic, hop.from)).or_default() -= 1;
+            *self.topic_counts.entry((topic, hop.to)).or_default() += 1;
             self.add_candidate(layout, hop.part);
         }
     }

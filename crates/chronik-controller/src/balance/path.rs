@@ -24,6 +24,11 @@ impl Search {
         Self { is_settled: vec![false; node_count] }
     }
 
+    /// Excludes a node from all further paths.
+    pub(super) fn settle(&mut self, node: usize) {
+        self.is_settled[node] = true;
+    }
+
     /// Finds a path from the most loaded node that has one, and returns it last hop first. `hops` returns one hop from
     /// a node to each unvisited node that it can reach.
     pub(crate) fn path(
