@@ -34,7 +34,7 @@ use crate::random::Random;
 use crate::registry::Registry;
 use crate::remote::Remote;
 use crate::remote_control::RemoteControl;
-use crate::replication::ReplicaFetchers;
+use crate::replication::{Confirmations, ReplicaFetchers};
 use crate::reply::RecordMemory;
 use crate::share_state::ShareStates;
 use crate::shares::Shares;
@@ -131,6 +131,7 @@ pub struct Broker {
     /// Writes transaction markers to local partitions.
     pub(crate) marker_receiver: Arc<MarkerReceiver>,
     pub(crate) quorum_lease: QuorumLease,
+    pub(crate) confirmations: Arc<Confirmations>,
     changes: PartitionChangeCounters,
     pub(crate) requests: RequestCounters,
     metadata_queue: Arc<MetadataQueue>,
@@ -214,6 +215,7 @@ impl Broker {
             transactions,
             producer_ids,
             quorum_lease: QuorumLease::default(),
+            confirmations: Confirmations::new(&cluster, &requests),
             changes: PartitionChangeCounters::default(),
             requests: RequestCounters::new(),
             metadata_queue,

@@ -15,6 +15,7 @@ mod handover;
 mod holes;
 mod initial_sync;
 mod isr_batcher;
+mod leaseless;
 mod lifecycle;
 mod mirror;
 mod producer_order;
@@ -65,7 +66,7 @@ pub(crate) use readers::Isolation;
 use readers::{Redirects, StableBytes};
 use recent_reads::RecentReads;
 use remote::RemoteFlags;
-use replicas::{Committing, Replicas, Trimming, deposed, fail, undecided};
+use replicas::{Committing, Replicas, Trimming, deposed, undecided};
 use subscribers::{Change, Subscribers};
 use worklist::Scheduled;
 
@@ -83,6 +84,10 @@ pub(crate) struct PartitionServices {
     pub(crate) clock: SharedClock,
     pub(crate) worklists: Worklists,
     pub(crate) first_batches: FirstBatches,
+    /// How recently each replica must have fetched from a leader that serves without a quorum lease, in milliseconds.
+    pub(crate) fetch_window_ms: u64,
+    /// `quorum.lease.required`.
+    pub(crate) is_lease_required: bool,
 }
 
 /// One partition of one topic on this broker.
@@ -746,21 +751,6 @@ impl Partition {
             }
             self.wake_all(now);
         });
-    }
-
-    /// Fails the requests that wait for this broker as leader or follower, if it may have been deposed. As with any
-    /// deposed leader, appends in flight may still commit.
-    pub(crate) fn on_lease_lost(self: &Arc<Self>, now: Now) {
-        if !self.may_be_deposed() {
-            return;
-        }
-        self.log.record_interruption(now);
-        let (waiting, trimming) = {
-            let mut replicas = self.replicas.lock();
-            (replicas.take_all(), replicas.take_all_trimming())
-        };
-        fail(now, waiting, trimming);
-        self.wake_consumers(now);
     }
 }
 

@@ -16,10 +16,10 @@ use arc_swap::ArcSwap;
 use chronik_log::{DirRules, Log, LogConfig, LogError, LogManager, wait_for_lock};
 use chronik_metadata::{
     ConfigResource, Delta, MetadataImage, PARITY_FORMAT, PartitionChange, PartitionImage, PartitionKey,
-    TopicImage,
+    STANDING_FORMAT, TopicImage,
 };
 use chronik_replication::{FetchPosition, LeaderSettings};
-use chronik_types::{ErrorCode, LeaderEpoch, Now, Offset, PartitionIndex, TopicId, TopicPartition};
+use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId, TopicPartition};
 use parking_lot::{Mutex, ReentrantMutex, ReentrantMutexGuard};
 use rpds::HashTrieMapSync;
 
@@ -36,6 +36,12 @@ pub use metadata_queue::MetadataQueue;
 pub(crate) use set_aside::set_aside_topic;
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+
+/// A leader stops waiting for a follower that has sent no fetch for this many probe intervals, if its ISR can spare it.
+const SILENT_PROBE_INTERVALS: u64 = 10;
+
+/// How long a leader without a quorum lease names the same replica as its successor, in milliseconds.
+const REDIRECT_TURN_MS: u64 = 1_000;
 
 /// The logs that the metadata has removed from this broker, and that may still exist.
 #[derive(Default)]
@@ -83,6 +89,8 @@ impl Partitions {
             }),
         ));
         let services = Arc::new(PartitionServices {
+            fetch_window_ms: cluster.fetch_silence_ms(cluster.config.quorum_lease_ms),
+            is_lease_required: cluster.config.quorum_lease_required,
             isr_batcher,
             first_batches: FirstBatches::default(),
             worklists: Worklists::default(),
@@ -232,15 +240,21 @@ impl Partitions {
         partitions
     }
 
-    /// Retries failed role changes, and checks for lagging replicas. Returns the number of partitions visited.
-    pub(crate) fn check_replicas(&self, now: Now) -> usize {
+    /// Retries failed role changes, and checks for lagging replicas. Returns the number of partitions visited. Passes the
+    /// followers' delays to `record`.
+    pub(crate) fn check_replicas(&self, now: Now, mut record: impl FnMut(NodeId, u64)) -> usize {
+        let cluster = &self.cluster;
+        let is_enabled = STANDING_FORMAT <= cluster.metadata.image().format_version()
+            && cluster.demotion_settings().is_enabled;
+        let silence_ms = cluster.fetch_silence_ms(SILENT_PROBE_INTERVALS * cluster.config.probe_interval_ms);
+        let silence_ms_max = if is_enabled { silence_ms } else { u64::MAX };
         let partitions = self.take_scheduled(Check::Replicas);
         for partition in &partitions {
             if partition.role_change_failed.load(Ordering::Acquire) {
                 self.refresh_role(now, partition);
             }
             if partition.leads_followers() {
-                partition.check_replicas(now);
+                partition.check_replicas(now, silence_ms_max, &mut record);
             }
         }
         partitions.len()
@@ -449,6 +463,30 @@ impl Partitions {
                 true
             }
         }
+    }
+
+    /// Returns a partition by its topic's name, if it is open.
+    pub(crate) fn open_partition(&self, topic: &str, index: i32) -> Option<Arc<Partition>> {
+        self.get(self.cluster.metadata.image().topic(topic)?.id, PartitionIndex(index))
+    }
+
+    /// Returns the leader to name to a producer or consumer. A leader without a quorum lease names itself while it serves.
+    /// Otherwise it names the replicas that have stopped fetching, in turn, because a client that gets no leader stays.
+    pub(crate) fn leader_for_clients(&self, key: PartitionKey, state: &PartitionImage) -> Option<NodeId> {
+        let known = self.cluster.known_leader(state);
+        if known.is_some() || state.leader.is_none() {
+            return known;
+        }
+        let (now, partition) = (self.cluster.clock.now().monotonic, self.get(key.topic_id, key.index));
+        if partition.as_ref().is_some_and(|it| it.serves_without_lease(now)) {
+            return state.leader;
+        }
+        let others = || state.replicas.iter().copied().filter(|node| Some(*node) != state.leader).collect();
+        let mut stopped = partition.and_then(|it| it.stopped_replicas(now)).unwrap_or_else(others);
+        let image = self.cluster.metadata.image();
+        stopped.retain(|node| image.broker(*node).is_some_and(|it| !it.fenced));
+        let turn = usize::try_from(now.0 / REDIRECT_TURN_MS).unwrap_or(0);
+        stopped.get(turn.checked_rem(stopped.len())?).copied()
     }
 
     /// Returns the broker states and settings that the partition's leader needs.

@@ -54,13 +54,17 @@ pub enum PeerChannel {
     SchemaFetches,
     /// Changes for the schema registry's writer.
     SchemaChanges,
+    /// Probes that measure the round trip.
+    Probes,
+    /// Requests of a leader without a quorum lease that its replicas confirm the leader epoch.
+    Confirmations,
 }
 
 impl PeerChannel {
     /// The number of channels to one broker with this many fetchers. A new channel must be counted here, so that a
     /// connection is reserved for it.
     pub const fn count(fetcher_count: u8) -> usize {
-        const UNNUMBERED_COUNT: usize = 14;
+        const UNNUMBERED_COUNT: usize = 16;
         // Mirrors have a fetcher of their own.
         2 * (fetcher_count as usize + 1) + VERIFICATION_CHANNELS + SHARE_STATE_CHANNELS + UNNUMBERED_COUNT
     }

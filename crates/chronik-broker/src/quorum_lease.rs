@@ -1,18 +1,20 @@
 //! Handles the expiry of the quorum lease.
 //!
 //! A broker loses its lease if it is partitioned from the cluster, if it was paused, or if there is no quorum. The
-//! controller may then have replaced it without its knowledge, so it serves requests as follows:
+//! controller may then have replaced it without its knowledge. It keeps serving a partition whose replicas are all in sync
+//! and still fetch (`partition/leaseless.rs`):
 //!
-//! | request | response |
-//! |---|---|
-//! | fetch below the high watermark | the records, which are committed under any leader |
-//! | fetch at the end of the log, or offset lookup | `NOT_LEADER_OR_FOLLOWER`, because only the current leader knows |
-//! | consumer fetch from a follower (KIP-392) | `NOT_LEADER_OR_FOLLOWER` |
-//! | produce, including parked ones | `NOT_LEADER_OR_FOLLOWER`; the client finds the leader through another broker |
-//! | metadata of a partition that this broker led | no leader |
-//! | leaders and ISRs for admin tools | only the brokers that this one can still reach |
-//! | group or transaction request | `NOT_COORDINATOR`; the shard is reloaded if this broker turns out to be still the leader |
-//! | replica fetch | unchanged, because leader epochs protect it |
+//! | request | such a partition | any other |
+//! |---|---|---|
+//! | produce, including parked ones | acknowledged once it is committed, also with `acks=1` | `NOT_LEADER_OR_FOLLOWER` |
+//! | fetch below the high watermark | the records, which are committed under any leader | the same |
+//! | fetch at the end of the log | waits | `NOT_LEADER_OR_FOLLOWER`, because only the current leader knows |
+//! | offset lookup, `OffsetFetch`, fetch out of range | after the replicas have confirmed the epoch | the same error |
+//! | membership, commits and descriptions of consumer groups | served | `NOT_COORDINATOR`; the shard is reloaded later |
+//! | `Metadata`, `FindCoordinator` | names this broker | names a replica that has stopped fetching |
+//! | leaders and ISRs for admin tools | only the brokers that this one can still reach | the same, and no leader |
+//! | transactions, share groups, deletions, follower reads | refused | refused |
+//! | replica fetch | unchanged, because leader epochs protect it | the same |
 //!
 //! A partition without other replicas cannot have a new leader, and is served as usual.
 
@@ -31,10 +33,12 @@ const CHECK_MS: u64 = 250;
 /// The longest time between two checks, in milliseconds.
 const CHECK_MS_MAX: u64 = 1_000;
 
-/// Tracks whether the loss of the lease has been logged.
+/// The result of the last check.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumLease {
     is_lost: AtomicBool,
+    /// Whether the last check without a lease found a partition that is still served.
+    is_serving: AtomicBool,
 }
 
 impl Broker {
@@ -48,17 +52,26 @@ impl Broker {
         }
     }
 
+    /// Whether this broker has a quorum lease, or keeps serving its partitions without one.
+    pub fn serves_partitions(&self) -> bool {
+        self.cluster.has_quorum_lease(self.cluster.clock.now().monotonic)
+            || self.quorum_lease.is_serving.load(Ordering::Acquire)
+    }
+
     /// Fails all parked requests that another broker may have to serve now.
     fn fail_waiting_requests(self: &Arc<Self>, now: Now) {
         if !self.quorum_lease.is_lost.swap(true, Ordering::AcqRel) {
             tracing::warn!(
                 "This node lost contact with the metadata quorum; rejecting writes to partitions that may \
-                 have a new leader"
+                 have a new leader, unless all their replicas are in sync and still fetch"
             );
         }
-        for partition in self.partitions.open_partitions() {
-            partition.on_lease_lost(now);
-        }
+        self.controller.on_lease_lost(now);
+        let partitions = self.partitions.open_partitions();
+        let served_count = partitions.iter().filter(|it| it.on_lease_lost(now)).count();
+        let mut led = partitions.iter().filter(|it| it.check_role().is_ok()).peekable();
+        let leads_only_single_replicas = led.peek().is_some() && led.all(|it| !it.may_be_deposed());
+        self.quorum_lease.is_serving.store(0 < served_count || leads_only_single_replicas, Ordering::Release);
         // Repeated on every check, because the lease may have returned briefly and loaded shards. Shards come last,
         // because one may block on its log's disk.
         self.groups.on_lease_lost(now);
@@ -79,6 +92,7 @@ impl Expire for LeaseCheck {
             now.monotonic.plus_ms(CHECK_MS)
         } else if broker.cluster.has_quorum_lease(now.monotonic) {
             if broker.quorum_lease.is_lost.swap(false, Ordering::AcqRel) {
+                broker.quorum_lease.is_serving.store(false, Ordering::Release);
                 tracing::info!("This node regained contact with the metadata quorum");
                 // Start the members' session timeouts now, whether or not they reconnect.
                 broker.groups.load(now);

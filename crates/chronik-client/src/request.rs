@@ -176,13 +176,14 @@ mod scripts {
 mod own {
     use chronik_protocol::messages::{
         AlterLinkRequest, AlterLinkRequestV1, AlterLinkResponse, AlterLinkResponseV1,
-        AlterRemoteOperationRequest, AlterRemoteOperationResponse, AlterTableRequest, AlterTableResponse,
-        DescribeBuildsRequest, DescribeBuildsResponse, DescribeDeletedTopicsRequest,
-        DescribeDeletedTopicsResponse, DescribeLinksRequest, DescribeLinksResponse,
-        DescribeRemoteOperationRequest, DescribeRemoteOperationResponse, DescribeTablesRequest,
-        DescribeTablesResponse, DiscardSetAsideRequest, DiscardSetAsideResponse, ListMirrorsRequest,
-        ListMirrorsResponse, ListSetAsideRequest, ListSetAsideResponse, Message, ReadSetAsideRequest,
-        ReadSetAsideResponse, UndeleteTopicRequest, UndeleteTopicResponse,
+        AlterRemoteOperationRequest, AlterRemoteOperationResponse, AlterStandingRequest,
+        AlterStandingResponse, AlterTableRequest, AlterTableResponse, DescribeBuildsRequest,
+        DescribeBuildsResponse, DescribeDeletedTopicsRequest, DescribeDeletedTopicsResponse,
+        DescribeLinksRequest, DescribeLinksResponse, DescribeRemoteOperationRequest,
+        DescribeRemoteOperationResponse, DescribeStandingsRequest, DescribeStandingsResponse,
+        DescribeTablesRequest, DescribeTablesResponse, DiscardSetAsideRequest, DiscardSetAsideResponse,
+        ListMirrorsRequest, ListMirrorsResponse, ListSetAsideRequest, ListSetAsideResponse, Message,
+        ReadSetAsideRequest, ReadSetAsideResponse, UndeleteTopicRequest, UndeleteTopicResponse,
     };
 
     use super::Ask;
@@ -190,6 +191,7 @@ mod own {
     const ADMIN: &str = "chronik.admin.version";
     const LINK: &str = "chronik.link.version";
     const SET_ASIDE: &str = "chronik.set.aside.version";
+    const STANDING: &str = "chronik.standing.version";
     const TABLE: &str = "chronik.table.version";
 
     requests! {
@@ -207,6 +209,8 @@ mod own {
         DiscardSetAsideRequest => DiscardSetAsideResponse, change = true, long = true, feature = SET_ASIDE;
         ListSetAsideRequest => ListSetAsideResponse, feature = SET_ASIDE;
         ReadSetAsideRequest => ReadSetAsideResponse, long = true, feature = SET_ASIDE;
+        AlterStandingRequest => AlterStandingResponse, change = true, feature = STANDING;
+        DescribeStandingsRequest => DescribeStandingsResponse, feature = STANDING;
     }
 }
 

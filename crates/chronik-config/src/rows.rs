@@ -80,6 +80,16 @@ settings! {
         /// nodes, and to more nodes if a partition has fewer replicas than intended. Turning it off does not cancel
         /// reassignments in progress.
         "cluster.balance.enabled" cluster_balance_enabled: bool = "true" => Dynamic;
+        /// Whether an unstable or degraded node hands over its leaderships by itself, and leaders stop waiting for a
+        /// follower that has not fetched for 10 s. Otherwise such nodes are only reported.
+        "cluster.demote.enabled" cluster_demote_enabled: bool = "true" => ClusterWide;
+        /// How long most other nodes must wait for a node before it counts as degraded, in milliseconds. They must also be
+        /// five times faster among themselves. Raise it if one node is deliberately distant.
+        "cluster.demote.latency.ms" cluster_demote_latency_ms: u32 = "200" in 1..=INT => ClusterWide;
+        /// The racks whose replicas lead if they are in sync, in order of preference. It moves no replica.
+        "leader.racks" leader_racks: Vec<String> = "", allowed AllowedValues::TextList,
+            topic ("leader.racks", "The racks whose replicas lead if they are in sync, in order of preference. It moves \
+                no replica.") => ClusterWide;
         /// Whether an upgrade is finalized as soon as all nodes are online and upgraded, which rules out a rollback.
         /// It takes effect only if every node sets it. Otherwise run `chronik upgrade finalize`.
         "upgrade.auto.finalize" upgrade_auto_finalize: bool = "false";
@@ -132,6 +142,9 @@ settings! {
         /// must expire before the controller fences the node: the maximum, and the value if unset, is
         /// `broker.session.timeout.ms` minus `broker.heartbeat.interval.ms`.
         "quorum.lease.ms" quorum_lease_ms: u64 = "1500" in 250..=INT;
+        /// Whether a node without a quorum lease refuses all writes to replicated partitions. Otherwise it keeps serving
+        /// those whose replicas are all in sync and still fetch, although it may miss a revoked ACL or a deleted topic.
+        "quorum.lease.required" quorum_lease_required: bool = "false";
         /// How long a voter waits for the controller before it starts an election, in milliseconds; less than
         /// `quorum.lease.ms`. If unset, it is at most a third of that, and at least 200. Kafka's default is 1000.
         "controller.quorum.election.timeout.ms" controller_quorum_election_timeout_ms: u64 = "500" in 200..=INT;

@@ -5,16 +5,17 @@
 //! replica is known to have all records. If it may have lost records meanwhile, the logs are compared.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_metadata::{
     Command, MetadataImage, PartitionImage, PartitionKey, PartitionRef, SetPartitionLeader, UpdateIsr,
 };
-use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use chronik_types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 use crate::log_comparison::{Awaited, Comparison, compares_logs};
-use crate::successors::{Failover, shortlist};
+use crate::ranking::{Preferences, Ranking};
+use crate::successors::Failover;
 
 /// The maximum number of partitions that one proposal changes. The next proposal handles the rest.
 pub(crate) const PARTITIONS_PER_PROPOSAL_MAX: usize = 20_000;
@@ -35,9 +36,8 @@ pub struct BrokerChanges {
     pub fenced: BTreeSet<NodeId>,
     /// The brokers in controlled shutdown. They keep only the leaderships that have no other candidate.
     pub stopping: BTreeSet<NodeId>,
-    /// The brokers that were just unfenced, and when. They are elected last, because some clients do not try to reach
-    /// them yet.
-    pub returned: BTreeMap<NodeId, MonotonicMs>,
+    /// The inputs of the ranking.
+    pub preferences: Preferences,
     /// The brokers that are active in the image, but have sent no heartbeat since this controller was elected. They may
     /// be dead, so no ISR shrinks to only them.
     pub awaiting_heartbeat: BTreeSet<NodeId>,
@@ -50,7 +50,7 @@ struct Candidates<'a> {
     image: &'a MetadataImage,
     active: BTreeSet<NodeId>,
     stopping: BTreeSet<NodeId>,
-    returned: &'a BTreeMap<NodeId, MonotonicMs>,
+    ranking: Ranking<'a>,
     unheard: &'a BTreeSet<NodeId>,
     overdue: &'a BTreeSet<PartitionKey>,
 }
@@ -66,7 +66,7 @@ impl<'a> Candidates<'a> {
             image,
             active,
             stopping,
-            returned: &changes.returned,
+            ranking: Ranking::new(image, &changes.preferences),
             unheard: &changes.awaiting_heartbeat,
             overdue: &changes.overdue,
         }
@@ -108,7 +108,7 @@ fn elect_all<'a>(
         last_rules = last_rules.filter(|(topic_id, _)| *topic_id == topic.id);
         let (_, rules) = *last_rules.get_or_insert_with(|| (topic.id, rules_of(&topic.name)));
         let before = failover.command_count();
-        elect(candidates, rules, (topic.id, index), state, &mut failover);
+        elect(candidates, rules, (topic, index, state), &mut failover);
         changed_count += usize::from(before < failover.command_count());
         if changed_count == PARTITIONS_PER_PROPOSAL_MAX {
             break;
@@ -120,10 +120,10 @@ fn elect_all<'a>(
 fn elect(
     candidates: &Candidates<'_>,
     rules: TopicRules,
-    (topic_id, index): (TopicId, PartitionIndex),
-    state: &PartitionImage,
+    (topic, index, state): PartitionRef<'_>,
     failover: &mut Failover,
 ) {
+    let (topic_id, state) = (topic.id, &**state);
     if state.is_new() {
         // The partition is assigned but not initialized yet, which is not an election's job.
         return;
@@ -142,7 +142,7 @@ fn elect(
         let complete: &[NodeId] = if active_isr.is_empty() { &state.elr } else { &active_isr };
         let eligible =
             state.replicas.iter().copied().filter(|node| complete.contains(node) && is_trusted(node));
-        let successors = shortlist(state, eligible, candidates.returned);
+        let successors = candidates.ranking.shortlist(&topic.name, state, eligible);
         let clean = successors.first().copied();
         // A replica in its initial sync may have almost no data.
         let may_lead = |node: &NodeId| {
@@ -234,24 +234,6 @@ pub(crate) fn any_replica(
     state.replicas.iter().copied().filter(|node| live.contains(node)).min_by_key(lack)
 }
 
-/// Returns the elections that restore the preferred leaders of partitions from [`MetadataImage::displaced`]. A preferred
-/// leader must be active and accepted by `may_return`.
-pub fn preferred_elections<'a>(
-    image: &MetadataImage,
-    displaced: impl Iterator<Item = PartitionRef<'a>>,
-    may_return: &dyn Fn(NodeId) -> bool,
-) -> impl Iterator<Item = SetPartitionLeader> {
-    let live: BTreeSet<NodeId> =
-        image.active_brokers().map(|broker| broker.id).filter(|node| may_return(*node)).collect();
-    let elections = displaced.filter_map(move |(topic, index, state)| {
-        let preferred =
-            state.replicas.first().filter(|node| live.contains(node) && !state.rebooted.contains(node))?;
-        let election = SetPartitionLeader::new(topic.id, index, Some(*preferred));
-        Some(SetPartitionLeader { partition_epoch: Some(state.partition_epoch.get()), ..election })
-    });
-    elections.take(PARTITIONS_PER_PROPOSAL_MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use chronik_metadata::{
@@ -260,7 +242,10 @@ mod tests {
     };
     use chronik_metadata::{InMemoryMetadata, MetadataLog as _};
 
+    use chronik_types::MonotonicMs;
+
     use super::*;
+    use crate::preferred_elections;
 
     const TOPIC: TopicId = TopicId(7);
     const CLEAN: TopicRules = TopicRules { is_unclean_allowed: false, min_insync: 1 };
@@ -328,7 +313,9 @@ mod tests {
         /// The preferred leader elections that are possible now.
         fn preferred(&self) -> Vec<Command> {
             let image = self.image();
-            preferred_elections(&image, image.displaced(), &|_| true).map(Command::from).collect()
+            let elections =
+                preferred_elections(&Ranking::new(&image, &Preferences::default()), image.displaced(), 9);
+            elections.into_iter().map(Command::from).collect()
         }
 
         /// Leader and ISR of each partition.
@@ -371,8 +358,9 @@ mod tests {
     fn a_broker_that_just_returned_is_elected_last() {
         let leaders_without = |fenced: &[i32], returned: &[i32]| {
             let returned = returned.iter().zip(0..).map(|(id, at_ms)| (NodeId(*id), MonotonicMs(at_ms)));
+            let preferences = Preferences { settling: returned.collect(), ..Preferences::default() };
             let fenced = fenced.iter().copied().map(NodeId).collect();
-            let changes = BrokerChanges { fenced, returned: returned.collect(), ..BrokerChanges::default() };
+            let changes = BrokerChanges { fenced, preferences, ..BrokerChanges::default() };
             let world = World::new();
             world.apply(elections(&world.image(), &changes, &|_| CLEAN));
             world.state().into_iter().filter_map(|(leader, _)| leader).collect::<Vec<_>>()

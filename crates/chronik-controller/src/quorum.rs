@@ -10,6 +10,10 @@
 //! Broker-only nodes do not count. They and the other members are learners. A voter that stays offline is replaced by a learner: with voters 1, 2, 3, learner 4
 //! and node 3 offline, node 4 is promoted first and node 3 is demoted afterwards. So the number of voters never dips,
 //! and no change leaves the quorum without a live majority.
+//!
+//! The voters are spread over the racks, also in a running cluster: a learner is promoted, and then a voter of the
+//! fullest rack is demoted. If only fewer voters survive the loss of any rack, there are fewer: racks of 4, 1 and 1 nodes
+//! get three. A node without a rack counts as a rack of its own.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +42,8 @@ pub struct QuorumView<'a> {
     pub voters: &'a [NodeId],
     /// The learners.
     pub learners: &'a [NodeId],
+    /// The racks of the nodes that have one.
+    pub racks: &'a BTreeMap<NodeId, &'a str>,
 }
 
 /// A member's stage in its lifecycle.
@@ -73,12 +79,22 @@ impl Default for NodeHealth {
     }
 }
 
-/// The target number of voters. Above two it is odd, because one more voter would not tolerate more failures.
-pub fn wanted_voter_count(member_count: usize, voters_max: usize) -> usize {
-    match member_count.min(voters_max.max(1)) {
-        few @ 0..=2 => few,
+/// The target number of voters among members with these racks. Above two it is odd, because one more voter would not
+/// tolerate more failures.
+pub fn wanted_voter_count(racks: &[Option<&str>], voters_max: usize) -> usize {
+    let most = match racks.len().min(voters_max.max(1)) {
+        few @ 0..=2 => return few,
         count => count - (1 - count % 2),
+    };
+    let mut sizes = BTreeMap::<&str, usize>::new();
+    for rack in racks.iter().flatten() {
+        *sizes.entry(rack).or_default() += 1;
     }
+    let without_rack = racks.iter().filter(|rack| rack.is_none()).count();
+    let survives = |count: &usize| {
+        *count <= without_rack + sizes.values().map(|size| (count / 2).min(*size)).sum::<usize>()
+    };
+    (3..=most).rev().step_by(2).find(survives).unwrap_or(most)
 }
 
 /// The next change towards the target quorum for these members, if one is possible now.
@@ -89,12 +105,14 @@ pub fn next_change(
     health: &BTreeMap<NodeId, NodeHealth>,
 ) -> Option<QuorumChange> {
     let planner = Planner { members, quorum, health };
-    let counted_count = members.keys().filter(|node| planner.counts(**node)).count();
-    let wanted_count = wanted_voter_count(counted_count, voters_max);
+    let counted = members.keys().filter(|node| planner.counts(**node));
+    let racks: Vec<_> = counted.map(|node| quorum.racks.get(node).copied()).collect();
+    let wanted_count = wanted_voter_count(&racks, voters_max);
     let suitable_count = quorum.voters.iter().filter(|voter| planner.is_suitable_voter(**voter)).count();
-    let promoted = if suitable_count < wanted_count { planner.promotion() } else { None };
+    let promoted = if suitable_count < wanted_count { planner.promotion(|_| true) } else { None };
     let change = promoted.or_else(|| planner.demotion(suitable_count, wanted_count));
-    change.or_else(|| planner.new_learner()).or_else(|| planner.former_member())
+    let change = change.or_else(|| planner.new_learner()).or_else(|| planner.former_member());
+    change.or_else(|| planner.exchange().filter(|_| quorum.voters.len() == wanted_count))
 }
 
 struct Planner<'a> {
@@ -122,9 +140,25 @@ impl Planner<'_> {
         }
     }
 
-    /// Orders nodes by preference as voters: lowest id first, leaving nodes last.
-    fn rank(&self, node: NodeId) -> (bool, NodeId) {
-        (self.members.get(&node) != Some(&MemberStatus::Active), node)
+    /// Orders nodes by preference as voters: those in the emptiest racks first, then those that stay, then by id.
+    fn rank(&self, node: NodeId) -> (usize, bool, NodeId) {
+        (self.other_voters_in_rack(node), self.members.get(&node) != Some(&MemberStatus::Active), node)
+    }
+
+    fn other_voters_in_rack(&self, node: NodeId) -> usize {
+        let Some(rack) = self.quorum.racks.get(&node) else { return 0 };
+        let others = self.quorum.voters.iter().filter(|it| **it != node && self.is_suitable_voter(**it));
+        others.filter(|voter| self.quorum.racks.get(voter) == Some(rack)).count()
+    }
+
+    /// Picks a learner whose rack has at least two voters fewer than another. The surplus voter is demoted next.
+    fn exchange(&self) -> Option<QuorumChange> {
+        let voters = || self.quorum.voters.iter().copied();
+        if !voters().all(|voter| self.counts(voter) && self.health(voter).silent_ms < ALIVE_TIMEOUT_MS) {
+            return None;
+        }
+        let fullest = voters().map(|voter| self.other_voters_in_rack(voter)).max()?;
+        self.promotion(|learner| self.other_voters_in_rack(learner) < fullest)
     }
 
     /// Whether the node is suitable as a voter, regardless of the others.
@@ -141,10 +175,11 @@ impl Planner<'_> {
     }
 
     /// Picks a learner to promote.
-    fn promotion(&self) -> Option<QuorumChange> {
+    fn promotion(&self, is_wanted: impl Fn(NodeId) -> bool) -> Option<QuorumChange> {
         let is_fit = |node: &NodeId| {
             let health = self.health(*node);
             self.counts(*node)
+                && is_wanted(*node)
                 && health.is_caught_up
                 && health.silent_ms < ALIVE_TIMEOUT_MS
                 && LEARNER_ACTIVE_MS <= health.active_ms

@@ -19,6 +19,7 @@ use chronik_metadata::{
 use chronik_types::{ErrorCode, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 use crate::ApiError;
+use crate::ranking::{Preferences, Ranking};
 
 /// The maximum number of partitions that one request may reassign. Each needs at most two commands.
 pub const REASSIGNMENTS_PER_REQUEST_MAX: usize = 40_000;
@@ -112,8 +113,13 @@ impl<'a> RequestedReassignments<'a> {
     ) {
         let started = PartitionImage { wanted, ..begin(state, moving) };
         // If no replica has to catch up and the leader stays, complete the reassignment immediately.
-        let end =
-            complete_reassignment((topic_id, index), &started, (self.min_insync_of)(topic), &self.active);
+        let end = complete_reassignment(
+            &Ranking::new(self.image, &Preferences::default()),
+            (topic_id, index),
+            &started,
+            (self.min_insync_of)(topic),
+            &self.active,
+        );
         if let Some(end) = end.filter(|end| !end.changes_leader) {
             self.commands.extend(end.commands);
         } else if state.replicas != started.replicas || state.moving != started.moving {
@@ -246,6 +252,7 @@ pub struct ReassignmentCompletion {
 /// Completes a partition's reassignment, if it is ready. If the leader is removed, its successor is one of the `active`
 /// brokers.
 pub fn complete_reassignment(
+    ranking: &Ranking<'_>,
     (topic_id, index): (TopicId, PartitionIndex),
     state: &PartitionImage,
     min_insync: usize,
@@ -267,8 +274,10 @@ pub fn complete_reassignment(
     };
     let is_led_by_another = state.leader.is_some_and(|leader| !moving.target.contains(&leader));
     if is_led_by_another {
+        let eligible =
+            isr.iter().copied().filter(|node| active.contains(node) && !state.rebooted.contains(node));
         let next =
-            isr.iter().copied().find(|node| active.contains(node) && !state.rebooted.contains(node))?;
+            *ranking.shortlist(&ranking.image().topic_by_id(topic_id)?.name, state, eligible).first()?;
         let mut command = SetPartitionLeader::new(topic_id, index, Some(next));
         command.partition_epoch = Some(state.partition_epoch.get());
         commands.push(command.into());

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use chronik_metadata::{
-    Command, MetadataImage, PartitionImage, PartitionKey, ReplicaFault, SetPartitionLeader,
-};
+use chronik_metadata::{MetadataImage, PartitionKey, PartitionRef, ReplicaFault, SetPartitionLeader};
 use chronik_types::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use thiserror::Error;
 
 use crate::elections::{any_replica, online_among};
 use crate::log_comparison::{Awaited, Comparison, compares_logs};
+use crate::ranking::{Preferences, Ranking};
+use crate::successors::Failover;
 
 /// The type of a requested election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
-    /// The first replica, if it is in sync.
+    /// The in-sync replica that ranks highest, if it ranks above the leader. Usually that is the first one.
     Preferred,
     /// For a leaderless partition, an in-sync replica, or else the active one with the best log.
     Unclean,
@@ -74,24 +74,26 @@ impl ElectionError {
 /// The elections of one request, planned against one image.
 pub struct RequestedElections<'a> {
     image: &'a MetadataImage,
+    ranking: Ranking<'a>,
     election: ElectionType,
     active: BTreeSet<NodeId>,
     /// A partition that is listed twice gets one election, and both entries succeed.
     planned: BTreeSet<(TopicId, PartitionIndex)>,
-    commands: Vec<Command>,
+    failover: Failover,
     awaits_reports: bool,
 }
 
 impl<'a> RequestedElections<'a> {
     /// Creates an empty plan.
-    pub fn new(image: &'a MetadataImage, election: ElectionType) -> Self {
+    pub fn new(image: &'a MetadataImage, preferences: &'a Preferences, election: ElectionType) -> Self {
         let active = image.active_brokers().map(|broker| broker.id).collect();
         Self {
             image,
+            ranking: Ranking::new(image, preferences),
             election,
+            failover: Failover::new(image, &active),
             active,
             planned: BTreeSet::new(),
-            commands: Vec::new(),
             awaits_reports: false,
         }
     }
@@ -103,12 +105,12 @@ impl<'a> RequestedElections<'a> {
         let state = found
             .partition(index)
             .ok_or_else(|| ElectionError::UnknownPartition { topic: topic.to_owned(), partition: index })?;
-        let (leader, is_unclean) = self.leader_of((found.id, index), state)?;
+        let (leaders, is_unclean) = self.leaders_of((found, index, state))?;
         if self.planned.insert((found.id, index)) {
-            let mut command = SetPartitionLeader::new(found.id, index, Some(leader));
+            let mut command = SetPartitionLeader::new(found.id, index, leaders.first().copied());
             command.partition_epoch = Some(state.partition_epoch.get());
             command.unclean = is_unclean;
-            self.commands.push(command.into());
+            self.failover.push_election(command.into(), &leaders);
         }
         Ok(())
     }
@@ -118,40 +120,46 @@ impl<'a> RequestedElections<'a> {
         self.awaits_reports
     }
 
-    /// The commands to propose.
-    pub fn into_commands(self) -> Vec<Command> {
-        self.commands
+    /// The elections to propose.
+    pub fn into_elections(self) -> Vec<SetPartitionLeader> {
+        self.failover.into_elections()
     }
 
-    /// Returns the new leader, and whether the election is unclean.
-    fn leader_of(
+    /// Returns the equally suitable new leaders, at least one, and whether the election is unclean.
+    fn leaders_of(
         &mut self,
-        (topic_id, index): (TopicId, PartitionIndex),
-        state: &PartitionImage,
-    ) -> Result<(NodeId, bool), ElectionError> {
+        (topic, index, state): PartitionRef<'_>,
+    ) -> Result<(Vec<NodeId>, bool), ElectionError> {
+        let (topic_id, state, ranking) = (topic.id, &**state, &self.ranking);
         let online = online_among(self.image, &self.active, (topic_id, index), state);
         let is_trusted =
             |node: &NodeId| online.contains(node) && (state.is_recovering || !state.rebooted.contains(node));
         let in_sync = |node: &NodeId| is_trusted(node) && state.isr.contains(node);
         let eligible = |node: &NodeId| is_trusted(node) && state.elr.contains(node);
+        let replicas = || state.replicas.iter().copied();
         let clean = || {
-            let mut replicas = state.replicas.iter().copied();
-            replicas.clone().find(in_sync).or_else(|| replicas.find(eligible))
+            let best = |is_clean: &dyn Fn(&NodeId) -> bool| {
+                ranking.shortlist(&topic.name, state, replicas().filter(is_clean)).first().copied()
+            };
+            best(&in_sync).or_else(|| best(&eligible))
         };
         let must_compare = compares_logs(self.image, state)
             && state.leader.is_none()
             && (state.is_recovering || clean().is_none());
         match self.election {
             ElectionType::Preferred if must_compare => Err(ElectionError::PreferredLeaderNotAvailable),
+            // A leaderless partition accepts any clean candidate.
+            ElectionType::Preferred if state.leader.is_none() => {
+                clean().map(|leader| (vec![leader], false)).ok_or(ElectionError::PreferredLeaderNotAvailable)
+            }
             ElectionType::Preferred => {
-                let preferred = state.replicas.first().copied();
-                if state.leader.is_some() && state.leader == preferred {
-                    return Err(ElectionError::NotNeeded);
+                match ranking.above_leader(&topic.name, state, replicas().filter(in_sync)) {
+                    leaders if !leaders.is_empty() => Ok((leaders, false)),
+                    _ if ranking.above_leader(&topic.name, state, replicas()).is_empty() => {
+                        Err(ElectionError::NotNeeded)
+                    }
+                    _ => Err(ElectionError::PreferredLeaderNotAvailable),
                 }
-                // A leaderless partition accepts any clean candidate.
-                let elected =
-                    preferred.filter(in_sync).or_else(|| if state.leader.is_none() { clean() } else { None });
-                elected.map(|leader| (leader, false)).ok_or(ElectionError::PreferredLeaderNotAvailable)
             }
             ElectionType::Unclean => {
                 if state.leader.is_some() {
@@ -164,7 +172,7 @@ impl<'a> RequestedElections<'a> {
                     let member = clean()
                         .map_or_else(|| comparison.rebooted_winner(1), |base| comparison.winner(Some(base)));
                     if let Some(winner) = member.or_else(|| comparison.winner(None)) {
-                        return Ok((winner, Some(winner) != clean()));
+                        return Ok((vec![winner], Some(winner) != clean()));
                     }
                 }
                 // A lost replica starts with an empty log, so it is the last resort.
@@ -176,8 +184,8 @@ impl<'a> RequestedElections<'a> {
                 let lost = || state.replicas.iter().copied().find(is_lost);
                 let any = || any_replica(self.image, state, &online).or_else(lost);
                 clean()
-                    .map(|leader| (leader, false))
-                    .or_else(|| any().map(|leader| (leader, true)))
+                    .map(|leader| (vec![leader], false))
+                    .or_else(|| any().map(|leader| (vec![leader], true)))
                     .ok_or(ElectionError::EligibleLeadersNotAvailable)
             }
         }

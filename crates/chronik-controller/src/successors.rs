@@ -2,24 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_metadata::{Command, CommandKind, MetadataImage, PartitionImage};
-use chronik_types::{MonotonicMs, NodeId};
+use chronik_metadata::{Command, CommandKind, MetadataImage, SetPartitionLeader};
+use chronik_types::NodeId;
 
 use crate::balance::path::{Hop, Search};
-
-/// Narrows the `eligible` replicas, given in replica order, to those that are equally suitable as leader. Brokers that
-/// have just returned rank last. The preferred leader wins a tie, because it would take the partition back anyway.
-pub(crate) fn shortlist(
-    state: &PartitionImage,
-    eligible: impl Iterator<Item = NodeId>,
-    returned: &BTreeMap<NodeId, MonotonicMs>,
-) -> Vec<NodeId> {
-    let rank = |node: &NodeId| (returned.get(node), state.replicas.first() != Some(node));
-    let mut nodes: Vec<NodeId> = eligible.collect();
-    let best = nodes.iter().map(rank).min();
-    nodes.retain(|node| Some(rank(node)) == best);
-    nodes
-}
 
 /// The commands of a failover, whose leaders are not final yet.
 pub(crate) struct Failover {
@@ -78,6 +64,18 @@ impl Failover {
             }
         }
         self.commands
+    }
+
+    /// Like [`Self::into_commands`], if all commands are elections.
+    pub(crate) fn into_elections(self) -> Vec<SetPartitionLeader> {
+        let elections = self.into_commands().into_iter().filter_map(|command| {
+            if let Some(CommandKind::SetPartitionLeader(election)) = command.kind {
+                Some(election)
+            } else {
+                None
+            }
+        });
+        elections.collect()
     }
 
     /// Revises choices until no chain of revisions moves a leadership to a broker with at least two fewer. An early

@@ -9,8 +9,8 @@ use chronik_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
 use crate::api_error::ApiError;
 use crate::configs::{
-    BrokerValues, TopicConfigDef, check_protection_support, check_record_limit_support,
-    check_remote_constraints, check_schema_support, check_table_constraints, check_topic_constraints,
+    BrokerValues, TopicConfigDef, check_config_support, check_protection_support, check_remote_constraints,
+    check_schema_support, check_table_constraints, check_topic_constraints,
 };
 use crate::placement::Placer;
 use crate::roles::{TopicOperation, check, required_configs};
@@ -97,7 +97,7 @@ pub fn plan_topic(
     check_topic_constraints(&configs, &defaults.values)
         .and_then(|()| check_protection_support(image, &configs))
         .and_then(|()| check_schema_support(image, &configs))
-        .and_then(|()| check_record_limit_support(image, &configs))
+        .and_then(|()| check_config_support(image, &configs))
         .and_then(|()| check_table_constraints(image, &wanted.name, &configs, &defaults.values))
         .and_then(|()| check_remote_constraints(image, &wanted.name, &configs, &defaults.values))
         .map_err(|message| ApiError::new(ErrorCode::InvalidConfig, message))?;

@@ -11,16 +11,17 @@
 //! A replica that lacks records withdraws too (ADR 75). Any other member of the ISR is then a better leader, so it does
 //! not wait. It also leaves the ELR, and begins a new leader epoch, in which none of its earlier fetches count.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_metadata::{
-    Command, MetadataImage, PartitionImage, PartitionKey, ReplicaFault, SetPartitionLeader, UpdateIsr,
+    Command, MetadataImage, PartitionKey, PartitionRef, ReplicaFault, SetPartitionLeader, UpdateIsr,
 };
-use chronik_types::{MonotonicMs, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use chronik_types::{NodeId, PartitionEpoch, PartitionIndex, TopicId};
 
 use crate::elections::PARTITIONS_PER_PROPOSAL_MAX;
-use crate::successors::{Failover, shortlist};
+use crate::ranking::{Preferences, Ranking};
+use crate::successors::Failover;
 
 /// A broker that cannot write, or lacks records.
 pub struct Withdrawal<'a> {
@@ -32,8 +33,8 @@ pub struct Withdrawal<'a> {
     pub incomplete: &'a BTreeSet<(TopicId, PartitionIndex)>,
     /// The partitions that it leads and whose records are not all committed.
     pub uncommitted: &'a BTreeSet<(TopicId, PartitionIndex)>,
-    /// The brokers that were just unfenced, and when. They are elected last.
-    pub returned: &'a BTreeMap<NodeId, MonotonicMs>,
+    /// The inputs of the ranking.
+    pub preferences: &'a Preferences,
     /// `min.insync.replicas` of a topic.
     pub min_insync: &'a dyn Fn(&Arc<str>) -> usize,
 }
@@ -44,13 +45,13 @@ impl Withdrawal<'_> {
         let others: BTreeSet<NodeId> =
             image.active_brokers().map(|broker| broker.id).filter(|node| *node != self.node).collect();
         let (mut failover, mut changed_count) = (Failover::new(image, &others), 0);
-        let own = image.broker(self.node);
+        let (own, ranking) = (image.broker(self.node), Ranking::new(image, self.preferences));
         for &(topic_id, index) in self.incomplete {
             let Some(topic) = image.topic_by_id(topic_id) else { continue };
             let Some(state) = topic.partition(index) else { continue };
             let min_insync = (self.min_insync)(&topic.name);
             changed_count +=
-                usize::from(self.leave((topic_id, index), state, &others, min_insync, &mut failover));
+                usize::from(self.leave(&ranking, (topic, index, state), &others, min_insync, &mut failover));
             if changed_count == PARTITIONS_PER_PROPOSAL_MAX {
                 return failover.into_commands();
             }
@@ -65,8 +66,13 @@ impl Withdrawal<'_> {
             for (index, state) in
                 topic.partitions().filter(|(index, state)| state.isr.contains(&self.node) && is_full(*index))
             {
-                changed_count +=
-                    usize::from(self.leave((topic.id, index), state, &others, min_insync, &mut failover));
+                changed_count += usize::from(self.leave(
+                    &ranking,
+                    (topic, index, state),
+                    &others,
+                    min_insync,
+                    &mut failover,
+                ));
                 if changed_count == PARTITIONS_PER_PROPOSAL_MAX {
                     return failover.into_commands();
                 }
@@ -78,12 +84,13 @@ impl Withdrawal<'_> {
     /// Adds the commands for one partition. Returns false if the broker has to stay in its ISR.
     fn leave(
         &self,
-        (topic_id, index): (TopicId, PartitionIndex),
-        state: &PartitionImage,
+        ranking: &Ranking<'_>,
+        (topic, index, state): PartitionRef<'_>,
         others: &BTreeSet<NodeId>,
         min_insync: usize,
         failover: &mut Failover,
     ) -> bool {
+        let topic_id = topic.id;
         let remains = |node: &NodeId| {
             state.isr.contains(node) && others.contains(node) && !state.rebooted.contains(node)
         };
@@ -97,7 +104,7 @@ impl Withdrawal<'_> {
             if must_stay && !is_incomplete {
                 return false;
             }
-            let successors = shortlist(state, isr.iter().copied(), self.returned);
+            let successors = ranking.shortlist(&topic.name, state, isr.iter().copied());
             let Some(successor) = successors.first() else { return false };
             let mut election = SetPartitionLeader::new(topic_id, index, Some(*successor));
             election.partition_epoch = Some(epoch.get());
@@ -120,22 +127,11 @@ impl Withdrawal<'_> {
     }
 }
 
-/// The voter that should lead the metadata log instead of `node`, whose disk has failed.
-///
-/// The metadata does not say which other disks are full, but those brokers have left most ISRs. So it is the active
-/// voter that is in the most ISRs, if that is more than `node` is in. Brokers that are all full do not pass the role
-/// around.
-pub fn controller_successor(image: &MetadataImage, node: NodeId, voters: &[NodeId]) -> Option<NodeId> {
-    let isr_count = |node: &NodeId| image.node_counts(*node).replicated_in_sync;
-    let candidates = image.active_brokers().map(|broker| broker.id).filter(|node| voters.contains(node));
-    candidates.max_by_key(isr_count).filter(|best| isr_count(&node) < isr_count(best))
-}
-
 #[cfg(test)]
 mod tests {
     use chronik_metadata::{
         AssignPartition, CommandBatch, CreateTopic, Endpoint, FenceBroker, InMemoryMetadata,
-        MetadataLog as _, RegisterBroker, UnfenceBroker,
+        MetadataLog as _, PartitionImage, RegisterBroker, UnfenceBroker,
     };
 
     use super::*;
@@ -181,7 +177,7 @@ mod tests {
                 incomplete: &BTreeSet::new(),
                 node: NodeId(node),
                 uncommitted: &uncommitted.iter().map(|index| (TOPIC, PartitionIndex(*index))).collect(),
-                returned: &BTreeMap::new(),
+                preferences: &Preferences::default(),
                 min_insync: &|_| min_insync,
             };
             self.apply(withdrawal.commands(&self.0.image()));
@@ -195,7 +191,10 @@ mod tests {
         }
 
         fn successor_of(&self, node: i32) -> Option<i32> {
-            controller_successor(&self.0.image(), NodeId(node), &VOTERS).map(NodeId::get)
+            let (image, preferences) = (self.0.image(), Preferences::default());
+            Ranking::new(&image, &preferences)
+                .controller_successor(NodeId(node), true, &VOTERS)
+                .map(NodeId::get)
         }
     }
 
@@ -203,7 +202,7 @@ mod tests {
     fn a_full_broker_leaves_every_partition_that_has_another_in_sync_replica() {
         let world = World::new(&[&[1, 2, 3], &[2, 3, 1], &[1, 3], &[1]]);
         assert_eq!(world.withdraw(1, 2, &[]), [vec![2, 3], vec![2, 3], vec![3], vec![1]]);
-        assert_eq!((world.successor_of(1), world.successor_of(3)), (Some(3), None));
+        assert_eq!((world.successor_of(1), world.successor_of(3)), (Some(2), None));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_controller::balance::{BalanceInput, NodeReports};
-use chronik_controller::{BrokerChanges, Placer, TopicRules, Withdrawal, elections};
+use chronik_controller::{BrokerChanges, Placer, Preferences, TopicRules, Withdrawal, elections};
 use chronik_metadata::{
     BatchOutcome, Command, CommandBatch, CreateTopic, Endpoint, MetadataImage, RegisterBroker, UnfenceBroker,
 };
@@ -72,7 +72,7 @@ fn gains(image: &MetadataImage, node: NodeId) -> [Vec<usize>; 3] {
             is_total: true,
             incomplete: &BTreeSet::new(),
             uncommitted: &BTreeSet::new(),
-            returned: &BTreeMap::new(),
+            preferences: &Preferences::default(),
             min_insync: &|_| 1,
         }
         .commands(image),
@@ -252,15 +252,39 @@ mod directories {
             ));
             assert_eq!(states(&elect(&report(&image, None))), [(Some(1), vec![1])]);
 
-            let mut requested = RequestedElections::new(&image, ElectionType::Unclean);
+            let preferences = Preferences::default();
+            let mut requested = RequestedElections::new(&image, &preferences, ElectionType::Unclean);
             let outcome = requested.elect(&image.topics().next().unwrap().name, key.index);
             if fault == ReplicaFault::Offline {
                 assert_eq!(outcome, Err(ElectionError::EligibleLeadersNotAvailable));
             } else {
-                let image = apply(&image, requested.into_commands());
+                let image =
+                    apply(&image, requested.into_elections().into_iter().map(Command::from).collect());
                 assert_eq!(states(&image), [(Some(1), vec![1])]);
                 assert!(!image.is_replica_offline(NodeId(1), key.topic_id, key.index));
             }
         }
     }
+}
+
+#[test]
+fn main_topics_of_services_that_each_create_three_topics_get_different_leaders() {
+    let image = with_placed(cluster(0), &[(1, 3); 81]);
+    let mut topics: Vec<_> = image.topics().collect();
+    topics.sort_by_key(|topic| topic.id);
+    let leaders =
+        topics.iter().step_by(3).flat_map(|topic| topic.partitions()).map(|(_, state)| state.leader);
+    assert_eq!(leaders.collect::<BTreeSet<_>>().len(), 9);
+    assert!(nodes().all(|node| image.node_counts(node).leaders == 9));
+}
+
+#[test]
+fn four_such_services_spread_over_three_brokers_that_have_an_internal_topic() {
+    let fenced = (4..=9).map(|node| chronik_metadata::FenceBroker::new(NodeId(node), None).into());
+    let image = with_placed(apply(&cluster(0), fenced.collect()), &[(1, 3); 13]);
+    let mut topics: Vec<_> = image.topics().collect();
+    topics.sort_by_key(|topic| topic.id);
+    let leaders =
+        topics[1..].iter().step_by(3).flat_map(|topic| topic.partitions()).map(|(_, state)| state.leader);
+    assert_eq!(leaders.collect::<BTreeSet<_>>().len(), 3);
 }

@@ -34,7 +34,7 @@ pub use error::{ApplyError, CommandError};
 pub use image::MetadataImage;
 pub use in_memory::InMemoryMetadata;
 pub use indexes::{NodeCounts, PartitionRef};
-pub use liveness::{LivenessChange, LivenessListener};
+pub use liveness::{LivenessChange, LivenessListener, PathDelay, PathReports, UNREACHABLE_MS};
 pub use log::{
     Applied, BarrierDone, MetadataListener, MetadataLog, ProposalDone, ProposeError, QuorumState,
     ReplicaState,

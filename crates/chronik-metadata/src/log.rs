@@ -7,8 +7,8 @@ use chronik_types::{ErrorCode, LogIndex, MonotonicMs, NodeId, Term};
 use thiserror::Error;
 
 use crate::{
-    ApplyError, CommandBatch, CommandError, CommandOutput, Delta, MetadataImage, QuorumChange,
-    QuorumChangeDone,
+    ApplyError, CommandBatch, CommandError, CommandOutput, Delta, MetadataImage, PathDelay, PathReports,
+    QuorumChange, QuorumChangeDone,
 };
 
 /// Called once with a proposal's result, after the new image is visible and the listener has run. It runs on the
@@ -60,6 +60,17 @@ pub trait MetadataLog: Send + Sync {
     /// is fenced, within the session timeout.
     fn unheard_brokers(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
+    }
+
+    /// Sends this broker's delays to the leader, without retries. Nodes understand that from
+    /// [`STANDING_FORMAT`](crate::STANDING_FORMAT) on.
+    fn report_paths(&self, delays: Vec<PathDelay>) {
+        drop(delays);
+    }
+
+    /// On the leader, the delays that the brokers have reported.
+    fn path_reports(&self) -> PathReports {
+        PathReports::new()
     }
 
     /// The newest image that this node has applied.

@@ -151,6 +151,8 @@ api_keys! {
         ListSetAside = 32012;
         ReadSetAside = 32013;
         DiscardSetAside = 32014;
+        DescribeStandings = 32015;
+        AlterStanding = 32016;
     }
 }
 

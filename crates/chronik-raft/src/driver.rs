@@ -15,7 +15,7 @@ use bytes::Bytes;
 use chronik_disk::Disk;
 use chronik_metadata::{
     BarrierDone, CommandBatch, Delta, LivenessListener, MetadataImage, MetadataListener, MetadataLog,
-    ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState,
+    PathDelay, PathReports, ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState,
 };
 use chronik_types::{DiskId, MonotonicMs, NodeId, Term, TopicId};
 use parking_lot::{Condvar, Mutex};
@@ -63,6 +63,7 @@ enum Event {
     PeerGone { peer: NodeId },
     BrokerIncarnation { incarnation: u128 },
     ChangeQuorum { term: Term, change: QuorumChange, done: QuorumChangeDone },
+    ReportPaths { delays: Vec<PathDelay> },
 }
 
 impl Event {
@@ -79,7 +80,8 @@ impl Event {
             | Self::Campaign
             | Self::TransferLeadership { .. }
             | Self::PeerGone { .. }
-            | Self::BrokerIncarnation { .. } => {}
+            | Self::BrokerIncarnation { .. }
+            | Self::ReportPaths { .. } => {}
         }
     }
 }
@@ -102,6 +104,7 @@ struct Shared {
     /// See [`RaftNode::contact_until`].
     contact_until: AtomicU64,
     unheard_brokers: Mutex<BTreeSet<NodeId>>,
+    path_reports: Mutex<PathReports>,
     inbox: Mutex<Inbox>,
     arrived: Condvar,
 }
@@ -178,6 +181,7 @@ impl RaftDriver {
             alone: AtomicBool::new(false),
             contact_until: AtomicU64::new(0),
             unheard_brokers: Mutex::default(),
+            path_reports: Mutex::default(),
             inbox: Mutex::new(Inbox::default()),
             arrived: Condvar::new(),
         });
@@ -259,10 +263,15 @@ impl RaftDriver {
                 Event::PeerGone { peer } => self.node.peer_gone(peer),
                 Event::BrokerIncarnation { incarnation } => self.node.set_broker_incarnation(incarnation),
                 Event::ChangeQuorum { term, change, done } => self.node.change_quorum(term, change, done),
+                Event::ReportPaths { delays } => self.node.report_paths(now, delays),
             }
         }
         self.node.advance(now)?;
         *self.shared.unheard_brokers.lock() = self.node.unheard_brokers();
+        let reports = self.node.take_path_reports();
+        if !reports.is_empty() {
+            self.shared.path_reports.lock().extend(reports);
+        }
         self.report_liveness(now);
         let quorum = self.node.quorum();
         if **self.shared.quorum.load() != quorum {
@@ -549,6 +558,14 @@ impl MetadataLog for RaftHandle {
 
     fn unheard_brokers(&self) -> BTreeSet<NodeId> {
         self.shared.unheard_brokers.lock().clone()
+    }
+
+    fn report_paths(&self, delays: Vec<PathDelay>) {
+        self.put(Event::ReportPaths { delays });
+    }
+
+    fn path_reports(&self) -> PathReports {
+        self.shared.path_reports.lock().clone()
     }
 
     fn contact_until(&self) -> MonotonicMs {

@@ -6,6 +6,8 @@
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::arithmetic_side_effects))]
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_metadata::PathDelay;
+use chronik_types::NodeId;
 use raft::eraftpb::Message;
 
 use crate::wire::{self, MESSAGE_VERSION, Reader, WireError};
@@ -18,6 +20,7 @@ const KIND_HEARTBEAT: u8 = 68;
 const KIND_REJOIN: u8 = 69;
 const KIND_REJOIN_REPLY: u8 = 70;
 const KIND_KNOWN_FORMAT: u8 = 71;
+const KIND_PATHS: u8 = 72;
 
 /// The maximum length of the reason in a leader's rejection.
 const REASON_BYTES_MAX: usize = 1024;
@@ -51,6 +54,8 @@ pub(crate) enum Body {
     RejoinReply { incarnation: u64, committed: u64 },
     /// The newest metadata format that this broker supports. Only releases 2 and 3 send it and act on it.
     KnownFormat { broker_epoch: i64, format_version: u32 },
+    /// How long this broker waits for the others.
+    Paths(Vec<PathDelay>),
 }
 
 /// How the leader handled a forwarded proposal.
@@ -124,6 +129,15 @@ impl Frame {
                 out.put_i64(*broker_epoch);
                 out.put_u32(*format_version);
             }
+            Body::Paths(delays) => {
+                self.put_head(&mut out, KIND_PATHS);
+                out.put_u64(delays.len() as u64);
+                for delay in delays {
+                    out.put_i32(delay.to.get());
+                    out.put_u32(delay.probe_ms);
+                    out.put_u32(delay.replication_ms);
+                }
+            }
         }
         out.freeze()
     }
@@ -136,7 +150,7 @@ impl Frame {
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, WireError> {
-        if bytes.get(1).is_none_or(|kind| *kind < KIND_FORWARD || KIND_KNOWN_FORMAT < *kind) {
+        if bytes.get(1).is_none_or(|kind| *kind < KIND_FORWARD || KIND_PATHS < *kind) {
             return wire::decode_message(bytes).map(Self::raft);
         }
         let mut reader = wire::open_message(bytes)?;
@@ -158,6 +172,9 @@ impl Frame {
             KIND_KNOWN_FORMAT => {
                 Body::KnownFormat { broker_epoch: reader.u64()?.cast_signed(), format_version: reader.u32()? }
             }
+            KIND_PATHS => {
+                Body::Paths((0..reader.u64()?).map(|_| delay(&mut reader)).collect::<Result<_, _>>()?)
+            }
             _ => Body::Heartbeat {
                 broker_epoch: reader.u64()?.cast_signed(),
                 incarnation: reader.u128()?,
@@ -167,6 +184,14 @@ impl Frame {
         reader.end()?;
         Ok(Self { to, from, body })
     }
+}
+
+fn delay(reader: &mut Reader) -> Result<PathDelay, WireError> {
+    Ok(PathDelay {
+        to: NodeId(reader.u32()?.cast_signed()),
+        probe_ms: reader.u32()?,
+        replication_ms: reader.u32()?,
+    })
 }
 
 fn status(reader: &mut Reader) -> Result<ForwardStatus, WireError> {
@@ -205,6 +230,7 @@ mod tests {
         bodies.push(Body::Rejoin { incarnation: 5, last_index: 1 });
         bodies.push(Body::RejoinReply { incarnation: 5, committed: 800 });
         bodies.push(Body::KnownFormat { broker_epoch: 70, format_version: 2 });
+        bodies.push(Body::Paths(vec![PathDelay { to: NodeId(3), probe_ms: u32::MAX, replication_ms: 7 }]));
         let mut found: Vec<Frame> = bodies.into_iter().map(|body| Frame { to: 1, from: 2, body }).collect();
         let mut message = Message { to: 1, from: 2, term: 4, ..Message::default() };
         message.set_msg_type(MessageType::MsgHeartbeat);

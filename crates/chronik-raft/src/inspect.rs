@@ -46,7 +46,7 @@ pub enum MessageKind {
     Barrier,
     /// The leader's reply, with the commit index.
     BarrierReply,
-    /// A broker's heartbeat to the leader.
+    /// A broker's heartbeat to the leader, or the delays that it reports.
     BrokerHeartbeat,
     /// A rejoin request from a node that has lost entries that it had acknowledged.
     Lost,
@@ -83,7 +83,7 @@ pub fn summarize_message(bytes: Bytes) -> Result<MessageSummary, WireError> {
         Body::ForwardReply { .. } => MessageKind::ForwardReply,
         Body::Barrier { .. } => MessageKind::Barrier,
         Body::BarrierReply { .. } => MessageKind::BarrierReply,
-        Body::Heartbeat { .. } => MessageKind::BrokerHeartbeat,
+        Body::Heartbeat { .. } | Body::Paths(_) => MessageKind::BrokerHeartbeat,
         Body::Rejoin { .. } => MessageKind::Lost,
         Body::RejoinReply { .. } => MessageKind::TakenBack,
         Body::KnownFormat { .. } => MessageKind::KnownFormat,

@@ -8,6 +8,8 @@
 //! producers' `acks`. So every record that consumers could read survives the loss of `min.insync.replicas` − 1
 //! replicas.
 
+mod health;
+
 use std::collections::BTreeMap;
 
 use chronik_types::{BrokerEpoch, LeaderEpoch, MonotonicMs, NodeId, Offset, PartitionEpoch};
@@ -46,6 +48,12 @@ pub struct LeaderSettings {
 pub trait Membership {
     /// The epoch of a broker that is registered, unfenced and not shutting down. `None` for any other broker (KIP-841).
     fn live_epoch(&self, node: NodeId) -> Option<BrokerEpoch>;
+
+    /// Whether a broker is degraded, so that it is in the ISR only if the ISR needs it.
+    fn is_degraded(&self, node: NodeId) -> bool {
+        let _: NodeId = node;
+        false
+    }
 }
 
 impl<F: Fn(NodeId) -> Option<BrokerEpoch>> Membership for F {
@@ -81,6 +89,8 @@ pub enum IsrCause {
     EnoughInSync,
     /// These replicas have not caught up for longer than `replica.lag.time.max.ms`.
     Lagging(Vec<NodeId>),
+    /// These replicas are degraded or have stopped fetching, and the ISR can spare them.
+    Impaired(Vec<NodeId>),
     /// The leader has recovered from an unclean election and continues with its own log.
     Recovered,
 }
@@ -138,6 +148,7 @@ struct Progress {
     /// at this time, however much has been appended since.
     fetched_at: MonotonicMs,
     leader_end_at_last_fetch: Offset,
+    health: health::FollowerHealth,
 }
 
 impl Progress {
@@ -152,6 +163,7 @@ impl Progress {
             caught_up_at: is_in_sync.then_some(now),
             fetched_at: now,
             leader_end_at_last_fetch: Offset(i64::MAX),
+            health: health::FollowerHealth::default(),
         }
     }
 
@@ -209,6 +221,7 @@ impl Leader {
             .map(|replica| {
                 let mut progress = Progress::new(now, term.isr.contains(replica));
                 progress.live_epoch = membership.live_epoch(*replica);
+                progress.health.is_degraded = membership.is_degraded(*replica);
                 (*replica, progress)
             })
             .collect();
@@ -360,6 +373,7 @@ impl Leader {
                 progress.leader_end_at_last_fetch = Offset(i64::MAX);
             }
             progress.live_epoch = live_epoch;
+            progress.health.is_degraded = membership.is_degraded(*node);
         }
         self.advance_high_watermark(now)
     }
@@ -367,6 +381,10 @@ impl Leader {
     /// Handles an append to the leader's log. If the topic requires a sync, call this after the sync.
     pub fn on_append(&mut self, now: MonotonicMs, log_end_offset: Offset) -> Effects {
         self.log_end_offset = self.log_end_offset.max(log_end_offset);
+        for progress in self.followers.values_mut().filter(|it| it.log_end_offset < Some(self.log_end_offset))
+        {
+            progress.health.on_append(now, self.log_end_offset);
+        }
         self.advance_high_watermark(now)
     }
 
@@ -397,6 +415,7 @@ impl Leader {
         progress.log_start_offset = Some(fetch.log_start_offset);
         progress.broker_epoch = fetch.broker_epoch;
         progress.fetched_at = now;
+        progress.health.on_fetch(now, fetch.fetch_offset);
         progress.leader_end_at_last_fetch = leader_end;
         // A follower truncates at its hole only outside the ISR.
         let is_at_hole = crate::follower::decode_hole_end(fetch.log_start_offset).is_some();
@@ -424,6 +443,7 @@ impl Leader {
         self.pending.is_some()
             || self.is_recovering
             || self.isr.iter().any(is_behind)
+            || self.has_spare_degraded_member()
             || self.has_enough_in_sync()
                 && (self.high_watermark < self.log_end_offset || !self.elr.is_empty())
     }
@@ -504,6 +524,7 @@ impl Leader {
     fn may_join_isr(&self, node: NodeId) -> bool {
         self.followers.get(&node).is_some_and(|progress| {
             progress.is_eligible()
+                && !self.keeps_out(progress)
                 && progress
                     .log_end_offset
                     .is_some_and(|end| end >= self.high_watermark && end >= self.epoch_start_offset)
@@ -578,6 +599,7 @@ impl Leader {
                 // Wait for a replica that is about to join the ISR. Otherwise it could never catch up with a busy
                 // leader.
                 let is_close = progress.is_eligible()
+                    && !self.keeps_out(progress)
                     && (progress.log_end_offset == Some(self.log_end_offset)
                         || progress.caught_up_at.is_some_and(|at| now.since_ms(at) <= lag_ms_max));
                 is_member || is_close

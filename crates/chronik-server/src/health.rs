@@ -248,7 +248,9 @@ fn unready_reason(node: &NodeSources) -> Option<(&'static str, String)> {
         DiskState::Full | DiskState::Healthy => {}
     }
     let quorum = node.metadata.quorum();
-    if quorum.leader.is_none() {
+    // A learner never forgets its leader, so only the lease shows that it is cut off.
+    let is_cut_off = quorum.leader.is_none() || node.metadata.contact_until() != MonotonicMs(0);
+    if is_cut_off && !node.broker.serves_partitions() {
         let message = "no controller is known: a majority of the voters is unreachable";
         return Some((NO_CONTROLLER, message.to_owned()));
     }

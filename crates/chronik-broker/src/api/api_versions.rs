@@ -119,7 +119,8 @@ fn add_features(
         1,
     ));
     let set_aside = admin.and(Some(("chronik.set.aside.version", 1, 1, 1)));
-    let own = [links, registry, admin, tables, set_aside, Some(format_feature(image))];
+    let standings = admin.and(Some(("chronik.standing.version", 1, 1, 1)));
+    let own = [links, registry, admin, tables, set_aside, standings, Some(format_feature(image))];
     for (name, min_version, max_version, level) in adjustable.chain(fixed).chain(own.into_iter().flatten()) {
         if 0 < min_version || LEVEL_ZERO_FROM <= context.version() {
             let name = name.to_owned();

@@ -50,7 +50,7 @@ impl Api for DeleteGroups {
             .partition(|group_id| permissions.authorize(Operation::Delete, AclResource::group(group_id)));
         let denied = rejected(denied, ErrorCode::GroupAuthorizationFailed);
         for group_id in allowed {
-            let shard = broker.groups.shard_of(context.now, &group_id);
+            let shard = broker.groups.leased_shard_of(context.now, &group_id);
             let position = *positions.entry(Arc::as_ptr(&shard).addr()).or_insert(requests.len());
             match requests.get_mut(position) {
                 Some(known) => known.group_ids.push(group_id),

@@ -102,7 +102,7 @@ fn list(
             .map(|topic| (topic.topic_name.clone(), topic.partitions.clone(), is_allowed(&topic.topic_name)))
             .collect()
     } else {
-        let shard = broker.groups.shard_of(now, &requested.group_id);
+        let shard = broker.groups.leased_shard_of(now, &requested.group_id);
         let all = shard.read(now, |coordinator| coordinator.share_group_partitions(&requested.group_id));
         let all = all.map_err(|error| (error, error.name()))?.into_iter();
         all.filter_map(|(topic_id, indexes)| Some((known.name_of(topic_id)?.to_string(), indexes, true)))

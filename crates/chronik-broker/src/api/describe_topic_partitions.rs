@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_controller::{is_internal_topic, is_listed_topic};
-use chronik_metadata::{MetadataImage, PartitionImage, TopicImage};
+use chronik_metadata::{MetadataImage, PartitionImage, PartitionKey, TopicImage};
 use chronik_protocol::messages::describe_topic_partitions_request::Cursor;
 use chronik_protocol::messages::describe_topic_partitions_response::{
     Cursor as NextCursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -145,8 +145,9 @@ impl Page<'_> {
             registered.is_some_and(|found| is_reachable(found, self.connection)) && is_in_sight(&node)
         };
         let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_in_sight).collect();
-        // As in `Metadata`, a broker that may have been deposed does not report itself as leader (ADR 13).
-        let leader = self.broker.cluster.known_leader(partition).filter(|leader| is_live(*leader));
+        // Admin tools get no redirect from a broker that may have been deposed (ADR 98).
+        let leader = self.broker.partitions.leader_for_clients(PartitionKey { topic_id, index }, partition);
+        let leader = leader.filter(|leader| Some(*leader) == partition.leader && is_live(*leader));
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
         DescribeTopicPartitionsResponsePartition {
             error_code: ErrorCode::None.code(),

@@ -11,9 +11,9 @@ mod preferred;
 use std::sync::Arc;
 
 use chronik_controller::{
-    ApiError, ElectionError, ElectionType, REPORT_WAIT_MS, RequestedElections, is_listed_topic,
+    ApiError, ElectionError, ElectionType, Preferences, REPORT_WAIT_MS, RequestedElections, is_listed_topic,
 };
-use chronik_metadata::{Command, MetadataImage, ProposeError};
+use chronik_metadata::{Command, MetadataImage, ProposeError, SetPartitionLeader};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -98,7 +98,17 @@ impl Api for ElectLeaders {
             Ok(image) if election == ElectionType::Preferred => {
                 preferred::elect(&broker_then, image, wanted, done);
             }
-            Ok(image) => elect_unclean(&broker_then.cluster, &image, wanted.map(Arc::from), wait_until, done),
+            Ok(image) => {
+                let preferences = broker_then.controller.preferences();
+                elect_unclean(
+                    &broker_then.cluster,
+                    &image,
+                    preferences,
+                    wanted.map(Arc::from),
+                    wait_until,
+                    done,
+                );
+            }
             Err(error) => done(Err(ApiError::from(&error))),
         });
         outcomes.wait(timeout_ms);
@@ -108,19 +118,23 @@ impl Api for ElectLeaders {
 fn elect_unclean(
     cluster: &Arc<Cluster>,
     image: &MetadataImage,
+    preferences: Preferences,
     wanted: Option<Arc<[TopicPartitions]>>,
     wait_until: MonotonicMs,
     done: Done,
 ) {
-    let (now, named) = (cluster.clock.now().monotonic, wanted.clone());
+    let (now, named, preferred) = (cluster.clock.now().monotonic, wanted.clone(), preferences.clone());
     // The outcome is `None` while reports are awaited.
     let plan = move |image: &MetadataImage, _is_last| {
-        let (results, elections) = plan(image, ElectionType::Unclean, named.as_deref());
+        let (results, elections) = plan(image, &preferred, ElectionType::Unclean, named.as_deref());
         if now < wait_until && elections.awaits_reports() {
             return Planned { commands: Vec::new(), outcome: None };
         }
         match limited(elections) {
-            Ok(commands) => Planned { commands, outcome: Some(Ok(results)) },
+            Ok(elections) => Planned {
+                commands: elections.into_iter().map(Command::from).collect(),
+                outcome: Some(Ok(results)),
+            },
             Err(error) => Planned { commands: Vec::new(), outcome: Some(Err(error)) },
         }
     };
@@ -131,7 +145,7 @@ fn elect_unclean(
             let weak = Arc::downgrade(&proposer);
             proposer.timers.run_at(now.plus_ms(REPORT_CHECK_MS), move |_| {
                 if let Some(cluster) = weak.upgrade().filter(|cluster| !cluster.is_stopping()) {
-                    elect_unclean(&cluster, &cluster.metadata.image(), wanted, wait_until, done);
+                    elect_unclean(&cluster, &cluster.metadata.image(), preferences, wanted, wait_until, done);
                 }
             });
         }
@@ -140,9 +154,9 @@ fn elect_unclean(
     cluster.propose_planned(None, image, Box::new(plan), Box::new(elected));
 }
 
-/// Returns the commands of the elections, unless they are too many for one request.
-fn limited(elections: RequestedElections<'_>) -> Result<Vec<Command>, ApiError> {
-    let commands = elections.into_commands();
+/// Returns the elections, unless they are too many for one request.
+fn limited(elections: RequestedElections<'_>) -> Result<Vec<SetPartitionLeader>, ApiError> {
+    let commands = elections.into_elections();
     if ELECTIONS_PER_REQUEST_MAX < commands.len() {
         let message = format!("More than {ELECTIONS_PER_REQUEST_MAX} elections in one request.");
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));
@@ -154,10 +168,11 @@ fn limited(elections: RequestedElections<'_>) -> Result<Vec<Command>, ApiError> 
 /// need no election are omitted.
 fn plan<'a>(
     image: &'a MetadataImage,
+    preferences: &'a Preferences,
     election: ElectionType,
     wanted: Option<&[TopicPartitions]>,
 ) -> (Vec<ReplicaElectionResult>, RequestedElections<'a>) {
-    let mut orders = RequestedElections::new(image, election);
+    let mut orders = RequestedElections::new(image, preferences, election);
     let mut results = Vec::new();
     if let Some(wanted) = wanted {
         for topic in wanted {

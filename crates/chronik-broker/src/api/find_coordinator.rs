@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use chronik_controller::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use chronik_coordinator::{GroupType, partition_for};
+use chronik_metadata::PartitionKey;
 use chronik_protocol::messages::find_coordinator_response::Coordinator;
 use chronik_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use chronik_security::Resource as AclResource;
@@ -149,8 +150,14 @@ fn coordinator(
     let image = broker.cluster.metadata.image();
     let topic = image.topic(topic)?;
     let partition_count = i32::try_from(topic.partition_count()).ok()?;
-    let partition = topic.partition(PartitionIndex(partition_for(key, partition_count)?))?;
-    let leader = image.broker(broker.cluster.known_leader(partition)?).filter(|leader| !leader.fenced)?;
+    let index = PartitionIndex(partition_for(key, partition_count)?);
+    let state = topic.partition(index)?;
+    let leader = broker.partitions.leader_for_clients(PartitionKey { topic_id: topic.id, index }, state)?;
+    // The other coordinators need the quorum lease.
+    if &*topic.name != OFFSETS_TOPIC && Some(leader) == state.leader {
+        broker.cluster.known_leader(state)?;
+    }
+    let leader = image.broker(leader).filter(|leader| !leader.fenced)?;
     let (host, port) = broker.cluster.endpoint_for(leader, &context.connection)?;
     Some((leader.id.get(), host, port))
 }

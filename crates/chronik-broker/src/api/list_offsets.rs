@@ -24,7 +24,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::partition::Partition;
-use crate::replication::{COMPACTED_OFFSET, metadata_stamp};
+use crate::replication::{COMPACTED_OFFSET, ConfirmedEpochs, metadata_stamp};
 
 /// The replica id of a consumer.
 const CONSUMER: i32 = -1;
@@ -39,7 +39,8 @@ const READ_COMMITTED: i8 = 1;
 
 /// The sender's replica id and isolation level, which bound the offsets that it may see.
 #[derive(Clone, Copy, Debug)]
-struct Requester {
+struct Requester<'a> {
+    confirmed: &'a ConfirmedEpochs,
     replica_id: i32,
     read_committed: bool,
 }
@@ -92,51 +93,77 @@ impl Api for ListOffsets {
         Some(RequiredAcl { operation: Operation::Describe, resource: Resource::Topic });
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: ListOffsetsRequest) {
-        let version = context.version();
-        let requester = Requester {
-            replica_id: request.replica_id,
-            read_committed: request.isolation_level == READ_COMMITTED,
+        let request = Arc::new(request);
+        let (responding, named) = (Arc::clone(broker), Arc::clone(&request));
+        let partitions = || {
+            let all = named
+                .topics
+                .iter()
+                .flat_map(|topic| topic.partitions.iter().map(|it| (&topic.name, it.partition_index)));
+            let all = all.filter(|_| named.replica_id != DEBUGGING);
+            all.filter_map(|(name, index)| broker.partitions.open_partition(name, index)).collect()
         };
-        let mut counts = BTreeMap::<&str, BTreeMap<i32, usize>>::new();
-        for topic in &request.topics {
-            let counts = counts.entry(&topic.name).or_default();
-            for partition in &topic.partitions {
-                *counts.entry(partition.partition_index).or_default() += 1;
-            }
+        broker
+            .confirmations
+            .confirm(partitions, move |confirmed| respond(&responding, context, &request, &confirmed));
+    }
+}
+
+fn respond(
+    broker: &Arc<Broker>,
+    context: RequestContext,
+    request: &ListOffsetsRequest,
+    confirmed: &ConfirmedEpochs,
+) {
+    let version = context.version();
+    let requester = Requester {
+        confirmed,
+        replica_id: request.replica_id,
+        read_committed: request.isolation_level == READ_COMMITTED,
+    };
+    let mut counts = BTreeMap::<&str, BTreeMap<i32, usize>>::new();
+    for topic in &request.topics {
+        let counts = counts.entry(&topic.name).or_default();
+        for partition in &topic.partitions {
+            *counts.entry(partition.partition_index).or_default() += 1;
         }
-        let mut topics = Vec::with_capacity(request.topics.len());
-        let mut remote_lookups = Vec::new();
-        let permissions = broker.access_control.permissions(&context);
-        for topic in &request.topics {
-            let is_allowed = permissions.authorize(Operation::Describe, AclResource::topic(&topic.name));
-            let image = broker.cluster.metadata.image();
-            let (counts, known) = (counts.entry(&topic.name).or_default(), image.topic(&topic.name));
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for partition in &topic.partitions {
-                // A duplicate partition gets a single result, with an error.
-                let lookup = match counts.remove(&partition.partition_index) {
-                    None => continue,
-                    Some(_) if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
-                    Some(1) => find(broker, &image, requester, known, partition, version),
-                    Some(_) => Err(ErrorCode::InvalidRequest),
-                };
-                let found = lookup.and_then(|lookup| match lookup {
-                    Lookup::Done(found) => Ok(found),
-                    Lookup::Remote(lookup) => {
-                        remote_lookups.push(((topics.len(), partitions.len()), lookup));
-                        Err(ErrorCode::RequestTimedOut)
-                    }
-                });
-                partitions.push(response(partition.partition_index, found, version));
-            }
-            topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
+    }
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut remote_lookups = Vec::new();
+    let permissions = broker.access_control.permissions(&context);
+    // A leader confirms its epoch with this request, and may have only the ACL that replication needs.
+    let may_see_all =
+        request.replica_id == DEBUGGING && permissions.allows(Operation::ClusterAction, AclResource::CLUSTER);
+    for topic in &request.topics {
+        let is_allowed =
+            may_see_all || permissions.authorize(Operation::Describe, AclResource::topic(&topic.name));
+        let image = broker.cluster.metadata.image();
+        let (counts, known) = (counts.entry(&topic.name).or_default(), image.topic(&topic.name));
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition in &topic.partitions {
+            // A duplicate partition gets a single result, with an error.
+            let lookup = match counts.remove(&partition.partition_index) {
+                None => continue,
+                Some(_) if !is_allowed => Err(ErrorCode::TopicAuthorizationFailed),
+                Some(1) => find(broker, &image, requester, known, partition, version),
+                Some(_) => Err(ErrorCode::InvalidRequest),
+            };
+            let found = lookup.and_then(|lookup| match lookup {
+                Lookup::Done(found) => Ok(found),
+                Lookup::Remote(lookup) => {
+                    remote_lookups.push(((topics.len(), partitions.len()), lookup));
+                    Err(ErrorCode::RequestTimedOut)
+                }
+            });
+            partitions.push(response(partition.partition_index, found, version));
         }
-        drop(permissions);
-        if remote_lookups.is_empty() {
-            context.reply(&ListOffsetsResponse { topics, ..Default::default() });
-        } else {
-            tiered::respond_later(broker, context, request.timeout_ms, topics, remote_lookups);
-        }
+        topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
+    }
+    drop(permissions);
+    if remote_lookups.is_empty() {
+        context.reply(&ListOffsetsResponse { topics, ..Default::default() });
+    } else {
+        tiered::respond_later(broker, context, request.timeout_ms, topics, remote_lookups);
     }
 }
 
@@ -192,7 +219,7 @@ fn response(index: i32, found: Found, version: i16) -> ListOffsetsPartitionRespo
 fn find(
     broker: &Broker,
     image: &MetadataImage,
-    requester: Requester,
+    requester: Requester<'_>,
     topic: Option<&Arc<TopicImage>>,
     wanted: &ListOffsetsPartition,
     version: i16,
@@ -210,7 +237,9 @@ fn find(
     }
     let partition = broker.partitions.partition_of(topic, PartitionIndex(wanted.partition_index))?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
-    if let Some(error) = partition.check_leader().err().filter(|_| requester.replica_id != DEBUGGING) {
+    if let Some(error) =
+        requester.confirmed.check_leader(&partition).err().filter(|_| requester.replica_id != DEBUGGING)
+    {
         // Tools need these two before they delete the records that the partition waits for.
         let offset = match (broker.remote.offsets_if_stalled(&partition), spec) {
             (Some(offsets), OffsetSpec::Earliest) => offsets.start,

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_controller::{TopicOperation, allows, is_internal_topic, is_listed_topic};
-use chronik_metadata::{MetadataImage, TopicImage};
+use chronik_metadata::{MetadataImage, PartitionKey, TopicImage};
 use chronik_protocol::messages::metadata_request::MetadataRequestTopic;
 use chronik_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -189,6 +189,8 @@ fn respond(broker: &Broker, context: RequestContext, request: &MetadataRequest, 
 /// The software name of Kafka's Java client. Its share consumer (4.4) stays with a dead leader for as long as that broker
 /// is listed, and it does not need the delay that librdkafka needs.
 const JAVA_CLIENT: &str = "apache-kafka-java";
+/// The software name of `chronik-client`.
+const OWN_TOOLS: &str = "chronik";
 
 fn brokers(broker: &Broker, context: &RequestContext, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
     let now = broker.cluster.clock.now().monotonic;
@@ -283,10 +285,15 @@ fn describe(
 ) -> MetadataResponseTopic {
     let live = |node: NodeId| image.broker(node).filter(|found| !found.fenced);
     let is_usable = |node: NodeId| live(node).is_some_and(|found| is_reachable(found, &context.connection));
+    let is_own_tool = || context.connection.client_info().is_some_and(|info| info.software == OWN_TOOLS);
     let partitions = topic
         .partitions()
         .map(|(index, partition)| {
-            let leader = broker.cluster.known_leader(partition).filter(|leader| live(*leader).is_some());
+            let leader =
+                broker.partitions.leader_for_clients(PartitionKey { topic_id: topic.id, index }, partition);
+            // Chronik's tools must report that the leader is unknown.
+            let is_redirect = leader != partition.leader;
+            let leader = leader.filter(|leader| live(*leader).is_some() && !(is_redirect && is_own_tool()));
             let reachable_leader = leader.filter(|leader| is_usable(*leader));
             let error = match (leader, reachable_leader) {
                 (_, Some(_)) => ErrorCode::None,

@@ -84,6 +84,7 @@ mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod share_group_state;
+mod standings;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod streams_group_topology_description_update;
@@ -219,6 +220,8 @@ pub(crate) const OWN_APIS: &[ApiEntry] = &[
     ApiEntry::of::<set_aside::ListSetAside>(),
     ApiEntry::of::<set_aside::ReadSetAside>(),
     ApiEntry::of::<set_aside::DiscardSetAside>(),
+    ApiEntry::of::<standings::DescribeStandings>(),
+    ApiEntry::of::<standings::AlterStanding>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_coordinator::{offset_fetch_error, offset_fetch_groups, offset_fetch_response};
+use chronik_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use chronik_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use chronik_security::Resource as AclResource;
 use chronik_types::ErrorCode;
@@ -13,6 +14,7 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::groups::AllowedTopics;
+use crate::replication::ConfirmedEpochs;
 
 /// The first version with an error code for a whole group.
 const GROUP_ERROR_FROM: i16 = 2;
@@ -37,30 +39,49 @@ impl Api for OffsetFetch {
     }
 
     fn handle(broker: &Arc<Broker>, context: RequestContext, request: OffsetFetchRequest) {
-        let version = context.version();
         let require_stable = request.require_stable;
-        let mut named = BTreeSet::new();
-        let groups = offset_fetch_groups(request, version)
-            .iter()
-            // Skip duplicates: a group id is cheap to repeat, but its offsets can be large.
-            .filter(|group| named.insert(group.group_id.clone()))
-            .map(|group| {
-                let permissions = broker.access_control.permissions(&context);
-                if !permissions.authorize(Operation::Describe, AclResource::group(&group.group_id)) {
-                    return offset_fetch_error(group, version, ErrorCode::GroupAuthorizationFailed);
-                }
-                let topics = AllowedTopics {
-                    topics: broker.groups.topics(),
-                    permissions,
-                    operation: Operation::Describe,
-                    are_named: group.topics.is_some(),
-                };
-                let shard = broker.groups.shard_of(context.now, &group.group_id);
-                shard.read(context.now, |coordinator| {
-                    coordinator.offset_fetch(version, group, require_stable, &topics)
-                })
-            })
-            .collect();
-        context.reply(&offset_fetch_response(groups, version));
+        let groups = Arc::new(offset_fetch_groups(request, context.version()));
+        let (responding, named) = (Arc::clone(broker), Arc::clone(&groups));
+        broker.confirmations.confirm(
+            || named.iter().filter_map(|group| broker.groups.partition_of(&group.group_id)).collect(),
+            move |confirmed| respond(&responding, context, &groups, require_stable, &confirmed),
+        );
     }
+}
+
+fn respond(
+    broker: &Broker,
+    context: RequestContext,
+    groups: &[OffsetFetchRequestGroup],
+    require_stable: bool,
+    confirmed: &ConfirmedEpochs,
+) {
+    let version = context.version();
+    let mut named = BTreeSet::new();
+    let groups = groups
+        .iter()
+        // Skip duplicates: a group id is cheap to repeat, but its offsets can be large.
+        .filter(|group| named.insert(group.group_id.clone()))
+        .map(|group| {
+            let permissions = broker.access_control.permissions(&context);
+            if !permissions.authorize(Operation::Describe, AclResource::group(&group.group_id)) {
+                return offset_fetch_error(group, version, ErrorCode::GroupAuthorizationFailed);
+            }
+            let partition = broker.groups.partition_of(&group.group_id);
+            if partition.is_some_and(|it| it.may_be_deposed() && !confirmed.includes(&it)) {
+                return offset_fetch_error(group, version, ErrorCode::NotCoordinator);
+            }
+            let topics = AllowedTopics {
+                topics: broker.groups.topics(),
+                permissions,
+                operation: Operation::Describe,
+                are_named: group.topics.is_some(),
+            };
+            let shard = broker.groups.shard_of(context.now, &group.group_id);
+            shard.read(context.now, |coordinator| {
+                coordinator.offset_fetch(version, group, require_stable, &topics)
+            })
+        })
+        .collect();
+    context.reply(&offset_fetch_response(groups, version));
 }

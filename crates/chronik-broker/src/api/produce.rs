@@ -258,6 +258,8 @@ fn append(
         respond(&responding, context, topics, acks);
     };
     let frame_bytes = context.frame_bytes;
+    // Without a quorum lease, every batch waits for its commit.
+    let waits_for_replicas = acks == ACKS_ALL || !broker.cluster.has_quorum_lease(now.monotonic);
     let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
     let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
     let mut unverified = Unverified::default();
@@ -301,7 +303,7 @@ fn append(
         connection.mark_frame_released();
     }
     // The client's timeout limits the wait for replicas, but not the wait for the leader's own log.
-    outcomes.wait_until((acks == ACKS_ALL).then(|| now.monotonic.plus_ms(timeout_ms)));
+    outcomes.wait_until(waits_for_replicas.then(|| now.monotonic.plus_ms(timeout_ms)));
 }
 
 /// Returns whether the client may write to a topic. An unknown topic id passes and is reported as unknown later, which
@@ -456,7 +458,7 @@ fn check(
         allowed => allowed,
     };
     let partition = broker.partitions.partition_of(topic, wanted.index).map_err(without_message)?;
-    partition.check_leader().map_err(without_message)?;
+    partition.check_serving().map_err(without_message)?;
     allowed?;
     // The partition becomes writable shortly after the image shows its promotion.
     if partition.is_mirror() {

@@ -31,7 +31,7 @@ impl Api for ShareGroupDescribe {
         let permissions = broker.access_control.permissions(&context);
         let describe = |group_id: &str| {
             check_group(broker, &permissions, Operation::Describe, group_id)?;
-            let shard = broker.groups.shard_of(context.now, group_id);
+            let shard = broker.groups.leased_shard_of(context.now, group_id);
             let mut group = shard.read(context.now, |coordinator| coordinator.describe_share_group(group_id));
             let assigned = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
             let topics: BTreeSet<&str> = assigned.map(|topic| topic.topic_name.as_str()).collect();

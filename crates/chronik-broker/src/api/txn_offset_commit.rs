@@ -54,7 +54,7 @@ impl Api for TxnOffsetCommit {
             return;
         }
         let (now, version) = (context.now, context.version());
-        let shard = broker.groups.shard_of(now, &request.group_id);
+        let shard = broker.groups.leased_shard_of(now, &request.group_id);
         let Some(partition) = shard.partition(now) else {
             // The shard is not loaded, and builds the error response for this request.
             commit(broker, context, AppendOrigin::Client, &request);

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use chronik_controller::{META_TOPIC, TopicRules};
+use chronik_controller::{DemotionSettings, META_TOPIC, TopicRules};
 use chronik_disk::DiskState;
 use chronik_log::LogConfig;
 use chronik_metadata::{ConfigResource, MetadataImage, MetadataLog, PartitionImage, Roles, TopicImage};
@@ -224,6 +224,21 @@ impl Cluster {
             settling_ms: config.settling_ms.min(replace_after_ms),
             move_bytes_per_second: values.get_or(MOVE_BYTES_PER_SECOND, config.cluster_move_bytes_per_second),
         }
+    }
+
+    /// Returns the effective settings of automatic demotion.
+    pub(crate) fn demotion_settings(&self) -> DemotionSettings {
+        let (values, config) = (self.configs.values(), &self.config);
+        DemotionSettings {
+            is_enabled: values.get_or("cluster.demote.enabled", config.cluster_demote_enabled),
+            latency_ms: values.get_or("cluster.demote.latency.ms", config.cluster_demote_latency_ms),
+            period_ms: config.standing_period_ms,
+        }
+    }
+
+    /// How long a follower that works may send no fetch, given a limit that ignores `replica.fetch.wait.max.ms`.
+    pub(crate) fn fetch_silence_ms(&self, limit_ms: u64) -> u64 {
+        limit_ms.max(2 * u64::from(self.config.replica_fetch_wait_max_ms.unsigned_abs()))
     }
 
     /// Returns a topic's log config.

@@ -107,6 +107,10 @@ pub struct BrokerConfig {
     pub replica_fetchers: u8,
     /// How long a new node must be active before it gets replicas, in milliseconds.
     pub settling_ms: u64,
+    /// The interval between the probes of each other broker, in milliseconds.
+    pub probe_interval_ms: u64,
+    /// The unit of the times for which a node stays degraded or unstable, in milliseconds.
+    pub standing_period_ms: u64,
     /// The limits that all group coordinators of the node share.
     pub group_limits: GroupLimits,
     /// Their rebalance counters.
@@ -164,6 +168,8 @@ impl Default for BrokerConfig {
             replica_fetch_growth_bytes_max: Some(64 << 20),
             replica_fetchers: 1,
             settling_ms: 60_000,
+            probe_interval_ms: 1_000,
+            standing_period_ms: 30_000,
             group_limits: GroupLimits::default(),
             rebalances: RebalanceCounts::default(),
             transactional_id_limit: Limit::new(LimitKind::TransactionalIds),

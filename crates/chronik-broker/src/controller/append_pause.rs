@@ -97,8 +97,13 @@ type Ready = Box<dyn FnOnce(PausedAppends) + Send>;
 /// Pauses appends to `partitions`, and calls `ready` once all in-sync replicas have caught up or the time limit has
 /// passed.
 pub(super) fn pause(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>, ready: Ready) {
-    let catch_up_ms = CATCH_UP_MS.saturating_add(partitions.len() as u64 / PARTITIONS_PER_MS);
-    pause_for(cluster, partitions, catch_up_ms.min(CATCH_UP_MS_MAX), ready);
+    let catch_up_ms = catch_up_ms(partitions.len());
+    pause_for(cluster, partitions, catch_up_ms, ready);
+}
+
+/// The time that healthy followers of this many partitions need to catch up, in milliseconds.
+pub(super) fn catch_up_ms(partition_count: usize) -> u64 {
+    CATCH_UP_MS.saturating_add(partition_count as u64 / PARTITIONS_PER_MS).min(CATCH_UP_MS_MAX)
 }
 
 /// Like [`pause`], with the given time limit.

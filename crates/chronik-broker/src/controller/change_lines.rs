@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-use chronik_metadata::{Delta, MetadataImage, PartitionChange, PartitionImage, QuorumState};
+use chronik_metadata::{Delta, MetadataImage, PartitionChange, PartitionImage, QuorumState, Standing};
 use chronik_types::{BrokerEpoch, LogIndex, NodeId, PartitionIndex, Term};
 use parking_lot::Mutex;
 
@@ -60,6 +60,8 @@ pub(super) enum Cause {
     /// The partition was reassigned away from the broker.
     Removed(NodeId),
     Elected,
+    /// The broker is demoted, unstable or degraded.
+    Standing(NodeId, Standing),
 }
 
 impl fmt::Display for Cause {
@@ -80,6 +82,7 @@ impl fmt::Display for Cause {
             Self::Lagging(node) => write!(f, "replica {node} has fallen behind"),
             Self::Removed(node) => write!(f, "broker {node} is no longer a replica"),
             Self::Elected => f.write_str("it was elected"),
+            Self::Standing(node, standing) => write!(f, "broker {node} is {standing}"),
         }
     }
 }
@@ -365,18 +368,25 @@ fn lines(
     image: &MetadataImage,
     change: &PartitionChange,
 ) -> impl Iterator<Item = Line> {
-    let unavailable =
-        |node: NodeId| unavailability_cause(before.get(&node).copied(), broker_state(image, node), node);
+    let unavailable = |lowest: Standing| {
+        move |node: NodeId| {
+            let stands_badly =
+                || Some(image.standing(node)).filter(|it| lowest <= *it).map(|it| Cause::Standing(node, it));
+            unavailability_cause(before.get(&node).copied(), broker_state(image, node), node)
+                .or_else(stands_badly)
+        }
+    };
     let line = |kind, causes| {
         let (topic, new) = (Arc::clone(&change.topic), Arc::clone(&change.new));
         Line { topic, partition: change.partition, new, kind, causes }
     };
     let (old, new) = (change.old.as_deref(), &*change.new);
     let leader = old.filter(|old| old.leader != new.leader);
-    let leader =
-        leader.map(|old| line(ChangeKind::Leader(new.leader), leader_causes(&unavailable, old, new)));
+    let leader = leader.map(|old| {
+        line(ChangeKind::Leader(new.leader), leader_causes(&unavailable(Standing::Demoted), old, new))
+    });
     let isr = old.filter(|old| old.isr != new.isr && !old.isr.is_empty());
-    let isr = isr.map(|old| line(ChangeKind::Isr, isr_causes(&unavailable, old, new)));
+    let isr = isr.map(|old| line(ChangeKind::Isr, isr_causes(&unavailable(Standing::Degraded), old, new)));
     let moving = old.filter(|old| old.moving != new.moving && new.moving.is_some());
     let replicas_changed =
         old.filter(|old| new.moving.is_none() && (old.moving.is_some() || old.replicas != new.replicas));

@@ -99,7 +99,7 @@ impl Controller {
             // Never elect uncleanly here: this broker still has all records and can keep leading.
             let stopping = BTreeSet::from([own.id]);
             let broker_changes =
-                BrokerChanges { stopping, returned: self.just_returned(), ..BrokerChanges::default() };
+                BrokerChanges { stopping, preferences: self.preferences(), ..BrokerChanges::default() };
             let rules = |topic: &Arc<str>| TopicRules {
                 is_unclean_allowed: false,
                 min_insync: self.cluster.min_insync_replicas(image, topic),

@@ -13,9 +13,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use chronik_controller::{OFFSETS_TOPIC, preferred_elections};
-use chronik_metadata::{Command, CommandBatch, MetadataImage, SetPartitionLeader};
-use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex};
+use chronik_controller::{OFFSETS_TOPIC, Ranking, preferred_elections};
+use chronik_metadata::{Command, CommandBatch, MetadataImage, PartitionRef, SetPartitionLeader};
+use chronik_types::{MonotonicMs, Now, PartitionIndex};
 
 use super::Controller;
 
@@ -45,10 +45,9 @@ impl CoordinatorReturns {
         &mut self,
         now: MonotonicMs,
         image: &MetadataImage,
-        may_return: &dyn Fn(NodeId) -> bool,
+        ranking: &Ranking<'_>,
     ) -> Vec<SetPartitionLeader> {
-        let displaced = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| image.displaced_in(topic.id));
-        let elections: Vec<_> = preferred_elections(image, displaced, may_return).collect();
+        let elections = preferred_elections(ranking, candidates(image, ranking).into_iter(), usize::MAX);
         let since = |election: &SetPartitionLeader| {
             let index = PartitionIndex(election.partition);
             (index, self.waiting.get(&index).copied().unwrap_or(now))
@@ -62,6 +61,16 @@ impl CoordinatorReturns {
     }
 }
 
+/// The partitions of `__consumer_offsets` that may have a better leader.
+fn candidates<'a>(image: &'a MetadataImage, ranking: &Ranking<'_>) -> Vec<PartitionRef<'a>> {
+    let Some(topic) = image.topic(OFFSETS_TOPIC) else { return Vec::new() };
+    if ranking.has_racks() {
+        topic.partitions().map(|(index, state)| (topic, index, state)).collect()
+    } else {
+        image.displaced_in(topic.id).collect()
+    }
+}
+
 impl Controller {
     /// Moves this broker's stable groups back to their preferred coordinators. Returns when to run again.
     pub(super) fn return_coordinators(self: &Arc<Self>, now: Now) -> Option<MonotonicMs> {
@@ -71,18 +80,18 @@ impl Controller {
         }
         let image = self.cluster.metadata.image();
         let topic = image.topic(OFFSETS_TOPIC)?;
-        let led =
-            image.displaced_in(topic.id).filter(|(_, _, state)| state.leader == Some(self.cluster.node_id()));
-        let mut elections: Vec<_> = preferred_elections(&image, led, &|_| true).collect();
+        let preferences = self.preferences();
+        let ranking = Ranking::new(&image, &preferences);
+        let led = candidates(&image, &ranking)
+            .into_iter()
+            .filter(|(_, _, it)| it.leader == Some(self.cluster.node_id()));
+        let mut elections = preferred_elections(&ranking, led, usize::MAX);
         if elections.is_empty() {
             return None;
         }
         let again = Some(now.monotonic.plus_ms(STABILITY_CHECK_MS));
-        let unsettled = self.unsettled(now.monotonic);
-        elections.retain(|election| {
-            let is_settled = election.leader.is_some_and(|node| !unsettled.contains(&NodeId(node)));
-            is_settled && self.groups.are_stable(now, topic.id, PartitionIndex(election.partition))
-        });
+        elections
+            .retain(|election| self.groups.are_stable(now, topic.id, PartitionIndex(election.partition)));
         if elections.is_empty()
             || self
                 .leader_election

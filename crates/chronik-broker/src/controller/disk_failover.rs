@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use chronik_controller::{BrokerChanges, Withdrawal, controller_successor, elections};
+use chronik_controller::{BrokerChanges, Ranking, Withdrawal, elections};
 use chronik_disk::DiskState;
 use chronik_metadata::{
     Command, CommandBatch, FenceBroker, MetadataImage, PartitionKey, ProposeError, ReplicaFault,
@@ -92,7 +92,8 @@ impl Controller {
             return None;
         }
         let quorum = Some(self.cluster.metadata.quorum()).filter(|quorum| quorum.is_leader)?;
-        controller_successor(&self.cluster.metadata.image(), self.cluster.node_id(), &quorum.voters)
+        let (image, preferences) = (self.cluster.metadata.image(), self.preferences());
+        Ranking::new(&image, &preferences).controller_successor(self.cluster.node_id(), true, &quorum.voters)
     }
 
     /// Fences this broker. Does not depend on callbacks, because their thread may be blocked on the disk.
@@ -117,7 +118,11 @@ impl Controller {
         // A concurrent partition change rejects the whole batch, so retries leave the elections to the controller.
         // So does a broker whose image may be stale.
         if is_first && cluster.has_quorum_lease(now) {
-            let changes = BrokerChanges { fenced: BTreeSet::from([node]), ..BrokerChanges::default() };
+            let changes = BrokerChanges {
+                fenced: BTreeSet::from([node]),
+                preferences: self.preferences(),
+                ..BrokerChanges::default()
+            };
             commands.extend(elections(&image, &changes, &|topic| cluster.topic_rules(&image, topic)));
         }
         let done = Box::new(|outcome: Result<_, ProposeError>| {
@@ -245,7 +250,7 @@ impl Controller {
             node: self.cluster.node_id(),
             is_total: self.cluster.disk_state() == DiskState::Full,
             uncommitted: &uncommitted.map(|partition| (partition.topic_id, partition.index)).collect(),
-            returned: &self.just_returned(),
+            preferences: &self.preferences(),
             min_insync: &|topic| self.cluster.min_insync_replicas(image, topic),
         };
         withdrawal.commands(image)

@@ -54,7 +54,7 @@ impl Controller {
         // first.
         let broker_changes = BrokerChanges {
             fenced,
-            returned: self.just_returned(),
+            preferences: self.preferences(),
             awaiting_heartbeat: self.cluster.metadata.unheard_brokers(),
             ..BrokerChanges::default()
         };

@@ -4,41 +4,32 @@
 //! without having been fenced, partitions that wait for their last ISR member, and concurrent changes. It also runs
 //! periodic preferred leader elections. Those for `__consumer_offsets` follow the rules in `coordinator_return.rs`.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller::{BrokerChanges, OFFSETS_TOPIC, ReportDeadlines, elections, preferred_elections};
-use chronik_metadata::{Command, CommandBatch, MetadataImage, PartitionKey, ReplicaFault};
-use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
+use chronik_controller::{
+    BrokerChanges, OFFSETS_TOPIC, Preferences, Ranking, ReportDeadlines, elections, preferred_elections,
+};
+use chronik_metadata::{
+    Command, CommandBatch, MetadataImage, PartitionKey, PartitionRef, ReplicaFault, SetPartitionLeader,
+};
+use chronik_types::{BrokerEpoch, LogIndex, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 use rpds::RedBlackTreeMapSync;
 
 use super::Controller;
 
 use super::coordinator_return::CoordinatorReturns;
-use super::preferred_leaders::is_elected;
+use super::preferred_leaders::has_any_new_leader;
 
 /// The interval between preferred leader elections, in milliseconds.
 const PREFERRED_LEADERS_MS: u64 = 5_000;
 
 /// The maximum number of preferred leader elections per step. Each partition pauses until its clients and followers
 /// find the new leader, which takes longer if many move together.
-const PREFERRED_PER_STEP_MAX: usize = 500;
+pub(super) const PREFERRED_PER_STEP_MAX: usize = 500;
 
 /// The time between two such steps, in milliseconds.
-const PREFERRED_STEP_MS: u64 = 250;
-
-/// The minimum time that a returned broker must be active before it regains leaderships, in milliseconds.
-///
-/// Clients back off from an unreachable broker, and would not reach their new leader there. librdkafka backs off for up
-/// to 2 s after half a second of failures, and for 10 s at most. The settling time therefore grows with the time
-/// offline.
-const SETTLED_MS_MIN: u64 = 3_000;
-
-/// How long a returned broker is skipped in elections if another replica can lead, in milliseconds. librdkafka resets
-/// its backoff after this time (`reconnect.backoff.max.ms`).
-const RECONNECT_BACKOFF_MS: u64 = 10_000;
+pub(super) const PREFERRED_STEP_MS: u64 = 250;
 
 /// The polling interval while a proposal is in flight, in milliseconds.
 const RETRY_MS: u64 = 100;
@@ -56,68 +47,42 @@ struct State {
     preferred_at: Option<MonotonicMs>,
     /// Whether preferred elections are in flight. They wait for other brokers, so they must not delay a failover.
     is_rebalancing: bool,
-    /// The active brokers with their epochs, and their return if this process observed one.
-    active: BTreeMap<NodeId, (BrokerEpoch, Option<Return>)>,
-    /// When each formerly active broker went offline.
-    offline_since: BTreeMap<NodeId, MonotonicMs>,
-    /// All brokers that this process has seen active.
-    known: BTreeSet<NodeId>,
+    /// The image in which no partition needed a leader in another rack.
+    racks_checked_in: Option<LogIndex>,
     coordinators: CoordinatorReturns,
 }
 
-/// The return of a broker.
-#[derive(Clone, Copy, Debug)]
-struct Return {
-    at: MonotonicMs,
-    /// When the broker may regain leaderships.
-    settled_at: MonotonicMs,
-}
-
-impl Return {
-    fn after(offline_ms: u64, now: MonotonicMs) -> Self {
-        let settling_ms = offline_ms.saturating_mul(4).clamp(SETTLED_MS_MIN, RECONNECT_BACKOFF_MS);
-        Self { at: now, settled_at: now.plus_ms(settling_ms) }
-    }
-}
-
 impl State {
-    /// Updates the set of active brokers. Returns when the last returned broker settles, if that is in the future.
-    fn track_active_brokers(&mut self, now: MonotonicMs, image: &MetadataImage) -> Option<MonotonicMs> {
-        let is_active = |node: &NodeId, epoch: &BrokerEpoch| {
-            image.broker(*node).is_some_and(|broker| broker.is_active() && broker.epoch == *epoch)
+    /// Plans the next step of preferred elections, and one more if another step has to follow.
+    fn plan_preferred(
+        &mut self,
+        now: MonotonicMs,
+        image: &MetadataImage,
+        preferences: &Preferences,
+        waits_for_groups: bool,
+    ) -> Vec<SetPartitionLeader> {
+        let ranking = Ranking::new(image, preferences);
+        let is_included =
+            |(topic, _, _): &PartitionRef<'_>| !waits_for_groups || &*topic.name != OFFSETS_TOPIC;
+        let count_max = PREFERRED_PER_STEP_MAX + 1;
+        // The index of displaced partitions knows no racks.
+        let mut elections = if ranking.has_racks() && self.racks_checked_in == Some(image.applied_index()) {
+            Vec::new()
+        } else if ranking.has_racks() {
+            let all = image
+                .topics()
+                .flat_map(|topic| topic.partitions().map(move |(index, it)| (topic, index, it)));
+            let elections = preferred_elections(&ranking, all.filter(is_included), count_max);
+            self.racks_checked_in =
+                (elections.is_empty() && preferences.settling.is_empty()).then(|| image.applied_index());
+            elections
+        } else {
+            preferred_elections(&ranking, image.displaced().filter(is_included), count_max)
         };
-        self.active.retain(|node, (epoch, _)| {
-            let is_active = is_active(node, epoch);
-            if !is_active {
-                self.offline_since.insert(*node, now);
-            }
-            is_active
-        });
-        for broker in image.active_brokers() {
-            if let Entry::Vacant(entry) = self.active.entry(broker.id) {
-                // No client is in reconnect backoff for a broker that this process sees for the first time: it may lead
-                // at once.
-                let has_returned = !self.known.insert(broker.id);
-                let offline_ms = self.offline_since.remove(&broker.id).map_or(0, |since| now.since_ms(since));
-                entry.insert((broker.epoch, has_returned.then(|| Return::after(offline_ms, now))));
-            }
+        if waits_for_groups && elections.len() < count_max {
+            elections.extend(self.coordinators.overdue(now, image, &ranking));
         }
-        self.returns().map(|(_, returned)| returned.settled_at).filter(|at| now < *at).max()
-    }
-
-    fn returns(&self) -> impl Iterator<Item = (NodeId, Return)> {
-        self.active.iter().filter_map(|(node, (_, returned))| Some((*node, (*returned)?)))
-    }
-
-    /// Returns the brokers that returned too recently to regain leaderships.
-    fn unsettled(&self, now: MonotonicMs) -> BTreeSet<NodeId> {
-        self.returns().filter(|(_, returned)| now < returned.settled_at).map(|(node, _)| node).collect()
-    }
-
-    /// Returns the brokers that returned within the last `ms` milliseconds, with their return times.
-    fn returned_within(&self, ms: u64, now: MonotonicMs) -> BTreeMap<NodeId, MonotonicMs> {
-        let returned = self.returns().map(|(node, returned)| (node, returned.at));
-        returned.filter(|(_, since)| now.since_ms(*since) < ms).collect()
+        elections
     }
 }
 
@@ -165,7 +130,6 @@ impl Controller {
         // Read the image under the lock, so that it is at least as new as the change that invalidated the last scan.
         let mut state = self.leader_election.0.lock();
         let (quorum, image) = (self.cluster.metadata.quorum(), self.cluster.metadata.image());
-        let settled_at = state.track_active_brokers(now.monotonic, &image);
         if !quorum.is_leader || image.applied_term() != quorum.term {
             state.coordinators.forget_waiting();
             return None;
@@ -180,8 +144,8 @@ impl Controller {
         {
             state.settled = None;
             let overdue = state.report_deadlines.update(&image, now.monotonic);
-            let returned = state.returned_within(RECONNECT_BACKOFF_MS, now.monotonic);
-            let broker_changes = BrokerChanges { returned, overdue, ..BrokerChanges::default() };
+            let broker_changes =
+                BrokerChanges { preferences: self.preferences(), overdue, ..BrokerChanges::default() };
             let commands =
                 elections(&image, &broker_changes, &|topic| self.cluster.topic_rules(&image, topic));
             if commands.is_empty() {
@@ -207,37 +171,29 @@ impl Controller {
         if state.is_rebalancing {
             return again;
         }
-        let unsettled = state.unsettled(now.monotonic);
-        let may_return = |node: NodeId| !unsettled.contains(&node);
         // Without a fixed interval, coordinators return once their groups are stable.
-        let others =
-            image.displaced().filter(|(topic, _, _)| interval_ms.is_some() || &*topic.name != OFFSETS_TOPIC);
-        let mut elections: Vec<_> =
-            preferred_elections(&image, others, &may_return).take(PREFERRED_PER_STEP_MAX + 1).collect();
+        let mut elections =
+            state.plan_preferred(now.monotonic, &image, &self.preferences(), interval_ms.is_none());
         let next = if PREFERRED_PER_STEP_MAX < elections.len() {
             now.monotonic.plus_ms(PREFERRED_STEP_MS)
         } else {
-            settled_at.filter(|_| interval_ms.is_none()).unwrap_or(next_check)
+            self.settles_at(now.monotonic).filter(|_| interval_ms.is_none()).unwrap_or(next_check)
         };
         state.preferred_at = Some(next);
         elections.truncate(PREFERRED_PER_STEP_MAX);
-        if interval_ms.is_none() {
-            elections.extend(state.coordinators.overdue(now.monotonic, &image, &may_return));
-        }
         if !elections.is_empty() {
             tracing::debug!("Electing the preferred leaders of {} partitions", elections.len());
             state.is_rebalancing = true;
             drop(state);
             let controller = Arc::clone(self);
-            let planned = elections.clone();
+            let (planned, planned_on) = (elections.clone(), Arc::clone(&image));
             let done = move |outcome| {
                 if let Err(error) = outcome {
                     tracing::debug!("Preferred leader election failed; will retry: {error}");
                 }
                 let (cluster, mut state) = (&controller.cluster, controller.leader_election.0.lock());
                 state.is_rebalancing = false;
-                let image = cluster.metadata.image();
-                if !planned.iter().any(|election| is_elected(&image, election)) {
+                if !has_any_new_leader(&planned_on, &cluster.metadata.image(), &planned) {
                     // The next step would only repeat the same elections.
                     let retry_at = cluster.clock.now().monotonic.plus_ms(PREFERRED_LEADERS_MS);
                     state.preferred_at = state.preferred_at.max(Some(retry_at));
@@ -246,20 +202,6 @@ impl Controller {
             self.elect_preferred(Arc::clone(&image), elections, Box::new(done));
         }
         Some(next)
-    }
-
-    /// Returns the brokers that returned so recently that clients may still be in reconnect backoff, with their return
-    /// times.
-    pub(super) fn just_returned(&self) -> BTreeMap<NodeId, MonotonicMs> {
-        self.leader_election
-            .0
-            .lock()
-            .returned_within(RECONNECT_BACKOFF_MS, self.cluster.clock.now().monotonic)
-    }
-
-    /// Returns the brokers that returned too recently to regain leaderships.
-    pub(super) fn unsettled(&self, now: MonotonicMs) -> BTreeSet<NodeId> {
-        self.leader_election.0.lock().unsettled(now)
     }
 
     fn propose_elections(self: &Arc<Self>, term: Term, commands: Vec<Command>) {

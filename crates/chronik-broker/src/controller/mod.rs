@@ -26,6 +26,7 @@ mod quorum;
 mod reassignments;
 mod registration;
 mod secured;
+mod standings;
 mod synced_topics;
 mod topic_creation;
 
@@ -57,8 +58,10 @@ use leader_election::LeaderElection;
 use log_lines::AssignmentLines;
 use log_reports::LogReports;
 use membership::Membership;
+pub(crate) use preferred_leaders::has_new_leader;
 use quorum::QuorumMaintenance;
 use reassignments::Reassignments;
+use standings::Standings;
 use synced_topics::SyncedTopics;
 pub(crate) use topic_creation::{CreationTrigger, MANAGED_SCHEMA_TOPIC_CONFIGS};
 
@@ -94,6 +97,7 @@ pub struct Controller {
     directory_reports: DirectoryReports,
     initialization: Initialization,
     leader_election: LeaderElection,
+    standings: Standings,
     log_reports: LogReports,
     synced_topics: SyncedTopics,
     election_channel: Arc<SerialChannel>,
@@ -128,6 +132,7 @@ impl Controller {
             directory_reports: DirectoryReports::default(),
             initialization: Initialization::default(),
             leader_election: LeaderElection::default(),
+            standings: Standings::default(),
             log_reports: LogReports::default(),
             synced_topics: SyncedTopics::default(),
             election_channel: SerialChannel::new(peers, PeerChannel::Elections),
@@ -158,6 +163,8 @@ impl Controller {
             return [security, directories, fingerprint, gaps].into_iter().flatten().min();
         }
         let registration = self.check_registration(now, &self.cluster.metadata.image());
+        let standings = self.follow_standings(now);
+        let stepped_down = self.step_down(now);
         let withdrawn = self.withdraw(now);
         let synced = self.record_synced_topics(now);
         let reported = self.report_logs(now);
@@ -181,6 +188,8 @@ impl Controller {
             fingerprint,
             registration,
             gaps,
+            standings,
+            stepped_down,
             withdrawn,
             initialized,
             synced,

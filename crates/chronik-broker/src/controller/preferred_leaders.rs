@@ -12,10 +12,11 @@ use std::sync::Arc;
 use chronik_controller::OFFSETS_TOPIC;
 use chronik_metadata::{
     Command, MetadataImage, PartitionImage, ProposeError, RECOVERY_FORMAT, Roles, SetPartitionLeader,
+    Standing,
 };
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use chronik_types::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
+use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 use super::Controller;
@@ -27,6 +28,8 @@ use crate::partition::Partition;
 const VERSION: i16 = 2;
 /// The timeout of a forwarded request, in milliseconds.
 const TIMEOUT_MS: i32 = 30_000;
+/// How long a leader that stands badly waits for its successors, in milliseconds. It may be slow itself.
+const STEP_DOWN_CATCH_UP_MS: u64 = 2_000;
 
 type Done = Box<dyn FnOnce(Result<(), ProposeError>) + Send>;
 
@@ -57,11 +60,20 @@ struct Handover {
     successor: NodeId,
     /// The log end offset when the election began.
     end_offset: Offset,
+    /// The standing for which this broker steps down, or normal.
+    standing: Standing,
 }
 
 impl Handover {
-    fn is_keeping_up(&self) -> bool {
-        self.partition.is_replicated_to(self.successor, self.end_offset)
+    fn may_begin(&self, now: MonotonicMs) -> bool {
+        self.partition.is_replicated_to(self.successor, self.end_offset) || self.is_cut_off(now)
+    }
+
+    /// Whether the successor cannot reach this degraded leader. It then takes over without the records that were
+    /// acknowledged with `acks=1`, as in any failover.
+    fn is_cut_off(&self, now: MonotonicMs) -> bool {
+        self.standing == Standing::Degraded
+            && self.partition.stopped_replicas(now).is_some_and(|stopped| stopped.contains(&self.successor))
     }
 }
 
@@ -71,9 +83,23 @@ fn cancel<'a>(elections: &mut Vec<SetPartitionLeader>, handovers: impl Iterator<
     elections.retain(|election| !keys.contains(&key_of(election)));
 }
 
-/// Whether the partition has the leader that the election proposed.
-pub(super) fn is_elected(image: &MetadataImage, election: &SetPartitionLeader) -> bool {
-    state_in(image, election).is_some_and(|state| state.leader == election.leader.map(NodeId))
+/// Whether a partition has a leader, and another one than in the image on which its election was planned. A leader that
+/// gets a forwarded election may break a tie differently.
+pub(crate) fn has_new_leader(
+    planned_on: &MetadataImage,
+    image: &MetadataImage,
+    (topic_id, index): (TopicId, PartitionIndex),
+) -> bool {
+    let [before, now] = [planned_on, image].map(|it| it.topic_by_id(topic_id)?.partition(index)?.leader);
+    now.is_some() && now != before
+}
+
+pub(super) fn has_any_new_leader(
+    planned_on: &MetadataImage,
+    image: &MetadataImage,
+    elections: &[SetPartitionLeader],
+) -> bool {
+    elections.iter().any(|election| has_new_leader(planned_on, image, key_of(election)))
 }
 
 fn key_of(election: &SetPartitionLeader) -> (TopicId, PartitionIndex) {
@@ -105,7 +131,7 @@ impl Controller {
         let round = Arc::new(Round { image, pending: Mutex::new((parts.len(), Some(done))) });
         for (leader, elections) in parts {
             if leader == own {
-                self.elect_unless_lagging(Arc::clone(&round), elections);
+                self.elect_unless_lagging(Arc::clone(&round), elections, Standing::Normal);
             } else {
                 self.forward_elections(Arc::clone(&round), leader, elections);
             }
@@ -136,7 +162,7 @@ impl Controller {
             if response.map_or(is_controller_only, |it| {
                 it.error_code == ErrorCode::ClusterAuthorizationFailed.code()
             }) {
-                controller.elect_unless_lagging(round, elections);
+                controller.elect_unless_lagging(round, elections, Standing::Normal);
             } else {
                 round.finish_part(Ok(()));
             }
@@ -144,23 +170,42 @@ impl Controller {
         self.election_channel.send_twice(leader, request, VERSION, done);
     }
 
-    fn elect_unless_lagging(self: &Arc<Self>, round: Arc<Round>, mut elections: Vec<SetPartitionLeader>) {
+    /// Like [`Self::elect_preferred`], for partitions that this node leads although it has this `standing`.
+    pub(super) fn elect_successors(
+        self: &Arc<Self>,
+        image: Arc<MetadataImage>,
+        elections: Vec<SetPartitionLeader>,
+        standing: Standing,
+        done: Done,
+    ) {
+        let round = Arc::new(Round { image, pending: Mutex::new((1, Some(done))) });
+        self.elect_unless_lagging(round, elections, standing);
+    }
+
+    fn elect_unless_lagging(
+        self: &Arc<Self>,
+        round: Arc<Round>,
+        mut elections: Vec<SetPartitionLeader>,
+        standing: Standing,
+    ) {
         let handovers = elections.iter().filter_map(|election| {
             let (topic_id, index) = key_of(election);
             // A mirror's next leader fetches any missing records from the source, and groups wait for their commits.
             let partition = (self.partitions.get(topic_id, index))
                 .filter(|it| it.check_role().is_ok() && !it.is_mirror() && &*it.topic != OFFSETS_TOPIC)?;
             let end_offset = partition.log().log_end_offset();
-            Some(Handover { partition, successor: NodeId(election.leader?), end_offset })
+            Some(Handover { partition, successor: NodeId(election.leader?), end_offset, standing })
         });
         let (handovers, controller) = (handovers.collect(), Arc::clone(self));
+        let catch_up_ms = if standing == Standing::Normal { CATCH_UP_MS_MAX } else { STEP_DOWN_CATCH_UP_MS };
         let pause = move |handovers: Vec<Handover>| {
-            let (ready, lagging): (Vec<_>, Vec<_>) = handovers.into_iter().partition(Handover::is_keeping_up);
+            let now = controller.cluster.clock.now().monotonic;
+            let (ready, lagging): (Vec<_>, Vec<_>) = handovers.into_iter().partition(|it| it.may_begin(now));
             cancel(&mut elections, lagging.iter());
-            controller.pause_and_elect(round, elections, ready);
+            controller.pause_and_elect(round, elections, ready, catch_up_ms);
         };
-        let is_over = |handovers: &Vec<Handover>, _| handovers.iter().all(Handover::is_keeping_up);
-        append_pause::wait_until(&self.cluster, CATCH_UP_MS_MAX, handovers, is_over, Box::new(pause));
+        let is_over = |handovers: &Vec<Handover>, now| handovers.iter().all(|it| it.may_begin(now));
+        append_pause::wait_until(&self.cluster, catch_up_ms, handovers, is_over, Box::new(pause));
     }
 
     fn pause_and_elect(
@@ -168,14 +213,15 @@ impl Controller {
         round: Arc<Round>,
         mut elections: Vec<SetPartitionLeader>,
         handovers: Vec<Handover>,
+        catch_up_ms: u64,
     ) {
         let led = handovers.iter().map(|it| Arc::clone(&it.partition)).collect();
         let cluster = Arc::clone(&self.cluster);
         let propose = move |paused: PausedAppends| {
-            cancel(
-                &mut elections,
-                handovers.iter().filter(|it| !it.partition.is_all_replicated_to(it.successor)),
-            );
+            let now = cluster.clock.now().monotonic;
+            let is_behind =
+                |it: &&Handover| !it.partition.is_all_replicated_to(it.successor) && !it.is_cut_off(now);
+            cancel(&mut elections, handovers.iter().filter(is_behind));
             let (paused, planned_on) = (Arc::new(paused), Arc::clone(&round.image));
             paused.limit();
             let plan = move |image: &MetadataImage, _is_last| {
@@ -188,7 +234,7 @@ impl Controller {
             };
             cluster.propose_planned(None, &cluster.metadata.image(), Box::new(plan), Box::new(done));
         };
-        append_pause::pause_for(&self.cluster, led, CATCH_UP_MS_MAX, Box::new(propose));
+        append_pause::pause_for(&self.cluster, led, catch_up_ms, Box::new(propose));
     }
 }
 

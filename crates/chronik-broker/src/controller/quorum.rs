@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use chronik_controller::{
-    ALIVE_TIMEOUT_MS, MemberStatus, NodeHealth, QuorumView, holds_replicas, next_change,
+    ALIVE_TIMEOUT_MS, MemberStatus, NodeHealth, QuorumView, Ranking, holds_replicas, next_change,
 };
-use chronik_metadata::{MetadataImage, QuorumChange, QuorumState, Roles};
+use chronik_metadata::{MetadataImage, QuorumChange, QuorumState, Roles, Standing};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now, Term};
 use parking_lot::Mutex;
 
@@ -68,6 +68,24 @@ impl Seen {
 }
 
 impl Controller {
+    /// Returns a voter that can take over at once, and stands better than this node.
+    fn better_controller(
+        &self,
+        image: &MetadataImage,
+        quorum: &QuorumState,
+        health: &BTreeMap<NodeId, NodeHealth>,
+    ) -> Option<NodeId> {
+        let own = self.cluster.node_id();
+        if image.standing(own) == Standing::Normal {
+            return None;
+        }
+        let leaving = image.leaving();
+        let is_ready =
+            |node: &NodeId| !leaving.contains(node) && health.get(node).is_some_and(|it| it.is_caught_up);
+        let voters: Vec<NodeId> = quorum.voters.iter().copied().filter(is_ready).collect();
+        Ranking::new(image, &self.preferences()).controller_successor(own, false, &voters)
+    }
+
     /// Proposes the next quorum change, if any. Returns when to run again. A cluster without members in its metadata
     /// keeps its initial voters.
     pub(super) fn maintain_quorum(&self, now: Now) -> Option<MonotonicMs> {
@@ -93,9 +111,17 @@ impl Controller {
             }
         };
         let members = image.members().map(|member| (member.id, status_of(member.id))).collect();
-        let view =
-            QuorumView { leader: self.cluster.node_id(), voters: &quorum.voters, learners: &quorum.learners };
-        let change = next_change(&members, self.cluster.config.cluster_voters_max, view, &health);
+        let racks = image.registrations().filter_map(|node| Some((node.id, node.rack.as_deref()?))).collect();
+        let view = QuorumView {
+            leader: self.cluster.node_id(),
+            voters: &quorum.voters,
+            learners: &quorum.learners,
+            racks: &racks,
+        };
+        let change =
+            next_change(&members, self.cluster.config.cluster_voters_max, view, &health).or_else(|| {
+                self.better_controller(&image, &quorum, &health).map(QuorumChange::TransferLeadership)
+            });
         // By `settled_at` every live voter has contacted the controller. Adding a learner need not wait, because it has
         // no vote.
         let is_join =

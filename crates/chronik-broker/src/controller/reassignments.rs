@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{ReassignmentCompletion, complete_reassignment};
+use chronik_controller::{Ranking, ReassignmentCompletion, complete_reassignment};
 use chronik_metadata::{Command, MetadataImage, ProposeError};
 use chronik_types::{MonotonicMs, NodeId, Now, PartitionIndex, TopicId};
 use parking_lot::Mutex;
@@ -29,6 +29,10 @@ const CHECKS_PER_MS: usize = 1_000;
 /// The maximum number of completions per proposal. Each needs at most three commands.
 const COMPLETIONS_PER_PROPOSAL_MAX: usize = 20_000;
 
+/// The longest pause of a leader that leaves, in milliseconds, and the number of doublings that reach it.
+const PAUSE_MS_MAX: u64 = 10_000;
+const PAUSE_DOUBLINGS_MAX: u32 = 8;
+
 type Key = (TopicId, PartitionIndex);
 
 /// The state of reassignment completion on this broker.
@@ -40,6 +44,8 @@ struct State {
     is_proposing: bool,
     /// Delays the next scan after a failure, or if there are many reassignments.
     not_before: MonotonicMs,
+    /// How many pauses in a row were too short for the replicas. Each doubles the next one.
+    short_pause_count: u32,
 }
 
 impl Controller {
@@ -63,15 +69,18 @@ impl Controller {
             return None;
         }
         state.is_proposing = true;
+        let doubling_count = state.short_pause_count;
         drop(state);
         let leaving: BTreeSet<Key> =
             due.iter().filter(|(_, end)| end.changes_leader).map(|(key, _)| *key).collect();
-        let paused =
+        let paused: Vec<_> =
             leaving.iter().filter_map(|(topic_id, index)| self.partitions.get(*topic_id, *index)).collect();
         let controller = Arc::clone(self);
-        append_pause::pause(
+        let catch_up_ms = append_pause::catch_up_ms(paused.len()) << doubling_count.min(PAUSE_DOUBLINGS_MAX);
+        append_pause::pause_for(
             &self.cluster,
             paused,
+            catch_up_ms.min(PAUSE_MS_MAX),
             Box::new(move |paused| controller.propose_completions(leaving, paused)),
         );
         Some(now.monotonic.plus_ms(RETRY_MS))
@@ -82,9 +91,14 @@ impl Controller {
         let own: NodeId = self.cluster.node_id();
         let led = image.moving().filter(|(_, _, state)| state.leader == Some(own));
         let active = image.active_brokers().map(|broker| broker.id).collect();
+        let preferences = self.preferences();
+        let ranking = Ranking::new(image, &preferences);
         let due = led.filter_map(|(topic, index, state)| {
             let min_insync = self.cluster.min_insync_replicas(image, &topic.name);
-            Some(((topic.id, index), complete_reassignment((topic.id, index), state, min_insync, &active)?))
+            Some((
+                (topic.id, index),
+                complete_reassignment(&ranking, (topic.id, index), state, min_insync, &active)?,
+            ))
         });
         due.take(COMPLETIONS_PER_PROPOSAL_MAX).collect()
     }
@@ -114,6 +128,7 @@ impl Controller {
             paused.release();
             let mut state = controller.reassignments.0.lock();
             state.is_proposing = false;
+            state.short_pause_count = if is_behind { state.short_pause_count.saturating_add(1) } else { 0 };
             if is_behind || outcome.is_err() {
                 state.not_before = controller.cluster.clock.now().monotonic.plus_ms(RETRY_MS);
             }

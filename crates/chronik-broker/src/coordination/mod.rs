@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use chronik_controller::OFFSETS_TOPIC;
 use chronik_coordinator::{Coordinator, RequestContext as CoordinatorContext, RequestId, partition_for};
 use chronik_metadata::{Delta, MetadataImage, PartitionImage};
 use chronik_types::{ErrorCode, NodeId, Now, PartitionIndex, TopicId};
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::Cluster;
 use crate::context::RequestContext;
+use crate::partition::Partition;
 use crate::partitions::Partitions;
 
 use loader::Loader;
@@ -80,6 +82,12 @@ impl<C: Coordinator> Shards<C> {
         let image = partitions.cluster.metadata.image();
         let (topic_id, index) = partition_of_key::<C>(&image, key)?;
         partitions.cluster.known_leader(image.topic_by_id(topic_id)?.partition(index)?)
+    }
+
+    /// Returns the open partition that `key` hashes to.
+    pub(crate) fn partition_of(partitions: &Partitions, key: &str) -> Option<Arc<Partition>> {
+        let (topic_id, index) = partition_of_key::<C>(&partitions.cluster.metadata.image(), key)?;
+        partitions.get(topic_id, index)
     }
 
     /// The shard of a partition, if there is one.
@@ -168,7 +176,8 @@ impl<C: Coordinator> Shards<C> {
         index: PartitionIndex,
         partition: &PartitionImage,
     ) -> Result<Arc<Shard<C>>, ErrorCode> {
-        if partitions.cluster.known_leader(partition) != Some(partitions.cluster.node_id()) {
+        let has_lease = partitions.cluster.known_leader(partition) == Some(partitions.cluster.node_id());
+        if !has_lease && !serves_without_lease::<C>(partitions, now, (topic_id, index)) {
             return Err(ErrorCode::NotCoordinator);
         }
         let shard = match self.get(topic_id, index) {
@@ -224,10 +233,12 @@ impl<C: Coordinator> Shards<C> {
     }
 
     /// Retires the shards of replicated partitions, which may have a new leader now that the quorum lease has expired.
-    pub(crate) fn on_lease_lost(&self, now: Now, image: &MetadataImage) {
+    pub(crate) fn on_lease_lost(&self, now: Now, partitions: &Partitions) {
+        let image = partitions.cluster.metadata.image();
         self.retire_where(now, |(topic_id, index)| {
             let partition = image.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
             partition.is_some_and(|partition| partition.replicas.len() > 1)
+                && !serves_without_lease::<C>(partitions, now, (topic_id, index))
         });
     }
 
@@ -291,6 +302,16 @@ impl<C: Coordinator> Shards<C> {
         let shard = self.get(topic_id, index).expect("this broker leads the partition");
         self.loader.prioritize_around(partitions, &shard, interleaved);
     }
+}
+
+/// Whether a shard continues without the quorum lease. Only those of groups do (ADR 98).
+fn serves_without_lease<C: Coordinator>(
+    partitions: &Partitions,
+    now: Now,
+    (topic_id, index): (TopicId, PartitionIndex),
+) -> bool {
+    C::TOPIC == OFFSETS_TOPIC
+        && partitions.get(topic_id, index).is_some_and(|it| it.serves_without_lease(now.monotonic))
 }
 
 /// Builds the request context that a coordinator needs.

@@ -151,9 +151,12 @@ impl<C: Coordinator> Shard<C> {
         if partitions.cluster.registered_epoch().is_none() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+        let now = partitions.cluster.clock.now();
         let opened =
             partitions.partition_by_id(shard_id.topic_id, shard_id.index.get()).and_then(|partition| {
-                partition.check_leader()?;
+                if !super::serves_without_lease::<C>(partitions, now, (shard_id.topic_id, shard_id.index)) {
+                    partition.check_leader()?;
+                }
                 if partition.leader_epoch() != shard_id.leader_epoch {
                     return Err(ErrorCode::NotLeaderOrFollower);
                 }

@@ -16,12 +16,14 @@ mod undeletion;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use chronik_controller::OFFSETS_TOPIC;
 use chronik_coordinator::{
     Effects, GroupConfig, GroupCoordinator, GroupStats, RebalanceCounts, RequestContext as GroupContext,
     RequestId, Response, SharedCatalog, Topics,
 };
 use chronik_log::AppendOrigin;
 use chronik_metadata::{Delta, MetadataImage};
+use chronik_protocol::api::ApiKey;
 use chronik_protocol::messages::ConsumerGroupHeartbeatRequest;
 use chronik_security::{Operation, Resource};
 use chronik_types::{ErrorCode, LeaderEpoch, Now, PartitionIndex, TopicId};
@@ -37,6 +39,17 @@ use crate::share_state::ShareStates;
 
 use catalog::ImageCatalog;
 use share_state::StateChanger;
+
+/// The requests that may change a group without the quorum lease (ADR 98).
+const LEASELESS_APIS: [ApiKey; 7] = [
+    ApiKey::JoinGroup,
+    ApiKey::SyncGroup,
+    ApiKey::Heartbeat,
+    ApiKey::LeaveGroup,
+    ApiKey::OffsetCommit,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::StreamsGroupHeartbeat,
+];
 
 /// The groups that this broker coordinates.
 pub struct Groups {
@@ -143,7 +156,7 @@ impl Groups {
 
     /// Unloads the groups that may have a new coordinator now that the quorum lease has expired.
     pub(crate) fn on_lease_lost(&self, now: Now) {
-        self.shards.on_lease_lost(now, &self.partitions.cluster.metadata.image());
+        self.shards.on_lease_lost(now, &self.partitions);
     }
 
     /// Tells the coordinators about a closed connection, if they remove disconnected members.
@@ -195,6 +208,13 @@ impl Groups {
         self.shards.coordinating(&self.partitions, now, group_id)
     }
 
+    /// Like [`Self::shard_of`], for requests that are not served without the quorum lease (ADR 98).
+    pub(crate) fn leased_shard_of(&self, now: Now, group_id: &str) -> Arc<GroupShard> {
+        let shard = self.shard_of(now, group_id);
+        let has_lease = self.coordinates(group_id) == Some(true);
+        if has_lease { shard } else { self.shards.placeholder(&self.partitions) }
+    }
+
     /// Returns whether this broker coordinates a group, as far as it knows. `None` if no broker does.
     pub(crate) fn coordinates(&self, group_id: &str) -> Option<bool> {
         let leader = Shards::<GroupCoordinator>::leader(&self.partitions, group_id)?;
@@ -217,8 +237,13 @@ impl Groups {
             client_host: none(),
             connection: 0,
         };
-        self.shard_of(now, group_id)
+        self.leased_shard_of(now, group_id)
             .submit(now, request_id, None, respond, |coordinator| run(coordinator, now, &caller));
+    }
+
+    /// Returns the open partition of `__consumer_offsets` that stores a group.
+    pub(crate) fn partition_of(&self, group_id: &str) -> Option<Arc<crate::partition::Partition>> {
+        Shards::<GroupCoordinator>::partition_of(&self.partitions, group_id)
     }
 
     /// Returns all group shards that this broker leads, loaded or not.
@@ -299,7 +324,11 @@ impl Groups {
         group_id: &str,
         run: impl FnOnce(&mut GroupCoordinator, Now, &GroupContext) -> Effects<Response>,
     ) {
-        let shard = self.shard_of(context.now, group_id);
+        let shard = if LEASELESS_APIS.contains(&context.api_key()) {
+            self.shard_of(context.now, group_id)
+        } else {
+            self.leased_shard_of(context.now, group_id)
+        };
         let caller = coordinator_context(&self.partitions.cluster, &context);
         let (now, connection) = (context.now, context.cancelled_by());
         let respond: ResponseCallback<Response> = Box::new(move |response| reply::send(context, response));
@@ -319,8 +348,12 @@ impl Groups {
         end: TransactionEnd,
         done: MarkerDone,
     ) {
+        // A deposed coordinator would take a new transaction's marker for a repeated one, and write nothing.
+        let has_lease = || {
+            self.partitions.open_partition(OFFSETS_TOPIC, index.get()).is_some_and(|it| !it.may_be_deposed())
+        };
         let shard = match self.shards.of_partition(&self.partitions, now, index) {
-            Ok(shard) if only_in.is_none_or(|epoch| epoch == shard.leader_epoch()) => shard,
+            Ok(shard) if only_in.is_none_or(|epoch| epoch == shard.leader_epoch()) && has_lease() => shard,
             Ok(_) | Err(ErrorCode::NotCoordinator) => {
                 done(now, ErrorCode::NotLeaderOrFollower);
                 return;

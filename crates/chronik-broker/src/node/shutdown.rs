@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use chronik_controller::Ranking;
 use chronik_metadata::ProposeError;
 use chronik_types::{MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
@@ -113,30 +114,10 @@ impl Node {
     /// Returns the next Raft leader, if this node is the current one.
     fn successor(&self, connected: &[NodeId]) -> Option<NodeId> {
         let (quorum, image) = (self.raft.quorum(), self.raft.image());
-        let is_active = |node: NodeId| image.registration(node).is_some_and(|broker| broker.is_active());
-        successor(connected, &quorum.voters, is_active).filter(|_| quorum.is_leader)
-    }
-}
-
-/// Returns the first connected voter, preferring an active one. Learners cannot lead.
-fn successor(connected: &[NodeId], voters: &[NodeId], is_active: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let voting = || connected.iter().copied().filter(|node| voters.contains(node));
-    voting().find(|node| is_active(*node)).or_else(|| voting().next())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn successor_is_a_connected_voter() {
-        let of = |connected: &[i32], active: &[i32]| {
-            let connected: Vec<NodeId> = connected.iter().copied().map(NodeId).collect();
-            let voters = [1, 3, 4].map(NodeId);
-            successor(&connected, &voters, |node| active.contains(&node.get())).map(NodeId::get)
-        };
-        assert_eq!(of(&[2, 3, 4], &[2, 4]), Some(4));
-        assert_eq!(of(&[2, 3, 4], &[2]), Some(3));
-        assert_eq!(of(&[2], &[2]), None);
+        let preferences = self.broker.controller.preferences();
+        // Learners cannot lead.
+        let voters =
+            || connected.iter().copied().filter(|node| quorum.is_leader && quorum.voters.contains(node));
+        Ranking::new(&image, &preferences).best_controller(voters()).or_else(|| voters().next())
     }
 }

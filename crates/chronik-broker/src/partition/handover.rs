@@ -32,12 +32,13 @@ impl Partition {
     /// Checks the batches that do not wait for replicas. The lease may have expired while they were queued.
     pub(super) fn guard_unreplicated(&self, now: Now, jobs: &mut [AppendJob]) {
         for job in jobs.iter_mut().filter(|job| job.confirmation == Confirmation::Appended) {
-            if self.is_replicated()
-                && self.services.metadata.contact_until() < now.monotonic
+            let has_no_lease = self.is_replicated() && self.services.metadata.contact_until() < now.monotonic;
+            if has_no_lease
+                && !self.serves_without_lease(now.monotonic)
                 && let Some(batch) = &mut job.batch
             {
                 batch.reject(deposed(self.leader_epoch(), self.leader_epoch()));
-            } else if 0 < self.handover_count.load(Ordering::Acquire) {
+            } else if has_no_lease || 0 < self.handover_count.load(Ordering::Acquire) {
                 job.confirmation = Confirmation::Committed;
             }
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_metadata::MetadataImage;
-use chronik_metadata::PartitionKey;
+use chronik_metadata::{PartitionKey, Standing};
 use chronik_replication::{Effects, FollowerFetch, IsrProposal, Leader, LeaderSettings, Membership};
 use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicMs, NodeId, Now, Offset};
 
@@ -37,6 +37,13 @@ impl Membership for LeaderContext<'_> {
             .broker(node)
             .filter(|it| it.is_active() && it.fault(self.key).is_none())
             .map(|broker| broker.epoch)
+    }
+
+    fn is_degraded(&self, node: NodeId) -> bool {
+        // A reassignment may need it in the ISR to complete.
+        let state = || self.image.topic_by_id(self.key.topic_id)?.partition(self.key.index);
+        self.image.broker(node).is_some_and(|it| it.automatic_standing() == Standing::Degraded)
+            && state().is_none_or(|state| state.moving.is_none())
     }
 }
 
@@ -165,13 +172,21 @@ impl Partition {
         }
     }
 
-    /// Shrinks the ISR if replicas lag, and repeats an ISR proposal whose outcome is unknown.
-    pub(crate) fn check_replicas(self: &Arc<Self>, now: Now) {
+    /// Shrinks the ISR if replicas lag, are degraded or have been silent for `silence_ms_max`, and repeats an ISR proposal
+    /// whose outcome is unknown. Passes each follower's delay to `record`.
+    pub(crate) fn check_replicas(
+        self: &Arc<Self>,
+        now: Now,
+        silence_ms_max: u64,
+        record: impl FnMut(NodeId, u64),
+    ) {
         let unknown = self.replicas.lock().unknown_proposal.take();
         self.with_leader(now, |leader| {
             let again = unknown.and_then(|epoch| leader.proposal_to_retry(epoch));
             let effects = leader.check(now.monotonic);
-            Effects { propose: effects.propose.or(again), ..effects }
+            leader.take_delays(now.monotonic, record);
+            let impaired = leader.remove_impaired(now.monotonic, silence_ms_max);
+            Effects { propose: effects.propose.or(again).or(impaired), ..effects }
         });
     }
 

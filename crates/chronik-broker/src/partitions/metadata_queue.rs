@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use chronik_metadata::{
     BarrierDone, CommandBatch, ConfigResource, Delta, MetadataImage, MetadataListener, MetadataLog,
-    PartitionChange, PartitionKey, ProposalDone, ProposeError, QuorumChange, QuorumChangeDone, QuorumState,
-    TopicImage,
+    PartitionChange, PartitionKey, PathDelay, PathReports, ProposalDone, ProposeError, QuorumChange,
+    QuorumChangeDone, QuorumState, TopicImage,
 };
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
 use parking_lot::Mutex;
@@ -210,6 +210,14 @@ impl MetadataLog for MetadataQueue {
 
     fn unheard_brokers(&self) -> BTreeSet<NodeId> {
         self.log.unheard_brokers()
+    }
+
+    fn report_paths(&self, delays: Vec<PathDelay>) {
+        self.log.report_paths(delays);
+    }
+
+    fn path_reports(&self) -> PathReports {
+        self.log.path_reports()
     }
 
     fn contact_until(&self) -> MonotonicMs {

@@ -7,10 +7,12 @@
 mod bounds;
 mod channel;
 mod compacted_offsets;
+mod confirmations;
 mod disk_use;
 mod headroom;
 mod initial_syncs;
 mod leader_channels;
+mod paths;
 mod repair;
 mod request;
 mod sync_queue;
@@ -37,9 +39,11 @@ pub use headroom::IdleGauge;
 
 use compacted_offsets::CompactedOffsetQueries;
 pub(crate) use compacted_offsets::{COMPACTED_OFFSET, metadata_stamp};
+pub(crate) use confirmations::{Confirmations, ConfirmedEpochs};
 use headroom::Headroom;
 use initial_syncs::InitialSyncs;
 use leader_channels::{Channel, ChannelKind, LeaderChannels};
+use paths::{Paths, ReplicationDelays};
 pub(crate) use repair::Repairs;
 pub(crate) use request::ANY_REPLICA_READER;
 pub use request::is_from_node;
@@ -86,6 +90,7 @@ pub struct ReplicaFetchers {
     /// The size of the records that wait for the sync of a topic id.
     first_records_bytes: Arc<AtomicUsize>,
     unreachable: UnreachableLeaders,
+    paths: Paths,
     throttle: Throttle,
     headroom: Headroom,
     initial_syncs: InitialSyncs,
@@ -107,6 +112,7 @@ impl ReplicaFetchers {
             blocked: Mutex::default(),
             leaders: Mutex::default(),
             unreachable: UnreachableLeaders::default(),
+            paths: Paths::default(),
             throttle: Throttle::default(),
             headroom: Headroom::default(),
             initial_syncs: InitialSyncs::default(),
@@ -350,6 +356,7 @@ impl ReplicaFetchers {
     pub(crate) fn start_checks(self: &Arc<Self>, now: Now) {
         let pause_ms =
             (self.cluster.config.replica_lag_time_max_ms / LAG_CHECKS_PER_LIMIT).clamp(1, CHECK_MS_MAX);
+        let pause_ms = pause_ms.min(self.cluster.config.probe_interval_ms);
         let check = ReplicaCheck { fetchers: Arc::downgrade(self), pause_ms };
         self.cluster.timers.arm(now.monotonic.plus_ms(pause_ms), Arc::new(check));
     }
@@ -367,7 +374,9 @@ impl Expire for ReplicaCheck {
         else {
             return;
         };
-        fetchers.partitions.check_replicas(now);
+        let mut delays = ReplicationDelays::default();
+        fetchers.partitions.check_replicas(now, |follower, delay_ms| delays.record(follower, delay_ms));
+        fetchers.measure_paths(now.monotonic, delays);
         fetchers.follow_blocked();
         fetchers.warn_of_unreachable_leaders(now);
         fetchers.partitions.first_batches().forget_old(now.monotonic);

@@ -74,7 +74,7 @@ impl ShareStates {
 
     /// Unloads the shards that may have a new coordinator now that the quorum lease has expired.
     pub(crate) fn on_lease_lost(&self, now: Now) {
-        self.shards.on_lease_lost(now, &self.partitions.cluster.metadata.image());
+        self.shards.on_lease_lost(now, &self.partitions);
     }
 
     /// Starts loading all shards that this broker leads, so that they are pruned without waiting for a request.

@@ -340,6 +340,8 @@ pub(super) fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     call!(ReadSetAside, 0, request, r: m::ReadSetAsideResponse => r.error_code);
     let request = m::DiscardSetAsideRequest { topic: orders(), ..Default::default() };
     call!(DiscardSetAside, 0, request, r: m::DiscardSetAsideResponse => r.error_code);
+    call!(DescribeStandings, 0, m::DescribeStandingsRequest::default(), r: m::DescribeStandingsResponse => r.error_code);
+    call!(AlterStanding, 0, m::AlterStandingRequest::default(), r: m::AlterStandingResponse => r.error_code);
     errors.sort_by_key(|(api_key, _)| api_key.key());
     errors
 }

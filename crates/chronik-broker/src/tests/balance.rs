@@ -116,7 +116,13 @@ fn run_for(fixture: &Fixture, ms: u64, syncs_finish: bool) {
         }
         let image = fixture.image();
         for (topic, index, state) in image.moving() {
-            let end = complete_reassignment((topic.id, index), state, 1, &active);
+            let end = complete_reassignment(
+                &chronik_controller::Ranking::new(&image, &Default::default()),
+                (topic.id, index),
+                state,
+                1,
+                &active,
+            );
             apply(fixture, end.map_or_else(Vec::new, |end| end.commands));
         }
     }

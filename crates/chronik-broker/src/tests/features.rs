@@ -162,6 +162,7 @@ fn fixed_features_are_finalized_and_cannot_be_changed() {
             fixed[1],
             ("chronik.admin.version", 1),
             ("chronik.set.aside.version", 1),
+            ("chronik.standing.version", 1),
             ("chronik.format.version", 1)
         ]
     );
@@ -193,5 +194,5 @@ fn metadata_version_is_a_label_that_needs_format_10() {
 fn version_3_omits_supported_ranges_that_start_at_zero() {
     let response = features(&Fixture::new(), 3);
     let lowest: Vec<i16> = response.supported_features.iter().map(|found| found.min_version).collect();
-    assert_eq!(lowest, [7, 1, 1, 1, 1, 1]);
+    assert_eq!(lowest, [7, 1, 1, 1, 1, 1, 1]);
 }

@@ -115,7 +115,7 @@ fn visit_count(fixture: &Fixture) -> u64 {
 }
 
 fn check_replicas(fixture: &Fixture) -> usize {
-    fixture.broker.partitions.check_replicas(fixture.clock.now())
+    fixture.broker.partitions.check_replicas(fixture.clock.now(), |_, _| {})
 }
 
 fn isr(fixture: &Fixture) -> Vec<NodeId> {

@@ -888,7 +888,7 @@ fn kip_497_an_isr_expansion_with_an_unknown_outcome_holds_back_the_high_watermar
         for outcome in outcomes {
             let (_, done) = fixture.metadata.held.lock().as_mut().unwrap().remove(0);
             done(Err(outcome));
-            partition.check_replicas(fixture.broker.cluster.clock.now());
+            partition.check_replicas(fixture.broker.cluster.clock.now(), u64::MAX, |_, _| {});
         }
         let value = BytesMut::from(&batch(BatchOptions::default())[..]);
         partition.append(

@@ -113,7 +113,7 @@ impl Transactions {
 
     /// Unloads the transactions that may have a new coordinator now that the quorum lease has expired.
     pub(crate) fn on_lease_lost(&self, now: Now) {
-        self.shards.on_lease_lost(now, &self.partitions.cluster.metadata.image());
+        self.shards.on_lease_lost(now, &self.partitions);
     }
 
     /// Starts loading all shards that this broker leads, so that transactions time out and interrupted commits and

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 
-use chronik_metadata::{ConfigResource, Delta, MetadataImage, NODES_LEAVING_CONFIG};
+use chronik_metadata::{ConfigResource, Delta, MetadataImage, NODES_DEMOTED_CONFIG, NODES_LEAVING_CONFIG};
 use chronik_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 
@@ -334,7 +334,11 @@ fn allowed_for_brokers(def: &TopicConfigDef, broker_synonym: &str) -> AllowedVal
 }
 
 /// The cluster-wide configs that list nodes, with their descriptions.
-const NODE_LISTS: [(&str, &str); 2] = [
+pub(super) const NODE_LISTS: [(&str, &str); 3] = [
+    (
+        NODES_DEMOTED_CONFIG,
+        "The nodes that lead only if no other in-sync replica can (cluster-wide only). They keep their replicas.",
+    ),
     (
         NODES_LEAVING_CONFIG,
         "The nodes to decommission (cluster-wide only). Their partitions are reassigned to other nodes, and \

@@ -15,7 +15,7 @@ use super::client_metrics::SUBSCRIPTIONS_MAX;
 use super::conditions::related_names;
 use super::ignored::is_harmful;
 use super::remote_rules::{check_inherited_policy, check_remote_constraints};
-use super::scopes::{check_format, check_record_limit_support};
+use super::scopes::{check_config_support, check_format};
 use super::topic::COMPACTION_LAGS;
 use super::{
     BrokerConfigs, BrokerRule, GroupConfigDef, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER,
@@ -23,7 +23,6 @@ use super::{
     is_kafka_broker_config, listener_entry, resource_type,
 };
 use crate::api_error::ApiError;
-use crate::balance::NODES_JOINING_CONFIG;
 use crate::removal::check_leaving;
 
 /// An `IncrementalAlterConfigs` operation (KIP-339).
@@ -347,7 +346,7 @@ impl BrokerConfigs {
         }
         super::check_protection_support(image, &changed).map_err(invalid_config)?;
         super::check_schema_support(image, &changed).map_err(invalid_config)?;
-        check_record_limit_support(image, &changed).map_err(invalid_config)?;
+        check_config_support(image, &changed).map_err(invalid_config)?;
         super::check_table_constraints(image, name, &next, &values).map_err(invalid_config)?;
         check_remote_constraints(image, name, &next, &values).map_err(invalid_config)?;
         if image.topic(name).is_none() {
@@ -438,8 +437,7 @@ impl BrokerConfigs {
                 Some(Some(allowed)) => {
                     let value = allowed.normalize(&key, &value).map_err(invalid_request)?;
                     self.check_scope(image, &resource, &key, &value)?;
-                    let is_cluster_wide =
-                        [NODES_LEAVING_CONFIG, NODES_JOINING_CONFIG].contains(&key.as_str());
+                    let is_cluster_wide = super::broker::NODE_LISTS.iter().any(|(name, _)| *name == key);
                     if is_cluster_wide && resource != ConfigResource::BrokerDefault {
                         return Err(invalid_config(format!(
                             "{key} can only be set cluster-wide, not for a single broker."

@@ -2,12 +2,15 @@
 
 use std::path::Path;
 
-use chronik_metadata::{ConfigResource, FINALIZE_ADVICE, MetadataImage, PARITY_FORMAT};
-use chronik_types::ErrorCode;
+use chronik_metadata::{
+    ConfigResource, FINALIZE_ADVICE, MetadataImage, NODES_DEMOTED_CONFIG, PARITY_FORMAT, STANDING_FORMAT,
+};
+use chronik_types::{ErrorCode, NodeId};
 
 use super::topic::RECORD_BYTES_MAX;
 use super::{BrokerConfigs, Scope, SettingDef, TopicConfigDef, TopicOverrides, list_items, listener};
 use crate::api_error::ApiError;
+use crate::ranking::LEADER_RACKS;
 
 const CORDONED: &str = "cordoned.log.dirs";
 /// The subdirectory with Chronik's data on an imported volume. Kafka fails to start on a log directory with an unknown
@@ -16,24 +19,41 @@ pub const COPY_DIR: &str = "__cluster_metadata-1";
 
 /// Rejects something that a node of an earlier release would store, but not enforce.
 pub(super) fn check_format(image: &MetadataImage, what: &str) -> Result<(), String> {
+    require_format(image, what, PARITY_FORMAT)
+}
+
+fn require_format(image: &MetadataImage, what: &str, first: u32) -> Result<(), String> {
     let format = image.format_version();
-    if format < PARITY_FORMAT {
+    if format < first {
         return Err(format!(
-            "{what} requires metadata format {PARITY_FORMAT}, but the cluster uses format {format}. {FINALIZE_ADVICE}."
+            "{what} requires metadata format {first}, but the cluster uses format {format}. {FINALIZE_ADVICE}."
         ));
     }
     Ok(())
 }
 
-/// Rejects a limit on the size of records until all nodes enforce it. Its default has always been accepted.
-pub(crate) fn check_record_limit_support(
-    image: &MetadataImage,
-    configs: &TopicOverrides,
-) -> Result<(), String> {
-    let default = TopicConfigDef::find(RECORD_BYTES_MAX).map(|def| def.default);
-    match configs.get(RECORD_BYTES_MAX) {
-        Some(value) if Some(value.as_str()) != default => check_format(image, RECORD_BYTES_MAX),
-        Some(_) | None => Ok(()),
+/// Rejects the configs that not all nodes enforce yet. Their defaults have always been accepted.
+pub(crate) fn check_config_support(image: &MetadataImage, configs: &TopicOverrides) -> Result<(), String> {
+    let gated = [
+        (RECORD_BYTES_MAX, PARITY_FORMAT),
+        (LEADER_RACKS, STANDING_FORMAT),
+        (NODES_DEMOTED_CONFIG, STANDING_FORMAT),
+    ];
+    for (name, first) in gated {
+        let default = TopicConfigDef::find(name).map_or("", |def| def.default);
+        if configs.get(name).is_some_and(|value| value != default) {
+            require_format(image, name, first)?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects the demotion of a node that the cluster does not have.
+fn check_demoted(image: &MetadataImage, list: &str) -> Result<(), String> {
+    let (demoted, nodes) = (image.demoted(), list_items(list).filter_map(|id| id.parse().ok()));
+    match nodes.map(NodeId).find(|node| image.registration(*node).is_none() && !demoted.contains(node)) {
+        Some(node) => Err(format!("Cannot demote node {node}: the cluster has no such node.")),
+        None => Ok(()),
     }
 }
 
@@ -89,8 +109,10 @@ impl BrokerConfigs {
         if matches!(own_scope, Some(Scope::PerBroker | Scope::ClusterWide)) && !value.is_empty() {
             check_format(image, name).map_err(unsupported)?;
         }
-        check_record_limit_support(image, &[(name.to_owned(), value.to_owned())].into())
-            .map_err(unsupported)?;
+        check_config_support(image, &[(name.to_owned(), value.to_owned())].into()).map_err(unsupported)?;
+        if name == NODES_DEMOTED_CONFIG {
+            check_demoted(image, value).map_err(invalid)?;
+        }
         if name == CORDONED
             && let Some(log_dirs) =
                 self.entry("log.dirs").and_then(|entry| entry.value.as_deref()).filter(|_| is_own)

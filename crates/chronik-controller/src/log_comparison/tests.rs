@@ -143,9 +143,13 @@ impl World {
 
     fn request(&self, election: ElectionType, may_wait: bool) -> Result<Option<i32>, ElectionError> {
         let image = self.metadata.image();
-        let mut plan = RequestedElections::new(&image, election);
+        let preferences = crate::Preferences::default();
+        let mut plan = RequestedElections::new(&image, &preferences, election);
         plan.elect("t", KEY.index)?;
-        assert!(may_wait && plan.awaits_reports() || self.apply(plan.into_commands()));
+        assert!(
+            may_wait && plan.awaits_reports()
+                || self.apply(plan.into_elections().into_iter().map(Command::from).collect())
+        );
         Ok(self.state().leader.map(NodeId::get))
     }
 }

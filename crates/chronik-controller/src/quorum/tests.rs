@@ -16,6 +16,7 @@ struct Cluster {
     leader: NodeId,
     voters: Vec<NodeId>,
     learners: Vec<NodeId>,
+    racks: BTreeMap<NodeId, &'static str>,
 }
 
 impl Cluster {
@@ -28,6 +29,7 @@ impl Cluster {
             leader: NodeId(voters[0]),
             voters: nodes(voters),
             learners: nodes(learners),
+            racks: BTreeMap::new(),
         }
     }
 
@@ -43,7 +45,12 @@ impl Cluster {
     }
 
     fn next(&self) -> Option<QuorumChange> {
-        let quorum = QuorumView { leader: self.leader, voters: &self.voters, learners: &self.learners };
+        let quorum = QuorumView {
+            leader: self.leader,
+            voters: &self.voters,
+            learners: &self.learners,
+            racks: &self.racks,
+        };
         next_change(&self.members, VOTERS_MAX, quorum, &self.health)
     }
 
@@ -89,9 +96,10 @@ fn add_voter(node: i32) -> QuorumChange {
 
 #[test]
 fn the_voter_count_is_odd_above_two_and_capped() {
-    let counts: Vec<usize> = (1..=9).map(|count| wanted_voter_count(count, VOTERS_MAX)).collect();
+    let counts: Vec<usize> =
+        (1..=9).map(|count| wanted_voter_count(&vec![None; count], VOTERS_MAX)).collect();
     assert_eq!(counts, [1, 2, 3, 3, 5, 5, 5, 5, 5]);
-    let counts: Vec<usize> = (0..=9).map(|max| wanted_voter_count(9, max)).collect();
+    let counts: Vec<usize> = (0..=9).map(|max| wanted_voter_count(&[None; 9], max)).collect();
     assert_eq!(counts, [1, 1, 2, 3, 3, 5, 5, 7, 7, 9]);
 }
 
@@ -246,7 +254,7 @@ proptest! {
             .filter(|(_, status)| **status != MemberStatus::Leaving { has_replicas: false })
             .map(|(node, _)| *node).collect();
         if !counted.is_empty() {
-            prop_assert_eq!(cluster.voters.len(), wanted_voter_count(counted.len(), VOTERS_MAX));
+            prop_assert_eq!(cluster.voters.len(), wanted_voter_count(&vec![None; counted.len()], VOTERS_MAX));
             prop_assert!(cluster.voters.iter().all(|voter| counted.contains(voter)));
             prop_assert!(cluster.learners.iter().all(|learner| cluster.members.contains_key(learner)));
         }
@@ -277,4 +285,40 @@ fn voter_that_becomes_broker_only_hands_over_to_a_controller() {
     cluster.members.insert(NodeId(1), MemberStatus::Observer);
     cluster.settle();
     assert_eq!((cluster.leader, cluster.voters), (NodeId(2), vec![NodeId(2)]));
+}
+
+impl Cluster {
+    /// Gives the nodes from 1 on the racks with these letters.
+    fn in_racks(mut self, letters: &'static str) -> Self {
+        self.racks = (1..).map(NodeId).zip((0..letters.len()).map(|at| &letters[at..=at])).collect();
+        self
+    }
+
+    fn survives_any_rack(&self) -> bool {
+        let count_in = |rack| self.voters.iter().filter(|voter| self.racks.get(voter) == Some(rack)).count();
+        self.racks.values().all(|rack| 2 * count_in(rack) < self.voters.len())
+    }
+}
+
+#[test]
+fn existing_voters_move_until_the_quorum_survives_any_rack() {
+    for (racks, voter_count) in
+        [("aaabbbccc", 5), ("aaaaabc", 3), ("aaabbc", 5), ("aaaaabbcd", 5), ("aabc", 3)]
+    {
+        let members: Vec<i32> = (1..).take(racks.len()).collect();
+        let (voters, learners) = members.split_at(wanted_voter_count(&vec![None; racks.len()], VOTERS_MAX));
+        let mut cluster = Cluster::new(&members, voters, learners).in_racks(racks);
+        assert!(!cluster.survives_any_rack(), "{racks}");
+        cluster.settle();
+        assert!(cluster.survives_any_rack() && cluster.voters.len() == voter_count, "{cluster:?}");
+    }
+}
+
+#[test]
+fn voter_that_replaces_an_offline_one_keeps_the_racks_balanced() {
+    let members: Vec<i32> = (1..=9).collect();
+    let mut cluster =
+        Cluster::new(&members, &[1, 2, 4, 5, 7], &[3, 6, 8, 9]).in_racks("aaabbbccc").with(7, OFFLINE);
+    cluster.settle();
+    assert!(cluster.survives_any_rack() && !cluster.voters.contains(&NodeId(7)), "{cluster:?}");
 }

@@ -86,7 +86,13 @@ impl World {
     fn completion(&self) -> Option<ReassignmentCompletion> {
         let image = self.0.image();
         let active = image.active_brokers().map(|broker| broker.id).collect();
-        complete_reassignment((TOPIC, FIRST), &self.state(), self.1, &active)
+        complete_reassignment(
+            &Ranking::new(&self.0.image(), &Preferences::default()),
+            (TOPIC, FIRST),
+            &self.state(),
+            self.1,
+            &active,
+        )
     }
 
     /// Runs the leader's completion check, and returns whether the reassignment completed.

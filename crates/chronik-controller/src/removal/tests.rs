@@ -132,7 +132,14 @@ fn a_node_is_unregistered_once_it_has_no_replicas_and_no_vote() {
     );
     let t = log.image().topic("t").unwrap().clone();
     let state = t.partition(PartitionIndex(0)).unwrap();
-    let end = crate::complete_reassignment((t.id, PartitionIndex(0)), state, 1, &BTreeSet::new()).unwrap();
+    let end = crate::complete_reassignment(
+        &crate::Ranking::new(&image, &Default::default()),
+        (t.id, PartitionIndex(0)),
+        state,
+        1,
+        &BTreeSet::new(),
+    )
+    .unwrap();
     apply(&log, end.commands);
     assert_eq!(next(&[1, 2, 3]), [], "it votes");
     apply(&log, next(&[1, 2]));

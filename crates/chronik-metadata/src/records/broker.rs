@@ -8,7 +8,7 @@ use prost::Message;
 use rpds::RedBlackTreeMapSync;
 
 use super::broker_directories::{BrokerDirectories, DirectoriesMessage};
-use super::{Record, Roles, Section, join, split};
+use super::{Impairment, Record, Roles, Section, join, split};
 use crate::apply::{CommandOutput, Draft};
 use crate::error::CommandError;
 use crate::image::MetadataImage;
@@ -188,6 +188,7 @@ impl Record for RegisterBroker {
             in_controlled_shutdown: false,
             emptied_at,
             directories: Arc::default(),
+            impairment: draft.next.registration(id).and_then(|known| known.impairment.clone()),
         };
         draft.put_broker(broker);
         Ok(CommandOutput::BrokerRegistered { epoch })
@@ -332,6 +333,8 @@ pub struct BrokerImage {
     pub emptied_at: Option<BrokerEpoch>,
     /// What it has reported about its log directories in this epoch.
     pub directories: Arc<BrokerDirectories>,
+    /// What the controller has found wrong with it, in this epoch or an earlier one.
+    pub impairment: Option<Impairment>,
 }
 
 impl BrokerImage {
@@ -407,6 +410,8 @@ struct BrokerMessage {
     emptied_at: Option<i64>,
     #[prost(message, optional, tag = "10")]
     directories: Option<DirectoriesMessage>,
+    #[prost(message, optional, tag = "11")]
+    impairment: Option<Impairment>,
 }
 
 /// This section's fields in a snapshot.
@@ -445,6 +450,7 @@ fn broker_message(broker: &BrokerImage) -> BrokerMessage {
         in_controlled_shutdown: broker.in_controlled_shutdown,
         emptied_at: broker.emptied_at.map(BrokerEpoch::get),
         directories: broker.directories.to_message(),
+        impairment: broker.impairment.clone(),
     }
 }
 
@@ -459,5 +465,6 @@ fn broker_from(message: BrokerMessage) -> BrokerImage {
         in_controlled_shutdown: message.in_controlled_shutdown,
         emptied_at: message.emptied_at.map(BrokerEpoch),
         directories: BrokerDirectories::from_message(message.directories.as_ref()),
+        impairment: message.impairment,
     }
 }

@@ -160,32 +160,33 @@ impl Record for ForgetNode {
         draft.touched.members.insert(node);
         draft.remove_broker(node);
         draft.put_configs(ConfigResource::Broker(node), ConfigMap::new());
-        draft.remove_from_leaving(node);
+        draft.remove_from_list(NODES_LEAVING_CONFIG, node);
+        if draft.next.demoted().contains(&node) {
+            draft.remove_from_list(super::NODES_DEMOTED_CONFIG, node);
+        }
         Ok(CommandOutput::Done)
     }
 }
 
 impl Draft<'_> {
-    /// Drops a removed node from [`NODES_LEAVING_CONFIG`].
-    fn remove_from_leaving(&mut self, node: NodeId) {
+    /// Drops a removed node from a cluster-wide config that lists nodes.
+    fn remove_from_list(&mut self, name: &str, node: NodeId) {
         let all = ConfigResource::BrokerDefault;
-        let Some(configs) =
-            self.next.configs(&all).filter(|configs| configs.contains_key(NODES_LEAVING_CONFIG))
-        else {
+        let Some(configs) = self.next.configs(&all).filter(|configs| configs.contains_key(name)) else {
             return;
         };
         let mut configs = ConfigMap::clone(configs);
-        let list = configs.remove(NODES_LEAVING_CONFIG).unwrap_or_default();
+        let list = configs.remove(name).unwrap_or_default();
         let others: Vec<String> = node_ids(&list).filter(|id| *id != node).map(|id| id.to_string()).collect();
         if !others.is_empty() {
-            configs.insert(NODES_LEAVING_CONFIG.to_owned(), others.join(","));
+            configs.insert(name.to_owned(), others.join(","));
         }
         self.put_configs(all, configs);
     }
 }
 
 /// Parses a list of node ids such as `4, 5`, skipping invalid items.
-fn node_ids(list: &str) -> impl Iterator<Item = NodeId> {
+pub(super) fn node_ids(list: &str) -> impl Iterator<Item = NodeId> {
     list.split(',').filter_map(|id| id.trim().parse().ok()).map(NodeId)
 }
 

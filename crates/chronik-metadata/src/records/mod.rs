@@ -32,6 +32,7 @@ mod remote_trust;
 mod retention_settings;
 mod roles;
 mod schema_topic;
+mod standing;
 mod table;
 mod topic;
 mod topic_role;
@@ -84,6 +85,7 @@ pub use remote_trust::{AddCheckpointWriter, Lineage, REMOTE_TRUST_FORMAT, Report
 pub use retention_settings::{CONSISTENT_RESTORE_FORMAT, ReportRetentionSettings};
 pub use roles::Roles;
 pub use schema_topic::{SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED, UPLOAD_FIRST};
+pub use standing::{Impairment, NODES_DEMOTED_CONFIG, STANDING_FORMAT, SetImpairment, Standing};
 pub use table::{AddTable, RemoveTable, TABLE_FORMAT, TableImage};
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 pub use topic_role::{
@@ -270,6 +272,10 @@ records! {
     format 14 {
         90 ReportLog,
         91 KeepSyncedReplicas,
+    }
+    // Also the configs `cluster.nodes.demoted` and `leader.racks`.
+    format 15 {
+        95 SetImpairment,
     }
 }
 

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_metadata::{BrokerImage, LivenessChange};
+use chronik_metadata::{BrokerImage, LivenessChange, PathDelay, PathReports};
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Term};
 
 use super::RaftNode;
@@ -64,6 +64,8 @@ pub(super) struct Liveness {
     /// Whether a heartbeat or an image change has arrived since the last comparison.
     stale: bool,
     next_check: Option<MonotonicMs>,
+    /// The delays that have arrived since the driver last took them.
+    path_reports: PathReports,
 }
 
 /// The last heartbeat of a broker.
@@ -173,6 +175,25 @@ impl RaftNode {
         }
         self.liveness.gone.remove(&node);
         self.liveness.stale = true;
+    }
+
+    /// See [`MetadataLog::report_paths`](chronik_metadata::MetadataLog::report_paths).
+    pub(crate) fn report_paths(&mut self, now: MonotonicMs, delays: Vec<PathDelay>) {
+        if self.is_leader() {
+            self.liveness.path_reports.insert(self.config.node_id, (now, delays));
+        } else if self.leader().is_some() {
+            self.send_frame(self.leadership().leader, Body::Paths(delays));
+        }
+    }
+
+    pub(super) fn on_path_report(&mut self, from: NodeId, delays: Vec<PathDelay>) {
+        if self.image.broker(from).is_some() {
+            self.liveness.path_reports.insert(from, (self.now, delays));
+        }
+    }
+
+    pub(crate) fn take_path_reports(&mut self) -> PathReports {
+        std::mem::take(&mut self.liveness.path_reports)
     }
 
     /// See [`MetadataLog::unheard_brokers`](chronik_metadata::MetadataLog::unheard_brokers). Other messages do not

@@ -71,6 +71,7 @@ impl RaftNode {
                 return self.on_rejoin_accepted(incarnation, committed);
             }
             Body::KnownFormat { .. } => {}
+            Body::Paths(delays) => self.on_path_report(from, delays),
         }
         Ok(())
     }

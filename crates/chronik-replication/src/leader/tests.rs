@@ -456,3 +456,53 @@ fn a_follower_with_a_full_disk_is_neither_awaited_nor_admitted_but_reports_its_l
     assert_eq!(fetch(&mut leader, 9, 2, 12), moved(12), "it is not awaited while it catches up");
     assert_eq!(fetch(&mut leader, 10, 3, 12).propose.unwrap().isr, nodes(&[1, 2, 3]));
 }
+
+/// All brokers are active, and one is degraded.
+struct Degraded(i32);
+
+impl Membership for Degraded {
+    fn live_epoch(&self, node: NodeId) -> Option<BrokerEpoch> {
+        all(node)
+    }
+
+    fn is_degraded(&self, node: NodeId) -> bool {
+        node.get() == self.0
+    }
+}
+
+#[test]
+fn degraded_follower_is_waited_for_until_its_removal_commits_and_returns_only_if_it_is_needed() {
+    let mut leader = leader(&[1, 2, 3], 10, 10, 2);
+    leader.on_membership_change(at(1), &Degraded(3));
+    leader.on_append(at(1), Offset(20));
+    assert_eq!(leader.remove_impaired(at(2), LAG_MS).map(|it| it.isr), Some(nodes(&[1, 2])));
+    assert_eq!(fetch(&mut leader, 3, 2, 20), Effects::default());
+    assert_eq!(change(&mut leader, at(4), &[1, 2], &[], 8), moved(20));
+    assert_eq!(fetch(&mut leader, 5, 3, 20), Effects::default(), "it has caught up, but stays out");
+    leader.on_append(at(6), Offset(30));
+    assert_eq!(fetch(&mut leader, 7, 2, 30), moved(30));
+    change(&mut leader, at(8), &[1], &[2], 9);
+    assert_eq!(fetch(&mut leader, 9, 3, 30).propose.map(|it| it.isr), Some(nodes(&[1, 3])));
+}
+
+#[test]
+fn lead_2_no_early_removal_leaves_fewer_than_two_or_the_minimum() {
+    for (isr, min_insync) in [(&[1, 3][..], 1), (&[1, 2, 3], 3)] {
+        let mut leader = leader(isr, 10, 10, min_insync);
+        leader.on_membership_change(at(1), &Degraded(3));
+        leader.on_append(at(1), Offset(20));
+        fetch(&mut leader, 5_000, 2, 5);
+        assert_eq!(leader.remove_impaired(at(5_000), 1_000), None);
+    }
+}
+
+#[test]
+fn silent_follower_is_removed_early_only_if_the_other_one_fetches() {
+    let mut leader = leader(&[1, 2, 3], 10, 10, 1);
+    leader.on_append(at(1), Offset(20));
+    assert_eq!(leader.remove_impaired(at(2_000), 1_000), None, "the fault may be the leader's");
+    fetch(&mut leader, 2_000, 2, 20);
+    assert_eq!(leader.remove_impaired(at(2_000), 2_001), None);
+    assert_eq!(leader.remove_impaired(at(2_000), 1_000).map(|it| it.isr), Some(nodes(&[1, 2])));
+    assert_eq!(change(&mut leader, at(2_001), &[1, 2], &[], 8), moved(20));
+}

@@ -58,7 +58,9 @@ impl World {
         let Some(leader) = self.leader() else { return Some("the metadata log has no leader".to_owned()) };
         let quorum = leader.handle.quorum();
         let id = leader.broker.cluster.node_id();
-        let wanted_count = wanted_voter_count(node_count, voters_max(id));
+        let image = leader.handle.image();
+        let racks: Vec<_> = image.brokers().map(|broker| broker.rack.as_deref()).collect();
+        let wanted_count = wanted_voter_count(&racks, voters_max(id));
         let is_wanted =
             quorum.voters.len() == wanted_count && quorum.voters.len() + quorum.learners.len() == node_count;
         (!is_wanted).then(|| {

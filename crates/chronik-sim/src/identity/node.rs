@@ -350,7 +350,12 @@ impl Running {
                 replica.last_caught_up.is_some_and(|at| MonotonicMs(now_ms).since_ms(at) < PROPOSE_MS * 2);
             (replica.node, NodeHealth { silent_ms: 0, is_caught_up: has_all, active_ms: u64::MAX })
         });
-        let view = QuorumView { leader: node_address.id, voters: &quorum.voters, learners: &quorum.learners };
+        let view = QuorumView {
+            leader: node_address.id,
+            voters: &quorum.voters,
+            learners: &quorum.learners,
+            racks: &BTreeMap::new(),
+        };
         if let Some(change) = next_change(&members, 3, view, &health.collect()) {
             self.raft.change_quorum(quorum.term, change, Box::new(drop));
         }

@@ -334,6 +334,9 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
     Delete: UnregisterControllerRequest, UnregisterControllerResponse => node(changes, request.controller_id, response.error_code);
 
     Update: AlterLinkRequestV1, AlterLinkResponseV1, unless request.validate_only => link(changes, &request, response);
+    Update: AlterStandingRequest, AlterStandingResponse, unless request.validate_only => {
+        changes.add("node", &request.node_id.to_string(), Some(response.error_code), json!({ "demoted": request.is_demoted }));
+    };
     Delete: DiscardSetAsideRequest, DiscardSetAsideResponse, unless request.validate_only => {
         changes.add("topic", &request.topic, Some(response.error_code), json!({ "set_aside_file": request.path }));
     };

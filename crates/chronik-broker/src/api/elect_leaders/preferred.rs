@@ -1,16 +1,16 @@
 //! Preferred elections, which the partitions' current leaders carry out.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_controller::{ApiError, ElectionError, ElectionType};
-use chronik_metadata::{CommandKind, MetadataImage, ProposeError};
+use chronik_metadata::{MetadataImage, ProposeError};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::ReplicaElectionResult;
-use chronik_types::{NodeId, PartitionIndex, TopicId};
+use chronik_types::PartitionIndex;
 
 use super::{Done, limited, plan, result};
 use crate::broker::Broker;
+use crate::controller::has_new_leader;
 
 pub(super) fn elect(
     broker: &Broker,
@@ -18,23 +18,20 @@ pub(super) fn elect(
     wanted: Option<Vec<TopicPartitions>>,
     done: Done,
 ) {
-    let (results, elections) = plan(&image, ElectionType::Preferred, wanted.as_deref());
-    let commands = match limited(elections) {
-        Ok(commands) if commands.is_empty() => return done(Ok(results)),
-        Ok(commands) => commands,
+    let preferences = broker.controller.preferences();
+    let (results, elections) = plan(&image, &preferences, ElectionType::Preferred, wanted.as_deref());
+    let elections = match limited(elections) {
+        Ok(elections) if elections.is_empty() => return done(Ok(results)),
+        Ok(elections) => elections,
         Err(error) => return done(Err(error)),
     };
-    let elections = commands.into_iter().filter_map(|command| {
-        if let Some(CommandKind::SetPartitionLeader(election)) = command.kind { Some(election) } else { None }
-    });
-    let elections: Vec<_> = elections.collect();
-    let planned = elections.iter().map(|it| ((it.topic_id(), it.partition), it.leader.map(NodeId))).collect();
+    let planned_on = Arc::clone(&image);
     let cluster = Arc::clone(&broker.cluster);
     let attempted = move |outcome: Result<(), ProposeError>| match outcome {
         Ok(()) => cluster.with_fresh_image(move |image| {
             done(
                 image
-                    .map(|image| verified(&image, &planned, results))
+                    .map(|image| verified(&image, &planned_on, results))
                     .map_err(|error| ApiError::from(&error)),
             );
         }),
@@ -43,21 +40,17 @@ pub(super) fn elect(
     broker.controller.elect_preferred(image, elections, Box::new(attempted));
 }
 
-/// Fails the planned elections that have not taken place. As in Kafka, the planned leader of a leaderless partition need
-/// not be the preferred one.
+/// Fails the planned elections that have not taken place.
 fn verified(
     image: &MetadataImage,
-    planned: &BTreeMap<(TopicId, i32), Option<NodeId>>,
+    planned_on: &MetadataImage,
     mut results: Vec<ReplicaElectionResult>,
 ) -> Vec<ReplicaElectionResult> {
     for ReplicaElectionResult { topic, partition_result } in &mut results {
         for outcome in partition_result.iter_mut().filter(|it| it.error_code == 0) {
             let index = outcome.partition_id;
-            let is_elected = image.topic(topic).is_some_and(|topic| {
-                let state = topic.partition(PartitionIndex(index));
-                state.is_some_and(|state| planned.get(&(topic.id, index)) == Some(&state.leader))
-            });
-            if !is_elected {
+            let key = planned_on.topic(topic).map(|topic| (topic.id, PartitionIndex(index)));
+            if !key.is_some_and(|key| has_new_leader(planned_on, image, key)) {
                 *outcome = result(index, Err(ElectionError::PreferredLeaderNotAvailable));
             }
         }

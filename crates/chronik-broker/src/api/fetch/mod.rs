@@ -29,7 +29,7 @@ use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::fetch_session::{Conditions, FetchContext, PartitionFetch, SessionKey, SessionRequest, Target};
 use crate::partition::Isolation;
-use crate::replication::ANY_REPLICA_READER;
+use crate::replication::{ANY_REPLICA_READER, ConfirmedEpochs};
 
 use rack::Rack;
 use read::{FetchLimits, Replica, read_all, record_follower_fetch};
@@ -186,6 +186,7 @@ impl Api for Fetch {
             record_memory: Arc::clone(&broker.record_memory),
             remote: Arc::clone(&broker.remote),
             download_waker: replica.map_or_else(|| broker.remote.download_waker(), |_| None),
+            confirmed: ConfirmedEpochs::default(),
         };
         let is_unauthorized_follower = replica.is_some() && limits.replica.is_none();
         let by_id = version >= TOPIC_ID_VERSION;
@@ -252,6 +253,9 @@ impl Api for Fetch {
             }
         }
         let mut reading = read_all(&plan.limits, &plan.targets);
+        if reading.outcomes.iter().any(|outcome| outcome.needs_confirmation) {
+            return confirm_and_respond(broker, context, plan);
+        }
         // As on Kafka, a fetch waits for a download even if the client would not wait for new records.
         let awaits_download = reading.bytes == 0 && plan.limits.awaits_download();
         if awaits_download {
@@ -300,6 +304,17 @@ fn known_follower(broker: &Broker, replica: Replica) -> Option<NodeId> {
         .broker_epoch
         .is_none_or(|epoch| epoch == known.epoch || epoch == INELIGIBLE_EPOCH)
         .then_some(known.id)
+}
+
+/// Responds once the replicas have confirmed the leader epochs.
+fn confirm_and_respond(broker: &Arc<Broker>, context: RequestContext, mut plan: FetchPlan) {
+    let partitions: Vec<_> = plan.targets.iter().filter_map(|target| target.partition.clone().ok()).collect();
+    let responding = Arc::clone(broker);
+    let respond = move |confirmed| {
+        plan.limits.confirmed = confirmed;
+        read_and_respond(&responding, context, &plan, false);
+    };
+    broker.confirmations.confirm(|| partitions, respond);
 }
 
 /// Reads again and responds with the data that is available now.

@@ -83,7 +83,7 @@ impl PendingFetch {
             watch.subscriptions.push(Subscription::new(partition, &watch.subscriber, slot));
             has_changed |= plan.limits.end_of(partition) != *seen
                 || plan.limits.check_role(partition).is_err()
-                || partition.may_be_deposed();
+                || partition.may_be_deposed() && partition.check_serving().is_err();
         }
         has_changed
     }

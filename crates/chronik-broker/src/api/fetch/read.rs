@@ -12,6 +12,7 @@ use crate::fetch_session::{PartitionFetch, PartitionSummary, Target, Turn};
 use crate::partition::{Isolation, PASS_HOLE, Partition, Reader};
 use crate::partition_reader::{PartitionReader, Records, readable_end};
 use crate::remote::{DownloadWaker, Remote};
+use crate::replication::ConfirmedEpochs;
 use crate::reply::{RecordLease, RecordMemory};
 
 use super::rack::Rack;
@@ -40,6 +41,8 @@ pub(crate) struct FetchLimits {
     pub(crate) remote: Arc<Remote>,
     /// Set if this fetch may wait for evicted records.
     pub(crate) download_waker: Option<Arc<DownloadWaker>>,
+    /// The epochs that the replicas have confirmed since this fetch arrived.
+    pub(crate) confirmed: ConfirmedEpochs,
 }
 
 impl FetchLimits {
@@ -146,6 +149,7 @@ pub(crate) fn record_follower_fetch(now: Now, replica: Replica, target: &Target)
 }
 
 /// The result of reading one partition.
+#[expect(clippy::struct_excessive_bools, reason = "independent properties of a read")]
 pub(crate) struct Outcome {
     pub(crate) error: ErrorCode,
     pub(crate) high_watermark: i64,
@@ -166,6 +170,8 @@ pub(crate) struct Outcome {
     is_at_end: bool,
     /// Whether this broker is a follower whose high watermark is below the fetch offset.
     is_ahead: bool,
+    /// Whether a leader without a lease withholds a result that would move the consumer's position.
+    pub(super) needs_confirmation: bool,
 }
 
 impl Outcome {
@@ -184,6 +190,7 @@ impl Outcome {
             has_more: false,
             is_at_end: false,
             is_ahead: false,
+            needs_confirmation: false,
         }
     }
 
@@ -309,9 +316,17 @@ fn read_one(
 ) -> Outcome {
     let (partition, read) = (reader.partition, try_read(limits, reader, fetch, max_bytes));
     let has_records = read.as_ref().is_ok_and(|outcome| outcome.len_bytes > 0);
+    // Committed records are always safe to return, but only the current leader can report that there are no more.
     if limits.is_client() && !has_records && partition.may_be_deposed() {
-        // Committed records are always safe to return, but only the current leader can report that there are no more.
-        return Outcome::error(ErrorCode::NotLeaderOrFollower);
+        let is_served = partition.check_serving().is_ok();
+        let resets_consumer =
+            read.as_ref().map_or_else(|error| *error == ErrorCode::OffsetOutOfRange, Outcome::is_redirect);
+        if !is_served || resets_consumer && !limits.confirmed.includes(partition) {
+            return Outcome {
+                needs_confirmation: is_served,
+                ..Outcome::error(ErrorCode::NotLeaderOrFollower)
+            };
+        }
     }
     match read {
         Ok(outcome) => outcome,
@@ -370,6 +385,7 @@ fn try_read(
         has_more: false,
         is_at_end: false,
         is_ahead: high_watermark.get() < fetch.fetch_offset && limits.reads_from_follower(partition),
+        needs_confirmation: false,
     };
     if outcome.is_ahead {
         return Ok(outcome);

@@ -16,8 +16,9 @@ use crate::configs::table::{TABLE_MODE, check_table_constraints, is_table_config
 use crate::configs::topic::{COMPACTION_LAGS, number};
 use crate::configs::{
     BrokerConfigs, BrokerValues, ConfigSource, DELETION_PROTECTION, MIN_INSYNC_REPLICAS, TopicConfigDef,
-    UPLOAD_FIRST, check_remote_constraints, effective, resource_type,
+    UPLOAD_FIRST, check_config_support, check_remote_constraints, effective, resource_type,
 };
+use crate::ranking::LEADER_RACKS;
 use crate::topics::check_configs;
 
 const TIERED: &str = "remote.storage.enable";
@@ -46,6 +47,7 @@ pub fn check_link_configs(
     check_remote_constraints(image, "", &lenient, values)
         .and_then(|()| check_table_constraints(image, "", &lenient, values))
         .and_then(|()| check_schema_support(image, &checked))
+        .and_then(|()| check_config_support(image, &checked))
         .map_err(|message| ApiError::new(chronik_types::ErrorCode::InvalidConfig, message))?;
     Ok(checked)
 }
@@ -173,10 +175,10 @@ fn known_configs(source: &[SourceConfig], differences: &mut Vec<Difference>) -> 
     let translated = unlimited.filter_map(|name| Some((name, find(TIMESTAMP_DIFFERENCE)?)));
     let mut known = Known::new();
     for (name, config) in source.iter().map(|it| (it.name.as_str(), it)).chain(translated) {
-        // Throttles name the source's brokers, and tables and consent to a loss apply only to the source's bucket.
+        // Throttles and racks name the source's brokers, and tables and consent to a loss apply only to the source's bucket.
         if name.ends_with(".throttled.replicas")
             || is_table_config(name)
-            || [TIMESTAMP_DIFFERENCE, DELETE_ON_DISABLE, SKIP_LOST].contains(&name)
+            || [TIMESTAMP_DIFFERENCE, DELETE_ON_DISABLE, SKIP_LOST, LEADER_RACKS].contains(&name)
         {
             continue;
         }

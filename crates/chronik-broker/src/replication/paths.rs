@@ -1,0 +1,124 @@
+//! Measures how long this broker waits for each other one, and reports that to the controller (ADR 96).
+//!
+//! Each interval gives one sample of a probe's round trip, and one of the time that the other broker took to replicate.
+//! The report has their medians. A broker's samples are dropped when it stops being active, so a restart leaves none.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use chronik_metadata::{PathDelay, STANDING_FORMAT, UNREACHABLE_MS};
+use chronik_protocol::frame::encode_request;
+use chronik_protocol::messages::ApiVersionsRequest;
+use chronik_types::{BrokerEpoch, MonotonicMs, NodeId};
+use parking_lot::Mutex;
+
+use super::ReplicaFetchers;
+use crate::peer::{CLIENT_ID, PeerChannel, endpoint_of};
+
+/// The number of samples in a median. A path is reported once it has more than half of them.
+const SAMPLES_MAX: usize = 10;
+/// Fewer brokers cannot tell which of them is to blame.
+const BROKERS_MIN: usize = 3;
+
+/// The paths to the other active brokers.
+#[derive(Default)]
+pub(super) struct Paths(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    next_sample_at: MonotonicMs,
+    by_node: BTreeMap<(NodeId, BrokerEpoch), Path>,
+}
+
+#[derive(Default)]
+struct Path {
+    probe: Probe,
+    /// The samples of the probe and of the replication, oldest first.
+    samples: VecDeque<[u32; 2]>,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Probe {
+    #[default]
+    None,
+    SentAt(MonotonicMs),
+    TookMs(u32),
+}
+
+/// The followers' delays in the partitions that one check has visited.
+#[derive(Default)]
+pub(super) struct ReplicationDelays(BTreeMap<NodeId, Vec<u32>>);
+
+impl ReplicationDelays {
+    pub(super) fn record(&mut self, follower: NodeId, delay_ms: u64) {
+        self.0.entry(follower).or_default().push(bounded(delay_ms));
+    }
+}
+
+fn bounded(delay_ms: u64) -> u32 {
+    u32::try_from(delay_ms).unwrap_or(UNREACHABLE_MS)
+}
+
+/// The lower median, or 0.
+fn median(mut values: Vec<u32>) -> u32 {
+    let middle = values.len().saturating_sub(1) / 2;
+    if values.is_empty() { 0 } else { *values.select_nth_unstable(middle).1 }
+}
+
+impl ReplicaFetchers {
+    /// If the interval has ended, takes the samples, reports the medians, and sends the next probes.
+    pub(super) fn measure_paths(self: &Arc<Self>, now: MonotonicMs, mut delays: ReplicationDelays) {
+        let (image, mut state) = (self.cluster.metadata.image(), self.paths.0.lock());
+        if now < state.next_sample_at {
+            return;
+        }
+        state.next_sample_at = now.plus_ms(self.cluster.config.probe_interval_ms);
+        let active: Vec<_> = image.active_brokers().map(|broker| (broker.id, broker.epoch)).collect();
+        let own = self.cluster.epoch_in(&image).map(|epoch| (self.cluster.node_id(), epoch));
+        let is_measuring = STANDING_FORMAT <= image.format_version()
+            && BROKERS_MIN <= image.brokers().count()
+            && own.is_some_and(|own| active.contains(&own));
+        let mut before = std::mem::take(&mut state.by_node);
+        let (mut report, mut idle) = (Vec::new(), Vec::new());
+        for key @ (node, _) in active.into_iter().filter(|other| is_measuring && Some(*other) != own) {
+            let path = state.by_node.entry(key).or_insert(before.remove(&key).unwrap_or_default());
+            let probe_ms = match path.probe {
+                Probe::None => None,
+                Probe::SentAt(at) => Some(bounded(now.since_ms(at))),
+                Probe::TookMs(took_ms) => Some(took_ms),
+            };
+            path.samples.extend(probe_ms.map(|it| [it, median(delays.0.remove(&node).unwrap_or_default())]));
+            path.samples.drain(..path.samples.len().saturating_sub(SAMPLES_MAX));
+            if SAMPLES_MAX / 2 < path.samples.len() {
+                let [probe_ms, replication_ms] =
+                    [0, 1].map(|at| median(path.samples.iter().map(|it| it[at]).collect()));
+                report.push(PathDelay { to: node, probe_ms, replication_ms });
+            }
+            if !matches!(path.probe, Probe::SentAt(_)) {
+                path.probe = Probe::SentAt(now);
+                idle.extend(endpoint_of(&image, node).map(|address| (key, address)));
+            }
+        }
+        drop(state);
+        if !report.is_empty() {
+            self.cluster.metadata.report_paths(report);
+        }
+        for (key, address) in idle {
+            self.probe(key, address, now);
+        }
+    }
+
+    /// Sends the cheapest request that needs no ACL.
+    fn probe(self: &Arc<Self>, key: (NodeId, BrokerEpoch), address: (String, u16), sent_at: MonotonicMs) {
+        let Ok(frame) = encode_request(0, Some(CLIENT_ID), &ApiVersionsRequest::default(), 0) else { return };
+        let fetchers = Arc::downgrade(self);
+        let done = move |response: Result<_, _>| {
+            let Some(fetchers) = fetchers.upgrade() else { return };
+            let took_ms = bounded(fetchers.cluster.clock.now().monotonic.since_ms(sent_at));
+            if let Some(path) = fetchers.paths.0.lock().by_node.get_mut(&key) {
+                path.probe = Probe::TookMs(if response.is_ok() { took_ms } else { UNREACHABLE_MS });
+            }
+        };
+        self.peers.call(key.0, PeerChannel::Probes, address, frame, Box::new(done));
+    }
+}
