@@ -123,6 +123,9 @@ struct Arguments {
     /// Delay metadata writes and log syncs, and stall them for up to four seconds.
     #[arg(long)]
     slow_disks: bool,
+    /// Slow down nodes and name lookups, cut single paths, ports and racks, and check that writes resume meanwhile.
+    #[arg(long)]
+    partial_failures: bool,
     /// Pipeline the first batches of new producers, on disks that are sometimes nearly full.
     #[arg(long)]
     pipelining: bool,
@@ -227,6 +230,7 @@ impl Arguments {
                     missing_files: self.missing_files,
                     power_cuts: self.power_cuts,
                     slow_disks: self.slow_disks,
+                    partial_failures: self.partial_failures,
                     pipelining: self.pipelining,
                     sessions: self.sessions,
                     is_traced,

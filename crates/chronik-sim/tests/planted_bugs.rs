@@ -169,6 +169,9 @@ planted_bug_tests! {
     with [pipelining] {
         detects_overtaken_first_batches: ForgetRejectedBatches breaks Acknowledged "was acknowledged, but is missing";
     }
+    with [partial_failures] {
+        detects_writes_that_wait_for_a_degraded_node: KeepDegradedNodes breaks Leadership "took no steady writes";
+    }
     with [power_cuts] {
         detects_truncation_of_surviving_records: TruncateSurvivors breaks Survivors;
     }

@@ -54,6 +54,9 @@ impl World {
             return;
         }
         self.checkers.check_restored();
+        if self.plan.has_partial_failures && !self.survive_partial_failure() {
+            return;
+        }
         self.begin_faults();
         let load_ms = self.plan.load_ms;
         let disaster = self.plan.remote.as_ref().and_then(|remote| remote.disaster);
@@ -119,6 +122,7 @@ impl World {
         let all = |world: &Self| world.not_converged(Producer::is_idle);
         let has_converged = self.run_while_share_group_advances()
             && self.run_while_consumers_advance()
+            && self.wait_for_standings()
             && self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked)
             && self.wait_until(QUORUM_MS_MAX, "after the faults ended", Self::quorum_mismatch);
         if has_converged && all(self) != except_blocked(self) {

@@ -37,7 +37,11 @@ pub(super) type Offsets = BTreeMap<(String, i32), i64>;
 /// Receives a response frame. The broker drops its reference if it exits.
 pub(super) type Slot = Arc<Mutex<Option<Bytes>>>;
 pub(super) fn read<R: Message>(slot: &Slot, version: i16) -> Option<R> {
-    Some(decode_response(&slot.lock().as_ref()?.slice(LENGTH_BYTES..), version).ok()?.1)
+    decode(slot.lock().as_ref()?, version)
+}
+
+pub(super) fn decode<R: Message>(frame: &Bytes, version: i16) -> Option<R> {
+    Some(decode_response(&frame.slice(LENGTH_BYTES..), version).ok()?.1)
 }
 
 /// The request that sets a config of a topic, or with `None` of all brokers.
@@ -76,24 +80,37 @@ impl World {
 
     /// Hands a request to a node, or with `None` to any, unless it is down or paused.
     pub(super) fn submit<Q: Message>(&mut self, node: Option<usize>, version: i16, request: &Q) -> Slot {
-        let slot = Slot::default();
-        let node = &self.nodes[node.unwrap_or_else(|| self.rng.index(self.plan.node_count))];
+        let (slot, node) = (Slot::default(), node.unwrap_or_else(|| self.rng.index(self.plan.node_count)));
+        let received = Arc::clone(&slot);
+        self.submit_then(node, version, request, move |frame| *received.lock() = Some(frame));
+        slot
+    }
+
+    /// Like [`Self::submit`], but passes the response frame to `done`.
+    pub(super) fn submit_then<Q: Message>(
+        &mut self,
+        node: usize,
+        version: i16,
+        request: &Q,
+        done: impl FnOnce(Bytes) + Send + 'static,
+    ) {
+        let node = &self.nodes[node];
         let process = node.serving().filter(|_| node.paused_until_ms == 0);
         if let Some((process, frame)) = process.zip(encode_request(0, None, request, version).ok()) {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9_092));
             let connection =
                 Arc::new(Connection::new(ConnectionId(self.network.next_id()), address, address));
-            let received = Arc::clone(&slot);
             let respond = Box::new(move |reply| {
-                if let Reply::Response(response) = reply {
-                    *received.lock() = joined(&response.parts);
+                if let Reply::Response(response) = reply
+                    && let Some(frame) = joined(&response.parts)
+                {
+                    done(frame);
                 }
             });
             let body = BytesMut::from(&frame[LENGTH_BYTES..]);
             process.broker.handle(node.clock.now(), &connection, body, respond);
         }
         self.settle();
-        slot
     }
 
     /// The coordinator of all groups, as the offsets topic has one partition. The first lookup creates that topic.

@@ -11,8 +11,8 @@ use chronik_broker::{
 };
 use chronik_log::SyncJob;
 use chronik_metadata::{
-    BarrierDone, CommandBatch, MetadataImage, MetadataListener, MetadataLog, PartitionImage, ProposalDone,
-    QuorumChange, QuorumChangeDone, QuorumState,
+    BarrierDone, CommandBatch, MetadataImage, MetadataListener, MetadataLog, PartitionImage, PathDelay,
+    PathReports, ProposalDone, QuorumChange, QuorumChangeDone, QuorumState,
 };
 use chronik_raft::{Dropped, PeerMessage, RaftHandle, Transport};
 use chronik_types::{MonotonicMs, NodeId, PartitionIndex, Term, TopicId};
@@ -288,6 +288,15 @@ impl MetadataLog for Metadata {
 
     fn unheard_brokers(&self) -> BTreeSet<NodeId> {
         self.handle.unheard_brokers()
+    }
+
+    fn report_paths(&self, delays: Vec<PathDelay>) {
+        self.handle.report_paths(delays);
+        self.wake();
+    }
+
+    fn path_reports(&self) -> PathReports {
+        self.handle.path_reports()
     }
 
     fn quorum(&self) -> QuorumState {

@@ -20,6 +20,8 @@ pub(super) enum Event {
     PeerLost { at: usize, peer: usize },
     /// A node tries to connect to a peer's Raft port.
     PeerTried { at: usize, peer: usize },
+    /// A node connects to a peer's Raft port after a slow lookup.
+    PeerResolved { at: usize, peer: usize },
     /// A follower starts an election because its Raft leader is gone.
     Campaign { at: usize, peer: usize },
     /// A machine, or a process on it, starts.
@@ -65,7 +67,10 @@ impl Event {
             | Self::SourceResponse { incarnation, .. }
             | Self::Bucket(BucketEvent::Response { incarnation, .. }) => Some(incarnation.node),
             Self::Raft { to, .. } => Some(*to),
-            Self::PeerLost { at, .. } | Self::PeerTried { at, .. } | Self::Campaign { at, .. } => Some(*at),
+            Self::PeerLost { at, .. }
+            | Self::PeerTried { at, .. }
+            | Self::PeerResolved { at, .. }
+            | Self::Campaign { at, .. } => Some(*at),
             Self::Request { stream, .. } | Self::Closed { stream } => {
                 network.streams.get(stream).map(|stream| stream.to)
             }
@@ -98,6 +103,7 @@ impl Event {
             Self::Raft { from, to, bytes, .. } => u64::from(crc32c::crc32c(bytes)) + (from * 10 + to) as u64,
             Self::PeerLost { at, peer } => 1_000 + (at * 10 + peer) as u64,
             Self::PeerTried { at, peer } => 2_000 + (at * 10 + peer) as u64,
+            Self::PeerResolved { at, peer } => 2_500 + (at * 10 + peer) as u64,
             Self::Campaign { at, peer } => 3_000 + (at * 10 + peer) as u64,
             Self::Start { node } => 4_000 + *node as u64,
             Self::Kill { incarnation } => 30 + incarnation.node as u64,

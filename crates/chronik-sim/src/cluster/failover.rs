@@ -5,30 +5,16 @@
 //! the longest interval between two acknowledged records, starting when the leader fails. A real client also needs time
 //! to find the new leader.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-
-use bytes::{Bytes, BytesMut};
-use chronik_broker::{Connection, ConnectionId, Reply};
 use chronik_disk::Crash;
 use chronik_metadata::MetadataLog as _;
-use chronik_protocol::frame::{decode_response, encode_request};
-use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use chronik_protocol::messages::{ProduceRequest, ProduceResponse};
-use chronik_protocol::records::{BatchBuilder, BatchOptions};
-use chronik_types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId};
-use parking_lot::Mutex;
 
 use super::convergence::SET_UP_MS_MAX;
 use super::effects::{node_id, position};
-use super::messages::{LENGTH_BYTES, joined};
 use super::plan::{AdminPlan, NetworkPlan, Plan};
+use super::probe::{Probe, TOPIC};
 use super::world::World;
 use crate::rng::Rng;
 
-/// A topic that no simulated client writes to.
-pub(super) const TOPIC: &str = "kept";
-const PRODUCE_VERSION: i16 = 13;
 /// By this time, all nodes have been up for more than 10 s, so the controller no longer avoids any of them as a leader.
 const SETTLED_MS: u64 = 12_000;
 /// The seed sets when the leader fails. Ten steps of 37 ms cover the heartbeat interval of 300 ms.
@@ -58,6 +44,10 @@ pub(super) fn quiet() -> Plan {
         deletes_files: false,
         cuts_power: false,
         has_slow_disks: false,
+        has_partial_failures: false,
+        has_racks: false,
+        probe_interval_ms: 1_000,
+        standing_period_ms: 30_000,
         has_sessions: false,
         has_pipelining: false,
         node_count: 3,
@@ -112,78 +102,6 @@ pub(super) fn quiet() -> Plan {
     }
 }
 
-/// Writes to one partition, and records the send time of each acknowledged record.
-pub(super) struct Probe {
-    topic_id: TopicId,
-    index: PartitionIndex,
-    connection: Arc<Connection>,
-    pub(super) acknowledged_ms: Arc<Mutex<Vec<u64>>>,
-}
-
-impl Probe {
-    pub(super) fn new(topic_id: TopicId, index: PartitionIndex) -> Self {
-        let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9_092);
-        Self {
-            topic_id,
-            index,
-            connection: Arc::new(Connection::new(ConnectionId(u64::MAX), address, address)),
-            acknowledged_ms: Arc::default(),
-        }
-    }
-
-    /// Encodes a produce request with one record.
-    fn request(&self) -> Bytes {
-        let mut batch = BatchBuilder::new(BatchOptions {
-            producer_id: ProducerId(-1),
-            producer_epoch: ProducerEpoch(-1),
-            base_sequence: -1,
-            ..BatchOptions::default()
-        });
-        batch.append(TimestampMs(0), None, Some(b"probe"), &[]).unwrap();
-        let records = Some(batch.finish().unwrap().freeze());
-        let partition_data = vec![PartitionProduceData { index: self.index.get(), records }];
-        let topic =
-            TopicProduceData { topic_id: self.topic_id, partition_data, ..TopicProduceData::default() };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 1_000,
-            topic_data: vec![topic],
-            ..ProduceRequest::default()
-        };
-        encode_request(1, Some("probe"), &request, PRODUCE_VERSION).unwrap()
-    }
-
-    /// Sends a record to each node that considers itself the leader.
-    pub(super) fn send(&self, world: &mut World) {
-        for node in &world.nodes {
-            let Some(process) = node.serving() else { continue };
-            let image = process.handle.image();
-            let leader = image.topic(TOPIC).and_then(|topic| topic.partition(self.index)?.leader);
-            if leader != Some(node.id) {
-                continue;
-            }
-            let (sent_ms, acknowledged_ms) = (world.now_ms, Arc::clone(&self.acknowledged_ms));
-            let now = chronik_broker::Clock::now(&node.clock);
-            let body = BytesMut::from(&self.request()[LENGTH_BYTES..]);
-            let responder = Box::new(move |reply| {
-                if is_acknowledged(reply) {
-                    acknowledged_ms.lock().push(sent_ms);
-                }
-            });
-            process.broker.handle(now, &self.connection, body, responder);
-        }
-        world.settle();
-    }
-}
-
-fn is_acknowledged(reply: Reply) -> bool {
-    let Reply::Response(response) = reply else { return false };
-    let frame = joined(&response.parts).unwrap();
-    let (_, response) =
-        decode_response::<ProduceResponse>(&frame.slice(LENGTH_BYTES..), PRODUCE_VERSION).unwrap();
-    response.responses[0].partition_responses[0].error_code == 0
-}
-
 /// Measures the failover gap. `is_controller` selects whether the partition's leader also leads the metadata log.
 fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
     let mut world = World::new(seed, quiet(), Rng::new(seed), None, false);
@@ -198,7 +116,7 @@ fn gap_ms(seed: u64, loss: Loss, is_controller: bool) -> u64 {
         .filter_map(|(index, state)| Some((index, state.leader?)))
         .find(|(_, leader)| (*leader == controller) == is_controller)
         .expect("each node leads one of the partitions");
-    let probe = Probe::new(topic.id, index);
+    let probe = Probe::new(index);
     probe.send(&mut world);
     assert!(world.run_until(world.now_ms + 1));
 

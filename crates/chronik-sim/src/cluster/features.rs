@@ -55,6 +55,8 @@ impl Options {
         self.tables |= rng.chance(if is_dense { 60 } else { 25 }) && self.mixed && self.remote;
         self.sessions |= rng.chance(if is_dense { 60 } else { 15 }) && self.mixed;
         self.pipelining |= Rng::new(seed ^ 0x0919_e11e).chance(if is_dense { 60 } else { 20 }) && self.mixed;
+        self.partial_failures |=
+            Rng::new(seed ^ 0x9a27_fea7).chance(if is_dense { 60 } else { 30 }) && self.mixed;
         self.link |= self.truncation || self.destination_remote;
         self.transactions |= self.link;
         self.remote |= self.restore || self.mistakes || self.undelete || self.schemas || self.tables;
@@ -70,7 +72,7 @@ impl Options {
 /// A feature's name, and whether a plan has it.
 type Feature = (&'static str, fn(&Plan) -> bool);
 
-const FEATURES: [Feature; 24] = [
+const FEATURES: [Feature; 25] = [
     ("transactions", |plan| 0 < plan.transactor_count),
     ("compaction", |plan| plan.is_compacted),
     ("classic group", |plan| 0 < plan.member_count),
@@ -92,6 +94,7 @@ const FEATURES: [Feature; 24] = [
     ("old", |plan| plan.is_old),
     ("missing files", |plan| plan.deletes_files),
     ("slow disks", |plan| plan.has_slow_disks),
+    ("partial failures", |plan| plan.has_partial_failures),
     ("tables", |plan| plan.tables.is_some()),
     ("console sessions", |plan| plan.has_sessions),
     ("pipelining", |plan| plan.has_pipelining),

@@ -44,6 +44,7 @@ impl World {
         }
         let is_cut = self.network.is_blocked(self.now_ms, here, there)
             || self.network.is_blocked(self.now_ms, there, here)
+            || self.now_ms < self.network.closed_until_ms(here, peer, Port::Raft)
             || self.nodes[peer].is_off;
         if self.nodes[peer].process.is_some() && !is_cut {
             self.up.set(at, peer, true);
@@ -75,7 +76,8 @@ impl World {
         let (here, there) = (Endpoint::Node(from), Endpoint::Node(to));
         let plan = self.network.plan;
         let is_faulty = self.network.is_faulty;
-        let is_cut = self.network.is_blocked(self.now_ms, here, there);
+        let sent_ms = self.now_ms.max(self.network.closed_until_ms(here, to, Port::Raft));
+        let is_cut = self.network.is_blocked(self.now_ms, here, there) || self.now_ms < sent_ms;
         // A network partition loses most messages. The rest wait in the sender's socket buffer.
         let is_lost = is_faulty && self.rng.chance(plan.lost_percent) || is_cut && self.rng.chance(80);
         if is_lost {
@@ -90,7 +92,7 @@ impl World {
         let copies = if is_faulty && self.rng.chance(plan.duplicated_percent) { 2_u64 } else { 1 };
         self.counts.messages.duplicated += copies - 1;
         for _ in 0..copies {
-            let mut at_ms = self.network.arrival_ms(&mut self.rng, self.now_ms, here, there);
+            let mut at_ms = self.network.arrival_ms(&mut self.rng, sent_ms, here, there);
             if is_faulty && self.rng.chance(plan.late_percent) {
                 at_ms += 20 + self.rng.below(800);
                 self.counts.messages.late += 1;
@@ -121,6 +123,7 @@ impl World {
         let there = Endpoint::Node(to);
         let is_cut = self.network.is_blocked(self.now_ms, from, there)
             || self.network.is_blocked(self.now_ms, there, from)
+            || self.now_ms < self.network.closed_until_ms(from, to, port)
             || node.is_off;
         let process = match port {
             Port::Kafka => node.serving(),
@@ -150,9 +153,9 @@ impl World {
         };
         self.network.pending.insert(request, Pending { stream: id, requester });
         let stream = self.network.streams.get(&id);
-        let Some((from, to, up_at_ms)) = stream
+        let Some((from, to, port, up_at_ms)) = stream
             .filter(|stream| stream.incarnation.is_some())
-            .map(|stream| (stream.from, stream.to, stream.up_at_ms))
+            .map(|stream| (stream.from, stream.to, stream.port, stream.up_at_ms))
         else {
             self.at(self.now_ms + timeout_ms.min(CONNECT_TIMEOUT_MS), Event::Timeout { request });
             return;
@@ -160,7 +163,8 @@ impl World {
         self.at(self.now_ms + timeout_ms, Event::Timeout { request });
         let stall_ms = self.network.stall_ms(&mut self.rng);
         let slow_ms = self.bug.map_or(0, PlantedBug::delay_ms);
-        let at_ms = self.network.arrival_ms(&mut self.rng, self.now_ms, from, Endpoint::Node(to));
+        let sent_ms = self.now_ms.max(self.network.closed_until_ms(from, to, port));
+        let at_ms = self.network.arrival_ms(&mut self.rng, sent_ms, from, Endpoint::Node(to));
         let at_ms = (at_ms + stall_ms + slow_ms).max(up_at_ms);
         if let Some(stream) = self.network.streams.get_mut(&id) {
             stream.up_at_ms = at_ms;
@@ -220,14 +224,15 @@ impl World {
         if let Some(slot) = stream.waiting.iter_mut().find(|(waiting, _)| *waiting == request) {
             slot.1 = Some(response);
         }
-        let (from, to) = (stream.from, stream.to);
+        let (from, to, port) = (stream.from, stream.to, stream.port);
+        let sent_ms = self.now_ms.max(self.network.closed_until_ms(from, to, port));
         while let Some((request, response)) =
             self.network.streams.get_mut(&id).and_then(|stream| match stream.waiting.front() {
                 Some((_, Some(_))) => stream.waiting.pop_front(),
                 Some((_, None)) | None => None,
             })
         {
-            let at_ms = self.network.arrival_ms(&mut self.rng, self.now_ms, Endpoint::Node(to), from);
+            let at_ms = self.network.arrival_ms(&mut self.rng, sent_ms, Endpoint::Node(to), from);
             let Some(stream) = self.network.streams.get_mut(&id) else { return };
             let at_ms = at_ms.max(stream.down_at_ms);
             stream.down_at_ms = at_ms;

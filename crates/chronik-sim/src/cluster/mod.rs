@@ -45,9 +45,11 @@ mod node;
 mod old;
 #[cfg(test)]
 mod outages;
+mod partial_failures;
 mod pipelining;
 mod plan;
 mod planted_bugs;
+mod probe;
 mod quorum;
 mod registry;
 mod remote;
@@ -131,6 +133,8 @@ pub struct Options {
     pub power_cuts: bool,
     /// Whether disks are slow, and sometimes stall.
     pub slow_disks: bool,
+    /// Whether nodes, paths, ports, racks and name lookups fail partly, for seconds.
+    pub partial_failures: bool,
     /// Whether to store and end console sessions, with frequent metadata snapshots.
     pub sessions: bool,
     /// Whether a producer pipelines its first batches, and disks are sometimes nearly full.

@@ -24,7 +24,7 @@ pub(super) enum Endpoint {
 }
 
 /// The port that a connection leads to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Port {
     /// The port for clients and followers.
     Kafka,
@@ -78,6 +78,12 @@ pub(super) struct Network {
     node_count: usize,
     /// The time until which traffic is blocked, by source and destination.
     blocked_until_ms: Vec<Vec<u64>>,
+    /// The time until which a node cannot reach a port of another one.
+    closed_until_ms: BTreeMap<(Endpoint, usize, Port), u64>,
+    /// The extra delay from one node to another, and when it ends.
+    delays: BTreeMap<(Endpoint, Endpoint), (u64, u64)>,
+    /// How long a node's name lookups take, and until when.
+    pub(super) slow_lookups: (u64, u64),
     pub(super) streams: BTreeMap<u64, Stream>,
     pub(super) pending: BTreeMap<u64, Pending>,
     /// The connection of each request that a server is still processing.
@@ -100,6 +106,9 @@ impl Network {
             is_faulty: false,
             node_count,
             blocked_until_ms: vec![vec![0; end_count]; end_count],
+            closed_until_ms: BTreeMap::new(),
+            delays: BTreeMap::new(),
+            slow_lookups: (0, 0),
             streams: BTreeMap::new(),
             pending: BTreeMap::new(),
             served: BTreeMap::new(),
@@ -129,10 +138,32 @@ impl Network {
         *wait_until = until_ms.max(*wait_until);
     }
 
+    /// Drops the traffic of the connections from one node to a port of another, until the given time.
+    pub(super) fn close_port(&mut self, from: usize, to: usize, port: Port, until_ms: u64) {
+        self.closed_until_ms.insert((Endpoint::Node(from), to, port), until_ms);
+    }
+
+    pub(super) fn closed_until_ms(&self, from: Endpoint, to: usize, port: Port) -> u64 {
+        self.closed_until_ms.get(&(from, to, port)).copied().unwrap_or(0)
+    }
+
+    /// Delays the traffic between two nodes in both directions, until the given time.
+    pub(super) fn delay(&mut self, one: usize, other: usize, delay_ms: u64, until_ms: u64) {
+        for (from, to) in [(one, other), (other, one)] {
+            self.delays.insert((Endpoint::Node(from), Endpoint::Node(to)), (delay_ms, until_ms));
+        }
+    }
+
+    pub(super) fn lookup_ms(&self, now_ms: u64) -> u64 {
+        if now_ms < self.slow_lookups.1 { self.slow_lookups.0 } else { 0 }
+    }
+
     /// Ends all network partitions, and stops injecting faults.
     pub(super) fn heal(&mut self) {
         self.blocked_until_ms.iter_mut().for_each(|row| row.fill(0));
-        self.is_faulty = false;
+        self.closed_until_ms.clear();
+        self.delays.clear();
+        (self.slow_lookups, self.is_faulty) = ((0, 0), false);
     }
 
     pub(super) fn blocked_until_ms(&self, from: Endpoint, to: Endpoint) -> u64 {
@@ -150,7 +181,9 @@ impl Network {
         } else {
             rng.below(self.plan.straggler_ms_max)
         };
-        now_ms.max(self.blocked_until_ms(from, to).min(FOREVER_MS)) + delay_ms
+        let extra_ms =
+            self.delays.get(&(from, to)).filter(|(_, until_ms)| now_ms < *until_ms).map_or(0, |it| it.0);
+        now_ms.max(self.blocked_until_ms(from, to).min(FOREVER_MS)) + delay_ms + extra_ms
     }
 
     /// Draws how long a request stalls its connection, which is usually 0.
@@ -181,7 +214,7 @@ impl Network {
             port,
             incarnation,
             server,
-            up_at_ms: now_ms,
+            up_at_ms: now_ms + if matches!(from, Endpoint::Node(_)) { self.lookup_ms(now_ms) } else { 0 },
             down_at_ms: now_ms,
             waiting: VecDeque::new(),
         };

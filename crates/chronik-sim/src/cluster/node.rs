@@ -19,7 +19,9 @@ use chronik_types::{DiskId, MonotonicMs, NodeId, Now, TimestampMs, TopicPartitio
 
 use super::clients::SESSION_TIMEOUT_MS;
 use super::disks::DiskOutage;
-use super::effects::{Channels, Effect, Effects, Incarnation, Metadata, Outbox, PeersUp, Task, node_id};
+use super::effects::{
+    Channels, Effect, Effects, Incarnation, Metadata, Outbox, PeersUp, Task, node_id, position,
+};
 use super::jobs::Jobs;
 use super::link::NodeConnector;
 use super::plan::Plan;
@@ -278,6 +280,9 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
     if start.bug == Some(PlantedBug::TruncateSurvivors) {
         config.initial_format = chronik_metadata::RECOVERY_FORMAT - 1;
     }
+    if start.bug == Some(PlantedBug::KeepDegradedNodes) {
+        config.cluster_demote_enabled = false;
+    }
     if let Some(shares) = &plan.shares {
         shares.configure(&mut config, plan, start.bug);
     }
@@ -459,6 +464,7 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
     let mut config = BrokerConfig {
         settings: Settings {
             node_id: id,
+            rack: plan.rack_of(position(id)).map(str::to_owned),
             cluster_voters_max: voters_max(id),
             replication_factor: plan.replication_factor,
             auto_create_topics_enable: false,
@@ -490,6 +496,8 @@ fn broker_config(id: NodeId, plan: &Plan) -> BrokerConfig {
         default_address: (first_host(id), 9_092),
         replica_fetchers: if id.get() % 2 == 0 { 1 } else { 2 },
         topic_values,
+        probe_interval_ms: plan.probe_interval_ms,
+        standing_period_ms: plan.standing_period_ms,
         ..BrokerConfig::default()
     };
     if plan.balances_soon {

@@ -13,9 +13,10 @@ use super::convergence::SET_UP_MS_MAX;
 use super::corruption::{empty, segments};
 use super::effects::position;
 use super::event::Event;
-use super::failover::{Probe, TOPIC, quiet};
+use super::failover::quiet;
 use super::node::DATA_DIR;
 use super::plan::Plan;
+use super::probe::{Probe, TOPIC};
 use super::world::World;
 use crate::rng::Rng;
 
@@ -31,7 +32,7 @@ impl Outage {
         let mut world = World::new(0, plan, Rng::new(0), None, false);
         assert!(world.wait_until(SET_UP_MS_MAX, "the cluster did not start", World::not_started));
         (world.are_clients_stopped, world.checkers.only) = (true, Some(Rule::Panic));
-        let probe = Probe::new(world.newest_image().unwrap().topic(TOPIC).unwrap().id, PartitionIndex(0));
+        let probe = Probe::new(PartitionIndex(0));
         let mut outage = Self(world);
         for _ in 0..RECORD_COUNT {
             outage.pass(100);

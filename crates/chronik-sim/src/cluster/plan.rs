@@ -141,6 +141,12 @@ pub(super) struct Plan {
     pub(super) cuts_power: bool,
     /// Whether metadata writes and log syncs are slow, and sometimes stall.
     pub(super) has_slow_disks: bool,
+    /// Whether nodes, paths, ports, racks and name lookups fail partly.
+    pub(super) has_partial_failures: bool,
+    /// Whether the nodes are in three racks.
+    pub(super) has_racks: bool,
+    pub(super) probe_interval_ms: u64,
+    pub(super) standing_period_ms: u64,
     /// Whether console sessions are stored and ended, with frequent metadata snapshots.
     pub(super) has_sessions: bool,
     /// Whether a producer pipelines its first batches, and disks are sometimes nearly full.
@@ -206,6 +212,9 @@ pub(super) struct Plan {
 /// Short enough for the scrubber to find corruption before a history ends.
 const SCRUB_MS: u64 = 1_500;
 
+/// Short enough for a standing to begin, end and begin again within a history.
+const STANDING_PERIOD_MS: u64 = 1_000;
+
 /// The percentage of histories in which nodes join.
 const JOINS_PERCENT: u64 = 20;
 /// The percentage of histories with a spare node in which one node leaves, and the percentage of those in which it may
@@ -258,6 +267,9 @@ impl Plan {
         plan.has_slow_disks = options.slow_disks;
         plan.has_sessions = options.sessions;
         plan.has_pipelining = options.pipelining;
+        if options.partial_failures {
+            plan.add_partial_failures(seed);
+        }
         if options.tables {
             plan.tables = TablePlan::draw(seed, &mut plan);
         }
@@ -364,6 +376,10 @@ impl Plan {
             deletes_files: false,
             cuts_power: false,
             has_slow_disks: false,
+            has_partial_failures: false,
+            has_racks: false,
+            probe_interval_ms: 1_000,
+            standing_period_ms: STANDING_PERIOD_MS,
             has_sessions: false,
             has_pipelining: false,
             bootstrap_count: node_count,

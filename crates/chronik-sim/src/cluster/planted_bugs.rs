@@ -58,6 +58,8 @@ pub enum PlantedBug {
     HideMissingFiles,
     /// Elections compare no logs, and no records are set aside.
     TruncateSurvivors,
+    /// Slow and unreachable nodes keep their leaderships, and stay in the ISRs.
+    KeepDegradedNodes,
     /// One sync of each log segment fails, although no fault was injected.
     FailLogSyncs,
     /// One sync of each metadata log segment fails, although no fault was injected.
@@ -323,12 +325,13 @@ static SHARED_COUNTER: AtomicU64 = AtomicU64::new(0);
 
 impl PlantedBug {
     /// Every planted bug.
-    pub const ALL: [Self; 134] = [
+    pub const ALL: [Self; 135] = [
         Self::LyingDisk,
         Self::IgnoreFailedSyncs,
         Self::HideUncleanShutdowns,
         Self::HideMissingFiles,
         Self::TruncateSurvivors,
+        Self::KeepDegradedNodes,
         Self::FailLogSyncs,
         Self::FailMetadataSyncs,
         Self::RefuseLocks,

@@ -26,6 +26,7 @@ use super::missing_files::MissingFiles;
 use super::network::{Endpoint, Network, Port, Requester};
 use super::node::{self, Node, Start};
 use super::old::FIRST_OLD_CORRELATION_ID;
+use super::partial_failures::PartialFailures;
 use super::plan::{Fault, Plan};
 use super::planted_bugs::{PlantedBug, strip_marker_numbers};
 use super::remote::{Operator, SharedBucket};
@@ -78,6 +79,7 @@ pub(super) struct World {
     pub(super) table_faults: TableFaults,
     pub(super) missing: MissingFiles,
     pub(super) slow_disks: SlowDisks,
+    pub(super) partial_failures: PartialFailures,
     pub(super) departures: Departures,
     /// The link from this cluster, if the history has one.
     pub(super) link: Option<Box<Link>>,
@@ -130,6 +132,7 @@ impl World {
             deferred: (0..plan.node_count).map(|_| Vec::new()).collect(),
             up: PeersUp::new(plan.node_count),
             slow_disks: SlowDisks::new(seed, plan.node_count),
+            partial_failures: PartialFailures::new(seed),
             network,
             plan,
             rng,
@@ -248,7 +251,11 @@ impl World {
                 self.on_raft_message(from, to, bytes, is_snapshot);
             }
             Event::PeerLost { at, peer } => self.lose_peer(at, peer),
-            Event::PeerTried { at, peer } => self.try_peer(at, peer),
+            Event::PeerTried { at, peer } => match self.network.lookup_ms(self.now_ms) {
+                0 => self.try_peer(at, peer),
+                lookup_ms => self.at(self.now_ms + lookup_ms, Event::PeerResolved { at, peer }),
+            },
+            Event::PeerResolved { at, peer } => self.try_peer(at, peer),
             Event::Campaign { at, peer } => {
                 if let Some(process) = &self.nodes[at].process
                     && process.handle.quorum().leader == Some(node_id(peer))
@@ -306,6 +313,8 @@ impl World {
                 self.advance_removal();
                 self.advance_disks();
                 self.draw_disk_stall();
+                self.advance_partial_failures();
+                self.clear_preferences();
                 self.draw_nearly_full_disks();
                 self.advance_missing_files();
                 self.advance_sessions();
@@ -422,6 +431,7 @@ impl World {
                     }
                 }
                 self.checkers.image(incarnation, &image, &changed);
+                self.check_degraded_nodes(&image);
                 let wall_ms = node::START_MS.saturating_add_unsigned(self.now_ms);
                 self.checkers.remote_heads(self.bucket.store(), &image, wall_ms);
             }

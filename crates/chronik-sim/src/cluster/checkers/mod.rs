@@ -171,6 +171,8 @@ pub enum Rule {
     ///
     /// It needs a rebuild only if its mode has changed, or if a restore may have lost records that it has read.
     TableProgress,
+    /// LEAD-3, LEAD-4: writes resume while a partial failure lasts, few nodes are degraded, and standings end.
+    Leadership,
     /// C11: the cluster recovers soon after the faults end.
     ///
     /// All nodes are active, ISRs are full, preferred leaders lead, producers are acknowledged, consumers have caught
@@ -187,7 +189,7 @@ pub enum Rule {
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 52] = [
         Self::Acknowledged,
         Self::Survivors,
         Self::OneValue,
@@ -235,6 +237,7 @@ impl Rule {
         Self::TableGarbage,
         Self::TableHolds,
         Self::TableProgress,
+        Self::Leadership,
         Self::Convergence,
         Self::Panic,
         Self::Errors,
@@ -290,6 +293,7 @@ impl Rule {
             Self::TableGarbage => "TABLE-5",
             Self::TableHolds => "TABLE-6",
             Self::TableProgress => "TABLE progress",
+            Self::Leadership => "LEAD",
             Self::Convergence => "C11",
             Self::Panic => "C12",
             Self::Errors => "ERRORS",

@@ -93,6 +93,7 @@ fn restored_plan(lost: &Plan, remote: RemotePlan, is_single: bool) -> Plan {
         node_count,
         bootstrap_count: node_count,
         is_old: false,
+        has_partial_failures: false,
         removal: None,
         balances_soon: false,
         changes_addresses: false,

@@ -6,8 +6,9 @@ use chronik_metadata::MetadataLog as _;
 use super::*;
 use crate::cluster::convergence::SET_UP_MS_MAX;
 use crate::cluster::direct::config_change;
-use crate::cluster::failover::{Probe, TOPIC, quiet};
+use crate::cluster::failover::quiet;
 use crate::cluster::plan::Plan;
+use crate::cluster::probe::{Probe, TOPIC};
 
 const STALL_MS: u64 = 9_000;
 /// The interval between writes, and the time within which each must be acknowledged.
@@ -24,7 +25,7 @@ fn disruption(plan: Plan, stalled: &[usize], other_task: Option<Task>) -> Option
     let controller = (0..node_count).find(|node| handles[*node].is_leader()).unwrap();
     let (term, image) = (handles[controller].quorum().term, handles[controller].image());
     let topic = image.topic(TOPIC).unwrap();
-    let probes: Vec<_> = topic.partitions().map(|(index, _)| Probe::new(topic.id, index)).collect();
+    let probes: Vec<_> = topic.partitions().map(|(index, _)| Probe::new(index)).collect();
 
     let until_ms = world.now_ms + STALL_MS;
     for distance in stalled {

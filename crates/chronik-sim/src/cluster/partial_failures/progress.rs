@@ -1,0 +1,111 @@
+//! Checks that writes resume while a partial failure lasts, and that the standings that it causes end (LEAD-3, LEAD-4).
+
+use chronik_metadata::{MetadataImage, MetadataLog as _, Standing};
+use chronik_types::{NodeId, PartitionIndex};
+
+use super::Failure;
+use crate::cluster::checkers::Rule;
+use crate::cluster::effects::position;
+use crate::cluster::probe::{Probe, TOPIC};
+use crate::cluster::world::World;
+
+/// How long the first failure lasts.
+const FAILURE_MS: u64 = 8_000;
+/// Writes that succeed earlier prove nothing, because leases and sessions have not expired yet.
+const ONSET_MS: u64 = 2_000;
+/// The time within which each write must be acknowledged. It is below the delays of a slow node.
+const WRITE_MS: u64 = 400;
+/// The number of such writes in a row, which covers a cycle of a slow process.
+const WRITE_COUNT: u64 = 3;
+/// The longest that a standing outlasts its cause, in periods.
+const STANDING_PERIODS_MAX: u64 = 35;
+
+impl World {
+    /// Runs one partial failure without other faults. Returns whether the history should continue.
+    pub(in crate::cluster) fn survive_partial_failure(&mut self) -> bool {
+        let (failure, node) = self.draw_failure();
+        let Some(before) = self.newest_image().filter(|_| node < self.plan.bootstrap_count) else {
+            return true;
+        };
+        let voters = self.leader().map(|leader| leader.handle.quorum().voters).unwrap_or_default();
+        let affected = self.affected_by(failure, node);
+        let spared_count =
+            |nodes: &[NodeId]| nodes.iter().filter(|it| !affected.contains(&position(**it))).count();
+        let is_everywhere = matches!(failure, Failure::NoQuorum | Failure::SlowLookups);
+        let min_insync = usize::from(self.plan.min_insync.unsigned_abs());
+        // The admin client's reassignments can leave a partition without a spare replica.
+        let is_writable = |world: &Self, index: PartitionIndex| {
+            let state = |image: &MetadataImage| image.topic(TOPIC)?.partition(index).cloned();
+            let Some((then, now)) = state(&before).zip(world.newest_image().and_then(|it| state(&it))) else {
+                return false;
+            };
+            let is_unchanged = then.replicas == now.replicas && then.moving.is_none() && now.moving.is_none();
+            let has_spare = min_insync <= spared_count(&then.isr) && voters.len() < 2 * spared_count(&voters);
+            is_unchanged && then.isr.len() == then.replicas.len() && (is_everywhere || has_spare)
+        };
+        let end_ms = self.now_ms + FAILURE_MS;
+        self.begin_failure(failure, node, FAILURE_MS);
+        self.run_until(self.now_ms + ONSET_MS);
+        if let Err(index) = self.wait_for_writes(end_ms, is_writable) {
+            let text =
+                format!("{TOPIC}-{index} took no steady writes during {failure:?} at node {}", node + 1);
+            self.checkers.report(Rule::Leadership, text);
+        }
+        self.checkers.is_ok()
+    }
+
+    /// Writes until all selected partitions acknowledge steadily, and returns when that began. Otherwise returns the
+    /// partition that failed last before `end_ms`.
+    pub(super) fn wait_for_writes(
+        &mut self,
+        end_ms: u64,
+        is_selected: impl Fn(&Self, PartitionIndex) -> bool,
+    ) -> Result<u64, PartitionIndex> {
+        let image = self.newest_image();
+        let partitions =
+            image.iter().filter_map(|image| image.topic(TOPIC)).flat_map(|topic| topic.partitions());
+        let indexes: Vec<_> = partitions.map(|(index, _)| index).collect();
+        let (mut since_ms, mut failed) = (self.now_ms, PartitionIndex(0));
+        while self.now_ms < since_ms + WRITE_COUNT * WRITE_MS {
+            let probes: Vec<_> = indexes.iter().map(|index| Probe::new(*index)).collect();
+            for probe in &probes {
+                probe.send(self);
+            }
+            if end_ms < self.now_ms + WRITE_MS || !self.run_until(self.now_ms + WRITE_MS) {
+                return Err(failed);
+            }
+            if let Some(probe) =
+                probes.iter().find(|it| it.acknowledged_ms.lock().is_empty() && is_selected(self, it.index))
+            {
+                (since_ms, failed) = (self.now_ms, probe.index);
+            }
+        }
+        Ok(since_ms)
+    }
+
+    /// LEAD-3. A node that leaves the cluster may make the degraded ones a majority, so departed nodes count.
+    pub(in crate::cluster) fn check_degraded_nodes(&mut self, image: &MetadataImage) {
+        let degraded = image.brokers().filter(|it| it.automatic_standing() == Standing::Degraded);
+        let racks: Vec<_> = degraded.map(|broker| self.plan.rack_of(position(broker.id))).collect();
+        let is_one_rack = racks.windows(2).all(|pair| pair[0].is_some() && pair[0] == pair[1]);
+        if !racks.is_empty() && (self.plan.node_count <= 2 * racks.len() || !is_one_rack) {
+            self.checkers.report(Rule::Leadership, format!("the degraded nodes have the racks {racks:?}"));
+        }
+    }
+
+    /// LEAD-4. Returns whether the history should continue.
+    pub(in crate::cluster) fn wait_for_standings(&mut self) -> bool {
+        let impaired = |world: &Self| {
+            let image = world.newest_image()?;
+            let broker = image.brokers().find(|broker| broker.impairment.is_some())?;
+            Some(format!("after the faults ended, node {} still has {:?}", broker.id, broker.impairment))
+        };
+        // A path is judged by its last ten probes.
+        let within_ms =
+            STANDING_PERIODS_MAX * self.plan.standing_period_ms + 20 * self.plan.probe_interval_ms;
+        if let Some(text) = self.run_while(within_ms, impaired) {
+            self.checkers.report(Rule::Leadership, text);
+        }
+        self.checkers.is_ok()
+    }
+}
