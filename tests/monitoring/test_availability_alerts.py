@@ -23,6 +23,7 @@ UP, INFO = 'up{job="a",instance="1"}', 'chronik_build_info{job="a",instance="1"}
 EXPIRY = "chronik_tls_certificate_expiry_timestamp_seconds"
 RECREATED, STARTED = "chronik_recreated_logs", "process_start_time_seconds"
 DAY_S = 86400
+STANDING = 'chronik_node_standing{{node="3",standing="{}"}}'
 
 
 @pytest.mark.parametrize(
@@ -34,6 +35,9 @@ DAY_S = 86400
         pytest.param({'up{job="chronik"}': "0x30"}, ["AllNodesDown"], id="never-started"),
         pytest.param({INFO: "1x29 stale"}, [], id="restart"),
         pytest.param({INFO: "1x30", 'up{job="a",instance="2"}': "0x30"}, ["NodeNotScraped"], id="one-is-down"),
+        pytest.param({STANDING.format("degraded"): "1x30"}, ["NodeImpaired"], id="degraded"),
+        pytest.param({STANDING.format("unstable"): "1x30"}, ["NodeImpaired"], id="unstable"),
+        pytest.param({STANDING.format(name): "1x30" for name in ("normal", "settling", "demoted")}, [], id="demoted"),
         pytest.param({"chronik_lost_partitions": "0x29 1"}, ["LogMissing"], id="lost"),
         pytest.param({RECREATED: "1x30", STARTED: "0x30"}, ["LogMissing"], id="recreated"),
         pytest.param({RECREATED: "1x30", STARTED: f"-{DAY_S}x30"}, [], id="recreated-long-ago"),

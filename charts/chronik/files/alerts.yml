@@ -26,6 +26,13 @@ groups:
         annotations:
           summary: "{{ $value }} nodes of {{ $labels.job }} are offline"
           runbook: docs/troubleshooting.md#nodes
+      - alert: NodeImpaired
+        expr: max by (job, node, standing) (chronik_node_standing{standing=~"degraded|unstable"}) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $labels.standing }}"
+          runbook: docs/troubleshooting.md#node-impaired
       - alert: NoController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
         for: 30s

@@ -13,6 +13,7 @@ use super::NodeSources;
 use super::exposition::Exposition;
 use super::process::seconds;
 use super::replicas::IsrState;
+use super::standings::{self, PreferredLeaders};
 
 /// Totals over all partitions.
 #[derive(Default)]
@@ -56,6 +57,8 @@ impl Placement {
         for broker in image.brokers() {
             found.by_node.entry(broker.id).or_default();
         }
+        let preferences = standings::preferences(image);
+        let mut preferred = PreferredLeaders::new(image, &preferences);
         for topic in image.topics() {
             let min_isr = node.broker.cluster.min_insync_replicas_of(image, topic);
             for (index, partition) in topic.partitions() {
@@ -82,7 +85,7 @@ impl Placement {
                     continue;
                 };
                 found.by_node.entry(leader).or_default().leaders += 1;
-                found.not_preferred_count += usize::from(partition.replicas.first() != Some(&leader));
+                found.not_preferred_count += usize::from(!preferred.leads(&topic.name, index, partition));
                 if leader == own {
                     let isr = IsrState::of(partition, min_isr);
                     found.led.under_replicated += usize::from(isr.is_under_replicated);
@@ -110,6 +113,7 @@ pub(super) fn collect(into: &mut Exposition<'_>, node: &NodeSources) -> fmt::Res
         u64::from(chronik_metadata::FORMAT_VERSION_MAX),
     )?;
     collect_brokers(into, node, &image)?;
+    standings::collect(into, node, &image)?;
     collect_quorum(into, node, &image)?;
     collect_controller(into, node, &image, &placement)?;
     collect_replicas(into, node, &placement)

@@ -28,6 +28,7 @@ mod schema_registry;
 mod security;
 mod share_groups;
 mod sockets;
+mod standings;
 mod tables;
 mod traffic;
 

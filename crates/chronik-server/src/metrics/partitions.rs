@@ -11,6 +11,7 @@ use chronik_types::{NodeId, TopicPartition};
 use super::NodeSources;
 use super::exposition::Exposition;
 use super::rows::{Omitted, SeriesLimits};
+use super::standings::{self, PreferredLeaders};
 
 struct Row {
     topic: Arc<str>,
@@ -18,6 +19,7 @@ struct Row {
     state: Arc<PartitionImage>,
     log: Option<Arc<Log>>,
     leads: bool,
+    has_preferred_leader: bool,
     replica_lag: Option<u64>,
 }
 
@@ -35,7 +37,7 @@ const FAMILIES: [Family; 9] = [
         Some(row.state.leader.map_or(-1, |leader| i64::from(leader.get())))
     }),
     ("kafka_topic_partition_leader_is_preferred", "1 if the leader is the preferred replica.", |row| {
-        Some(i64::from(row.state.leader.is_some() && row.state.leader == row.state.replicas.first().copied()))
+        Some(i64::from(row.has_preferred_leader))
     }),
     ("kafka_topic_partition_replicas", "Replicas of a partition.", |row| count(row.state.replicas.len())),
     ("kafka_topic_partition_in_sync_replica", "Replicas of a partition that are in sync.", |row| {
@@ -100,6 +102,8 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
     let image = node.metadata.image();
     let own: NodeId = node.broker.cluster.node_id();
     let is_controller = node.metadata.is_leader();
+    let preferences = standings::preferences(&image);
+    let mut preferred = PreferredLeaders::new(&image, &preferences);
     let mut rows = Vec::new();
     let mut total_count = 0;
     for topic in image.topics() {
@@ -119,6 +123,7 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
                 partition: index.to_string(),
                 state: Arc::clone(state),
                 leads,
+                has_preferred_leader: preferred.leads(&topic.name, index, state),
                 replica_lag: node.broker.partitions.replica_lag_max(topic, index),
             });
         }
