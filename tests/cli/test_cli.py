@@ -123,8 +123,8 @@ def test_every_help_example_works(tool: Tool) -> None:
         if line.startswith((*ADMIN_COMMANDS, "chronik schema", "chronik table")):
             # These need a registry or a bucket: see test_registry_cli.py and test_table_commands.py.
             continue
-        if line.startswith(("chronik node remove", "chronik set-aside")):
-            # These need a cluster: see test_cli_clusters.py, test_elastic.py and test_set_aside.py.
+        if line.startswith(("chronik node re", "chronik node demote", "chronik set-aside")):
+            # These need a cluster: see test_cli_{clusters,standings}.py, test_elastic.py and test_set_aside.py.
             continue
         if line.startswith(("chronik link", "chronik remote", "chronik topic undelete", "chronik upgrade")):
             # These need a source, a bucket or older data: see tests/link, tests/remote and tests/stored.

@@ -105,6 +105,12 @@ def test_dry_run_of_a_replication_factor_follows_the_topic_policy(tool: Tool) ->
         tool.text("config", "unset", "topic.policy.ranges", "--yes", *LONG_TIMEOUTS)
 
 
+def test_node_demote_needs_chronik(is_kafka: bool, tool: Tool) -> None:
+    expect("standings", {"standing" in node for node in tool.json("node", "list")}, {not is_kafka})
+    reported = tool.error_text("node", "demote", "9", "--yes")
+    expect(reported, ("kafka-reassign-partitions.sh" if is_kafka else "has no node 9") in reported, True)
+
+
 def test_node_remove_is_rejected_with_the_reason(is_kafka: bool, tool: Tool) -> None:
     """Kafka cannot reassign a node's partitions by itself, and Chronik keeps a node that three replicas need."""
     tool.text("topic", "create", "wide", "-p", "1", "-r", "3", *LONG_TIMEOUTS)

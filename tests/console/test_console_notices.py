@@ -58,6 +58,17 @@ def page(console: Console, node: Chronik) -> Iterator[Page]:
         yield page
 
 
+def test_demoted_node_is_marked_and_noted(chronik: Tool, console: Console, page: Page) -> None:
+    node = str(chronik.json("node", "list")[0]["node"])
+    chronik.text("node", "demote", node, "--yes")
+    try:
+        console.open(page, "")
+        page.get_by_role("table", name="Nodes").get_by_text("demoted").wait_for()
+        page.get_by_role("list", name="Findings").get_by_text(f"node {node} is demoted").wait_for()
+    finally:
+        chronik.text("node", "reinstate", node, "--yes")
+
+
 def test_open_transaction_is_named_and_fails_a_download(node: Chronik, console: Console, page: Page) -> None:
     hold_back(node.bootstrap, "held")
     console.open(page, "topics/held")

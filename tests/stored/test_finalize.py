@@ -44,6 +44,7 @@ def test_versions_are_shown_and_finalization_waits_for_an_offline_node(upgraded:
     for text in (status, tool.text("doctor", "versions", "--strict")):
         assert f"Data format 8; version {build} on nodes 1, 2, 3" in text and COMMAND in text
     expect("the builds in the list", tool.text("node", "list").count(build), 3)
+    assert COMMAND in tool.error_text("node", "demote", "3", "--yes")
     eventually("the console has a snapshot", lambda: probes.get(first, "/api/v1/overview")[0] == 200)
     overview = json.loads(probes.get(first, "/api/v1/overview")[1])["overview"]
     node = overview["nodes"][0]

@@ -35,6 +35,7 @@ pub mod schemas;
 mod set_aside;
 mod share_member;
 mod snapshot;
+mod standings;
 mod tables;
 mod text;
 mod time;
@@ -109,6 +110,7 @@ pub use remote_status::{
 pub use set_aside::{SetAside, SetAsideFile, SetAsideReader};
 pub use share_member::{Acknowledgement, ShareMember};
 pub use snapshot::{Retention, Snapshot, TopicSettings};
+pub use standings::{Handover, NodeStanding, Ranking, StayingLeader, alter_standing};
 pub use tables::{
     IcebergTable, IcebergTables, TableChange, TableGap, TableOperation, catalog_query, catalog_url,
     find_tables, list_tables, topics_with_tables,

@@ -12,6 +12,7 @@ use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::snapshot::{fenced, quorum};
+use crate::standings::{NodeStanding, standings};
 use crate::upgrade::{NodeBuild, Versions};
 
 /// The cluster-wide config that lists the nodes being decommissioned.
@@ -47,6 +48,9 @@ pub struct MemberNode {
     /// The cluster's data format, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_format: Option<i16>,
+    /// The node's standing, if it is known.
+    #[serde(flatten)]
+    pub standing: Option<NodeStanding>,
 }
 
 /// A node's role in the metadata quorum.
@@ -90,6 +94,7 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
     let fenced = fenced(client, deadline);
     let active = layout.nodes.iter().map(|node| node.id).filter(|node| !fenced.contains_key(node));
     let versions = Versions::fetch(client, active, deadline).ok().flatten();
+    let mut standings = standings(client, deadline).unwrap_or_default();
     let controllers = quorum.dedicated_controllers(&layout, &fenced);
     addresses.extend(controllers.clone());
     addresses.extend(fenced.into_iter().map(|(node, address)| (node, Some(address.to_string()))));
@@ -99,6 +104,7 @@ pub fn member_nodes(client: &Client, deadline: Deadline) -> Result<Vec<MemberNod
         address,
         build: versions.as_ref().and_then(|it| it.builds.get(&node).cloned()),
         data_format: versions.as_ref().map(|it| it.data_format),
+        standing: standings.remove(&node),
         is_in_service: layout.has_node(node)
             || controllers.contains_key(&node) && quorum.voters.get(&node) == Some(&true),
         is_controller_only: controllers.contains_key(&node),

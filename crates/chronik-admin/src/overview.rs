@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::checks::{Finding, Level, check, check_without};
 use crate::remote_status::RemoteStatus;
 use crate::snapshot::Snapshot;
+use crate::standings::NodeStanding;
 use crate::text::{abbreviated_list, counted};
 use crate::upgrade::{NodeBuild, Versions};
 
@@ -60,6 +61,9 @@ pub struct NodeSummary {
     /// The node's build, if it is known.
     #[serde(flatten)]
     pub build: Option<NodeBuild>,
+    /// The node's standing, if it is known.
+    #[serde(flatten)]
+    pub standing: Option<NodeStanding>,
 }
 
 /// The health of a node.
@@ -186,6 +190,7 @@ fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
             NodeSummary {
                 node: id,
                 build: snapshot.versions.as_ref().and_then(|it| it.builds.get(&id).cloned()),
+                standing: snapshot.ranking.nodes.get(&id).cloned(),
                 address,
                 state: match disks {
                     Some(Ok(disks)) if disks.free_bytes == Some(0) => NodeState::Full,

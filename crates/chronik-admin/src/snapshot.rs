@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_client::{Address, Client, Deadline};
+use chronik_controller::LEADER_RACKS;
 use chronik_protocol::messages::DescribeQuorumRequest;
 use chronik_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use chronik_types::ErrorCode;
 
 use crate::checks::Finding;
-use crate::configs::{Resource, describe_configs};
+use crate::configs::{Config, Resource, describe_configs};
 use crate::counts::{Boundaries, Count, RecordCounts};
 use crate::disks::{NodeDisks, disks};
 use crate::error::{AdminError, to_error};
@@ -20,6 +21,7 @@ use crate::offsets::{OffsetSpec, Offsets, local_starts, offsets_at};
 use crate::probe::{ClusterDescription, Operations, describe_cluster, probe};
 use crate::remote_status::RemoteStatus;
 use crate::set_aside::{SetAside, SetAsideFile};
+use crate::standings::{Ranking, standings};
 use crate::upgrade::Versions;
 
 /// A voter counts as inactive if the leader has had no contact with it for this many milliseconds. Active voters
@@ -73,6 +75,8 @@ pub struct Snapshot {
     pub set_aside: Vec<SetAsideFile>,
     /// The data format and the nodes' builds. Kafka has none.
     pub versions: Option<Versions>,
+    /// The nodes' standings and the topics' preferred racks. Kafka has none.
+    pub ranking: Ranking,
 }
 
 /// The settings of a topic that the checks need.
@@ -138,6 +142,8 @@ impl Snapshot {
         } else {
             None
         };
+        let standings = versions.as_ref().and_then(|_| standings(client, deadline).ok()).unwrap_or_default();
+        let configs = topic_configs(client, &readable, deadline);
         let groups = fetch_groups(client, deadline);
         let dedicated_controllers =
             quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
@@ -147,7 +153,8 @@ impl Snapshot {
             mirrors: mirror_links(client, responding, deadline),
             fenced,
             dedicated_controllers,
-            settings: topic_settings(client, &readable, deadline),
+            settings: topic_settings(&readable, &configs),
+            ranking: Ranking::new(standings, readable.iter().zip(&configs)),
             starts: offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?,
             ends: offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?,
             layout,
@@ -339,12 +346,12 @@ pub(crate) fn quorum(client: &Client, deadline: Deadline) -> Option<Quorum> {
     Some(Quorum { leader: Some(leader), voters: voters.collect(), learners, started, addresses })
 }
 
-/// Fetches the settings of the given topics, omitting those that cannot be described.
-fn topic_settings(
+/// Fetches the configs that the checks need, in the order of the topics.
+fn topic_configs(
     client: &Client,
     readable: &[Arc<str>],
     deadline: Deadline,
-) -> BTreeMap<Arc<str>, TopicSettings> {
+) -> Vec<Result<Vec<Config>, String>> {
     let names = [
         "min.insync.replicas",
         "cleanup.policy",
@@ -353,11 +360,19 @@ fn topic_settings(
         TIERING,
         "local.retention.ms",
         "local.retention.bytes",
+        LEADER_RACKS,
     ];
     let topics: Vec<Resource> = readable.iter().map(|name| Resource::Topic(name.to_string())).collect();
-    let described = describe_configs(client, &topics, Some(&names), deadline).unwrap_or_default();
+    describe_configs(client, &topics, Some(&names), deadline).unwrap_or_default()
+}
+
+/// Reads the settings of the given topics, omitting those that could not be described.
+fn topic_settings(
+    readable: &[Arc<str>],
+    described: &[Result<Vec<Config>, String>],
+) -> BTreeMap<Arc<str>, TopicSettings> {
     let settings = readable.iter().zip(described).filter_map(|(name, configs)| {
-        let configs = configs.ok()?;
+        let configs = configs.as_ref().ok()?;
         let value = |name: &str| configs.iter().find(|config| config.name == name)?.value.as_deref();
         let min_in_sync = value("min.insync.replicas")?.parse().ok()?;
         let policy = value("cleanup.policy").unwrap_or("delete");

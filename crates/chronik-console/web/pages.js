@@ -15,6 +15,9 @@ import { remoteStorage, uploadedBytes, uploadedTier } from "./remote.js";
 const state = (node) =>
   node.state === "ready" ? good("ready") : node.state === "silent" ? warned("unreachable") : failed(node.state === "away" ? "offline" : node.state);
 
+const standing = (node) =>
+  ["demoted", "unstable", "degraded"].includes(node.standing) ? html`<span class="tag" title=${node.impairment ?? nothing}>${node.standing}</span>` : nothing;
+
 const free = (node) => {
   if (!node.disk_bytes) return "–";
   const share = Math.floor((100 * node.disk_free_bytes) / node.disk_bytes);
@@ -23,7 +26,7 @@ const free = (node) => {
 
 const nodeRows = (nodes, own) => nodes.map((node) => row([
   [html`<a href=${link("nodes", node.node)} title="Show the settings of node ${node.node}"><b>Node ${node.node}</b></a>${node.is_controller ? html`<span class="tag">controller</span>` : nothing}${node.node === own ? html`<span class="tag wide">this node</span>` : nothing}`],
-  [node.address ?? "–", "mono wide"], [state(node)], [count(node.leader_count), "n"], [count(node.replica_count), "n wide"],
+  [node.address ?? "–", "mono wide"], [html`${state(node)}${standing(node)}`], [count(node.leader_count), "n"], [count(node.replica_count), "n wide"],
   [size(node.log_bytes), "n"], [free(node), "n"], [node.commit ? `${node.version} (${node.commit})` : node.version ?? "–", "mono wide"],
 ]));
 

@@ -9,6 +9,7 @@ use super::{send_to_controller, timeout_ms};
 use crate::access::check_cluster_response;
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
+use crate::standings::Ranking;
 use crate::text::{abbreviated_list, counted};
 
 /// The maximum number of elections per request.
@@ -17,7 +18,7 @@ const ELECTIONS_PER_REQUEST_MAX: usize = 1_000;
 /// The kind of leader election, with Kafka's codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionType {
-    /// Makes the first replica the leader, if it is in sync.
+    /// Makes the replica that ranks highest the leader, if it is in sync. Usually that is the first one.
     Preferred = 0,
     /// Gives a leaderless partition any active replica as its leader, which can lose records.
     Unclean = 1,
@@ -62,6 +63,7 @@ pub fn validate_elections(
     client: &Client,
     election: ElectionType,
     layout: &Layout,
+    ranking: &Ranking,
     ids: &[TopicPartition],
     deadline: Deadline,
 ) -> Result<(), AdminError> {
@@ -78,7 +80,9 @@ pub fn validate_elections(
             let is_hopeless = !partition.replicas.iter().any(|node| layout.has_node(*node));
             return is_hopeless.then(|| format!("{id}: no node with a replica is online"));
         }
-        let preferred = partition.replicas.first().filter(|node| !partition.in_sync.contains(node))?;
+        let preferred = ranking
+            .preferred_successor(&id.topic, partition)
+            .filter(|node| !partition.in_sync.contains(node))?;
         (election == ElectionType::Preferred).then(|| format!("{id}: node {preferred} is not in sync"))
     });
     check_failures(&failures.collect::<Vec<_>>(), ids.len(), "would fail")

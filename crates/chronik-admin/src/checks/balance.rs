@@ -1,13 +1,16 @@
-//! The `balance` check: finds oversized partitions, and nodes with too many leaders or replicas.
+//! The `balance` check: finds oversized partitions, nodes with too many leaders or replicas, and preferred racks that
+//! cannot lead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_types::TopicPartition;
 
-use super::Finding;
+use super::{Finding, Subject};
 use crate::disks::replica_bytes;
+use crate::layout::Partition;
 use crate::snapshot::Snapshot;
+use crate::text::{abbreviated_list, counted};
 
 const CHECK: &str = "balance";
 /// A partition this many times larger than the others suggests a hot key.
@@ -18,12 +21,25 @@ const BYTES_MIN: u64 = 100_000_000;
 /// replicas.
 const SHARE_PERCENT_MAX: usize = 150;
 const COUNT_MIN: usize = 10;
+/// A topic is reported if a node leads twice its share of the partitions, and at least this many more.
+const TOPIC_EXCESS_MIN: usize = 3;
+/// The units into which one leadership is divided. It is divisible by all replication factors up to 8.
+const SHARE_UNITS: usize = 840;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         snapshot.layout.topics.keys().filter_map(|name| oversized_partition(snapshot, name)).collect();
     let partitions = || snapshot.layout.partitions().map(|(_, partition)| partition);
-    if let Some((node, count, share)) = busiest(snapshot, partitions().filter_map(|it| it.leader)) {
+    // Standings and `leader.racks` concentrate leaderships on purpose.
+    let is_unexplained = |(node, ..): &(i32, usize, usize)| {
+        !snapshot.ranking.has_preferences()
+            || leader_shares(snapshot, snapshot.layout.partitions())
+                .get(node)
+                .is_some_and(|(count, share)| count * 100 > share * SHARE_PERCENT_MAX)
+    };
+    if let Some((node, count, share)) =
+        busiest(snapshot, partitions().filter_map(|it| it.leader)).filter(is_unexplained)
+    {
         let sentence = format!("node {node} leads {count} partitions; an even share is {share}");
         findings.push(Finding::warning(CHECK, sentence).advise(format!("chronik node describe {node}")));
     }
@@ -33,7 +49,86 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         let sentence = format!("node {node} hosts {count} replicas; an even share is {share}");
         findings.push(Finding::warning(CHECK, sentence).advise(format!("chronik node describe {node}")));
     }
+    findings.extend(snapshot.layout.topics.keys().filter_map(|name| uneven_leaders(snapshot, name)));
+    findings.extend(unusable_racks(snapshot));
     findings
+}
+
+/// Returns how many of the partitions each node leads, and its share, rounded up. The in-sync replicas with the best
+/// standing and rack share a leadership equally. A partition whose leader is not among them does not count.
+fn leader_shares<'a>(
+    snapshot: &Snapshot,
+    partitions: impl Iterator<Item = (&'a Arc<str>, &'a Partition)>,
+) -> BTreeMap<i32, (usize, usize)> {
+    let mut nodes = BTreeMap::<i32, (usize, usize)>::new();
+    for (topic, partition) in partitions {
+        let rank = |node: &i32| snapshot.ranking.rank(topic, *node);
+        let best = partition.in_sync.iter().map(rank).min();
+        let sharing = || partition.in_sync.iter().filter(|node| Some(rank(node)) == best);
+        if !sharing().any(|node| partition.leader == Some(*node)) {
+            continue;
+        }
+        for node in sharing() {
+            let (count, units) = nodes.entry(*node).or_default();
+            *count += usize::from(partition.leader == Some(*node));
+            *units += SHARE_UNITS / sharing().count();
+        }
+    }
+    nodes.into_iter().map(|(node, (count, units))| (node, (count, units.div_ceil(SHARE_UNITS)))).collect()
+}
+
+/// Reports a topic whose leaders are much less even than its replicas.
+fn uneven_leaders(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
+    let partitions = &snapshot.layout.topics.get(name).filter(|topic| !topic.is_internal)?.partitions;
+    let shares = leader_shares(snapshot, partitions.iter().map(|partition| (name, partition)));
+    let uneven =
+        shares.into_iter().filter(|(_, (count, share))| share + TOPIC_EXCESS_MIN.max(*share) <= *count);
+    let (node, (count, share)) = uneven.max_by_key(|(_, (count, _))| *count)?;
+    let sentence = format!(
+        "node {node} leads {count} of the {} partitions of {name}; an even share is {share}",
+        partitions.len()
+    );
+    let advice = if partitions.iter().any(|it| snapshot.ranking.preferred_successor(name, it).is_some()) {
+        format!("chronik leader elect {name}")
+    } else {
+        format!(
+            "chronik config set cluster.nodes.joining={node} rebalances them; on Kafka, use kafka-reassign-partitions.sh"
+        )
+    };
+    Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Topic(name.to_string())))
+}
+
+/// Reports the racks in `leader.racks` that have no node, or no replica of a partition.
+fn unusable_racks(snapshot: &Snapshot) -> Vec<Finding> {
+    let ranking = &snapshot.ranking;
+    let mut lacking = BTreeMap::<&str, Vec<TopicPartition>>::new();
+    for (topic, partition) in snapshot.layout.partitions().filter(|_| !ranking.nodes.is_empty()) {
+        for rack in ranking.racks.get(topic).into_iter().flatten() {
+            if partition.replicas.iter().all(|node| ranking.rack(*node) != Some(rack)) {
+                lacking
+                    .entry(rack)
+                    .or_default()
+                    .push(TopicPartition::new(Arc::clone(topic), partition.index));
+            }
+        }
+    }
+    let findings = lacking.into_iter().filter_map(|(rack, ids)| {
+        let topic = ids.first()?.topic.to_string();
+        let finding = if ranking.nodes.keys().any(|node| ranking.rack(*node) == Some(rack)) {
+            let (count, names) = (counted(ids.len(), "partition"), abbreviated_list(&ids));
+            let sentence =
+                format!("leader.racks prefers rack {rack}, which has no replica of {count}: {names}");
+            Finding::note(CHECK, sentence)
+                .advise("raise the replication factor, or reassign a replica to that rack")
+        } else {
+            let sentence =
+                format!("leader.racks of {topic} prefers rack {rack}, but no node is in that rack");
+            Finding::warning(CHECK, sentence)
+                .advise("correct leader.racks, or CHRONIK_RACK (broker.rack) of the nodes")
+        };
+        Some(finding.about(Subject::Topic(topic)))
+    });
+    findings.collect()
 }
 
 /// Returns the most frequent node, its count and the even share, if the count is far above that share.

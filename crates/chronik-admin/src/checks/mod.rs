@@ -142,6 +142,7 @@ pub(crate) fn run_protocol_checks(
     findings.extend(loss::check_offsets(snapshot));
     findings.extend(dead_letters::check(client, snapshot, deadline));
     findings.extend(racks::check(snapshot));
+    findings.extend(quorum::check_racks(snapshot));
     findings.extend(reach::check(bootstrap, deadline));
     findings.extend(advertised::check(client, &snapshot.layout, deadline));
     findings.extend(versions::check(client, &snapshot.layout, deadline));

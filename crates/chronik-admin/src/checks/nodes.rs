@@ -1,4 +1,4 @@
-//! The `nodes` check: every node must be active and reachable.
+//! The `nodes` check: every node must be active, reachable and in good standing.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use chronik_types::TimestampMs;
 
 use super::{Finding, Subject};
 use crate::snapshot::Snapshot;
+use crate::standings::DEGRADED;
 use crate::text::abbreviated_list;
 use crate::time::iso_time;
 
@@ -29,6 +30,18 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     for (id, disks) in &snapshot.disks {
         if let Err(failure) = disks {
             findings.push(Finding::error(CHECK, failure.clone()).about(Subject::Node(*id)));
+        }
+    }
+    for (id, node) in &snapshot.ranking.nodes {
+        if let Some(evidence) = &node.impairment {
+            let finding = if node.standing == DEGRADED { Finding::error } else { Finding::warning };
+            let advice = format!("check its log, CPU, disk and network, and run 'chronik events {id}'");
+            findings.push(finding(CHECK, evidence).advise(advice).about(Subject::Node(*id)));
+        }
+        if node.is_demoted {
+            let sentence = format!("node {id} is demoted: it leads only if no better replica is in sync");
+            let advice = format!("chronik node reinstate {id}");
+            findings.push(Finding::note(CHECK, sentence).advise(advice).about(Subject::Node(*id)));
         }
     }
     findings

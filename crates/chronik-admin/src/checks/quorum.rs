@@ -1,6 +1,7 @@
 //! The `quorum` check: the metadata quorum must have a leader and enough active voters.
 
 use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
 use crate::snapshot::Snapshot;
@@ -38,4 +39,23 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         Ordering::Greater => Finding::warning(CHECK, format!("{active} of {voters} voters are active")),
     };
     vec![finding]
+}
+
+/// Reports a rack without which the voters have no majority, if the cluster has other racks.
+pub(super) fn check_racks(snapshot: &Snapshot) -> Option<Finding> {
+    // Metadata omits offline nodes and dedicated controllers, but Kafka reports racks only there.
+    let active = snapshot.layout.nodes.iter().map(|node| (node.id, &node.rack));
+    let nodes = active.chain(snapshot.ranking.nodes.iter().map(|(id, node)| (*id, &node.rack)));
+    let rack_of: BTreeMap<i32, &str> = nodes.filter_map(|(id, rack)| Some((id, rack.as_deref()?))).collect();
+    let racks: BTreeSet<&str> = rack_of.values().copied().collect();
+    let count_in = |rack: &str| snapshot.voters.keys().filter(|id| rack_of.get(id) == Some(&rack)).count();
+    let (count, rack) = racks.iter().rev().map(|rack| (count_in(rack), rack)).max_by_key(|it| it.0)?;
+    let total = snapshot.voters.len();
+    (1 < racks.len() && 0 < count && total <= 2 * count).then(|| {
+        let sentence = format!("rack {rack} has {count} of {total} voters, so its failure loses the metadata quorum");
+        Finding::warning(CHECK, sentence).advise(
+            "run nodes with the controller role in at least three racks, with cluster.voters.max of 3 or more; \
+             Chronik then spreads the voters itself",
+        )
+    })
 }

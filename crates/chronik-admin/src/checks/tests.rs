@@ -16,6 +16,7 @@ use crate::overview::Overview;
 use crate::snapshot::{Retention, Snapshot, TopicSettings};
 
 mod remote;
+mod standings;
 
 /// Builds a cluster with three voters and the given active nodes. Each topic is `NAME MIN_ISR REPLICAS/ISR…`; the first
 /// in-sync replica is the leader.

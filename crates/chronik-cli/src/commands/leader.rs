@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_admin::{AdminError, ElectionType, Layout, elect_leaders, validate_elections};
+use chronik_admin::{AdminError, ElectionType, Layout, Ranking, elect_leaders, validate_elections};
 use chronik_types::TopicPartition;
 use clap::{ArgGroup, Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -27,7 +27,8 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("scope").required(true).args(["topics", "topic", "all", "file"])),
-    after_help = "An unclean election applies only to partitions without a leader. It loses the records that the new \
+    after_help = "The preferred replica is the first one, unless another has a better standing or is preferred by \
+    leader.racks. An unclean election applies only to partitions without a leader. It loses the records that the new \
     leader does not have.\n\nExamples:\n  chronik leader elect --all --yes\n  \
     chronik leader elect orders -p 0 --unclean --dry-run"
 )]
@@ -84,14 +85,20 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let is_unclean = arguments.unclean
         || arguments.election_type.as_ref().is_some_and(|it| it.eq_ignore_ascii_case("unclean"));
     let (layout, selected) = select(session, arguments)?;
+    // An unclean election needs no ranking, and must not fail for lack of one.
+    let ranking = if is_unclean {
+        Ranking::default()
+    } else {
+        session.execute(|client, deadline| Ranking::fetch(client, &layout, deadline))?
+    };
     let mut table = Table::new(&["TOPIC", ">PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ""]);
     let (mut changes, mut elections, mut topics) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (id, partition) in selected.iter().filter_map(|id| Some((id, layout.partition(id)?))) {
         let (leader, replicas, in_sync) = (partition.leader, &*partition.replicas, &*partition.in_sync);
-        let effect = match replicas.first() {
+        let effect = match ranking.preferred_successor(&id.topic, partition) {
             Some(_) if is_unclean && leader.is_none() => "records may be lost".to_owned(),
-            Some(preferred) if is_unclean || leader == Some(*preferred) => continue,
-            Some(preferred) if in_sync.contains(preferred) => format!("moves to node {preferred}"),
+            Some(_) if is_unclean => continue,
+            Some(preferred) if in_sync.contains(&preferred) => format!("moves to node {preferred}"),
             Some(preferred) => format!("node {preferred} is not in sync"),
             None => continue,
         };
@@ -121,7 +128,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         session.execute(|client, deadline| elect_leaders(client, election, &elections, deadline))
     })?;
     finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
-        validate_elections(client, election, &layout, &elections, deadline)
+        validate_elections(client, election, &layout, &ranking, &elections, deadline)
     })
 }
 

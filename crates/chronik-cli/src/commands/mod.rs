@@ -38,6 +38,7 @@ pub(crate) mod node;
 pub(crate) mod node_describe;
 pub(crate) mod node_list;
 pub(crate) mod node_remove;
+pub(crate) mod node_standing;
 mod password;
 mod position;
 pub(crate) mod produce;

@@ -39,6 +39,7 @@ pub(super) fn table(nodes: &[MemberNode]) -> Table {
         ">REPLICAS",
         "VERSION",
         ">DATA FORMAT",
+        "STANDING",
     ]);
     for node in nodes {
         let state = match (node.is_in_service, node.is_leaving) {
@@ -56,6 +57,7 @@ pub(super) fn table(nodes: &[MemberNode]) -> Table {
             node.replica_count.to_string(),
             dash(node.build.as_ref()),
             dash(node.data_format),
+            dash(node.standing.as_ref().map(|it| &it.standing)),
         ]);
     }
     table

@@ -119,12 +119,14 @@ fn print(session: &mut Session, overview: &Overview, is_stop_check: bool) -> Res
         for node in &overview.nodes {
             let free = node.disk_free_bytes.zip(node.disk_bytes.filter(|total| *total > 0));
             let is_offline = node.state == NodeState::Offline;
+            let low = node.standing.as_ref().filter(|it| it.is_low());
             table.row([
                 format!("{}{}", node.node, if node.is_controller { "*" } else { "" }),
                 dash(node.address.as_ref()),
                 format!(
-                    "{}{}",
+                    "{}{}{}",
                     node.state.label(),
+                    low.map(|it| format!(", {}", it.standing)).unwrap_or_default(),
                     if node.is_controller_only { " (controller only)" } else { "" }
                 ),
                 dash(Some(node.leader_count).filter(|_| !is_offline)),
