@@ -16,7 +16,7 @@ from delay_proxy import DelayProxy
 
 import wire
 from checks import expect
-from cluster import Partition, eventually, metadata
+from cluster import Partition, create_assigned_topic, eventually, metadata
 
 
 @functools.cache
@@ -63,12 +63,8 @@ class Site:
 
     def create(self, name: str, assignments: list[list[int]]) -> None:
         """Create a topic with these replicas for each partition, and wait until the first ones lead."""
-        replicas = [wire.i32(index) + wire.array(*map(wire.i32, it)) for index, it in enumerate(assignments)]
-        wanted = wire.string(name) + wire.i32(-1) + wire.i16(-1) + wire.array(*replicas) + wire.array()
         with self.connect() as connection:
-            reader = connection.request(wire.CREATE_TOPICS, 2, wire.array(wanted) + wire.i32(60_000) + wire.i8(0))
-        reader.i32(), reader.i32(), reader.string()
-        expect("CreateTopics", (reader.i16(), reader.string() or ""), (0, ""))
+            create_assigned_topic(connection, name, assignments)
         for leader in {it[0] for it in assignments}:
             self.await_leader(name, [index for index, it in enumerate(assignments) if it[0] == leader], leader)
 

@@ -11,10 +11,12 @@ from pathlib import Path
 
 import pytest
 from kraft_setups import Setup
+from workload import await_group_commits, verified_producer
 
 import kafka_tools
 from cluster import eventually
 from daemon import responds
+from log_messages import QUORUM_LEASE_LOST
 
 pytestmark = [
     pytest.mark.suite("kraft-lifecycle"),
@@ -28,6 +30,31 @@ CLUSTER_ID, OTHER_ID = "c2hvcC1kZXYtY2x1c3Rlcg", "YW5vdGhlci1jbHVzdGVyIQ"
 
 def controller_of(setup: Setup, node: int) -> int:
     return int(setup.nodes[node].get("/health/ready")["metadata"]["controller_id"] or -1)
+
+
+@pytest.mark.default(failure="dedicated-controllers")
+@pytest.mark.needs_only("openssl")
+def test_brokers_serve_without_a_majority_of_the_controllers(setup_of: SetupOf) -> None:
+    setup = setup_of("dedicated-controllers-file")
+    for node in setup.nodes.values():
+        node.text += "offsets.topic.num.partitions=1\ngroup.initial.rebalance.delay.ms=0\n"
+    # The third controller is down from the start.
+    setup.start(1, 2, 4, 5, 6)
+    setup.await_brokers(4, 4, 5, 6)
+    brokers = [setup.nodes[node] for node in (4, 5, 6)]
+    with verified_producer(setup.address(4), "orders", 1) as producer:
+        # Only a controller can create the offsets topic.
+        await_group_commits(producer, "earlier")
+        eventually(
+            "all replicas are in sync",
+            lambda: all(len(topic.partitions[0].isrs) == 3 for topic in setup.metadata(4).topics.values()),
+        )
+        setup.nodes[2].kill()
+        for broker in brokers:
+            broker.await_line(QUORUM_LEASE_LOST)
+        producer.await_writes("without the quorum")
+        await_group_commits(producer, "new")
+        eventually("the leader is ready", lambda: any(broker.is_ready() for broker in brokers))
 
 
 @pytest.mark.default(normal="dedicated-controllers", failure="dedicated-controllers")

@@ -199,6 +199,16 @@ def create_topics(
     return outcomes
 
 
+def create_assigned_topic(connection: wire.Connection, name: str, assignments: list[list[int]]) -> None:
+    """Create a topic with these replicas for each partition, using CreateTopics v2."""
+    replicas = [wire.i32(index) + wire.array(*map(wire.i32, it)) for index, it in enumerate(assignments)]
+    wanted = wire.string(name) + wire.i32(-1) + wire.i16(-1) + wire.array(*replicas) + wire.array()
+    reader = connection.request(wire.CREATE_TOPICS, 2, wire.array(wanted) + wire.i32(60_000) + wire.i8(0))
+    reader.i32(), reader.i32(), reader.string()
+    if (code := reader.i16()) != 0:
+        raise AssertionError(f"create {name}: error {code}: {reader.string()}")
+
+
 def delete_topics(connection: wire.Connection, names: list[str]) -> dict[str, int]:
     """Send DeleteTopics v1, and return the error code of each topic."""
     body = wire.array(*[wire.string(name) for name in names]) + wire.i32(30_000)
@@ -448,7 +458,7 @@ def write_everywhere(cluster: Cluster, topic: str, through: Node | None = None) 
 
 
 def await_leader(cluster: Cluster, source: Node, topic: str, index: int) -> Node:
-    """Wait until a node reports a partition's leader, and return it. A leader without a quorum lease reports none."""
+    """Wait until a node reports a partition's leader, and return it. Without a lease, it may name another replica."""
     by_id = {node.node_id: node for node in cluster.nodes}
     return retried(
         lambda: by_id[source.metadata([topic]).topics[topic][index].leader],

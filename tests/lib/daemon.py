@@ -9,7 +9,9 @@ import signal
 import socket
 import struct
 import subprocess
+import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import process_logs
@@ -160,6 +162,27 @@ class Daemon:
             if time.monotonic() > deadline:
                 raise RuntimeError("the broker did not stop after SIGSTOP")
             time.sleep(0.001)
+
+    @contextlib.contextmanager
+    def throttled(self, running_s: float = 0.1, paused_s: float = 0.8) -> Iterator[None]:
+        """Pause and resume the process in turn, as a CPU quota or an overloaded host does."""
+        process, is_over = self.process, threading.Event()
+        if process is None:
+            raise AssertionError("the broker was not started")
+
+        def alternate() -> None:
+            while not is_over.wait(running_s):
+                process.send_signal(signal.SIGSTOP)
+                is_over.wait(paused_s)
+                process.send_signal(signal.SIGCONT)
+
+        thread = threading.Thread(target=alternate, daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
 
     def stop(self) -> int:
         """Send SIGTERM and return the exit code. If the process does not exit in time, kill it and raise an error."""

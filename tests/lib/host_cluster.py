@@ -27,11 +27,11 @@ class HostNode(Node):
 
 
 class HostCluster(Cluster):
-    """Three nodes, each in its own network namespace."""
+    """Nodes that each run in their own network namespace."""
 
-    def __init__(self, binary: Path, network: Network, settings: dict[str, str]) -> None:
+    def __init__(self, binary: Path, network: Network, settings: dict[str, str], ids: list[int] = NODE_IDS) -> None:
         super().__init__(binary, settings=settings)
-        peers = ",".join(f"{network.address(node)}:{KAFKA_PORT}:{RAFT_PORT}" for node in NODE_IDS)
-        self.nodes = [HostNode(binary, self.directory, node, network, peers) for node in NODE_IDS]
+        peers = ",".join(f"{network.address(node)}:{KAFKA_PORT}:{RAFT_PORT}" for node in ids)
+        self.nodes = [HostNode(binary, self.directory, node, network, peers) for node in ids]
         for node in self.nodes:
             node.settings |= settings

@@ -165,6 +165,11 @@ class Network:
         self.cut(one, self.address(other))
         self.cut(other, self.address(one))
 
+    def isolate(self, node: int) -> None:
+        """Drop all packets between a node and the other nodes. Clients still reach it."""
+        for other in set(self.nodes) - {node}:
+            self.partition(node, other)
+
     def reset(self, node: int) -> None:
         """Reply to every TCP segment for a node with a reset."""
         rule = ("-p", "tcp", "-j", "REJECT", "--reject-with", "tcp-reset")

@@ -20,7 +20,7 @@ def enable(nodes: Iterable[Node]) -> None:
 
 def get(node: Node, path: str, timeout_s: float = 30.0) -> tuple[int, str]:
     """The status and body of a route."""
-    connection = http.client.HTTPConnection("127.0.0.1", int(node.settings["CHRONIK_HTTP_PORT"]), timeout=timeout_s)
+    connection = http.client.HTTPConnection(node.host, int(node.settings["CHRONIK_HTTP_PORT"]), timeout=timeout_s)
     try:
         connection.request("GET", path)
         response = connection.getresponse()

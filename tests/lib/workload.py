@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections import Counter
+from collections.abc import Iterator
 from typing import Any
 
 import confluent_kafka
-from consumers import NO_REBOOTSTRAP, close_consumer
+from consumers import NO_REBOOTSTRAP, close_consumer, closing_consumer
 
+from checks import expect
 from cluster import Cluster, Node, eventually
 
 PARTITIONS = 6
@@ -66,6 +69,16 @@ class Producer:
         left = producer.flush(60)
         if left:
             self.errors.append(f"{left} records have no delivery report")
+
+    def has_delivered(self, first: int) -> bool:
+        """Return whether each partition has acknowledged a record with this number or a higher one."""
+        acknowledged = self.acknowledged.copy().items()
+        return len({partition for (partition, _), number in acknowledged if number >= first}) == self.partitions
+
+    def await_writes(self, label: str) -> None:
+        """Wait until each partition has acknowledged a record that is sent from now on."""
+        first = self.sent_count
+        eventually(f"each partition accepts writes {label}", lambda: self.has_delivered(first))
 
     def took_s(self) -> list[float]:
         """Return the latency of each record."""
@@ -135,6 +148,41 @@ def read_all(
         found[message.partition(), message.offset()] = message.value()
     consumer.close()
     return found
+
+
+@contextlib.contextmanager
+def verified_producer(bootstrap: str, topic: str, partitions: int = PARTITIONS) -> Iterator[Producer]:
+    """Run a light, idempotent producer with default timeouts. Then check that each record is stored exactly once."""
+    producer = Producer(bootstrap, topic, idempotent=True)
+    producer.partitions, producer.rest_s = partitions, 0.02
+    producer.settings["log_level"] = 0
+    producer.thread.start()
+    try:
+        producer.await_writes("at first")
+        yield producer
+    finally:
+        producer.stopping.set()
+    producer.thread.join()
+    expect("the producer's errors", producer.errors[:5], [])
+    found = read_all(bootstrap, topic, partitions, {"log_level": 0})
+    expect("missing records", producer.missing_from(found), {})
+    expect("stored records", len(found), producer.sent_count)
+
+
+def await_group_commits(producer: Producer, group: str) -> None:
+    """Let a new member of a group read all that a producer has written so far, and check the offsets it commits."""
+    ends = {index: offset + 1 for index, offset in sorted(producer.acknowledged.copy())}
+    settings = {"group.id": group, "auto.offset.reset": "earliest", "auto.commit.interval.ms": 100, "log_level": 0}
+    consumer = confluent_kafka.Consumer({"bootstrap.servers": producer.settings["bootstrap.servers"], **settings})
+
+    def has_committed() -> bool:
+        consumer.consume(1000, 0.2)
+        assigned = consumer.assignment()
+        return bool(assigned) and all(it.offset >= ends[it.partition] for it in consumer.committed(assigned, 60))
+
+    with closing_consumer(consumer):
+        consumer.subscribe([producer.topic])
+        eventually(f"the group {group} commits {ends}", has_committed)
 
 
 def all_in_sync(cluster: Cluster, topics: list[str]) -> None:
