@@ -40,14 +40,9 @@ struct State {
 
 impl Controller {
     /// Returns the inputs of the ranking that are not in the image.
-    pub(crate) fn preferences(&self) -> Preferences {
+    pub fn preferences(&self) -> Preferences {
         let static_racks = self.cluster.config.leader_racks.join(",");
         Preferences { settling: self.standings.0.lock().history.settling(), static_racks }
-    }
-
-    /// Returns a node's standing, as this node sees it.
-    pub fn standing(&self, node: NodeId) -> Standing {
-        Ranking::new(&self.cluster.metadata.image(), &self.preferences()).standing(node)
     }
 
     /// When the last broker that has just returned can settle.

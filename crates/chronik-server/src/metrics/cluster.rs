@@ -57,7 +57,7 @@ impl Placement {
         for broker in image.brokers() {
             found.by_node.entry(broker.id).or_default();
         }
-        let preferences = standings::preferences(image);
+        let preferences = node.broker.controller.preferences();
         let mut preferred = PreferredLeaders::new(image, &preferences);
         for topic in image.topics() {
             let min_isr = node.broker.cluster.min_insync_replicas_of(image, topic);

@@ -11,7 +11,7 @@ use chronik_types::{NodeId, TopicPartition};
 use super::NodeSources;
 use super::exposition::Exposition;
 use super::rows::{Omitted, SeriesLimits};
-use super::standings::{self, PreferredLeaders};
+use super::standings::PreferredLeaders;
 
 struct Row {
     topic: Arc<str>,
@@ -102,7 +102,7 @@ fn rows(node: &NodeSources, limits: &SeriesLimits, omitted: &mut Omitted) -> Vec
     let image = node.metadata.image();
     let own: NodeId = node.broker.cluster.node_id();
     let is_controller = node.metadata.is_leader();
-    let preferences = standings::preferences(&image);
+    let preferences = node.broker.controller.preferences();
     let mut preferred = PreferredLeaders::new(&image, &preferences);
     let mut rows = Vec::new();
     let mut total_count = 0;

@@ -2,10 +2,8 @@
 
 use std::fmt;
 
-use chronik_controller::{
-    ElectionError, ElectionType, LEADER_RACKS, Preferences, Ranking, RequestedElections,
-};
-use chronik_metadata::{ConfigResource, Impairment, MetadataImage, PartitionImage, Standing};
+use chronik_controller::{ElectionError, ElectionType, Preferences, Ranking, RequestedElections};
+use chronik_metadata::{Impairment, MetadataImage, PartitionImage, Standing};
 use chronik_types::PartitionIndex;
 
 use super::NodeSources;
@@ -13,19 +11,15 @@ use super::exposition::Exposition;
 
 pub(super) fn collect(into: &mut Exposition<'_>, node: &NodeSources, image: &MetadataImage) -> fmt::Result {
     let help = "1 for a node's standing. It is degraded or unstable also if cluster.demote.enabled is false.";
+    let preferences = node.broker.controller.preferences();
+    let ranking = Ranking::new(image, &preferences);
     into.gauges("chronik_node_standing", help, |sample| {
         image.registrations().try_for_each(|it| {
             let reported = it.impairment.as_ref().map_or(Standing::Normal, Impairment::standing);
-            let standing = node.broker.controller.standing(it.id).max(reported);
+            let standing = ranking.standing(it.id).max(reported);
             sample(&[("node", &it.id.to_string()), ("standing", standing.name())], 1_u64)
         })
     })
-}
-
-/// Returns the inputs of the ranking that decide whether a leader is preferred. Settling does not.
-pub(super) fn preferences(image: &MetadataImage) -> Preferences {
-    let default_racks = image.config(&ConfigResource::BrokerDefault, LEADER_RACKS).unwrap_or_default();
-    Preferences { default_racks: default_racks.to_owned(), ..Preferences::default() }
 }
 
 /// Finds the partitions that need no preferred election.
