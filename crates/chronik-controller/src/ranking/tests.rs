@@ -164,3 +164,14 @@ fn demoted_list_of_an_earlier_format_has_no_effect() {
     log.propose(CommandBatch::new(vec![list.into()]), Box::new(|outcome| drop(outcome.unwrap())));
     assert_eq!(log.image().standing(NodeId(1)), Standing::Normal);
 }
+
+#[test]
+fn degraded_leader_that_is_alone_waits_for_an_elr_member_that_has_just_returned() {
+    let mut world = World::new(2);
+    world.apply(vec![UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).with_elr(&[NodeId(2)]).into()]);
+    world.stand(1, Standing::Degraded);
+    world.stand(2, Standing::Settling);
+    assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10)), Some(1));
+    world.preferences.settling.clear();
+    assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10)), Some(2));
+}

@@ -1,9 +1,11 @@
 //! What a leader without a quorum lease serves, and where it sends its clients otherwise (ADR 98).
 
 use chronik_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use chronik_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use chronik_protocol::messages::{
-    ListOffsetsRequest, ListOffsetsResponse, Message, MetadataRequest, MetadataResponse,
-    OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, ProduceResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, ListOffsetsRequest, ListOffsetsResponse, Message,
+    MetadataRequest, MetadataResponse, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+    ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use chronik_types::{ErrorCode, PartitionIndex};
 
@@ -188,4 +190,21 @@ fn deposed_leader_that_reads_old_fetches_returns_nothing_stale() {
     assert!(listed.lock().is_some() && fetched.lock().is_some());
     assert_eq!((end_offset(&listed), committed_offset(&fetched)), (None, None));
     assert!(!is_acknowledged(&read(&written, VERSION).unwrap()));
+}
+
+#[test]
+fn coordinator_without_a_quorum_deletes_no_group_and_ends_no_transaction() {
+    let mut world = settled(quiet());
+    let (node, _) = world.coordinator_and_partition();
+    world.begin_failure(Failure::NoQuorum, 0, FAILURE_MS);
+    world.pass(EXPIRED_MS);
+    let deleted = world.submit(Some(node), 1, &DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] });
+    let topic = WritableTxnMarkerTopic { name: "__consumer_offsets".to_owned(), partition_indexes: vec![0] };
+    let markers = vec![WritableTxnMarker { producer_id: 7, topics: vec![topic], ..Default::default() }];
+    let ended = world.submit(Some(node), 1, &WriteTxnMarkersRequest { markers });
+    assert!(world.commits(node, 2));
+    let (deleted, ended): (DeleteGroupsResponse, WriteTxnMarkersResponse) =
+        (read(&deleted, 1).unwrap(), read(&ended, 1).unwrap());
+    assert_eq!(deleted.results[0].error_code, ErrorCode::NotCoordinator.code());
+    assert_eq!(ended.markers[0].topics[0].partitions[0].error_code, ErrorCode::NotLeaderOrFollower.code());
 }

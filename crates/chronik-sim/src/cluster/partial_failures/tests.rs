@@ -2,6 +2,10 @@
 
 use chronik_disk::Crash;
 use chronik_metadata::Standing;
+use chronik_protocol::messages::AlterPartitionReassignmentsRequest;
+use chronik_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use chronik_types::NodeId;
 
 use super::*;
@@ -198,4 +202,21 @@ fn leaders_follow_the_preferred_racks_in_order() {
 fn writes_resume_although_each_connection_waits_for_a_lookup() {
     let outage_ms = settled(quiet()).outage_ms(Failure::SlowLookups, 0);
     assert!(outage_ms <= OUTAGE_MS + 4 * LOOKUP_MS, "{outage_ms} ms");
+}
+
+#[test]
+fn reassignment_to_a_degraded_node_completes() {
+    let mut world = settled(quiet());
+    let slow = (world.controller() + 1) % 3;
+    world.outage_ms(Failure::SlowNetwork, slow);
+    let target = vec![node_id((slow + 1) % 3), node_id(slow)];
+    let replicas = Some(target.iter().map(|node| node.get()).collect());
+    let partitions = vec![ReassignablePartition { partition_index: 0, replicas }];
+    let topics = vec![ReassignableTopic { name: TOPIC.to_owned(), partitions }];
+    let request = AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics, ..Default::default() };
+    world.submit(Some(world.controller()), 0, &request);
+    world.pass(10_000);
+    let image = world.newest_image().unwrap();
+    let (_, state) = image.topic(TOPIC).unwrap().partitions().next().unwrap();
+    assert_eq!((state.replicas.to_vec(), image.standing(node_id(slow))), (target, Standing::Degraded));
 }
