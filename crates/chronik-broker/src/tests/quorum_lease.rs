@@ -1,4 +1,6 @@
 //! A broker whose quorum lease has expired. The cluster may have elected other leaders without its knowledge (ADR 13).
+//!
+//! It has `quorum.lease.required=true`. Serving without a lease needs real followers, so the simulator tests that.
 
 use std::sync::Arc;
 
@@ -23,7 +25,7 @@ use chronik_types::{ErrorCode, MonotonicMs, NodeId, Offset, PartitionIndex, Time
 use super::groups::{commit_request, committed_or_error, find_coordinator, join};
 use super::leadership::{
     TOPIC, apply, batch, elect_leader, idempotent_options, produce, produce_batch, replica_fetch,
-    three_brokers,
+    three_brokers_with,
 };
 use super::{Fixture, NODE, Pending, code, take_response};
 use crate::clock::Clock as _;
@@ -35,7 +37,9 @@ const LEASE_MS: u64 = 500;
 
 /// One of three brokers. It leads `shared-0`, which has one committed record, and its lease expires in a millisecond.
 fn leading() -> Fixture {
-    let fixture = three_brokers();
+    let mut config = crate::BrokerConfig::default();
+    config.quorum_lease_required = true;
+    let fixture = three_brokers_with(config);
     let pending = produce(&fixture, 9);
     replica_fetch(&fixture, 2, 1, 0);
     replica_fetch(&fixture, 3, 1, 0);
@@ -243,7 +247,7 @@ fn groups_unload_at_lease_expiry_and_reload_if_the_broker_is_still_leader() {
     fixture.advance(1);
     let rejected: JoinGroupResponse = take_response(&joining, 9);
     assert_eq!(code(rejected.error_code), ErrorCode::NotCoordinator);
-    assert_eq!(code(find_coordinator(&fixture).error_code), ErrorCode::CoordinatorNotAvailable);
+    assert!([2, 3].contains(&find_coordinator(&fixture).node_id), "a follower may know the next coordinator");
     let listed: ListGroupsResponse = fixture.call(5, &ListGroupsRequest::default());
     assert_eq!(
         code(listed.error_code),
