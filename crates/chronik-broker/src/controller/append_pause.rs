@@ -117,6 +117,23 @@ pub(super) fn pause_for(
     wait_until(cluster, catch_up_ms, paused, |paused, _| paused.is_all_committed(), ready);
 }
 
+/// Like [`pause_for`], but ends as soon as `is_over` holds.
+pub(super) fn pause_until(
+    cluster: &Arc<Cluster>,
+    partitions: Vec<Arc<Partition>>,
+    catch_up_ms: u64,
+    is_over: impl Fn(MonotonicMs) -> bool + Send + 'static,
+    ready: Ready,
+) {
+    wait_until(
+        cluster,
+        catch_up_ms,
+        PausedAppends::begin(cluster, partitions),
+        move |_, now| is_over(now),
+        ready,
+    );
+}
+
 /// Like [`pause_for`], but gives up early if no partition that is behind makes progress.
 pub(super) fn pause_while_progressing(
     cluster: &Arc<Cluster>,

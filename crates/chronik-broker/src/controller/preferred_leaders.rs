@@ -28,8 +28,10 @@ use crate::partition::Partition;
 const VERSION: i16 = 2;
 /// The timeout of a forwarded request, in milliseconds.
 const TIMEOUT_MS: i32 = 30_000;
-/// How long a leader that stands badly waits for its successors, in milliseconds. It may be slow itself.
+/// How long a demoted or unstable leader waits for its successors, in milliseconds.
 const STEP_DOWN_CATCH_UP_MS: u64 = 2_000;
+/// The same for a degraded one, whose followers may have a backlog because of it.
+const DEGRADED_CATCH_UP_MS: u64 = 10_000;
 
 type Done = Box<dyn FnOnce(Result<(), ProposeError>) + Send>;
 
@@ -65,15 +67,19 @@ struct Handover {
 }
 
 impl Handover {
-    fn may_begin(&self, now: MonotonicMs) -> bool {
-        self.partition.is_replicated_to(self.successor, self.end_offset) || self.is_cut_off(now)
+    /// Whether appends may pause. The followers of a degraded leader may be unable to keep up until they do.
+    fn may_begin(&self) -> bool {
+        self.standing == Standing::Degraded
+            || self.partition.is_replicated_to(self.successor, self.end_offset)
     }
 
-    /// Whether the successor cannot reach this degraded leader. It then takes over without the records that were
-    /// acknowledged with `acks=1`, as in any failover.
-    fn is_cut_off(&self, now: MonotonicMs) -> bool {
-        self.standing == Standing::Degraded
-            && self.partition.stopped_replicas(now).is_some_and(|stopped| stopped.contains(&self.successor))
+    /// Whether the successor may lead, once appends are paused. One that cannot reach this degraded leader takes over
+    /// without the records that were acknowledged with `acks=1`, as in any failover.
+    fn may_end(&self, now: MonotonicMs) -> bool {
+        let is_cut_off =
+            || self.partition.stopped_replicas(now).is_some_and(|stopped| stopped.contains(&self.successor));
+        self.partition.is_all_replicated_to(self.successor)
+            || self.standing == Standing::Degraded && is_cut_off()
     }
 }
 
@@ -197,14 +203,17 @@ impl Controller {
             Some(Handover { partition, successor: NodeId(election.leader?), end_offset, standing })
         });
         let (handovers, controller) = (handovers.collect(), Arc::clone(self));
-        let catch_up_ms = if standing == Standing::Normal { CATCH_UP_MS_MAX } else { STEP_DOWN_CATCH_UP_MS };
+        let catch_up_ms = match standing {
+            Standing::Normal | Standing::Settling => CATCH_UP_MS_MAX,
+            Standing::Demoted | Standing::Unstable => STEP_DOWN_CATCH_UP_MS,
+            Standing::Degraded => DEGRADED_CATCH_UP_MS,
+        };
         let pause = move |handovers: Vec<Handover>| {
-            let now = controller.cluster.clock.now().monotonic;
-            let (ready, lagging): (Vec<_>, Vec<_>) = handovers.into_iter().partition(|it| it.may_begin(now));
+            let (ready, lagging): (Vec<_>, Vec<_>) = handovers.into_iter().partition(Handover::may_begin);
             cancel(&mut elections, lagging.iter());
             controller.pause_and_elect(round, elections, ready, catch_up_ms);
         };
-        let is_over = |handovers: &Vec<Handover>, now| handovers.iter().all(|it| it.may_begin(now));
+        let is_over = |handovers: &Vec<Handover>, _| handovers.iter().all(Handover::may_begin);
         append_pause::wait_until(&self.cluster, catch_up_ms, handovers, is_over, Box::new(pause));
     }
 
@@ -216,12 +225,21 @@ impl Controller {
         catch_up_ms: u64,
     ) {
         let led = handovers.iter().map(|it| Arc::clone(&it.partition)).collect();
-        let cluster = Arc::clone(&self.cluster);
+        let (cluster, handovers) = (Arc::clone(&self.cluster), Arc::new(handovers));
+        let awaited = Arc::clone(&handovers);
+        // Requests that still wait for their commit would fail, but a degraded leader must not wait for a third replica.
+        let is_over = move |now| {
+            awaited.iter().all(|it| {
+                if it.standing == Standing::Degraded {
+                    it.may_end(now)
+                } else {
+                    it.partition.is_all_committed()
+                }
+            })
+        };
         let propose = move |paused: PausedAppends| {
             let now = cluster.clock.now().monotonic;
-            let is_behind =
-                |it: &&Handover| !it.partition.is_all_replicated_to(it.successor) && !it.is_cut_off(now);
-            cancel(&mut elections, handovers.iter().filter(is_behind));
+            cancel(&mut elections, handovers.iter().filter(|it| !it.may_end(now)));
             let (paused, planned_on) = (Arc::new(paused), Arc::clone(&round.image));
             paused.limit();
             let plan = move |image: &MetadataImage, _is_last| {
@@ -234,7 +252,7 @@ impl Controller {
             };
             cluster.propose_planned(None, &cluster.metadata.image(), Box::new(plan), Box::new(done));
         };
-        append_pause::pause_for(&self.cluster, led, catch_up_ms, Box::new(propose));
+        append_pause::pause_until(&self.cluster, led, catch_up_ms, is_over, Box::new(propose));
     }
 }
 

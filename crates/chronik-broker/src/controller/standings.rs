@@ -146,7 +146,7 @@ fn log_impairment(change: &SetImpairment) {
     let node = NodeId(change.broker_id);
     match &change.impairment {
         Some(it) if it.is_enforced => {
-            tracing::warn!("Moving leaderships, because {}", describe_impairment(node, it))
+            tracing::warn!("Moving leaderships, because {}", describe_impairment(node, it));
         }
         Some(it) => {
             tracing::warn!(
