@@ -63,7 +63,7 @@ def test_demoted_node_is_marked_and_noted(chronik: Tool, console: Console, page:
     chronik.text("node", "demote", node, "--yes")
     try:
         console.open(page, "")
-        page.get_by_role("table", name="Nodes").get_by_text("demoted").wait_for()
+        page.get_by_role("cell").get_by_text("demoted", exact=True).wait_for()
         page.get_by_role("list", name="Findings").get_by_text(f"node {node} is demoted").wait_for()
     finally:
         chronik.text("node", "reinstate", node, "--yes")

@@ -33,6 +33,8 @@ struct State {
 #[derive(Default)]
 struct Path {
     probe: Probe,
+    /// Whether the last probe that has ended failed.
+    has_failed: bool,
     /// The samples of the probe and of the replication, oldest first.
     samples: VecDeque<[u32; 2]>,
 }
@@ -84,6 +86,7 @@ impl ReplicaFetchers {
             let path = state.by_node.entry(key).or_insert(before.remove(&key).unwrap_or_default());
             let probe_ms = match path.probe {
                 Probe::None => None,
+                _ if path.has_failed => Some(UNREACHABLE_MS),
                 Probe::SentAt(at) => Some(bounded(now.since_ms(at))),
                 Probe::TookMs(took_ms) => Some(took_ms),
             };
@@ -116,7 +119,7 @@ impl ReplicaFetchers {
             let Some(fetchers) = fetchers.upgrade() else { return };
             let took_ms = bounded(fetchers.cluster.clock.now().monotonic.since_ms(sent_at));
             if let Some(path) = fetchers.paths.0.lock().by_node.get_mut(&key) {
-                path.probe = Probe::TookMs(if response.is_ok() { took_ms } else { UNREACHABLE_MS });
+                (path.probe, path.has_failed) = (Probe::TookMs(took_ms), response.is_err());
             }
         };
         self.peers.call(key.0, PeerChannel::Probes, address, frame, Box::new(done));

@@ -221,10 +221,10 @@ impl Observed {
                 || is_measured && (evidence.is_none() || ratio.is_some_and(|it| it < RETAIN_FACTOR));
             self.good_since = is_good.then(|| self.good_since.unwrap_or(now));
             let wait_ms = self.wait_ms(1, settings.period_ms);
-            return self
-                .good_since
-                .is_none_or(|since| now.since_ms(since) < wait_ms)
-                .then(|| current.clone());
+            // The first evidence stays, unless the probes that were slow have failed since.
+            let unreachable_ms = evidence.map(|it| it.wait_ms).filter(|it| *it == UNREACHABLE_MS);
+            let kept = Impairment { wait_ms: unreachable_ms.unwrap_or(current.wait_ms), ..current.clone() };
+            return self.good_since.is_none_or(|since| now.since_ms(since) < wait_ms).then_some(kept);
         }
         let blame = evidence
             .filter(|it| 2 <= it.waiting.len() && Some(BLAME_FACTOR) <= ratio && self.settling.is_none());
