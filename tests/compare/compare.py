@@ -11,6 +11,7 @@ cases, by group:
   conditions  cold-backlog cold-backlog-200 cold-append slow-writes crash (one node on a cloud disk; needs root)
               stall-follower stall-controller stall-all (three nodes whose metadata disks stall; needs root)
               acks window new-replica (three distant nodes)
+              rack-failure (nine nodes), isolated-leader slow-node (three), all in network namespaces
   operations  start acls (one node), latency-3 produce-100-3 produce-1k-3 transactions catch-up kill-leader (three)
   tables      table-bulk table-latency table-commits (an Iceberg table, beside iceberg-kafka-connect)
   builds      the CPU time of two builds under simultaneous load; needs --beside
@@ -43,6 +44,7 @@ import compare_access
 import compare_cluster
 import compare_disk
 import compare_docs
+import compare_faults
 import compare_node
 import compare_operations
 import compare_pairs
@@ -64,7 +66,7 @@ GROUPS = {
     "tls": list(TLS_WORKLOADS),
     "access": list(ACCESS_WORKLOADS),
     "cluster": list(compare_cluster.CASES),
-    "conditions": [*compare_disk.CASES, *compare_zones.CASES],
+    "conditions": [*compare_disk.CASES, *compare_zones.CASES, *compare_faults.CASES],
     "operations": ["start", "acls", *compare_operations.CASES],
     "tables": list(compare_tables.CASES),
     "builds": ["builds"],
@@ -73,7 +75,12 @@ GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
 ON_CLOUD_DISKS = {*compare_disk.CASES, *compare_zones.STALLS}
 WARM_UP_S = 10.0
 # These cases start their own brokers of each system.
-SEPARATE = {"start": compare_operations.starts, "acls": compare_pairs.acls, "builds": compare_pairs.builds}
+SEPARATE: dict[str, Callable[[Options, dict[str, Path]], Samples]] = {
+    "start": compare_operations.starts,
+    "acls": compare_pairs.acls,
+    "builds": compare_pairs.builds,
+}
+SEPARATE |= {case: partial(compare_faults.run, case) for case in compare_faults.CASES}
 
 Started = contextlib.AbstractContextManager[Runner]
 # The cases that share brokers, in their order, and the function that starts the brokers.
@@ -153,6 +160,8 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
         needs.append("openssl")
     if ON_CLOUD_DISKS.intersection(arguments.cases):
         needs.append("cloud-disk")
+    if set(compare_faults.CASES).intersection(arguments.cases):
+        needs += ["network", "python"]
     runs_connector = not (arguments.beside or arguments.chronik_only)
     if compare_tables.CASES.keys() & arguments.cases:
         needs += ["iceberg-python", *(["connect", "iceberg-connector"] if runs_connector else [])]

@@ -79,6 +79,9 @@ CONDITIONS: list[tuple[str, str, str, float | None]] = [
             ("leader_changes", "leader changes", 0),
         )
     ],
+    ("rack-failure", "seconds", "One of three racks fails: seconds until writes resume, at most 60", 5),
+    ("isolated-leader", "seconds", "A leader loses its peers: seconds until writes resume, at most 60", 5),
+    ("slow-node", "seconds", "A node is slow: seconds until the median write is below 2 × normal, at most 60", 20),
     ("new-replica", "seconds", "A new replica for 200 partitions at 30 ms: seconds", None),
     ("acks", "ack_round_trips", "`acks=all`: median in round trips", 1.1),
     ("acks", "batches_round_trip", "One producer: batches per round trip", 4.5),

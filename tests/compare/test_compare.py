@@ -277,6 +277,8 @@ def test_a_tiny_run_of_the_tables_measures_both_systems(binary: Path, tmp_path: 
         assert [len(results[case]["samples"][it][metric]) for it in ("chronik", "connector")] == [1, 1]
 
 
+@pytest.mark.namespaces
+@pytest.mark.needs("network")
 def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tmp_path: Path) -> None:
     cases = set(GROUPS["all"]) - ON_CLOUD_DISKS - set(GROUPS["tables"])
     done = compare(binary, *cases, "--beside", binary, "--scale=0.002", "--rounds=1", "--output", tmp_path)
