@@ -134,7 +134,7 @@ class Run:
     def leader(self) -> Node:
         """Wait until any node reports a leader for partition 0, and return that leader.
 
-        After a slow link, a node may still lack its quorum lease, and then reports no leader (ADR 13).
+        After a slow link, a node may still lack its quorum lease, and then reports another replica or no leader.
         """
         found: list[Node] = []
 

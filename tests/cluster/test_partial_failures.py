@@ -158,8 +158,7 @@ def test_leaders_serve_while_the_raft_ports_are_blocked(binary: Path) -> None:
         producer.await_writes("without the quorum")
         for group in ("earlier", "new"):
             await_group_commits(producer, group)
-        for node in cluster.nodes:
-            eventually(f"node {node.node_id} is ready", lambda node=node: probes.get(node, "/health/ready")[0] == 200)
+        eventually("all are ready", lambda: all(probes.get(node, "/health/ready")[0] == 200 for node in cluster.nodes))
         network.heal()
         cluster.catch_up()
         producer.await_writes("with the quorum")

@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 from host_cluster import KAFKA_PORT
+from membership import cli
 from partial_failures import SETTINGS, TOPIC, on_hosts, under_load
 from workload import all_in_sync
 
 from checks import expect
-from cluster import Cluster, Node, eventually
+from cluster import LONG_BROKER_SESSION, Cluster, Node, eventually
+from daemon import settings_of
 
 pytestmark = [pytest.mark.suite("cluster-standings", processes=3), pytest.mark.full, pytest.mark.chronik_only]
 
@@ -141,3 +143,25 @@ def test_evenly_slow_nodes_are_not_demoted(binary: Path) -> None:
             producer.await_writes("on slow nodes")
         time.sleep(OBSERVED_S)
         expect("the named nodes", verdicts(cluster), set())
+
+
+def test_slow_node_is_degraded_only_after_an_upgrade_is_finalized(binary: Path, old_binary: Path) -> None:
+    def roll(build: Path) -> None:
+        for node in cluster.nodes:
+            expect("exit code", node.stop(), 0)
+            node.binary = build
+            node.start()
+            all_in_sync(cluster, [TOPIC])
+
+    settings = SETTINGS | settings_of(LONG_BROKER_SESSION)
+    with Cluster(old_binary, settings=settings) as cluster, under_load(cluster):
+        roll(binary)
+        node, witness = pick(cluster, is_controller=False)
+        with node.throttled():
+            time.sleep(2 * OBSERVED_S)
+        expect("the named nodes", verdicts(cluster), set())
+        roll(old_binary)
+        roll(binary)
+        cli(cluster, "upgrade", "finalize")
+        with node.throttled():
+            await_degraded(cluster, node, witness)
