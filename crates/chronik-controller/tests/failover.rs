@@ -2,7 +2,7 @@
 
 #![cfg(test)]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use chronik_controller::balance::{BalanceInput, NodeReports};
 use chronik_controller::{BrokerChanges, Placer, Preferences, TopicRules, Withdrawal, elections};
@@ -214,13 +214,13 @@ mod directories {
     fn faulty_replica_leaves_only_its_partition_and_cannot_rejoin() {
         for fault in [ReplicaFault::Offline, ReplicaFault::Lost, ReplicaFault::Full] {
             let image = elect(&report(&with_manual(&[&[1, 2], &[1, 2]]), Some(fault)));
-            let (none, returned) = (BTreeSet::new(), BTreeMap::new());
+            let (none, preferences) = (BTreeSet::new(), Preferences::default());
             let withdrawal = Withdrawal {
                 node: NodeId(1),
                 is_total: false,
                 incomplete: &BTreeSet::new(),
                 uncommitted: &none,
-                returned: &returned,
+                preferences: &preferences,
                 min_insync: &|_| 1,
             };
             let image = apply(&image, withdrawal.commands(&image));

@@ -151,7 +151,7 @@ mod tests {
 
     use super::*;
 
-    const OLD: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1));
+    const OLD: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
     const NEW: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
     /// A resolver whose lookups each wait for the next result that the test sends.

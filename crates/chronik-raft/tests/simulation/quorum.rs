@@ -91,7 +91,12 @@ impl World {
         };
         let health: BTreeMap<_, _> =
             quorum.replicas.iter().map(|replica| (replica.node, health(replica))).collect();
-        let view = QuorumView { leader: quorum.leader?, voters: &quorum.voters, learners: &quorum.learners };
+        let view = QuorumView {
+            leader: quorum.leader?,
+            voters: &quorum.voters,
+            learners: &quorum.learners,
+            racks: &BTreeMap::new(),
+        };
         next_change(&members, VOTERS_MAX, view, &health).filter(|_| quorum.is_leader)
     }
 
@@ -101,7 +106,7 @@ impl World {
         !self.is_changing()
             || self.nodes.iter().all(|node| {
                 let quorum = node.driver.as_ref().map(|driver| driver.node().quorum()).unwrap_or_default();
-                quorum.voters.len() == wanted_voter_count(count, VOTERS_MAX)
+                quorum.voters.len() == wanted_voter_count(&vec![None; count], VOTERS_MAX)
                     && quorum.voters.len() + quorum.learners.len() == count
             })
     }

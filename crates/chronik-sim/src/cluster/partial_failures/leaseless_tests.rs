@@ -199,7 +199,11 @@ fn coordinator_without_a_quorum_deletes_no_group_and_ends_no_transaction() {
     world.begin_failure(Failure::NoQuorum, 0, FAILURE_MS);
     world.pass(EXPIRED_MS);
     let deleted = world.submit(Some(node), 1, &DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] });
-    let topic = WritableTxnMarkerTopic { name: "__consumer_offsets".to_owned(), partition_indexes: vec![0] };
+    let topic = WritableTxnMarkerTopic {
+        name: "__consumer_offsets".to_owned(),
+        partition_indexes: vec![0],
+        ..Default::default()
+    };
     let markers = vec![WritableTxnMarker { producer_id: 7, topics: vec![topic], ..Default::default() }];
     let ended = world.submit(Some(node), 1, &WriteTxnMarkersRequest { markers });
     assert!(world.commits(node, 2));
