@@ -74,10 +74,11 @@ impl Handover {
     }
 
     /// Whether the successor may lead, once appends are paused. One that cannot reach this degraded leader takes over
-    /// without the records that were acknowledged with `acks=1`, as in any failover.
+    /// without the records that were acknowledged with `acks=1`, as in any failover. Nothing waits for a partition that
+    /// it no longer leads.
     fn may_end(&self, now: MonotonicMs) -> bool {
         let is_cut_off =
-            || self.partition.stopped_replicas(now).is_some_and(|stopped| stopped.contains(&self.successor));
+            || self.partition.stopped_replicas(now).is_none_or(|stopped| stopped.contains(&self.successor));
         self.partition.is_all_replicated_to(self.successor)
             || self.standing == Standing::Degraded && is_cut_off()
     }
@@ -227,15 +228,17 @@ impl Controller {
         let led = handovers.iter().map(|it| Arc::clone(&it.partition)).collect();
         let (cluster, handovers) = (Arc::clone(&self.cluster), Arc::new(handovers));
         let awaited = Arc::clone(&handovers);
-        // Requests that still wait for their commit would fail, but a degraded leader must not wait for a third replica.
+        let patient_until = self.cluster.clock.now().monotonic.plus_ms(STEP_DOWN_CATCH_UP_MS);
         let is_over = move |now| {
-            awaited.iter().all(|it| {
-                if it.standing == Standing::Degraded {
-                    it.may_end(now)
-                } else {
+            // Requests that wait for their commit would fail, but a degraded leader must not wait for a third replica.
+            let is_ready = |it: &Handover| match it.standing {
+                Standing::Degraded => it.may_end(now),
+                Standing::Normal | Standing::Settling | Standing::Demoted | Standing::Unstable => {
                     it.partition.is_all_committed()
                 }
-            })
+            };
+            // One partition with a backlog must not hold up the others.
+            awaited.iter().all(is_ready) || patient_until <= now && awaited.iter().any(is_ready)
         };
         let propose = move |paused: PausedAppends| {
             let now = cluster.clock.now().monotonic;
@@ -264,8 +267,13 @@ fn replan(
 ) -> Option<Command> {
     let (before, state) = (state_in(planned_on, election)?, state_in(image, election)?);
     let node = NodeId(election.leader?);
+    // A degraded leader may shrink its ISR meanwhile.
+    let is_alone =
+        || state.isr.len() == 1 && state.isr.iter().all(|it| image.standing(*it) == Standing::Degraded);
+    let is_complete = state.isr.contains(&node)
+        || state.elr.contains(&node) && !state.rebooted.contains(&node) && is_alone();
     let is_valid = state.partition_epoch == before.partition_epoch
-        || state.leader_epoch == before.leader_epoch && state.leader.is_some() && state.isr.contains(&node);
+        || state.leader_epoch == before.leader_epoch && state.leader.is_some() && is_complete;
     (is_valid && image.broker(node)?.is_active()).then(|| {
         SetPartitionLeader { partition_epoch: Some(state.partition_epoch.get()), ..election.clone() }.into()
     })
