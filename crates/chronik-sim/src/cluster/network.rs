@@ -154,6 +154,10 @@ impl Network {
         }
     }
 
+    pub(super) fn end_delays(&mut self) {
+        self.delays.clear();
+    }
+
     pub(super) fn lookup_ms(&self, now_ms: u64) -> u64 {
         if now_ms < self.slow_lookups.1 { self.slow_lookups.0 } else { 0 }
     }
@@ -162,7 +166,7 @@ impl Network {
     pub(super) fn heal(&mut self) {
         self.blocked_until_ms.iter_mut().for_each(|row| row.fill(0));
         self.closed_until_ms.clear();
-        self.delays.clear();
+        self.end_delays();
         (self.slow_lookups, self.is_faulty) = ((0, 0), false);
     }
 

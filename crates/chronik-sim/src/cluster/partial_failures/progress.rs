@@ -9,8 +9,12 @@ use crate::cluster::effects::position;
 use crate::cluster::probe::{Probe, TOPIC};
 use crate::cluster::world::World;
 
-/// How long the first failure lasts.
+/// How long the first failure lasts, unless it is a slow node.
 const FAILURE_MS: u64 = 8_000;
+/// A slow node also takes longer to hand over. Its failure ends once writes are steady.
+const SLOW_MS_MAX: u64 = 20_000;
+/// How long a node may settle after the restarts that age a cluster. It is not blamed meanwhile.
+const SETTLING_MS_MAX: u64 = 11_000;
 /// Writes that succeed earlier prove nothing, because leases and sessions have not expired yet.
 const ONSET_MS: u64 = 2_000;
 /// The time within which each write must be acknowledged. It is below the delays of a slow node.
@@ -23,6 +27,9 @@ const STANDING_PERIODS_MAX: u64 = 35;
 impl World {
     /// Runs one partial failure without other faults. Returns whether the history should continue.
     pub(in crate::cluster) fn survive_partial_failure(&mut self) -> bool {
+        self.run_while(SETTLING_MS_MAX, |world| {
+            world.leader()?.broker.controller.preferences().settling.keys().next().map(ToString::to_string)
+        });
         let (failure, node) = self.draw_failure();
         let Some(before) = self.newest_image().filter(|_| node < self.plan.bootstrap_count) else {
             return true;
@@ -43,13 +50,18 @@ impl World {
             let has_spare = min_insync <= spared_count(&then.isr) && voters.len() < 2 * spared_count(&voters);
             is_unchanged && then.isr.len() == then.replicas.len() && (is_everywhere || has_spare)
         };
-        let end_ms = self.now_ms + FAILURE_MS;
-        self.begin_failure(failure, node, FAILURE_MS);
+        let is_slow = matches!(failure, Failure::SlowProcess | Failure::SlowNetwork);
+        let end_ms = self.now_ms + if is_slow { SLOW_MS_MAX } else { FAILURE_MS };
+        self.begin_failure(failure, node, end_ms - self.now_ms);
         self.run_until(self.now_ms + ONSET_MS);
         if let Err(index) = self.wait_for_writes(end_ms, is_writable) {
             let text =
                 format!("{TOPIC}-{index} took no steady writes during {failure:?} at node {}", node + 1);
             self.checkers.report(Rule::Leadership, text);
+        }
+        if is_slow {
+            self.partial_failures.until_ms = self.now_ms;
+            self.network.end_delays();
         }
         self.checkers.is_ok()
     }
