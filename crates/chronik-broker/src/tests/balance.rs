@@ -117,7 +117,7 @@ fn run_for(fixture: &Fixture, ms: u64, syncs_finish: bool) {
         let image = fixture.image();
         for (topic, index, state) in image.moving() {
             let end = complete_reassignment(
-                &chronik_controller::Ranking::new(&image, &Default::default()),
+                &chronik_controller::Ranking::new(&image, &chronik_controller::Preferences::default()),
                 (topic.id, index),
                 state,
                 1,

@@ -2,14 +2,12 @@
 
 use chronik_config::Settings;
 use chronik_controller::OFFSETS_TOPIC;
-use chronik_metadata::{
-    AssignPartition, CreateTopic, FenceBroker, SetPartitionLeader, UnfenceBroker, UpdateIsr,
-};
+use chronik_metadata::{AssignPartition, CreateTopic, FenceBroker, SetPartitionLeader, UpdateIsr};
 use chronik_types::{NodeId, TopicId};
 
 use super::Fixture;
 use super::groups::join;
-use super::leadership::{INDEX, apply, three_brokers_with};
+use super::leadership::{INDEX, apply, return_in_sync, three_brokers_with};
 use crate::config::BrokerConfig;
 
 const OFFSETS: TopicId = TopicId(9);
@@ -39,12 +37,6 @@ fn led_by(leader: i32) -> Fixture {
     fixture
 }
 
-/// Unfences broker 2 and adds it to the ISR.
-fn return_preferred(fixture: &Fixture) {
-    let isr = UpdateIsr::new(OFFSETS, INDEX, &[2, 1, 3].map(NodeId), None);
-    apply(fixture, vec![UnfenceBroker::new(NodeId(2), None).into(), isr.into()]);
-}
-
 fn leader(fixture: &Fixture) -> Option<i32> {
     fixture.image().topic(OFFSETS_TOPIC).unwrap().partition(INDEX).unwrap().leader.map(NodeId::get)
 }
@@ -64,7 +56,7 @@ fn begin_to_join(fixture: &Fixture) {
 #[test]
 fn stable_groups_move_back_once_clients_can_have_discovered_the_preferred_coordinator() {
     let fixture = led_by(1);
-    return_preferred(&fixture);
+    return_in_sync(&fixture, 2);
     run_controller(&fixture, 2_900);
     assert_eq!(leader(&fixture), Some(1), "broker 2 has only just returned");
     run_controller(&fixture, 400);
@@ -75,7 +67,7 @@ fn stable_groups_move_back_once_clients_can_have_discovered_the_preferred_coordi
 fn groups_stay_while_a_member_joins() {
     let fixture = led_by(1);
     begin_to_join(&fixture);
-    return_preferred(&fixture);
+    return_in_sync(&fixture, 2);
     run_controller(&fixture, 8_000);
     assert_eq!(leader(&fixture), Some(1), "a member is about to join");
     // The member does not rejoin within its session timeout, and is removed.
@@ -86,7 +78,7 @@ fn groups_stay_while_a_member_joins() {
 #[test]
 fn groups_that_are_never_stable_move_back_after_a_minute() {
     let fixture = led_by(1);
-    return_preferred(&fixture);
+    return_in_sync(&fixture, 2);
     for _ in 0..12 {
         begin_to_join(&fixture);
         run_controller(&fixture, 5_000);
@@ -101,7 +93,7 @@ fn groups_that_are_never_stable_move_back_after_a_minute() {
 #[test]
 fn the_controller_moves_groups_back_after_a_minute_if_their_coordinator_does_not() {
     let fixture = led_by(3);
-    return_preferred(&fixture);
+    return_in_sync(&fixture, 2);
     run_controller(&fixture, 55_000);
     assert_eq!(leader(&fixture), Some(3));
     run_controller(&fixture, 14_000);

@@ -58,6 +58,19 @@ pub(super) fn three_brokers_with(config: BrokerConfig) -> Fixture {
     fixture
 }
 
+/// Unfences a broker, and adds it to the ISRs of all its partitions.
+pub(super) fn return_in_sync(fixture: &Fixture, node: i32) {
+    let (image, node) = (fixture.image(), NodeId(node));
+    let mut commands = vec![UnfenceBroker::new(node, None).into()];
+    for topic in image.topics() {
+        let own = topic.partitions().filter(|(_, state)| state.replicas.contains(&node));
+        commands.extend(
+            own.map(|(index, state)| Command::from(UpdateIsr::new(topic.id, index, &state.replicas, None))),
+        );
+    }
+    apply(fixture, commands);
+}
+
 /// The commands that create the topic `shared`, with one partition on all three brokers.
 pub(super) fn create_shared(topic_id: TopicId) -> Vec<Command> {
     let replicas = [1, 2, 3].map(NodeId);
@@ -716,8 +729,7 @@ fn preferred_leaders_return_automatically_once_clients_can_have_reconnected() {
     elect_leader(&fixture, 2);
     apply(&fixture, vec![FenceBroker::new(NodeId(1), None).into()]);
     run_controller(200);
-    apply(&fixture, vec![UnfenceBroker::new(NodeId(1), None).into()]);
-    apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2, 3].map(NodeId), None).into()]);
+    return_in_sync(&fixture, 1);
     run_controller(2_900);
     assert_eq!(leader(&fixture), Some(2), "broker 1 has only just returned");
     run_controller(5_200);
@@ -726,8 +738,7 @@ fn preferred_leaders_return_automatically_once_clients_can_have_reconnected() {
     elect_leader(&fixture, 2);
     apply(&fixture, vec![FenceBroker::new(NodeId(1), None).into()]);
     run_controller(2_000);
-    apply(&fixture, vec![UnfenceBroker::new(NodeId(1), None).into()]);
-    apply(&fixture, vec![UpdateIsr::new(TOPIC, INDEX, &[1, 2, 3].map(NodeId), None).into()]);
+    return_in_sync(&fixture, 1);
     run_controller(7_900);
     assert_eq!(leader(&fixture), Some(2));
     run_controller(400);

@@ -37,9 +37,12 @@ const LEASE_MS: u64 = 500;
 
 /// One of three brokers. It leads `shared-0`, which has one committed record, and its lease expires in a millisecond.
 fn leading() -> Fixture {
-    let mut config = crate::BrokerConfig::default();
-    config.quorum_lease_required = true;
-    let fixture = three_brokers_with(config);
+    let settings =
+        chronik_config::Settings { quorum_lease_required: true, ..chronik_config::Settings::default() };
+    let fixture = three_brokers_with(crate::BrokerConfig {
+        settings: settings.into(),
+        ..crate::BrokerConfig::default()
+    });
     let pending = produce(&fixture, 9);
     replica_fetch(&fixture, 2, 1, 0);
     replica_fetch(&fixture, 3, 1, 0);

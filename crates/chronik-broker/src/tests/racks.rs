@@ -232,7 +232,8 @@ fn a_disconnected_or_fenced_broker_is_not_preferred() {
 fn a_leader_without_a_quorum_lease_redirects_no_consumer() {
     let fixture = leading(2);
     *fixture.metadata.lease_until.lock() = MonotonicMs(500);
-    fixture.advance(501);
+    // Its followers have stopped fetching too.
+    fixture.advance(2_000);
     assert_eq!(
         fetch_now(&fixture, "b", 0),
         (ErrorCode::None, -1, size(2)),

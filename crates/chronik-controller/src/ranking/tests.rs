@@ -67,7 +67,7 @@ impl World {
             Standing::Normal => {}
             Standing::Settling => drop(self.preferences.settling.insert(NodeId(node), MonotonicMs(0))),
             Standing::Demoted => {
-                self.set(&ConfigResource::BrokerDefault, NODES_DEMOTED_CONFIG, &node.to_string())
+                self.set(&ConfigResource::BrokerDefault, NODES_DEMOTED_CONFIG, &node.to_string());
             }
             Standing::Unstable => impair(Vec::new()),
             Standing::Degraded => impair(vec![8, 9]),

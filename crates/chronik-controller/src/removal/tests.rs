@@ -133,7 +133,7 @@ fn a_node_is_unregistered_once_it_has_no_replicas_and_no_vote() {
     let t = log.image().topic("t").unwrap().clone();
     let state = t.partition(PartitionIndex(0)).unwrap();
     let end = crate::complete_reassignment(
-        &crate::Ranking::new(&image, &Default::default()),
+        &crate::Ranking::new(&image, &crate::Preferences::default()),
         (t.id, PartitionIndex(0)),
         state,
         1,
