@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_metadata::{PartitionImage, PartitionRef, SetPartitionLeader, Standing};
+use chronik_metadata::{PartitionImage, PartitionRef, SetPartitionLeader, Standing, UNREACHABLE_MS};
 use chronik_types::NodeId;
 
 use crate::elections::online_among;
@@ -36,12 +36,17 @@ pub fn demotion_elections(ranking: &Ranking<'_>, node: NodeId, count_max: usize)
         image.topics_sharing_isr(node).collect()
     };
     let topics = topics.into_iter();
+    let is_unreachable = image
+        .broker(node)
+        .and_then(|it| it.impairment.as_ref())
+        .is_some_and(|it| it.wait_ms == UNREACHABLE_MS);
     let all = topics.flat_map(|topic| topic.partitions().map(move |(index, state)| (topic, index, state)));
     let led = all.filter(|(_, _, state)| state.leader == Some(node) && !state.is_recovering);
     plan(ranking, led, count_max, |(topic, _, state), online| {
         let is_alone = own == Standing::Degraded && state.isr.len() == 1;
-        // An ELR member that has just returned will fetch what it lacks.
-        let is_better = |other: Standing| other < own && !(is_alone && other == Standing::Settling);
+        // An ELR member that has just returned will fetch what it lacks, if it can reach the leader.
+        let is_awaited = |other: Standing| is_alone && other == Standing::Settling && !is_unreachable;
+        let is_better = |other: Standing| other < own && !is_awaited(other);
         let complete = trusted(state, if is_alone { &state.elr } else { &state.isr }, online);
         let better = complete.filter(|other| is_better(ranking.standing(*other)));
         ranking.shortlist(&topic.name, state, better)

@@ -166,12 +166,17 @@ fn demoted_list_of_an_earlier_format_has_no_effect() {
 }
 
 #[test]
-fn degraded_leader_that_is_alone_waits_for_an_elr_member_that_has_just_returned() {
+fn degraded_leader_that_is_alone_waits_for_a_returned_elr_member_only_if_that_can_reach_it() {
     let mut world = World::new(2);
     world.apply(vec![UpdateIsr::new(TOPIC, INDEX, &[NodeId(1)], None).with_elr(&[NodeId(2)]).into()]);
     world.stand(1, Standing::Degraded);
     world.stand(2, Standing::Settling);
     assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10)), Some(1));
-    world.preferences.settling.clear();
+    let unreachable = Impairment {
+        waiting_nodes: vec![8, 9],
+        wait_ms: chronik_metadata::UNREACHABLE_MS,
+        is_enforced: true,
+    };
+    world.apply(vec![SetImpairment::new(NodeId(1), Some(unreachable)).into()]);
     assert_eq!(world.elect(|ranking| demotion_elections(ranking, NodeId(1), 10)), Some(2));
 }
