@@ -47,7 +47,9 @@ impl World {
                 return false;
             };
             let is_unchanged = then.replicas == now.replicas && then.moving.is_none() && now.moving.is_none();
-            let has_spare = min_insync <= spared_count(&then.isr) && voters.len() < 2 * spared_count(&voters);
+            // A dead path costs either of its ends.
+            let has_spare = min_insync <= spared_count(&then.isr).min(then.isr.len().saturating_sub(1))
+                && voters.len() < 2 * spared_count(&voters);
             is_unchanged && then.isr.len() == then.replicas.len() && (is_everywhere || has_spare)
         };
         let is_slow = matches!(failure, Failure::SlowProcess | Failure::SlowNetwork);
