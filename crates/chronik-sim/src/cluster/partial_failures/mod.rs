@@ -195,9 +195,9 @@ impl World {
         self.effects.due(leader.incarnation, Task::Raft, 0);
     }
 
-    /// Removes the operator's preferences after the faults have ended.
+    /// Removes the operator's preferences after the faults have ended. A restored cluster inherits them.
     pub(super) fn clear_preferences(&mut self) {
-        if !self.plan.has_partial_failures || !self.is_healed {
+        if !self.is_healed {
             return;
         }
         for name in [NODES_DEMOTED_CONFIG, LEADER_RACKS] {
