@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chronik_metadata::{PathDelay, STANDING_FORMAT, UNREACHABLE_MS};
 use chronik_protocol::frame::encode_request;
-use chronik_protocol::messages::ApiVersionsRequest;
+use chronik_protocol::messages::OffsetForLeaderEpochRequest;
 use chronik_types::{BrokerEpoch, MonotonicMs, NodeId};
 use parking_lot::Mutex;
 
@@ -19,6 +19,7 @@ use crate::peer::{CLIENT_ID, PeerChannel, endpoint_of};
 const SAMPLES_MAX: usize = 10;
 /// Fewer brokers cannot tell which of them is to blame.
 const BROKERS_MIN: usize = 3;
+const PROBE_VERSION: i16 = 4;
 
 /// The paths to the other active brokers.
 #[derive(Default)]
@@ -111,9 +112,11 @@ impl ReplicaFetchers {
         }
     }
 
-    /// Sends the cheapest request that needs no ACL.
+    /// Sends an empty request that needs no ACL. `ApiVersions` would mark the connection as a client's, and so subject it
+    /// to the connection limits.
     fn probe(self: &Arc<Self>, key: (NodeId, BrokerEpoch), address: (String, u16), sent_at: MonotonicMs) {
-        let Ok(frame) = encode_request(0, Some(CLIENT_ID), &ApiVersionsRequest::default(), 0) else { return };
+        let request = OffsetForLeaderEpochRequest::default();
+        let Ok(frame) = encode_request(0, Some(CLIENT_ID), &request, PROBE_VERSION) else { return };
         let fetchers = Arc::downgrade(self);
         let done = move |response: Result<_, _>| {
             let Some(fetchers) = fetchers.upgrade() else { return };
