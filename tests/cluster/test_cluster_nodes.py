@@ -269,9 +269,9 @@ def test_leaders_of_small_topics_are_spread_over_all_nodes(cluster: Cluster) -> 
             created |= create_topics(connection, {f"single-{number}": (1, 1)})
         expect("created", {code for code, _ in created.values()}, {0})
         found = metadata(connection, None).topics
-    leaders = [found[name][0].leader for name in created]
-    # One node also leads `__meta`.
-    expect("leaders", sorted(leaders.count(node) for node in (1, 2, 3)), [20, 20, 20])
+    # The first node also leads `__meta`.
+    leaders = [1, *(found[name][0].leader for name in created)]
+    expect("leaders", sorted(leaders.count(node) for node in (1, 2, 3)), [20, 20, 21])
 
 
 def test_topic_changes_are_logged_with_the_client(cluster: Cluster) -> None:

@@ -41,6 +41,9 @@ fn disruption(plan: Plan, stalled: &[usize], other_task: Option<Task>) -> Option
             return Some("a write was rejected or delayed");
         }
         for handle in &handles {
+            if handle.contact_until().0 < world.now_ms {
+                return Some("a quorum lease expired");
+            }
             let current = handle.image();
             if current.brokers().any(|broker| broker.fenced) {
                 return Some("a broker was fenced");
@@ -94,5 +97,5 @@ fn check_between_a_failed_metadata_sync_and_the_exit_finds_no_violation() {
 /// A planted bug.
 #[test]
 fn raft_thread_that_waits_for_the_disk_is_detected() {
-    assert_eq!(disruption(quiet(), &[0, 1, 2], Some(Task::Raft)), Some("a write was rejected or delayed"));
+    assert_eq!(disruption(quiet(), &[0, 1, 2], Some(Task::Raft)), Some("a quorum lease expired"));
 }
