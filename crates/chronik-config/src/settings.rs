@@ -87,7 +87,8 @@ mod tests {
         for def in SETTINGS {
             assert!(std::ptr::eq(SettingDef::find(def.name).unwrap(), def), "{}", def.name);
             assert_eq!(def.check(def.default), Ok(()), "{}", def.name);
-            assert!(def.topic.is_none() || def.scope == Scope::Dynamic, "{}", def.name);
+            let is_dynamic = matches!(def.scope, Scope::Dynamic | Scope::ClusterWide);
+            assert!(def.topic.is_none() || is_dynamic, "{}", def.name);
             assert!(def.unit_of.is_none_or(|(name, _)| SettingDef::find(name).is_some()), "{}", def.name);
         }
     }
