@@ -151,6 +151,8 @@ pub(crate) fn open(
             journal_entries.entry(entry.partition.clone()).or_default().push(entry);
         }
     }
+    // Until this boot has a checkpoint, the next process trusts only the newest journal.
+    let carried = if rebooted { expected.clone() } else { BTreeMap::new() };
     for (name, entry) in &checkpointed {
         // A power loss may take a directory that was never synced.
         let is_durable = !rebooted || checkpoint.clean || entry.log_start_offset < entry.recovery_point;
@@ -169,6 +171,10 @@ pub(crate) fn open(
             dir.removals.push_dir(now.monotonic, path.join(&entry.name));
         }
         let Some(partition) = names::parse_partition_dir(&entry.name) else { continue };
+        if let Some(topic_id) = carried.get(&entry.name) {
+            // A failure other than a full disk takes the directory offline.
+            drop(dir.write_journal_entry(&partition, *topic_id, JournalEntryKind::Append, 0));
+        }
         let prior = PriorState {
             checkpoint: checkpointed.remove(&entry.name),
             journal_entries: journal_entries.remove(&entry.name).unwrap_or_default(),

@@ -111,12 +111,16 @@ fn log_that_is_newer_than_the_checkpoint_is_lost_after_a_kill() {
 }
 
 #[test]
-fn removed_log_is_lost_after_a_kill_before_the_first_checkpoint() {
-    for mut machine in machines() {
+fn removed_log_is_lost_after_kills_before_the_first_checkpoint() {
+    for (mut machine, restart_count) in (0..3).flat_map(|count| machines().map(|it| (it, count))) {
         machine.create(&machine.start(), &partition(), A, 30);
         machine.crash(Crash::Process);
-        machine.disks[A].remove_dir_all(Path::new(LOG)).unwrap();
         machine.options.is_same_boot = true;
+        for _ in 0..restart_count {
+            let _manager = machine.start();
+            machine.crash(Crash::Process);
+        }
+        machine.disks[A].remove_dir_all(Path::new(LOG)).unwrap();
         assert_eq!(machine.start().impaired(), [(partition(), TOPIC_ID, Impairment::Lost)]);
     }
 }
