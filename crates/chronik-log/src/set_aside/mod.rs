@@ -189,6 +189,10 @@ impl LogManager {
     /// Durably deletes a file.
     pub fn discard_set_aside(&self, file: &SetAsideFile) -> Result<(), LogError> {
         let _changing = self.shared.set_aside.changing.lock();
+        // A pending file may have been settled, and so renamed.
+        if self.set_aside_file(&file.path()).is_none() {
+            return Err(LogError::io("remove", &file.path(), io::ErrorKind::NotFound.into()));
+        }
         self.replace_set_aside(file, None)
     }
 

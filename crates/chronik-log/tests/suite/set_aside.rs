@@ -263,6 +263,7 @@ fn a_file_is_found_by_its_path_until_it_is_discarded() {
         assert_eq!(node.manager.set_aside_file(&file.path()).as_ref(), Some(&file));
         node.manager.discard_set_aside(&file).unwrap();
         assert_eq!(node.manager.set_aside_file(&file.path()), None);
+        assert!(node.manager.discard_set_aside(&file).is_err());
     }
     assert_eq!(node.manager.set_aside_file(&segment(0, "log")), None);
 }
