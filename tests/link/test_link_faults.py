@@ -16,6 +16,7 @@ from link_site import (
     await_same_replicas,
     await_value,
     expect_same_records,
+    keyed_batch,
     until_successful,
 )
 from link_source import Source
@@ -160,6 +161,35 @@ def test_all_replicas_equal_the_source_after_an_unclean_election_and_resume_trun
     await_same_records(source, destination, "orders")
     destination.start_stopped_nodes()
     await_same_replicas(source, destination, "orders")
+
+
+@pytest.mark.parametrize("lost_at", [0, 1], ids=["first", "middle"])
+@pytest.mark.parametrize("replica_count", [1, 3])
+def test_segment_that_all_replicas_have_lost_is_copied_again(
+    new_link: NewLink, new_site: NewSite, source: Source, replica_count: int, lost_at: int
+) -> None:
+    destination = new_site({"default.replication.factor": str(replica_count)})
+    source.create_topic("orders", configs={"segment.bytes": str(1 << 20)})
+    for index in range(4):
+        source.append("orders", keyed_batch([(str(index), bytes(600_000))]))
+    link = new_link(source, destination)
+    link.mirror()
+    source.proxy.cut()
+    for node in destination.nodes:
+        node.stop()
+    replicas = [node.data_dir / "orders-0" for node in destination.nodes if (node.data_dir / "orders-0").exists()]
+    expect("the number of replicas", len(replicas), replica_count)
+    for replica in replicas:
+        sorted(replica.glob("*.log"))[lost_at].unlink()
+    for node in destination.nodes:
+        node.spawn()
+    until_successful(
+        lambda: expect_match("the warnings", link.run("promote", "--failover", "--dry-run"), "orders-0: .* has lost")
+    )
+    source.proxy.restore()
+    link.promote()
+    await_same_records(source, destination, "orders")
+    destination.start_stopped_nodes()
 
 
 def test_deleted_or_recreated_source_topic_stops_the_mirror(link: Link, source: Source, destination: Site) -> None:

@@ -16,6 +16,9 @@ use crate::{Address, SourcePartition};
 /// The maximum number of topics that a message names.
 const NAMES_MAX: usize = 20;
 
+/// How the text of [`LinkError::Lost`] begins. Brokers report problems to each other as text.
+pub const LOSS: &str = "the mirror has lost records";
+
 /// A failure of a link. Text in a variant is a name, or the message of another component.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LinkError {
@@ -71,6 +74,8 @@ pub enum LinkError {
     Unconvertible { magic: u8, offset: Offset, cause: LegacyError },
     #[error("cannot read offset {offset} of the mirror: {cause}")]
     Read { offset: Offset, cause: String },
+    #[error("{LOSS} between offsets {start} and {end}, and has not got them again")]
+    Lost { start: Offset, end: Offset },
     #[error("cannot append at offset {offset}: {cause}")]
     Append { offset: Offset, cause: String },
 

@@ -21,7 +21,7 @@ pub mod recovery;
 
 use std::sync::Arc;
 
-pub use error::{LinkError, StopReason, describe_error};
+pub use error::{LOSS, LinkError, StopReason, describe_error};
 
 /// The versions of `Fetch`. Kafka 2.1 has the first, and the last names topics by id.
 pub const FETCH_VERSIONS: (i16, i16) = (10, 13);

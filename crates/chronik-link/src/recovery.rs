@@ -20,6 +20,8 @@ pub enum Suspect {
     Diverged,
     /// The source has compacted records that the mirror has not copied in time, and may have dropped tombstones.
     MissedTombstones,
+    /// The mirror has lost records, and the source has its last batch.
+    LostRecords,
 }
 
 /// What to do about it.
@@ -33,6 +35,8 @@ pub enum Remedy {
     SkipTo(Offset),
     /// Empty the log, and copy it again from the source's start.
     CopyAgain(Offset),
+    /// Truncate the log at the first lost record, and copy the rest again.
+    CopyAgainFrom(Offset),
     /// Truncate the log where it begins to differ.
     Truncate(Search),
     /// Stop the mirror.
@@ -50,7 +54,16 @@ pub fn remedy(
     let end = log.end;
     let reason = match suspect {
         Suspect::MissedTombstones => return Remedy::CopyAgain(source.start),
+        Suspect::LostRecords => {
+            return match log.lost.map(|(first, _)| first).filter(|_| end <= source.end) {
+                None => Remedy::Retry,
+                // The source may have dropped the tombstones of records before the loss.
+                Some(first) if log.is_compacted || first <= source.start => Remedy::CopyAgain(source.start),
+                Some(first) => Remedy::CopyAgainFrom(first),
+            };
+        }
         Suspect::OutOfRange if end < source.start => return Remedy::SkipTo(source.start),
+        Suspect::OutOfRange if end == source.start && log.lost.is_some() => return Remedy::SkipTo(end),
         Suspect::OutOfRange if end == source.start => return Remedy::Continue,
         Suspect::OutOfRange if end <= source.end => return Remedy::Retry,
         Suspect::OutOfRange => StopReason::Shorter { partition, source_end: source.end, end },
@@ -99,7 +112,7 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
-    use super::Suspect::{Diverged, MissedTombstones, OutOfRange};
+    use super::Suspect::{Diverged, LostRecords, MissedTombstones, OutOfRange};
     use super::*;
     use crate::batches::filler;
 
@@ -116,8 +129,13 @@ mod tests {
             (Diverged, 0..20, true, false, Remedy::Stop(StopReason::Diverged { partition, end })),
             (Diverged, 2..20, true, true, Remedy::CopyAgain(Offset(2))),
             (MissedTombstones, 2..20, true, false, Remedy::CopyAgain(Offset(2))),
+            (LostRecords, 2..10, false, false, Remedy::CopyAgainFrom(Offset(4))),
+            (LostRecords, 2..10, true, false, Remedy::CopyAgain(Offset(2))),
+            (LostRecords, 6..20, false, false, Remedy::CopyAgain(Offset(6))),
+            (LostRecords, 2..9, false, true, Remedy::Retry),
         ] {
-            let log = MirrorLog { end, is_compacted, ..MirrorLog::default() };
+            let lost = (suspect == LostRecords).then_some((Offset(4), Offset(7)));
+            let log = MirrorLog { end, lost, is_compacted, ..MirrorLog::default() };
             let source = Offset(source.start)..Offset(source.end);
             assert_eq!(remedy(suspect, partition, &log, source, may_truncate), expected);
         }

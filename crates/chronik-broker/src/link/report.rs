@@ -71,15 +71,17 @@ impl Links {
                     self.partitions.partition_of(topic, index).ok().filter(|it| it.check_leader().is_ok())?;
                 let copier = session.copier.lock();
                 let progress = copier.progress(&partition);
+                let lost =
+                    partition.awaited_offsets().map(|it| LinkError::Lost { start: it.start, end: it.end });
                 Some(MirrorPartition {
                     index: index.get(),
                     high_watermark: partition.high_watermark().get(),
                     log_end_offset: partition.log().log_end_offset().get(),
                     first_unstable_offset: partition.log().first_unstable_offset().map_or(-1, Offset::get),
                     source_end_offset: progress.and_then(PartitionCopy::source_end).map_or(-1, Offset::get),
-                    is_verified: progress.is_some_and(PartitionCopy::is_verified),
+                    is_verified: lost.is_none() && progress.is_some_and(PartitionCopy::is_verified),
                     is_writable: !partition.is_mirror(),
-                    problem: progress.and_then(|it| it.problem.as_ref()).map(ToString::to_string),
+                    problem: lost.as_ref().or_else(|| progress?.problem.as_ref()).map(ToString::to_string),
                 })
             });
             let name = topic.name.to_string();

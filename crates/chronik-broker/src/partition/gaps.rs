@@ -7,10 +7,11 @@
 //! |---|---|
 //! | all on a follower | hands over once that follower is in the ISR |
 //! | in the bucket | serves them from there, also to its followers, and hands over likewise |
+//! | on no single follower, and a link copies the partition | waits for the link to copy them again |
 //! | partly on followers | lets the follower with the most skip the rest, and hands over to it |
 //! | on no replica | accepts the loss, and readers skip the gap |
 //!
-//! The last two need the log end offsets of all replicas, so they wait for a broker that is offline.
+//! The last three need the log end offsets of all replicas, so they wait for a broker that is offline.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -42,6 +43,12 @@ impl Partition {
         Some(last.end).filter(|end| self.uploaded_end() < *end)
     }
 
+    /// The offsets from the first such record to that end.
+    pub(crate) fn awaited_offsets(&self) -> Option<Range<Offset>> {
+        let end = self.awaited_gaps_end()?;
+        Some(self.first_unavailable(&self.log.gaps())?..end)
+    }
+
     /// On a leader that is alone in the ISR, returns the largest log end offset of its followers once all have fetched.
     /// It does not wait for a new replica, nor for an offline one that a reassignment removes.
     fn furthest_follower_end(&self, image: &MetadataImage) -> Option<Offset> {
@@ -64,8 +71,21 @@ impl Partition {
     /// Whether a follower may skip the gap at its log end, because it has records that this leader lacks, and no replica
     /// has more.
     pub(crate) fn may_skip_gap(&self, fetch_offset: Offset) -> bool {
+        let image = self.services.metadata.image();
         self.first_unavailable(&self.log.gaps()).is_some_and(|first| first < fetch_offset)
-            && self.furthest_follower_end(&self.services.metadata.image()) == Some(fetch_offset)
+            && !self.is_copied_by_link(&image)
+            && self.furthest_follower_end(&image) == Some(fetch_offset)
+    }
+
+    fn is_copied_by_link(&self, image: &MetadataImage) -> bool {
+        let mirror = image.topic_by_id(self.topic_id).and_then(|topic| image.read_only_mirror(topic));
+        mirror.is_some_and(|mirror| mirror.state().is_copying())
+    }
+
+    /// On the leader, the awaited offsets, once it is known that no follower has them all.
+    pub(crate) fn irreplaceable_offsets(&self) -> Option<Range<Offset>> {
+        let awaited = self.awaited_offsets()?;
+        (self.furthest_follower_end(&self.services.metadata.image())? < awaited.end).then_some(awaited)
     }
 
     /// On the leader, accepts the gaps once no follower can have more of their records than the bucket.
@@ -75,7 +95,9 @@ impl Partition {
         }
         let gaps = self.log.gaps();
         let first = self.first_unavailable(&gaps);
-        let may_be_elsewhere = |first| self.furthest_follower_end(image).is_none_or(|end| first < end);
+        let may_be_elsewhere = |first| {
+            self.is_copied_by_link(image) || self.furthest_follower_end(image).is_none_or(|end| first < end)
+        };
         if self.log.is_awaiting_repair() && first.is_some_and(may_be_elsewhere) {
             return Ok(());
         }

@@ -34,6 +34,8 @@ pub struct MirrorLog {
     pub end: Offset,
     /// The high watermark.
     pub high_watermark: Offset,
+    /// The start and end of the offsets that it has lost, and that only the source can still supply.
+    pub lost: Option<(Offset, Offset)>,
     /// Whether `cleanup.policy` includes `compact`.
     pub is_compacted: bool,
     /// `delete.retention.ms`.
@@ -175,7 +177,8 @@ impl PartitionCopy {
 
     /// The next fetch, unless the partition is unassigned or waits for its followers.
     pub fn next_fetch(&mut self, log: &MirrorLog) -> Option<Fetch> {
-        if WINDOW_BYTES <= self.window_bytes {
+        // Followers cannot fetch past lost records.
+        if WINDOW_BYTES <= self.window_bytes && log.lost.is_none() {
             if log.high_watermark < self.window_start {
                 return None;
             }
@@ -238,6 +241,10 @@ impl PartitionCopy {
                 }
                 Some(_) | None => {}
             }
+        }
+        // The mirror is trimmed past records that the source has deleted.
+        if !was_verified && log.lost.is_some_and(|(_, end)| source.start.min(log.high_watermark) < end) {
+            return Ok(Outcome::Suspect(Suspect::LostRecords));
         }
         let found = inspect(&batches, log.end);
         if self.may_miss_tombstones && (found.has_gap || found.has_cleaned_batch) {

@@ -8,6 +8,7 @@ use crate::legacy::convert;
 const EPOCH: LeaderEpoch = LeaderEpoch(4);
 /// It ends with `last()`.
 const LOG: MirrorLog = MirrorLog {
+    lost: None,
     leader_epoch: Some(EPOCH),
     start: Offset(0),
     end: Offset(10),
@@ -54,6 +55,8 @@ fn respond(copy: &mut PartitionCopy, log: &MirrorLog, batches: &[Bytes], end: i6
 fn first_response_must_contain_the_last_batch() {
     let append = |it: Option<&Bytes>, has_gap| Outcome::Append { batches: it.cloned(), has_gap, error: None };
     let (next, later, suspect) = (batch(10..12, b"b"), batch(11..12, b"b"), Outcome::Suspect);
+    let damaged = MirrorLog { lost: Some((Offset(4), Offset(6))), ..LOG };
+    let expired = MirrorLog { lost: Some((Offset(3), Offset(5))), ..LOG };
     let recent = MirrorLog { delete_retention_ms: 9_000, ..COMPACTED };
     for (case, log, batches, end, expected) in [
         ("caught up", LOG, vec![last()], 10, append(None, false)),
@@ -62,6 +65,9 @@ fn first_response_must_contain_the_last_batch() {
         ("no room", LOG, vec![], 12, Outcome::Unchanged),
         ("compacted away", recent, vec![later.clone()], 12, append(Some(&later), true)),
         ("compacted long ago", COMPACTED, vec![later.clone()], 12, suspect(Suspect::MissedTombstones)),
+        ("damaged", damaged, vec![last()], 10, suspect(Suspect::LostRecords)),
+        ("damaged, and other bytes", damaged, vec![batch(8..10, b"x")], 10, suspect(Suspect::Diverged)),
+        ("damaged where the source has deleted", expired, vec![last()], 10, append(None, false)),
         ("shorter", LOG, vec![], 9, suspect(Suspect::OutOfRange)),
         ("other bytes", LOG, vec![batch(8..10, b"x")], 10, suspect(Suspect::Diverged)),
         ("other end", LOG, vec![batch(8..11, b"a")], 11, suspect(Suspect::Diverged)),
@@ -93,7 +99,9 @@ fn fetches_pause_until_the_previous_window_is_committed() {
     let (mut copy, large) = (assigned(), [batch(10..11, &vec![0; WINDOW_BYTES])]);
     respond(&mut copy, &LOG, &large, 99);
     respond(&mut copy, &LOG, &large, 99);
-    assert_eq!(copy.next_fetch(&MirrorLog { high_watermark: Offset(9), ..LOG }), None);
+    let waiting = MirrorLog { high_watermark: Offset(9), ..LOG };
+    assert_eq!(copy.next_fetch(&waiting), None);
+    assert!(copy.next_fetch(&MirrorLog { lost: Some((Offset(8), Offset(9))), ..waiting }).is_some());
     assert!(copy.next_fetch(&LOG).is_some());
 }
 

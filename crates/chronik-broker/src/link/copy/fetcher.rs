@@ -198,7 +198,7 @@ impl Fetcher<'_> {
             self.on_applied(key, job.await, &mut deferred);
         }
         if response.throttle_time_ms == 0 && response.error_code == 0 {
-            self.fill_gaps(if sizes.response_bytes == 0 { IDLE_PROBES_MAX } else { 1 }).await;
+            self.fill_gaps(if sizes.response_bytes == 0 { IDLE_PROBES_MAX } else { 1 }, &mut deferred).await;
         }
         if !deferred.first_gaps.is_empty() {
             let mark =
@@ -222,7 +222,7 @@ impl Fetcher<'_> {
     }
 
     /// Takes compacted partitions past a gap at the end of the source. It asks the source about at most `probes_left`.
-    async fn fill_gaps(&mut self, mut probes_left: usize) {
+    async fn fill_gaps(&mut self, mut probes_left: usize, deferred: &mut Deferred) {
         let copier = &self.session.copier;
         for key in std::mem::take(&mut self.starved) {
             let Some(sent) = self.sent(key) else { continue };
@@ -236,6 +236,10 @@ impl Fetcher<'_> {
             // The responses may have had no room for it, but a fetch of one partition returns a batch if there is one.
             if !is_due || source_header(self.session, &sent, sent.fetch.offset).await != Ok(None) {
                 self.starved.insert(key);
+                continue;
+            }
+            if log.lost.is_some() {
+                deferred.suspects.push((sent, Suspect::LostRecords));
                 continue;
             }
             let Some(permit) = AppendPermit::try_acquire(self.links, key) else {

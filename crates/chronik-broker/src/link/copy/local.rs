@@ -14,6 +14,7 @@ pub(super) fn mirror_log(partition: &Partition) -> MirrorLog {
         start: log.log_start_offset(),
         end: log.log_end_offset(),
         high_watermark: partition.high_watermark(),
+        lost: partition.irreplaceable_offsets().map(|it| (it.start, it.end)),
         is_compacted: config.cleanup_policy.compact,
         delete_retention_ms: config.delete_retention_ms,
         // It is read last, so that it shows an election during these reads.
@@ -21,9 +22,9 @@ pub(super) fn mirror_log(partition: &Partition) -> MirrorLog {
     }
 }
 
-/// The header of the local batch that contains an offset. `None` if that is deleted or compacted away.
+/// The header of the local batch that contains an offset. `None` if that is deleted, compacted away or lost.
 pub(super) fn local_header(log: &Log, offset: Offset) -> Result<Option<BatchHeader>, LinkError> {
-    if offset < log.log_start_offset() {
+    if offset < log.log_start_offset() || log.gaps().iter().any(|gap| gap.contains(&offset)) {
         return Ok(None);
     }
     let unreadable = |cause: &dyn std::fmt::Display| LinkError::Read { offset, cause: cause.to_string() };

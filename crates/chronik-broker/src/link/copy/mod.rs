@@ -119,10 +119,15 @@ impl Links {
         is_complete
     }
 
-    /// Follows the source's log start offsets, and stops a mirror that lacks a transaction marker.
+    /// Follows the source's log start offsets, stops a mirror that lacks a transaction marker, and compares one that has
+    /// lost records with its source again.
     fn follow_source_offsets(&self, state: &mut Copier, now: MonotonicMs) {
+        let mut damaged = Vec::new();
         for Part { partition, copy } in state.parts.values_mut() {
             let (log, mirror) = (partition.log(), mirror_log(partition));
+            if mirror.lost.is_some() && copy.is_verified() {
+                damaged.push(partition.key());
+            }
             if let Some(start) = copy.wanted_start(&mirror) {
                 // The start offset of a tiered partition is in the metadata. The local log follows it.
                 if log.config().is_tiered && log.retained_start_offset() < start {
@@ -137,6 +142,9 @@ impl Links {
                 let reason = StopReason::MissingMarker { partition: partition.index.get(), first };
                 state.stops.insert(Arc::clone(&partition.topic), reason);
             }
+        }
+        for key in damaged {
+            state.unassign(key, None);
         }
     }
 }

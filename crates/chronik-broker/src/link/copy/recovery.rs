@@ -100,11 +100,17 @@ impl Links {
             );
             offset
         };
+        let repaired = |offset: Offset| {
+            tracing::warn!(
+                "Copying {name} again from offset {offset}: it has lost records that no replica has"
+            );
+            offset
+        };
         let reset = match remedy {
             Ok(Remedy::Continue | Remedy::Retry) | Err(_) => return Ok(Vec::new()),
             Ok(Remedy::Stop(reason)) => return Err(reason),
             Ok(Remedy::SkipTo(start)) => {
-                if log.start < end {
+                if log.start < end && end < start {
                     tracing::warn!(
                         "The source has deleted offsets {end} to {start} of {name} before they were copied"
                     );
@@ -117,6 +123,10 @@ impl Links {
                 );
                 MirrorReset::StartAt(start)
             }
+            Ok(Remedy::CopyAgain(start)) if suspect == Suspect::LostRecords => {
+                MirrorReset::StartAt(repaired(start))
+            }
+            Ok(Remedy::CopyAgainFrom(offset)) => MirrorReset::TruncateTo(repaired(offset)),
             Ok(Remedy::CopyAgain(start)) => MirrorReset::StartAt(allowed(start)),
             Ok(Remedy::Truncate(search)) => MirrorReset::TruncateTo(allowed(search.common_end())),
         };

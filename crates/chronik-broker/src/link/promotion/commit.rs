@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chronik_link::offsets::is_offset_failure;
 use chronik_link::promotion::Offsets;
-use chronik_link::{LinkError, epochs};
+use chronik_link::{LOSS, LinkError, epochs};
 use chronik_metadata::{
     BeginLeaderEpoch, Command, MetadataImage, MirrorImage, MirrorState, PartitionKey, SetMirror,
 };
@@ -41,6 +41,9 @@ impl Driver<'_> {
                         "{name} has an open transaction at offset {first}, which is aborted here but may be committed elsewhere"
                     );
                     warnings.insert(0, text);
+                }
+                if let Some(loss) = found.problem.as_ref().filter(|it| it.starts_with(LOSS)) {
+                    warnings.insert(0, format!("{name}: {loss}"));
                 }
                 if end < source_end {
                     warnings.push(format!(
