@@ -97,8 +97,11 @@ impl Partition {
 
     /// Whether the log reaches the end of the uploaded records, and has the same record there.
     pub(crate) fn has_uploaded_records(&self, head: &RemoteHead) -> bool {
-        let end = Offset(head.end_offset());
-        let Some(contents) = head.contents.as_ref().filter(|_| self.log.log_start_offset() < end) else {
+        let (start, end) = (self.log.log_start_offset(), Offset(head.end_offset()));
+        // A leader's log starts before the first segments that it has lost, but may not know their epochs.
+        let first_stored =
+            self.log.gaps().first().filter(|gap| gap.start == start).map_or(start, |gap| gap.end);
+        let Some(contents) = head.contents.as_ref().filter(|_| first_stored < end) else {
             return end <= self.log.log_end_offset();
         };
         // A replica never learns of an epoch whose records were all compacted away before it copied them.
@@ -118,8 +121,12 @@ impl Partition {
     }
 
     /// The open transactions that began in uploaded records. They had ended before the upload, so their markers are lost.
+    /// A mirror gets those from its source.
     pub(crate) fn unfinished_transactions(&self, head: &RemoteHead) -> Vec<ProducerSummary> {
-        let Some(contents) = &head.contents else { return Vec::new() };
+        let image = self.services.metadata.image();
+        let is_mirror =
+            image.topic_by_id(self.topic_id).is_some_and(|it| image.read_only_mirror(it).is_some());
+        let Some(contents) = head.contents.as_ref().filter(|_| !is_mirror) else { return Vec::new() };
         let mut open = self.log.open_transactions();
         open.retain(|open| {
             open.current_txn_start_offset.is_some_and(|first| first.get() < contents.end_offset)

@@ -30,6 +30,25 @@ fn the_bucket_keeps_and_serves_the_records_of_a_lost_segment() {
 }
 
 #[test]
+fn election_keeps_the_records_after_lost_segments_that_had_all_uploaded_ones() {
+    let setup = Setup::new(&[]);
+    use_small_segments(&setup.fixture.partition(TOPIC, 0));
+    setup.upload(2);
+    setup.set_down(true);
+    setup.append(2);
+    let stopped = setup.fixture.shut_down();
+    for base_offset in [0, 2] {
+        remove_segment(&stopped.disk, TOPIC, base_offset);
+    }
+    let setup = Setup { fixture: stopped.start(), bucket: setup.bucket };
+    assert_eq!((setup.local_offsets(), setup.head().end_offset()), (0..6, 4));
+    lose_from(&setup, 6);
+    setup.set_down(false);
+    setup.pass(EVICTION_MS);
+    assert_eq!(setup.consume(0), (0..6).collect::<Vec<_>>());
+}
+
+#[test]
 fn records_that_are_lost_before_their_upload_leave_a_gap_that_readers_and_new_leaders_skip() {
     for configs in [&[][..], &TIERED] {
         let setup = Setup::new(configs);
