@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_metadata::{
-    ConfigResource, MetadataImage, OFFSETS_TOPIC, PartitionImage, STANDING_FORMAT, Standing,
+    ConfigResource, MetadataImage, OFFSETS_TOPIC, PartitionImage, STANDING_FORMAT, SetPartitionLeader,
+    Standing,
 };
-use chronik_types::{MonotonicMs, NodeId};
+use chronik_types::{MonotonicMs, NodeId, PartitionIndex};
 
 use crate::configs::list_items;
 
@@ -106,6 +107,18 @@ impl<'a> Ranking<'a> {
         let rank = |node| self.lasting_rank(racks, state, node);
         let current = state.leader.map(rank);
         best(eligible.filter(|node| Some(rank(*node)) < current), |node| (rank(node), self.standing(node)))
+    }
+
+    /// Whether the partition of a preferred election has a leader that ranks no lower than the planned one. A leader that
+    /// gets a forwarded election may break a tie differently, and a failover may have chosen a worse replica.
+    pub fn is_fulfilled(&self, election: &SetPartitionLeader) -> bool {
+        let topic = self.image.topic_by_id(election.topic_id());
+        let found =
+            topic.and_then(|topic| Some((topic, topic.partition(PartitionIndex(election.partition))?)));
+        found.is_some_and(|(topic, state)| {
+            let planned = election.leader.map(NodeId).into_iter();
+            state.leader.is_some() && self.above_leader(&topic.name, state, planned).is_empty()
+        })
     }
 
     /// The voter that should be the controller instead of `node`, which has a failed disk or stands worse than it.

@@ -94,47 +94,28 @@ impl Drop for PausedAppends {
 /// Continues the handover with the paused partitions.
 type Ready = Box<dyn FnOnce(PausedAppends) + Send>;
 
-/// Pauses appends to `partitions`, and calls `ready` once all in-sync replicas have caught up or the time limit has
-/// passed.
-pub(super) fn pause(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>, ready: Ready) {
-    let catch_up_ms = catch_up_ms(partitions.len());
-    pause_for(cluster, partitions, catch_up_ms, ready);
-}
-
 /// The time that healthy followers of this many partitions need to catch up, in milliseconds.
 pub(super) fn catch_up_ms(partition_count: usize) -> u64 {
     CATCH_UP_MS.saturating_add(partition_count as u64 / PARTITIONS_PER_MS).min(CATCH_UP_MS_MAX)
 }
 
-/// Like [`pause`], with the given time limit.
-pub(super) fn pause_for(
-    cluster: &Arc<Cluster>,
-    partitions: Vec<Arc<Partition>>,
-    catch_up_ms: u64,
-    ready: Ready,
-) {
-    let paused = PausedAppends::begin(cluster, partitions);
-    wait_until(cluster, catch_up_ms, paused, |paused, _| paused.is_all_committed(), ready);
-}
-
-/// Like [`pause_for`], but ends as soon as `is_over` holds.
+/// Pauses appends to `partitions`, and calls `ready` once `is_over` holds, or after `catch_up_ms`.
 pub(super) fn pause_until(
     cluster: &Arc<Cluster>,
     partitions: Vec<Arc<Partition>>,
     catch_up_ms: u64,
-    is_over: impl Fn(MonotonicMs) -> bool + Send + 'static,
+    is_over: impl FnMut(&PausedAppends, MonotonicMs) -> bool + Send + 'static,
     ready: Ready,
 ) {
-    wait_until(
-        cluster,
-        catch_up_ms,
-        PausedAppends::begin(cluster, partitions),
-        move |_, now| is_over(now),
-        ready,
-    );
+    wait_until(cluster, catch_up_ms, PausedAppends::begin(cluster, partitions), is_over, ready);
 }
 
-/// Like [`pause_for`], but gives up early if no partition that is behind makes progress.
+/// Like [`pause_until`], until all in-sync replicas have caught up.
+pub(super) fn pause(cluster: &Arc<Cluster>, partitions: Vec<Arc<Partition>>, catch_up_ms: u64, ready: Ready) {
+    pause_until(cluster, partitions, catch_up_ms, |paused, _| paused.is_all_committed(), ready);
+}
+
+/// Like [`pause`], but gives up early if no partition that is behind makes progress.
 pub(super) fn pause_while_progressing(
     cluster: &Arc<Cluster>,
     partitions: Vec<Arc<Partition>>,
@@ -156,7 +137,7 @@ pub(super) fn pause_while_progressing(
         }
         !has_progress
     };
-    wait_until(cluster, catch_up_ms, PausedAppends::begin(cluster, partitions), is_over, ready);
+    pause_until(cluster, partitions, catch_up_ms, is_over, ready);
 }
 
 /// Polls `is_over` for at most `wait_ms`, and then passes `subject` to `then`.

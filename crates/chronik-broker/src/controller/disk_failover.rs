@@ -192,7 +192,8 @@ impl Controller {
             own.is_none_or(|own| own.fault(PartitionKey { topic_id: it.topic_id, index: it.index }).is_some())
                 || incomplete.contains(&(it.topic_id, it.index))
         });
-        append_pause::pause(&self.cluster, led, Box::new(propose));
+        let catch_up_ms = append_pause::catch_up_ms(led.len());
+        append_pause::pause(&self.cluster, led, catch_up_ms, Box::new(propose));
         Some(again)
     }
 

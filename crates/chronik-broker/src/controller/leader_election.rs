@@ -19,7 +19,6 @@ use rpds::RedBlackTreeMapSync;
 use super::Controller;
 
 use super::coordinator_return::CoordinatorReturns;
-use super::preferred_leaders::has_any_new_leader;
 
 /// The interval between preferred leader elections, in milliseconds.
 const PREFERRED_LEADERS_MS: u64 = 5_000;
@@ -186,14 +185,15 @@ impl Controller {
             state.is_rebalancing = true;
             drop(state);
             let controller = Arc::clone(self);
-            let (planned, planned_on) = (elections.clone(), Arc::clone(&image));
+            let planned = elections.clone();
             let done = move |outcome| {
                 if let Err(error) = outcome {
                     tracing::debug!("Preferred leader election failed; will retry: {error}");
                 }
+                let has_progress = controller.is_any_fulfilled(&planned);
                 let (cluster, mut state) = (&controller.cluster, controller.leader_election.0.lock());
                 state.is_rebalancing = false;
-                if !has_any_new_leader(&planned_on, &cluster.metadata.image(), &planned) {
+                if !has_progress {
                     // The next step would only repeat the same elections.
                     let retry_at = cluster.clock.now().monotonic.plus_ms(PREFERRED_LEADERS_MS);
                     state.preferred_at = state.preferred_at.max(Some(retry_at));

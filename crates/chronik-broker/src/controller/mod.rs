@@ -58,7 +58,6 @@ use leader_election::LeaderElection;
 use log_lines::AssignmentLines;
 use log_reports::LogReports;
 use membership::Membership;
-pub(crate) use preferred_leaders::has_new_leader;
 use quorum::QuorumMaintenance;
 use reassignments::Reassignments;
 use standings::Standings;

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use chronik_controller::OFFSETS_TOPIC;
+use chronik_controller::{OFFSETS_TOPIC, Ranking};
 use chronik_metadata::{
     Command, MetadataImage, PartitionImage, ProposeError, RECOVERY_FORMAT, Roles, SetPartitionLeader,
     Standing,
@@ -28,12 +28,33 @@ use crate::partition::Partition;
 const VERSION: i16 = 2;
 /// The timeout of a forwarded request, in milliseconds.
 const TIMEOUT_MS: i32 = 30_000;
-/// How long a demoted or unstable leader waits for its successors, in milliseconds.
+/// How long a demoted or unstable leader first waits for its successors, in milliseconds. Each failure doubles it.
 const STEP_DOWN_CATCH_UP_MS: u64 = 2_000;
-/// The same for a degraded one, whose followers may have a backlog because of it.
-const DEGRADED_CATCH_UP_MS: u64 = 10_000;
+/// The longest wait. A degraded leader begins with it, because its followers may have a backlog because of it.
+const STEP_DOWN_CATCH_UP_MS_MAX: u64 = 10_000;
 
 type Done = Box<dyn FnOnce(Result<(), ProposeError>) + Send>;
+
+/// Why this broker hands its leaderships over. The default is a preferred election.
+#[derive(Clone, Copy, Default)]
+pub(super) struct StepDown {
+    pub(super) standing: Standing,
+    /// The number of earlier attempts in a row that have moved nothing.
+    pub(super) failed_count: u32,
+}
+
+impl StepDown {
+    fn catch_up_ms(self) -> u64 {
+        match self.standing {
+            Standing::Normal | Standing::Settling => CATCH_UP_MS_MAX,
+            Standing::Demoted | Standing::Unstable => {
+                let factor = 2_u64.saturating_pow(self.failed_count);
+                STEP_DOWN_CATCH_UP_MS.saturating_mul(factor).min(STEP_DOWN_CATCH_UP_MS_MAX)
+            }
+            Standing::Degraded => STEP_DOWN_CATCH_UP_MS_MAX,
+        }
+    }
+}
 
 /// The elections of one call, in one part for each current leader.
 struct Round {
@@ -62,15 +83,14 @@ struct Handover {
     successor: NodeId,
     /// The log end offset when the election began.
     end_offset: Offset,
-    /// The standing for which this broker steps down, or normal.
-    standing: Standing,
+    /// Whether this broker steps down because it is degraded.
+    is_degraded: bool,
 }
 
 impl Handover {
     /// Whether appends may pause. The followers of a degraded leader may be unable to keep up until they do.
     fn may_begin(&self) -> bool {
-        self.standing == Standing::Degraded
-            || self.partition.is_replicated_to(self.successor, self.end_offset)
+        self.is_degraded || self.partition.is_replicated_to(self.successor, self.end_offset)
     }
 
     /// Whether the successor may lead, once appends are paused. One that cannot reach this degraded leader takes over
@@ -79,8 +99,7 @@ impl Handover {
     fn may_end(&self, now: MonotonicMs) -> bool {
         let is_cut_off =
             || self.partition.stopped_replicas(now).is_none_or(|stopped| stopped.contains(&self.successor));
-        self.partition.is_all_replicated_to(self.successor)
-            || self.standing == Standing::Degraded && is_cut_off()
+        self.partition.is_all_replicated_to(self.successor) || self.is_degraded && is_cut_off()
     }
 }
 
@@ -88,25 +107,6 @@ impl Handover {
 fn cancel<'a>(elections: &mut Vec<SetPartitionLeader>, handovers: impl Iterator<Item = &'a Handover>) {
     let keys: BTreeSet<_> = handovers.map(|it| (it.partition.topic_id, it.partition.index)).collect();
     elections.retain(|election| !keys.contains(&key_of(election)));
-}
-
-/// Whether a partition has a leader, and another one than in the image on which its election was planned. A leader that
-/// gets a forwarded election may break a tie differently.
-pub(crate) fn has_new_leader(
-    planned_on: &MetadataImage,
-    image: &MetadataImage,
-    (topic_id, index): (TopicId, PartitionIndex),
-) -> bool {
-    let [before, now] = [planned_on, image].map(|it| it.topic_by_id(topic_id)?.partition(index)?.leader);
-    now.is_some() && now != before
-}
-
-pub(super) fn has_any_new_leader(
-    planned_on: &MetadataImage,
-    image: &MetadataImage,
-    elections: &[SetPartitionLeader],
-) -> bool {
-    elections.iter().any(|election| has_new_leader(planned_on, image, key_of(election)))
 }
 
 fn key_of(election: &SetPartitionLeader) -> (TopicId, PartitionIndex) {
@@ -138,11 +138,18 @@ impl Controller {
         let round = Arc::new(Round { image, pending: Mutex::new((parts.len(), Some(done))) });
         for (leader, elections) in parts {
             if leader == own {
-                self.elect_unless_lagging(Arc::clone(&round), elections, Standing::Normal);
+                self.elect_unless_lagging(Arc::clone(&round), elections, StepDown::default());
             } else {
                 self.forward_elections(Arc::clone(&round), leader, elections);
             }
         }
+    }
+
+    /// Whether any of these elections has taken place.
+    pub(super) fn is_any_fulfilled(&self, elections: &[SetPartitionLeader]) -> bool {
+        let (image, preferences) = (self.cluster.metadata.image(), self.preferences());
+        let ranking = Ranking::new(&image, &preferences);
+        elections.iter().any(|election| ranking.is_fulfilled(election))
     }
 
     fn forward_elections(
@@ -169,7 +176,7 @@ impl Controller {
             if response.map_or(is_controller_only, |it| {
                 it.error_code == ErrorCode::ClusterAuthorizationFailed.code()
             }) {
-                controller.elect_unless_lagging(round, elections, Standing::Normal);
+                controller.elect_unless_lagging(round, elections, StepDown::default());
             } else {
                 round.finish_part(Ok(()));
             }
@@ -177,38 +184,34 @@ impl Controller {
         self.election_channel.send_twice(leader, request, VERSION, done);
     }
 
-    /// Like [`Self::elect_preferred`], for partitions that this node leads although it has this `standing`.
+    /// Like [`Self::elect_preferred`], for partitions that this node leads although it has a low standing.
     pub(super) fn elect_successors(
         self: &Arc<Self>,
         image: Arc<MetadataImage>,
         elections: Vec<SetPartitionLeader>,
-        standing: Standing,
+        step_down: StepDown,
         done: Done,
     ) {
         let round = Arc::new(Round { image, pending: Mutex::new((1, Some(done))) });
-        self.elect_unless_lagging(round, elections, standing);
+        self.elect_unless_lagging(round, elections, step_down);
     }
 
     fn elect_unless_lagging(
         self: &Arc<Self>,
         round: Arc<Round>,
         mut elections: Vec<SetPartitionLeader>,
-        standing: Standing,
+        step_down: StepDown,
     ) {
+        let (is_degraded, catch_up_ms) = (step_down.standing == Standing::Degraded, step_down.catch_up_ms());
         let handovers = elections.iter().filter_map(|election| {
             let (topic_id, index) = key_of(election);
             // A mirror's next leader fetches any missing records from the source, and groups wait for their commits.
             let partition = (self.partitions.get(topic_id, index))
                 .filter(|it| it.check_role().is_ok() && !it.is_mirror() && &*it.topic != OFFSETS_TOPIC)?;
             let end_offset = partition.log().log_end_offset();
-            Some(Handover { partition, successor: NodeId(election.leader?), end_offset, standing })
+            Some(Handover { partition, successor: NodeId(election.leader?), end_offset, is_degraded })
         });
         let (handovers, controller) = (handovers.collect(), Arc::clone(self));
-        let catch_up_ms = match standing {
-            Standing::Normal | Standing::Settling => CATCH_UP_MS_MAX,
-            Standing::Demoted | Standing::Unstable => STEP_DOWN_CATCH_UP_MS,
-            Standing::Degraded => DEGRADED_CATCH_UP_MS,
-        };
         let pause = move |handovers: Vec<Handover>| {
             let (ready, lagging): (Vec<_>, Vec<_>) = handovers.into_iter().partition(Handover::may_begin);
             cancel(&mut elections, lagging.iter());
@@ -229,13 +232,10 @@ impl Controller {
         let (cluster, handovers) = (Arc::clone(&self.cluster), Arc::new(handovers));
         let awaited = Arc::clone(&handovers);
         let patient_until = self.cluster.clock.now().monotonic.plus_ms(STEP_DOWN_CATCH_UP_MS);
-        let is_over = move |now| {
+        let is_over = move |_: &PausedAppends, now| {
             // Requests that wait for their commit would fail, but a degraded leader must not wait for a third replica.
-            let is_ready = |it: &Handover| match it.standing {
-                Standing::Degraded => it.may_end(now),
-                Standing::Normal | Standing::Settling | Standing::Demoted | Standing::Unstable => {
-                    it.partition.is_all_committed()
-                }
+            let is_ready = |it: &Handover| {
+                if it.is_degraded { it.may_end(now) } else { it.partition.is_all_committed() }
             };
             // One partition with a backlog must not hold up the others.
             awaited.iter().all(is_ready) || patient_until <= now && awaited.iter().any(is_ready)

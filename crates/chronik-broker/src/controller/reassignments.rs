@@ -77,7 +77,7 @@ impl Controller {
             leaving.iter().filter_map(|(topic_id, index)| self.partitions.get(*topic_id, *index)).collect();
         let controller = Arc::clone(self);
         let catch_up_ms = append_pause::catch_up_ms(paused.len()) << doubling_count.min(PAUSE_DOUBLINGS_MAX);
-        append_pause::pause_for(
+        append_pause::pause(
             &self.cluster,
             paused,
             catch_up_ms.min(PAUSE_MS_MAX),

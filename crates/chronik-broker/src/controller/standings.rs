@@ -6,15 +6,13 @@
 use std::sync::Arc;
 
 use chronik_controller::{NodeHistory, Preferences, Ranking, demotion_elections, describe_impairment};
-use chronik_metadata::{
-    CommandBatch, MetadataImage, STANDING_FORMAT, SetImpairment, SetPartitionLeader, Standing,
-};
+use chronik_metadata::{CommandBatch, STANDING_FORMAT, SetImpairment, SetPartitionLeader, Standing};
 use chronik_types::{LogIndex, MonotonicMs, NodeId, Now};
 use parking_lot::Mutex;
 
 use super::Controller;
 use super::leader_election::{PREFERRED_PER_STEP_MAX, PREFERRED_STEP_MS};
-use super::preferred_leaders::has_any_new_leader;
+use super::preferred_leaders::StepDown;
 
 /// For how long after this node lacked its quorum lease fencings do not count as instability, in milliseconds.
 const QUORUM_LOSS_MS: u64 = 5_000;
@@ -34,6 +32,8 @@ struct State {
     /// When this node may next try to hand over.
     next_handover_at: Option<MonotonicMs>,
     is_handing_over: bool,
+    /// The number of handovers in a row that have moved nothing.
+    failed_handover_count: u32,
     /// The image in which it found nothing to hand over.
     handed_over_in: Option<LogIndex>,
 }
@@ -102,6 +102,7 @@ impl Controller {
         let standing = image.standing(own);
         if standing == Standing::Normal || image.node_counts(own).leaders == 0 || !self.cluster.is_unfenced()
         {
+            self.standings.0.lock().failed_handover_count = 0;
             return None;
         }
         let preferences = self.preferences();
@@ -123,20 +124,26 @@ impl Controller {
         if elections.is_empty() {
             // The end of a node's settling changes no image.
             state.handed_over_in = preferences.settling.is_empty().then(|| image.applied_index());
+            state.failed_handover_count = 0;
             return None;
         }
+        let step_down = StepDown { standing, failed_count: state.failed_handover_count };
         drop(state);
         tracing::debug!("This node is {standing}: handing over {} leaderships", elections.len());
-        let (controller, planned_on, planned) = (Arc::clone(self), Arc::clone(&image), elections.clone());
-        let done = Box::new(move |_| controller.end_handover(&planned_on, &planned));
-        self.elect_successors(image, elections, standing, done);
+        let (controller, planned) = (Arc::clone(self), elections.clone());
+        let done = Box::new(move |_| controller.end_handover(&planned));
+        self.elect_successors(image, elections, step_down, done);
         again
     }
 
-    fn end_handover(&self, planned_on: &MetadataImage, planned: &[SetPartitionLeader]) {
+    fn end_handover(&self, planned: &[SetPartitionLeader]) {
+        let has_progress = self.is_any_fulfilled(planned);
         let mut state = self.standings.0.lock();
         state.is_handing_over = false;
-        if !has_any_new_leader(planned_on, &self.cluster.metadata.image(), planned) {
+        if has_progress {
+            state.failed_handover_count = 0;
+        } else {
+            state.failed_handover_count = state.failed_handover_count.saturating_add(1);
             state.next_handover_at = Some(self.cluster.clock.now().monotonic.plus_ms(HANDOVER_RETRY_MS));
         }
     }

@@ -1,11 +1,13 @@
 //! A leader that is about to be replaced loses no record that it has acknowledged with `acks=1`.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_disk::Crash;
 use chronik_metadata::{
-    AssignPartition, CreateTopic, RECOVERY_FORMAT, Roles, SetFormatVersion, SetPartitionLeader, UpdateIsr,
+    AssignPartition, ConfigResource, CreateTopic, NODES_DEMOTED_CONFIG, RECOVERY_FORMAT, Roles,
+    STANDING_FORMAT, SetConfig, SetFormatVersion, SetPartitionLeader, UpdateIsr,
 };
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_response};
 use chronik_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -162,6 +164,25 @@ fn a_lagging_preferred_replica_never_pauses_writes() {
         fixture.advance(100);
     }
     assert_eq!(leader(&fixture), 1);
+}
+
+#[test]
+fn a_demoted_leader_waits_longer_each_time_for_a_slow_successor() {
+    let (fixture, _) = led_by(1);
+    let demote = SetConfig::new(&ConfigResource::BrokerDefault, NODES_DEMOTED_CONFIG, Some("1".to_owned()));
+    apply(&fixture, vec![SetFormatVersion::new(STANDING_FORMAT).into(), demote.into()]);
+    let (partition, mut ends) = (fixture.partition("shared", 0), VecDeque::from([0; 30]));
+    // The replicas stay 3 s behind.
+    for _ in (0..200).take_while(|_| leader(&fixture) == 1) {
+        write(&fixture);
+        ends.push_back(partition.log().log_end_offset().get());
+        let end = ends.pop_front().unwrap();
+        replica_fetch(&fixture, 2, end, 0);
+        replica_fetch(&fixture, 3, end, 0);
+        fixture.run(Task::Controller);
+        fixture.advance(100);
+    }
+    assert_eq!(leader(&fixture), 2);
 }
 
 /// A controller-only node may have no access to the brokers' listener, and leaderships would then never return.

@@ -147,6 +147,19 @@ fn topic_racks_override_the_default_and_yield_to_a_standing() {
 }
 
 #[test]
+fn failover_to_a_worse_replica_does_not_fulfil_a_preferred_election() {
+    let mut world = World::new(3);
+    world.set(&ConfigResource::BrokerDefault, LEADER_RACKS, "r2");
+    let election = SetPartitionLeader::new(TOPIC, INDEX, Some(NodeId(2)));
+    let is_fulfilled =
+        |world: &World| Ranking::new(&world.log.image(), &world.preferences).is_fulfilled(&election);
+    assert!(!is_fulfilled(&world));
+    world.stand(2, Standing::Settling);
+    assert_eq!((world.fail_over(), is_fulfilled(&world)), (Some(3), false));
+    assert_eq!((world.fail_over(), is_fulfilled(&world)), (Some(2), true));
+}
+
+#[test]
 fn settling_node_keeps_its_leaderships_and_gains_none() {
     let mut world = World::new(3);
     world.stand(1, Standing::Settling);

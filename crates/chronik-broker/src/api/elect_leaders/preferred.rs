@@ -1,16 +1,15 @@
 //! Preferred elections, which the partitions' current leaders carry out.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::{ApiError, ElectionError, ElectionType};
-use chronik_metadata::{MetadataImage, ProposeError};
+use chronik_controller::{ApiError, ElectionError, ElectionType, Ranking};
+use chronik_metadata::{MetadataImage, ProposeError, SetPartitionLeader};
 use chronik_protocol::messages::elect_leaders_request::TopicPartitions;
 use chronik_protocol::messages::elect_leaders_response::ReplicaElectionResult;
-use chronik_types::PartitionIndex;
 
 use super::{Done, limited, plan, result};
 use crate::broker::Broker;
-use crate::controller::has_new_leader;
 
 pub(super) fn elect(
     broker: &Broker,
@@ -25,13 +24,15 @@ pub(super) fn elect(
         Ok(elections) => elections,
         Err(error) => return done(Err(error)),
     };
-    let planned_on = Arc::clone(&image);
+    let (planned_on, planned) = (Arc::clone(&image), elections.clone());
     let cluster = Arc::clone(&broker.cluster);
     let attempted = move |outcome: Result<(), ProposeError>| match outcome {
         Ok(()) => cluster.with_fresh_image(move |image| {
             done(
                 image
-                    .map(|image| verified(&image, &planned_on, results))
+                    .map(|image| {
+                        verified(&Ranking::new(&image, &preferences), &planned_on, &planned, results)
+                    })
                     .map_err(|error| ApiError::from(&error)),
             );
         }),
@@ -42,15 +43,17 @@ pub(super) fn elect(
 
 /// Fails the planned elections that have not taken place.
 fn verified(
-    image: &MetadataImage,
+    ranking: &Ranking<'_>,
     planned_on: &MetadataImage,
+    planned: &[SetPartitionLeader],
     mut results: Vec<ReplicaElectionResult>,
 ) -> Vec<ReplicaElectionResult> {
+    let fulfilled = planned.iter().filter(|election| ranking.is_fulfilled(election));
+    let fulfilled: BTreeSet<_> = fulfilled.map(|it| (it.topic_id(), it.partition)).collect();
     for ReplicaElectionResult { topic, partition_result } in &mut results {
         for outcome in partition_result.iter_mut().filter(|it| it.error_code == 0) {
             let index = outcome.partition_id;
-            let key = planned_on.topic(topic).map(|topic| (topic.id, PartitionIndex(index)));
-            if !key.is_some_and(|key| has_new_leader(planned_on, image, key)) {
+            if !planned_on.topic(topic).is_some_and(|topic| fulfilled.contains(&(topic.id, index))) {
                 *outcome = result(index, Err(ElectionError::PreferredLeaderNotAvailable));
             }
         }
