@@ -258,8 +258,10 @@ fn append(
         respond(&responding, context, topics, acks);
     };
     let frame_bytes = context.frame_bytes;
-    // Without a quorum lease, every batch waits for its commit.
-    let waits_for_replicas = acks == ACKS_ALL || !broker.cluster.has_quorum_lease(now.monotonic);
+    // Without a quorum lease, and during a handover, every batch waits for its commit.
+    let waits_for_replicas = acks == ACKS_ALL
+        || !broker.cluster.has_quorum_lease(now.monotonic)
+        || acks != 0 && accepted.iter().any(|it| it.partition.is_handing_over());
     let outcomes = Outcomes::outliving_client(broker, context, accepted.len(), Box::new(finish));
     let confirmation = if acks == ACKS_ALL { Confirmation::Committed } else { Confirmation::Appended };
     let mut unverified = Unverified::default();

@@ -17,6 +17,10 @@ impl Partition {
         self.handover_count.fetch_sub(1, Ordering::AcqRel);
     }
 
+    pub(crate) fn is_handing_over(&self) -> bool {
+        0 < self.handover_count.load(Ordering::Acquire)
+    }
+
     /// Whether an in-sync follower has all records. Appends must be paused.
     pub(crate) fn is_all_replicated_to(&self, node: NodeId) -> bool {
         let Some(_appending) = self.appending.try_lock() else { return false };
@@ -38,7 +42,7 @@ impl Partition {
                 && let Some(batch) = &mut job.batch
             {
                 batch.reject(deposed(self.leader_epoch(), self.leader_epoch()));
-            } else if has_no_lease || 0 < self.handover_count.load(Ordering::Acquire) {
+            } else if has_no_lease || self.is_handing_over() {
                 job.confirmation = Confirmation::Committed;
             }
         }
