@@ -130,15 +130,16 @@ def test_rolling_restarts_demote_no_node(binary: Path) -> None:
         expect("the named nodes", verdicts(cluster), set())
 
 
-def test_evenly_slow_nodes_are_not_demoted(binary: Path) -> None:
+@pytest.mark.parametrize("offsets_s", [(0.3, 0.3, 0), (0, 0.45, 0)], ids=["in-turn", "two-together"])
+def test_evenly_slow_nodes_are_not_demoted(binary: Path, offsets_s: tuple[float, ...]) -> None:
     # The cluster keeps its controller, which could demote a node.
     settings = SETTINGS | {"CHRONIK_CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS": "4000"}
     with Cluster(binary, settings=settings) as cluster, under_load(cluster) as producer:
         with contextlib.ExitStack() as faults:
-            for node in cluster.nodes:
+            for node, offset_s in zip(cluster.nodes, offsets_s, strict=True):
                 faults.enter_context(node.throttled())
-                # Nodes that run at the same moments would not wait for each other.
-                time.sleep(0.3)
+                # Nodes that run at the same moments do not wait for each other.
+                time.sleep(offset_s)
             time.sleep(2 * OBSERVED_S)
             producer.await_writes("on slow nodes")
         time.sleep(OBSERVED_S)

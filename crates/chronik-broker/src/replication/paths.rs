@@ -2,6 +2,9 @@
 //!
 //! Each interval gives one sample of a probe's round trip, and one of the time that the other broker took to replicate.
 //! The report has their medians. A broker's samples are dropped when it stops being active, so a restart leaves none.
+//!
+//! No probe counts as faster than this broker's own timer was late. Otherwise two brokers that pause at the same moments
+//! would seem fast to each other, and blame a third that is no slower.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,6 +22,8 @@ use crate::peer::{CLIENT_ID, PeerChannel, endpoint_of};
 const SAMPLES_MAX: usize = 10;
 /// Fewer brokers cannot tell which of them is to blame.
 const BROKERS_MIN: usize = 3;
+/// How far that timer moves within the interval each time, in thousandths. The golden ratio matches no period of pauses.
+const PHASE_STEP: u64 = 618;
 const PROBE_VERSION: i16 = 4;
 
 /// The paths to the other active brokers.
@@ -28,6 +33,10 @@ pub(super) struct Paths(Mutex<State>);
 #[derive(Default)]
 struct State {
     next_sample_at: MonotonicMs,
+    /// Where in the interval the last timer was due, in thousandths.
+    phase: u64,
+    /// How late it was.
+    late_ms: u32,
     by_node: BTreeMap<(NodeId, BrokerEpoch), Path>,
 }
 
@@ -81,6 +90,9 @@ impl ReplicaFetchers {
         let is_measuring = STANDING_FORMAT <= image.format_version()
             && BROKERS_MIN <= image.brokers().count()
             && own.is_some_and(|own| active.contains(&own));
+        let late_ms = std::mem::take(&mut state.late_ms);
+        state.phase = (state.phase + PHASE_STEP) % 1_000;
+        let due_at = now.plus_ms(self.cluster.config.probe_interval_ms * state.phase / 1_000);
         let mut before = std::mem::take(&mut state.by_node);
         let (mut report, mut idle) = (Vec::new(), Vec::new());
         for key @ (node, _) in active.into_iter().filter(|other| is_measuring && Some(*other) != own) {
@@ -91,6 +103,7 @@ impl ReplicaFetchers {
                 Probe::SentAt(at) => Some(bounded(now.since_ms(at))),
                 Probe::TookMs(took_ms) => Some(took_ms),
             };
+            let probe_ms = probe_ms.map(|it| it.max(late_ms));
             path.samples.extend(probe_ms.map(|it| [it, median(delays.0.remove(&node).unwrap_or_default())]));
             path.samples.drain(..path.samples.len().saturating_sub(SAMPLES_MAX));
             if SAMPLES_MAX / 2 < path.samples.len() {
@@ -104,12 +117,24 @@ impl ReplicaFetchers {
             }
         }
         drop(state);
+        if is_measuring {
+            self.measure_lateness(due_at);
+        }
         if !report.is_empty() {
             self.cluster.metadata.report_paths(report);
         }
         for (key, address) in idle {
             self.probe(key, address, now);
         }
+    }
+
+    fn measure_lateness(self: &Arc<Self>, due_at: MonotonicMs) {
+        let fetchers = Arc::downgrade(self);
+        self.cluster.timers.run_at(due_at, move |now| {
+            if let Some(fetchers) = fetchers.upgrade() {
+                fetchers.paths.0.lock().late_ms = bounded(now.monotonic.since_ms(due_at));
+            }
+        });
     }
 
     /// Sends an empty request that needs no ACL. `ApiVersions` would mark the connection as a client's, and so subject it
