@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use chronik_config::Settings;
 use chronik_metadata::{
-    AssignPartition, CreateTopic, Endpoint, FenceBroker, RegisterBroker, SetPartitionLeader, UnfenceBroker,
+    AssignPartition, ConfigResource, CreateTopic, Endpoint, FenceBroker, NODES_DEMOTED_CONFIG,
+    RegisterBroker, STANDING_FORMAT, SetConfig, SetFormatVersion, SetPartitionLeader, UnfenceBroker,
     UpdateIsr,
 };
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
@@ -226,6 +227,24 @@ fn a_disconnected_or_fenced_broker_is_not_preferred() {
     assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(3));
     apply(&fixture, vec![FenceBroker::new(NodeId(3), None).into()]);
     assert_eq!(fetch_now(&fixture, "b", 0), redirect_to(2));
+}
+
+#[test]
+fn a_demoted_follower_gets_no_consumers() {
+    let demote = |fixture: &Fixture, nodes: &str| {
+        let demote =
+            SetConfig::new(&ConfigResource::BrokerDefault, NODES_DEMOTED_CONFIG, Some(nodes.to_owned()));
+        apply(fixture, vec![SetFormatVersion::new(STANDING_FORMAT).into(), demote.into()]);
+    };
+    let (leader, follower) = (leading(2), following());
+    for (nodes, expected) in
+        [("2", redirect_to(3)), ("3", redirect_to(2)), ("2,3", (ErrorCode::None, -1, size(2)))]
+    {
+        demote(&leader, nodes);
+        assert_eq!(fetch_now(&leader, "b", 0), expected, "{nodes}");
+    }
+    demote(&follower, "1");
+    assert_eq!(fetch_now(&follower, "a", 0), REDIRECT_TO_LEADER);
 }
 
 #[test]

@@ -8,10 +8,13 @@
 //! | a follower, beyond its high watermark | `OFFSET_NOT_AVAILABLE`, if the offset is still uncommitted at the timeout |
 //! | a follower that is out of sync, has no quorum lease, or no longer has the offset | `NOT_LEADER_OR_FOLLOWER` |
 //!
+//! A demoted, unstable or degraded node counts as being in no rack, because clients may not reach it.
+//!
 //! Both errors name the leader as the preferred read replica, because some clients stay on the follower otherwise. From
 //! version 11, Kafka's followers serve every consumer, even if they are out of sync. Chronik assumes that a consumer
 //! with another rack, or none, has stale metadata, and returns the current leader.
 
+use chronik_metadata::Standing;
 use chronik_protocol::messages::FetchRequest;
 
 use crate::broker::Broker;
@@ -32,13 +35,14 @@ impl Rack {
         {
             return Self::Unnamed;
         }
-        if broker.cluster.config.rack.as_deref() == Some(name) {
+        let image = broker.cluster.metadata.image();
+        let is_normal = |node| image.standing(node) == Standing::Normal;
+        if broker.cluster.config.rack.as_deref() == Some(name) && is_normal(broker.cluster.node_id()) {
             return Self::Own;
         }
-        let image = broker.cluster.metadata.image();
         let there = image
             .active_brokers()
             .filter(|other| other.rack.as_deref() == Some(name) && is_reachable(other, connection));
-        Self::Other(there.map(|other| other.id).collect())
+        Self::Other(there.map(|other| other.id).filter(|node| is_normal(*node)).collect())
     }
 }
