@@ -24,12 +24,10 @@ use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
 use crate::broker::Broker;
 use crate::context::RequestContext;
 use crate::partition::Partition;
-use crate::replication::{COMPACTED_OFFSET, ConfirmedEpochs, metadata_stamp};
+use crate::replication::{ANY_REPLICA_READER, COMPACTED_OFFSET, ConfirmedEpochs, metadata_stamp};
 
 /// The replica id of a consumer.
 const CONSUMER: i32 = -1;
-/// The replica id of a debugging tool, which may query followers too.
-const DEBUGGING: i32 = -2;
 /// The first version that returns the leader epoch.
 const LEADER_EPOCH_FROM: i16 = 4;
 /// The first version whose clients know `OFFSET_NOT_AVAILABLE`.
@@ -100,7 +98,7 @@ impl Api for ListOffsets {
                 .topics
                 .iter()
                 .flat_map(|topic| topic.partitions.iter().map(|it| (&topic.name, it.partition_index)));
-            let all = all.filter(|_| named.replica_id != DEBUGGING);
+            let all = all.filter(|_| named.replica_id != ANY_REPLICA_READER);
             all.filter_map(|(name, index)| broker.partitions.open_partition(name, index)).collect()
         };
         broker
@@ -132,8 +130,8 @@ fn respond(
     let mut remote_lookups = Vec::new();
     let permissions = broker.access_control.permissions(&context);
     // A leader confirms its epoch with this request, and may have only the ACL that replication needs.
-    let may_see_all =
-        request.replica_id == DEBUGGING && permissions.allows(Operation::ClusterAction, AclResource::CLUSTER);
+    let may_see_all = request.replica_id == ANY_REPLICA_READER
+        && permissions.allows(Operation::ClusterAction, AclResource::CLUSTER);
     for topic in &request.topics {
         let is_allowed =
             may_see_all || permissions.authorize(Operation::Describe, AclResource::topic(&topic.name));
@@ -224,7 +222,7 @@ fn find(
     wanted: &ListOffsetsPartition,
     version: i16,
 ) -> Result<Lookup, ErrorCode> {
-    if requester.replica_id == DEBUGGING && wanted.timestamp == COMPACTED_OFFSET {
+    if requester.replica_id == ANY_REPLICA_READER && wanted.timestamp == COMPACTED_OFFSET {
         return compacted_offset(broker, topic, PartitionIndex(wanted.partition_index))
             .map(|it| Lookup::Done(Some(it)));
     }
@@ -237,8 +235,11 @@ fn find(
     }
     let partition = broker.partitions.partition_of(topic, PartitionIndex(wanted.partition_index))?;
     partition.check_leader_epoch(wanted.current_leader_epoch)?;
-    if let Some(error) =
-        requester.confirmed.check_leader(&partition).err().filter(|_| requester.replica_id != DEBUGGING)
+    if let Some(error) = requester
+        .confirmed
+        .check_leader(&partition)
+        .err()
+        .filter(|_| requester.replica_id != ANY_REPLICA_READER)
     {
         // Tools need these two before they delete the records that the partition waits for.
         let offset = match (broker.remote.offsets_if_stalled(&partition), spec) {

@@ -11,14 +11,12 @@ use chronik_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId};
 use parking_lot::Mutex;
 
-use super::{Key, bounds};
+use super::{ANY_REPLICA_READER, Key, bounds};
 use crate::cluster::Cluster;
 use crate::partition::Partition;
 use crate::peer::PeerChannel;
 use crate::peer::requests::{Peers, Queues};
 
-/// The replica id with which `ListOffsets` may query followers. They check the leader epoch.
-const DEBUGGING: i32 = -2;
 /// The timestamp that requests the end offset.
 const LATEST: i64 = -1;
 
@@ -123,8 +121,11 @@ impl Confirmations {
             });
             ListOffsetsTopic { name: name.to_string(), partitions: partitions.collect() }
         });
-        let request =
-            ListOffsetsRequest { replica_id: DEBUGGING, topics: topics.collect(), ..Default::default() };
+        let request = ListOffsetsRequest {
+            replica_id: ANY_REPLICA_READER,
+            topics: topics.collect(),
+            ..Default::default()
+        };
         let confirmations = Arc::clone(self);
         let done = move |_, response: Option<ListOffsetsResponse>| {
             if response.is_none() && may_repeat {
