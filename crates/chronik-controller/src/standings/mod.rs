@@ -98,6 +98,10 @@ impl NodeHistory {
         for broker in image.registrations() {
             let observed = self.0.entry(broker.id).or_default();
             observed.follow_activity(now, broker, counts_fencings);
+            // It may have stopped before this process started, and will have to catch up.
+            if !broker.is_active() && 0 < image.node_counts(broker.id).out_of_sync {
+                observed.offline_since.get_or_insert(now);
+            }
             observed.settling.take_if(|it| {
                 it.reachable_at <= now && has_caught_up(image, broker)
                     || SETTLING_MS_MAX <= now.since_ms(it.since)

@@ -143,6 +143,16 @@ fn returned_node_settles_until_it_has_caught_up_or_for_ten_minutes() {
 }
 
 #[test]
+fn node_that_stopped_before_the_controller_started_settles_too() {
+    let mut controller = Controller::new(3);
+    controller.world.set_isr(&[1, 2]);
+    controller.history = NodeHistory::default();
+    controller.fence_briefly(3);
+    controller.pass(60, fast);
+    assert!(controller.history.settling().contains_key(&NodeId(3)));
+}
+
+#[test]
 fn only_a_minority_becomes_unstable() {
     let mut controller = Controller::new(3);
     let impaired = [2, 3, 2, 3, 2, 3].map(|node| controller.fence_briefly(node));
