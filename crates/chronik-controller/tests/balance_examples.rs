@@ -114,15 +114,22 @@ fn three_nodes_with_ten_thousand_partitions_get_a_fourth() {
 
 #[test]
 fn each_topic_stays_evenly_led_while_nodes_are_added_one_by_one() {
+    for (topic_count, internal_count) in [(6, 0), (6, 50), (2, 50), (1, 50)] {
+        check_joins(topic_count * 12, internal_count);
+    }
+}
+
+/// Adds three nodes to topics of twelve partitions, and an internal topic.
+fn check_joins(user_count: i32, internal_count: i32) {
     let partition = |number: i32| Partition {
-        topic: TopicId((1 + number / 12).unsigned_abs().into()),
-        index: PartitionIndex(number % 12),
+        topic: TopicId((1 + number.min(user_count) / 12).unsigned_abs().into()),
+        index: PartitionIndex(if number < user_count { number % 12 } else { number - user_count }),
         wanted: 3,
         replicas: (0..3).map(|at| NodeId((number + at) % 3 + 1)).collect(),
         bytes: Some(1_000_000),
-        leadership_cost: LeadershipCost::Low,
+        leadership_cost: if number < user_count { LeadershipCost::Low } else { LeadershipCost::Coordinator },
     };
-    let mut partitions: Vec<_> = (0..72).map(partition).collect();
+    let mut partitions: Vec<_> = (0..user_count + internal_count).map(partition).collect();
     for count in 4..=6 {
         let node = |id| Node { id: NodeId(id), rack: None, disk: None, state: NodeState::Active };
         let nodes: Vec<_> = (1..=count).map(node).collect();
@@ -130,7 +137,7 @@ fn each_topic_stays_evenly_led_while_nodes_are_added_one_by_one() {
             let moved = partitions.iter_mut().find(|it| (it.topic, it.index) == (change.topic, change.index));
             moved.expect("the partition exists").replicas = change.target;
         }
-        for topic in partitions.chunks(12) {
+        for topic in partitions.chunk_by(|one, other| one.topic == other.topic) {
             let led: Vec<_> = nodes
                 .iter()
                 .map(|node| topic.iter().filter(|it| it.replicas[0] == node.id).count())

@@ -4,7 +4,8 @@
 //! ones only if those do not suffice.
 //!
 //! Then each topic is balanced too, as far as that leaves the totals balanced: for each leadership that moves, a chain of
-//! others moves back, none of which makes its own topic less balanced.
+//! others moves back, none of which makes its own topic less balanced. Internal topics take part, because the totals would
+//! otherwise give their skew to the other topics.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,7 +27,7 @@ pub(super) fn balance(layout: &mut Layout) {
     }
     let mut by_topic = BTreeMap::<usize, Vec<usize>>::new();
     for (number, part) in
-        layout.parts.iter().enumerate().filter(|(_, it)| it.leadership_cost == LeadershipCost::Low)
+        layout.parts.iter().enumerate().filter(|(_, it)| it.leadership_cost != LeadershipCost::RoundRobin)
     {
         by_topic.entry(part.topic).or_default().push(number);
     }
@@ -168,8 +169,10 @@ impl LeaderBalancer {
                     part.replicas.first() == Some(&from)
                         && self.count_in(part.topic, to) < self.count_in(part.topic, from)
                 };
-                let parts = by_cost.get(&LeadershipCost::Low).into_iter().flatten();
-                hop_to[to] = parts.rev().find(is_harmless).map(|part| Hop { part: *part, from, to });
+                let costs = [LeadershipCost::Low, LeadershipCost::Coordinator];
+                let mut parts =
+                    costs.iter().filter_map(|cost| by_cost.get(cost)).flat_map(|it| it.iter().rev());
+                hop_to[to] = parts.find(is_harmless).map(|part| Hop { part: *part, from, to });
                 next.extend(hop_to[to].map(|hop| hop.to));
             }
         }
