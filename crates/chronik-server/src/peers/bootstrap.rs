@@ -20,8 +20,8 @@ use super::addresses::Addresses;
 use super::discovery;
 use super::frame::write_frame;
 use super::handshake::{self, CallerInfo, Greeting, HandshakeError, Hello, Rejection, RejectionKind, Stream};
-use super::incoming::{ACCEPT_PAUSE_MS, HELLO_MS_MAX, read_hello};
-use super::outgoing::NotConnected;
+use super::incoming::{ACCEPT_PAUSE_MS, peek_first_byte, read_hello};
+use super::outgoing::{CONNECT_MS_MAX, NotConnected};
 use super::probe::{PROBE_MS_MAX, classify, request};
 use crate::config::{Config, Directory, Peer};
 use crate::health::Health;
@@ -182,9 +182,12 @@ pub(super) async fn listen(
             sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
             continue;
         };
-        let responding = respond(socket, survey.cloned(), proof.clone(), own.clone());
+        let (survey, proof, own) = (survey.cloned(), proof.clone(), own.clone());
         tokio::spawn(async move {
-            if let Ok(Err(error)) = timeout(Duration::from_millis(HELLO_MS_MAX), responding).await {
+            if peek_first_byte(&socket).await.is_some()
+                && let Ok(Err(error)) =
+                    timeout(Duration::from_millis(CONNECT_MS_MAX), respond(socket, survey, proof, own)).await
+            {
                 tracing::debug!("A connection to the Raft port ended: {error}");
             }
             drop(permit);

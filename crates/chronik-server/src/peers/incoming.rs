@@ -27,7 +27,7 @@ use crate::config::node_security_remedy;
 use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, HANDSHAKES_MAX};
 
 /// The handshake timeout, in milliseconds.
-pub(super) const HELLO_MS_MAX: u64 = 2_000;
+const HELLO_MS_MAX: u64 = 2_000;
 /// The maximum size of a message other than a snapshot: one maximum-size entry plus overhead.
 const FRAME_BYTES_MAX: usize = 2 * PROPOSAL_BYTES_MAX;
 /// Messages smaller than this share a system call.
@@ -92,12 +92,9 @@ async fn run(shared: Arc<Shared>, socket: TcpStream, permit: OwnedSemaphorePermi
         tracing::debug!("Setting up the connection from {from} failed: {error}");
     }
     // A caller that stays silent must soon give back its permit.
-    let mut first = [0];
-    if !matches!(timeout(Duration::from_millis(HELLO_MS_MAX), socket.peek(&mut first)).await, Ok(Ok(1))) {
-        return;
-    }
+    let Some(first) = peek_first_byte(&socket).await else { return };
     // As a request's length, the first byte of the handshake would announce a gigabyte. TLS begins with another.
-    if let Some(admin_clients) = shared.admin_clients.as_ref().filter(|_| first != [b'C']) {
+    if let Some(admin_clients) = shared.admin_clients.as_ref().filter(|_| first != b'C') {
         return drop(socket.into_std().map(|stream| admin_clients.try_send(stream)));
     }
     let validating = async {
@@ -219,6 +216,13 @@ async fn after_rejection(shared: &Shared, hello: &Hello, rejection: &Rejection) 
     if let Some(info) = hello.info.as_ref().filter(|_| rejection.kind == RejectionKind::Cluster) {
         checks::other_cluster(shared, &info.node_address, hello.to == shared.own_id).await;
     }
+}
+
+/// Waits briefly for a caller's first byte, so that silent ones do not hold the permits for handshakes.
+pub(super) async fn peek_first_byte(socket: &TcpStream) -> Option<u8> {
+    let mut first = [0];
+    let peeked = timeout(Duration::from_millis(HELLO_MS_MAX), socket.peek(&mut first)).await;
+    matches!(peeked, Ok(Ok(1))).then_some(first[0])
 }
 
 /// Sends the frame that follows the acceptance of a probe.

@@ -26,12 +26,12 @@ use super::Shared;
 use super::frame::{read_frame, write_frame};
 use super::handshake::{self, CallerInfo, HandshakeError, Hello, Rejection, RejectionKind};
 use super::outgoing::{ADMISSION_MS_MAX, NotConnected, request_join};
-use super::probe::{probe, try_probe};
+use super::probe::{gets_more_time, probe, try_probe};
 use super::validation::compare_cluster_ids;
 use crate::config::{Contact, Peer, Peers};
 
 /// How long the leader tries to reach a joining node, in milliseconds. The node's DNS name may be brand new, and a
-/// wrong address should be refused within 5 s.
+/// wrong address should be refused within 5 s. One that accepts connections, but stays silent, gets longer probes first.
 const REACH_MS_MAX: u64 = 4_000;
 /// The pause between two attempts, in milliseconds.
 const REACH_PAUSE_MS: u64 = 250;
@@ -245,6 +245,9 @@ async fn reach(shared: &Shared, info: &CallerInfo) -> Result<(), Rejection> {
         let why = match try_probe(shared, &info.node_address).await {
             Ok((greeting, _)) if greeting.disk_id == info.disk_id => return Ok(()),
             Ok(_) => "another node is there".to_owned(),
+            Err(_) if gets_more_time(&info.node_address) => {
+                return not_yet("this node has not responded to the controller's probe in time");
+            }
             Err(error) => error.to_string(),
         };
         // Skip an attempt that would end after the deadline if it took as long as the last one.

@@ -280,6 +280,27 @@ fn a_probe_returns_the_status_of_the_node_that_was_dialled() {
 }
 
 #[test]
+fn a_probe_that_has_timed_out_gets_more_time() {
+    run(async {
+        let (node, relay) = (node_with_members().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (port, raft_port) = (node.port, relay.local_addr().unwrap().port());
+        tokio::spawn(async move {
+            while let Ok((mut caller, _)) = relay.accept().await {
+                tokio::spawn(async move {
+                    tokio::time::sleep(Duration::from_millis(probe::PROBE_MS_MAX + 100)).await;
+                    let mut listener = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+                    drop(tokio::io::copy_bidirectional(&mut caller, &mut listener).await);
+                });
+            }
+        });
+        let slow = Peer { id: NodeId(1), host: "127.0.0.1".to_owned(), kafka_port: 1, raft_port };
+        assert_eq!(probe::probe(&node.network.shared, &slow).await, Probe::Unresponsive);
+        assert!(probe::gets_more_time(&slow));
+        assert!(matches!(probe::probe(&node.network.shared, &slow).await, Probe::Found { .. }));
+    });
+}
+
+#[test]
 fn a_loopback_address_counts_only_where_it_leads_to_the_same_machine() {
     for (host, expected) in [("localhost", true), ("127.0.0.2", true), ("::1", true), ("10.0.0.1", false)] {
         assert_eq!(crate::config::is_loopback(host), expected, "{host}");
