@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chronik_client::{Client, ClientError, Deadline};
 use chronik_controller::LEADER_RACKS;
 use chronik_controller::configs::list_items;
+use chronik_metadata::Standing;
 use chronik_protocol::messages::{AlterStandingRequest, DescribeStandingsRequest};
 use chronik_types::TopicPartition;
 use serde::Serialize;
@@ -17,9 +18,7 @@ use crate::layout::{Layout, Partition};
 use crate::snapshot::quorum;
 use crate::text::{abbreviated_list, counted};
 
-pub(crate) const DEGRADED: &str = "degraded";
-/// The standings that make a node hand over its leaderships, best first. A settling node keeps them.
-const LOW_STANDINGS: [&str; 3] = ["demoted", "unstable", DEGRADED];
+pub(crate) const DEGRADED: &str = Standing::Degraded.name();
 
 /// How suitable a node is as a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -41,8 +40,9 @@ impl NodeStanding {
         self.level().is_some()
     }
 
-    fn level(&self) -> Option<usize> {
-        LOW_STANDINGS.iter().position(|name| *name == self.standing)
+    /// The standing, if it is low. A settling node keeps its leaderships.
+    fn level(&self) -> Option<Standing> {
+        Standing::ALL.into_iter().find(|it| Standing::Settling < *it && it.name() == self.standing)
     }
 }
 
@@ -104,12 +104,12 @@ impl Ranking {
         self.nodes.get(&node)?.rack.as_deref()
     }
 
-    fn level(&self, node: i32) -> Option<usize> {
+    fn level(&self, node: i32) -> Option<Standing> {
         self.nodes.get(&node)?.level()
     }
 
     /// Orders a topic's replicas by standing and rack. Lower is better.
-    pub(crate) fn rank(&self, topic: &str, node: i32) -> (Option<usize>, usize) {
+    pub(crate) fn rank(&self, topic: &str, node: i32) -> (Option<Standing>, usize) {
         let position = self.racks.get(topic).into_iter().flatten().position(|it| self.rack(node) == Some(it));
         (self.level(node), position.unwrap_or(usize::MAX))
     }
@@ -188,7 +188,9 @@ impl Handover {
         node: i32,
         mut voters: impl Iterator<Item = i32>,
     ) -> Self {
-        let is_better = |other: i32| other != node && ranking.level(other) < ranking.level(node).max(Some(0));
+        let is_better = |other: i32| {
+            other != node && ranking.level(other) < ranking.level(node).max(Some(Standing::Demoted))
+        };
         let mut handover = Self { moves_controller: voters.any(is_better), ..Self::default() };
         for (topic, partition) in layout.partitions().filter(|(_, it)| it.leader == Some(node)) {
             let reason = if partition.in_sync.iter().copied().any(is_better) {

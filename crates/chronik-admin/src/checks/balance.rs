@@ -1,5 +1,5 @@
-//! The `balance` check: finds oversized partitions, nodes with too many leaders or replicas, and preferred racks that
-//! cannot lead.
+//! The `balance` check: finds oversized partitions, nodes with too many leaders, replicas or busy topics, and
+//! preferred racks that cannot lead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +21,10 @@ const BYTES_MIN: u64 = 100_000_000;
 /// replicas.
 const SHARE_PERCENT_MAX: usize = 150;
 const COUNT_MIN: usize = 10;
-/// A topic is reported if a node leads twice its share of the partitions, and at least this many more.
+/// A topic is reported if a node leads one and a half times its share of the partitions, and at least this many more.
 const TOPIC_EXCESS_MIN: usize = 3;
+/// A node that leads less data than this is never reported.
+const LED_BYTES_MIN: u64 = 2_000_000;
 /// The units into which one leadership is divided. It is divisible by all replication factors up to 8.
 const SHARE_UNITS: usize = 840;
 
@@ -50,6 +52,8 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         findings.push(Finding::warning(CHECK, sentence).advise(format!("chronik node describe {node}")));
     }
     findings.extend(snapshot.layout.topics.keys().filter_map(|name| uneven_leaders(snapshot, name)));
+    // The other findings would explain it.
+    findings.extend(findings.is_empty().then(|| uneven_data(snapshot)).flatten());
     findings.extend(unusable_racks(snapshot));
     findings
 }
@@ -82,7 +86,7 @@ fn uneven_leaders(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
     let partitions = &snapshot.layout.topics.get(name).filter(|topic| !topic.is_internal)?.partitions;
     let shares = leader_shares(snapshot, partitions.iter().map(|partition| (name, partition)));
     let uneven =
-        shares.into_iter().filter(|(_, (count, share))| share + TOPIC_EXCESS_MIN.max(*share) <= *count);
+        shares.into_iter().filter(|(_, (count, share))| share + TOPIC_EXCESS_MIN.max(share / 2) <= *count);
     let (node, (count, share)) = uneven.max_by_key(|(_, (count, _))| *count)?;
     let sentence = format!(
         "node {node} leads {count} of the {} partitions of {name}; an even share is {share}",
@@ -96,6 +100,44 @@ fn uneven_leaders(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
         )
     };
     Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Topic(name.to_string())))
+}
+
+/// Reports a node that leads far more than its share of the data, because it has the busy ones among many small topics.
+fn uneven_data(snapshot: &Snapshot) -> Option<Finding> {
+    if snapshot.ranking.has_preferences() {
+        return None;
+    }
+    let mut by_leader = BTreeMap::<i32, Vec<(u64, TopicPartition)>>::new();
+    for (name, topic) in snapshot.layout.topics.iter().filter(|(_, topic)| !topic.is_internal) {
+        for partition in &topic.partitions {
+            // After a failover, the skew is temporary.
+            let leader = partition.leader.filter(|leader| partition.replicas.first() == Some(leader))?;
+            let id = TopicPartition::new(Arc::clone(name), partition.index);
+            // A partition without records may have no log.
+            let bytes = snapshot.disks.get(&leader)?.as_ref().ok()?.partitions.get(&id).copied().unwrap_or(0);
+            by_leader.entry(leader).or_default().push((bytes, id));
+        }
+    }
+    let sum = |led: &[(u64, TopicPartition)]| led.iter().map(|(bytes, _)| bytes).sum::<u64>();
+    let total: u64 = by_leader.values().map(|led| sum(led)).sum();
+    let share = total / snapshot.layout.nodes.len().max(1) as u64;
+    let (node, mut led) = by_leader.into_iter().max_by_key(|(_, led)| sum(led))?;
+    led.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+    let (bytes, largest) = (sum(&led), led.first()?.0);
+    // Moving a single large partition would only move the skew.
+    let is_uneven = share * SHARE_PERCENT_MAX as u64 / 100 < bytes && share < bytes - largest;
+    (is_uneven && LED_BYTES_MIN <= bytes).then(|| {
+        let names: Vec<_> =
+            led.into_iter().filter(|(bytes, _)| largest / 10 <= *bytes).map(|(_, id)| id).collect();
+        let sentence = format!(
+            "node {node} leads {} % of all data, mostly in {}",
+            bytes * 100 / total,
+            abbreviated_list(&names)
+        );
+        Finding::warning(CHECK, sentence).advise(
+            "give some of them another first replica with kafka-reassign-partitions.sh, or add partitions",
+        )
+    })
 }
 
 /// Reports the racks in `leader.racks` that have no node, or no replica of a partition.

@@ -51,6 +51,18 @@ pub(super) fn check_racks(snapshot: &Snapshot) -> Option<Finding> {
     let count_in = |rack: &str| snapshot.voters.keys().filter(|id| rack_of.get(id) == Some(&rack)).count();
     let (count, rack) = racks.iter().rev().map(|rack| (count_in(rack), rack)).max_by_key(|it| it.0)?;
     let total = snapshot.voters.len();
+    // Kafka does not report the racks of its controllers.
+    let has_no_rack = |id: &&i32| snapshot.ranking.nodes.get(id).is_some_and(|node| node.rack.is_none());
+    let rackless: Vec<_> = snapshot.voters.keys().filter(has_no_rack).collect();
+    if 1 < racks.len() && 2 * count < total && !rackless.is_empty() {
+        let sentence = format!(
+            "it is unknown whether the quorum survives the loss of a rack; voters without a rack: {}",
+            abbreviated_list(&rackless)
+        );
+        return Some(
+            Finding::note(CHECK, sentence).advise("set CHRONIK_RACK (broker.rack) on the controllers too"),
+        );
+    }
     (1 < racks.len() && 0 < count && total <= 2 * count).then(|| {
         let sentence = format!("rack {rack} has {count} of {total} voters, so its failure loses the metadata quorum");
         Finding::warning(CHECK, sentence).advise(

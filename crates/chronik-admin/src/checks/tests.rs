@@ -254,6 +254,24 @@ fn imbalance_is_reported() {
 }
 
 #[test]
+fn node_that_leads_the_busy_topics_is_reported() {
+    let run = |leaders: [i32; 4], size_mb: u64| {
+        let lines =
+            leaders.iter().zip("abcd".chars()).map(|(leader, name)| format!("{name} 1 {leader}/{leader}"));
+        let lines: Vec<_> = lines.chain(["idle 1 1/1 2/2 3/3".to_owned()]).collect();
+        let mut snapshot = cluster(&[1, 2, 3], &lines.iter().map(String::as_str).collect::<Vec<_>>());
+        for (leader, name) in leaders.iter().zip(["a", "b", "c", "d"]) {
+            let disks = snapshot.disks.get_mut(leader).unwrap().as_mut().unwrap();
+            disks.partitions.insert(TopicPartition::new(name, 0), size_mb * 1_000_000);
+        }
+        messages(balance::check(&snapshot))
+    };
+    assert_eq!(run([1, 1, 1, 2], 1), ["node 1 leads 75 % of all data, mostly in a-0, b-0, c-0"]);
+    assert_eq!(run([1, 1, 2, 3], 100), [""; 0]);
+    assert_eq!(run([1, 1, 1, 1], 0), [""; 0]);
+}
+
+#[test]
 fn offsets_topic_with_too_few_replicas_is_reported() {
     let run = |active: &[i32]| messages(loss::check_offsets(&cluster(active, &["__consumer_offsets 1 1/1"])));
     assert_eq!(run(&[1]), [""; 0]);

@@ -151,6 +151,21 @@ fn small_topics_spread_evenly_within_and_across_requests() {
     assert_eq!(states(&one_by_one, "table").iter().map(|state| state.1).collect::<Vec<_>>(), [1, 2, 3]);
 }
 
+#[test]
+fn main_topics_of_equal_services_get_different_leaders() {
+    let fixture = cluster(&[]);
+    let leaders = ["orders", "payments", "users", "mail"].map(|service| {
+        for suffix in ["", "-retry", "-dlq"] {
+            assert_eq!(
+                create(&fixture, vec![new_topic(&format!("{service}{suffix}"), 1, 3)]),
+                [ErrorCode::None]
+            );
+        }
+        states(&fixture, service)[0].1
+    });
+    assert!([1, 2, 3].iter().all(|node| leaders.contains(node)), "{leaders:?}");
+}
+
 fn metadata(fixture: &Fixture, names: Option<&[&str]>, may_create: bool) -> Vec<(String, ErrorCode)> {
     let topic = |name: &&str| MetadataRequestTopic { name: Some((*name).to_owned()), ..Default::default() };
     let topics = names.map(|names| names.iter().map(topic).collect());

@@ -60,6 +60,9 @@ fn rack_that_the_quorum_depends_on_is_reported() {
     for (racks, voter_count) in [("aabbc", 5), ("abc", 3), ("aaa", 3), ("", 3), ("ab", 0)] {
         assert_eq!(run(racks, voter_count), [""; 0], "{racks}");
     }
+    let mut dedicated = Snapshot { voters: [(3, true)].into(), ..with_racks(Snapshot::default(), "ab") };
+    set_standing(&mut dedicated, 3, "normal");
+    assert!(quorum::check_racks(&dedicated).unwrap().sentence.ends_with("voters without a rack: 3"));
     // Kafka has no standings.
     let mut kafka = cluster(&[1, 2, 3], &[]);
     for (node, rack) in kafka.layout.nodes.iter_mut().zip(["a", "b", "b"]) {
