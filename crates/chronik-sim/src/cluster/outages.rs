@@ -23,6 +23,8 @@ use crate::rng::Rng;
 const RECORD_COUNT: u64 = 10;
 /// Enough for registrations, a fencing and an election.
 const SETTLE_MS: u64 = 6_000;
+/// Enough for a checkpoint of a log with little traffic.
+const CHECKPOINT_MS_MAX: u64 = 61_000;
 
 struct Outage(World);
 
@@ -50,9 +52,13 @@ impl Outage {
 
     /// Stops a node as if its machine had rebooted, and its disk had kept this many records.
     fn cut_power(&mut self, node: usize, kept_count: u64) {
+        self.kill_and_shorten(node, kept_count);
+        self.0.nodes[node].boot += 1;
+    }
+
+    fn kill_and_shorten(&mut self, node: usize, kept_count: u64) {
         self.0.end(node, Crash::Process);
-        let node = &mut self.0.nodes[node];
-        node.boot += 1;
+        let node = &self.0.nodes[node];
         let path =
             segments(&node.disk).into_iter().find(|it| it.parent().unwrap().ends_with(format!("{TOPIC}-0")));
         let file = node.disk.open(&path.unwrap(), OpenMode::ReadWrite).unwrap();
@@ -104,6 +110,22 @@ fn records_of_stopped_nodes_survive_the_power_loss_of_the_last_one() {
     assert_eq!(outage.served_count(), None, "the absent replica may have more");
     outage.pass(REPORT_WAIT_MS);
     assert_eq!(outage.served_count(), Some(RECORD_COUNT));
+}
+
+#[test]
+fn records_of_stopped_nodes_survive_the_shortened_log_of_a_killed_one() {
+    for kept_count in [0, RECORD_COUNT / 2] {
+        let mut outage = Outage::new(Plan { min_insync: 1, ..quiet() });
+        outage.pass(CHECKPOINT_MS_MAX);
+        for node in [0, 1] {
+            assert!(outage.0.request_shutdown(node));
+            outage.pass(2_000);
+            outage.0.shut_down(node);
+        }
+        outage.kill_and_shorten(2, kept_count);
+        outage.start(&[2, 0, 1]);
+        assert_eq!(outage.served_count(), Some(RECORD_COUNT), "{kept_count} kept");
+    }
 }
 
 #[test]
