@@ -247,7 +247,7 @@ impl World {
     pub(super) fn on_closed(&mut self, id: u64) {
         let Some(stream) = self.network.streams.remove(&id) else { return };
         if let (Endpoint::Client(client), Some(incarnation)) = (stream.from, stream.incarnation) {
-            self.checkers.share_sessions_ended(client, incarnation);
+            self.observe_share_disconnect(client, incarnation);
         }
         if let Some(process) = self.process(stream.incarnation) {
             process.broker.connection_closed(&stream.server);

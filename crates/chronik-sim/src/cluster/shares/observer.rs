@@ -28,6 +28,8 @@ pub(in crate::cluster) struct ObservedRequest {
     holder: Holder,
     /// The acknowledgements, each with whether its sender had a live lock.
     acknowledgements: Vec<(Acknowledgement, bool)>,
+    /// Whether its session may have ended since. The records in its response are then released already.
+    may_have_ended: bool,
 }
 
 /// The parts of a share request that the checkers need.
@@ -112,7 +114,13 @@ impl World {
         if session_epoch == FINAL_EPOCH {
             self.checkers.share_sessions_ended(client, incarnation);
         }
-        let observed = ObservedRequest { api_key, incarnation, holder, acknowledgements: observed };
+        let observed = ObservedRequest {
+            api_key,
+            incarnation,
+            holder,
+            acknowledgements: observed,
+            may_have_ended: false,
+        };
         self.share_requests.insert(request, observed);
     }
 
@@ -123,6 +131,17 @@ impl World {
         };
         if self.observe_response(&request, &without_file_contents(&response.parts)).is_none() {
             self.checkers.defect("a share response cannot be decoded");
+        }
+        if request.may_have_ended {
+            self.checkers.share_sessions_ended(request.holder.client, request.incarnation);
+        }
+    }
+
+    /// Observes that a process has lost a client's connection, which ends the sessions that were opened on it.
+    pub(in crate::cluster) fn observe_share_disconnect(&mut self, client: usize, incarnation: Incarnation) {
+        self.checkers.share_sessions_ended(client, incarnation);
+        for request in self.share_requests.values_mut() {
+            request.may_have_ended |= request.holder.client == client && request.incarnation == incarnation;
         }
     }
 
