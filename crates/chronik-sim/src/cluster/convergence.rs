@@ -120,8 +120,13 @@ impl World {
     fn converge(&mut self) -> bool {
         let except_blocked = |world: &Self| world.not_converged(Producer::is_idle_or_blocked);
         let all = |world: &Self| world.not_converged(Producer::is_idle);
+        // A path is judged by its last ten probes, so a standing may still begin after the faults.
+        let unless_impaired =
+            |world: &Self| except_blocked(world).filter(|_| world.impaired_node().is_none());
         let has_converged = self.run_while_share_group_advances()
             && self.run_while_consumers_advance()
+            && self.wait_for_standings()
+            && self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", unless_impaired)
             && self.wait_for_standings()
             && self.wait_until(CONVERGENCE_MS_MAX, "after the faults ended", except_blocked)
             && self.wait_until(QUORUM_MS_MAX, "after the faults ended", Self::quorum_mismatch);
@@ -233,6 +238,12 @@ impl World {
             for topic in image.topics() {
                 for (index, state) in topic.partitions() {
                     let name = TopicPartition { topic: Arc::clone(&topic.name), partition: index };
+                    if state.leader.is_none() {
+                        let key = chronik_metadata::PartitionKey { topic_id: topic.id, index };
+                        let fault = image.broker(node.id).and_then(|own| own.fault(key));
+                        self.trace
+                            .record(format_args!("END     {name} is offline; fault {fault:?}, {state:?}"));
+                    }
                     let Some(log) = process.logs.get(&name) else { continue };
                     let producers: Vec<_> = log
                         .active_producers()

@@ -158,8 +158,17 @@ impl World {
         ));
     }
 
+    /// Whether a disk of another node is full or has failed. A restart may then take its replicas out of their ISRs, and
+    /// leave the only in-sync one on a disk that is replaced. That is a known double fault.
+    pub(super) fn is_other_disk_out(&self, position: usize) -> bool {
+        self.nodes.iter().enumerate().any(|(other, node)| other != position && node.outage.is_some())
+    }
+
     fn begin_disk_outage(&mut self, position: usize) {
         self.update_recoveries();
+        if self.nodes.iter().enumerate().any(|(other, node)| other != position && node.has_new_disk) {
+            return;
+        }
         // A restored cluster may have fewer nodes, and its leaders download their records first.
         let is_replicated = self.nodes[position].serving().is_some_and(|process| {
             let image = process.node.image();
@@ -171,9 +180,10 @@ impl World {
         let may_fail =
             is_replicated && self.plan.survives_a_lost_disk() && !self.nodes.iter().any(|node| node.has_lost);
         let kinds = [OutageKind::Full, OutageKind::Repaired, OutageKind::Replaced];
+        let kind_count = kinds.len() - usize::from(self.is_other_disk_out(position));
         let outage = DiskOutage {
             dir: LOG_DIRS[1 + self.rng.index(self.plan.disk_count - 1)],
-            kind: kinds[if may_fail { self.rng.index(kinds.len()) } else { 0 }],
+            kind: kinds[if may_fail { self.rng.index(kind_count) } else { 0 }],
             until_ms: self.now_ms + 100 + self.rng.below(2_500),
         };
         let node = &mut self.nodes[position];
@@ -182,6 +192,7 @@ impl World {
         node.apply_outage();
         let is_full = outage.kind == OutageKind::Full;
         node.has_lost |= !is_full;
+        node.has_new_disk |= outage.kind == OutageKind::Replaced;
         self.counts.disks.filled += u64::from(is_full);
         self.counts.disks.failed += u64::from(!is_full);
     }

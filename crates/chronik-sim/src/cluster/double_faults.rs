@@ -57,8 +57,13 @@ pub enum DoubleFault {
     ShortenedAfterKill,
     /// A mirror's followers have not fetched some records when its leader loses their segment.
     ///
-    /// If that leader is alone in the ISR while it has the gap, the history ends, because it gives those records up.
+    /// If that leader is alone in the ISR while it has the gap, the history ends, because the link truncates committed
+    /// records to copy them again.
     UnreplicatedMirrorGap,
+    /// Tiering is turned off, and on again before a stalled leader has recorded that.
+    ///
+    /// The log start offset may return to the one that its head had meanwhile.
+    UndoneUntiering,
     /// Committed records may be lost, and a partition ends up starting after segments that a power loss has destroyed.
     ///
     /// A replica's recovery must have reported them as lost.
@@ -84,7 +89,7 @@ pub enum DoubleFault {
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
@@ -92,6 +97,7 @@ impl DoubleFault {
         Self::EarlierCopyLeads,
         Self::ShortenedAfterKill,
         Self::UnreplicatedMirrorGap,
+        Self::UndoneUntiering,
         Self::LostFirstSegments,
         Self::SameSkippedIds,
         Self::LostRecords,
@@ -110,6 +116,7 @@ impl DoubleFault {
             Self::EarlierCopyLeads => plan.link.is_some(),
             Self::ShortenedAfterKill => plan.deletes_files,
             Self::UnreplicatedMirrorGap => plan.deletes_files && plan.link.is_some(),
+            Self::UndoneUntiering => plan.remote.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
             Self::DivergedTable => plan.tables.is_some() && has_mistake,
         }
@@ -122,7 +129,8 @@ impl DoubleFault {
             | Self::UnrepairedManifest
             | Self::RepairInOlderCopy
             | Self::EarlierCopyLeads
-            | Self::UnreplicatedMirrorGap => 2,
+            | Self::UnreplicatedMirrorGap
+            | Self::UndoneUntiering => 2,
             Self::LostMarker | Self::LostFirstSegments | Self::LostProducerState => 15,
             Self::ShortenedAfterKill | Self::SameSkippedIds => 20,
             Self::DivergedTable => 30,

@@ -101,8 +101,10 @@ impl World {
                 }
                 self.lose_power(node);
                 if self.rng.chance(NEW_DISK_PERCENT)
+                    && !self.is_other_disk_out(node)
                     && corruption::empty(&self.nodes[node].disk, Path::new(DATA_DIR)).is_ok()
                 {
+                    self.nodes[node].has_new_disk = true;
                     self.trace.record(format_args!("{} its disk is replaced with an empty one", self.now_ms));
                     return true;
                 }
@@ -357,7 +359,7 @@ impl World {
                 )
             });
             if is_registered && is_in_sync {
-                (node.has_lost, node.lost_file) = (false, None);
+                (node.has_lost, node.has_new_disk, node.lost_file) = (false, false, None);
             }
         }
     }

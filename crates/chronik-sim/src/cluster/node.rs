@@ -118,6 +118,8 @@ pub(super) struct Node {
     rejected_before: u64,
     /// Whether the disk may have lost data that the node has not recovered yet.
     pub(super) has_lost: bool,
+    /// Whether a whole disk is part of that loss.
+    pub(super) has_new_disk: bool,
     /// The file that the disk has lost last in a power loss, even if it was synced.
     pub(super) lost_file: Option<PathBuf>,
     /// Whether a sync has failed, which only a restart repairs.
@@ -171,6 +173,7 @@ impl Node {
             full_until_ms: 0,
             rejected_before: 0,
             has_lost: false,
+            has_new_disk: false,
             lost_file: None,
             sync_failed: false,
             failed_syncs_before: 0,

@@ -401,6 +401,8 @@ pub(super) struct Checkers {
     survivors: survivors::Survivors,
     lost: lost_records::LostRecords,
     watermarks: BTreeMap<(u64, PartitionKey, LeaderEpoch), (i64, i64)>,
+    /// The start offsets of heads that were still tiered while their topics were not.
+    untiered_starts: BTreeMap<PartitionKey, i64>,
     leaders: BTreeMap<(TopicId, PartitionIndex, LeaderEpoch), NodeId>,
     partitions: BTreeMap<(TopicId, PartitionIndex, i32), Arc<PartitionImage>>,
     created: BTreeMap<TopicId, String>,

@@ -27,6 +27,7 @@ impl Checkers {
                 let text = format!("node {}: a sync failed, but its log directory is still online", node.id);
                 self.report(Rule::FailedSync, text);
             }
+            self.observe_untiering(&process.logs);
             // A process that has just started has an old image, and does not act as leader on it.
             let image = process.handle.image();
             if !process.startup.is_serving() || image.applied_index() < newest {

@@ -3,7 +3,7 @@
 use chronik_metadata::{MetadataImage, MetadataLog as _, Standing};
 use chronik_types::{NodeId, PartitionIndex};
 
-use super::Failure;
+use super::{DELAY_MS, Failure};
 use crate::cluster::checkers::Rule;
 use crate::cluster::effects::position;
 use crate::cluster::probe::{Probe, TOPIC};
@@ -50,13 +50,25 @@ impl World {
             // A dead path costs either of its ends.
             let has_spare = min_insync <= spared_count(&then.isr).min(then.isr.len().saturating_sub(1))
                 && voters.len() < 2 * spared_count(&voters);
+            // Without a quorum, a replica that has just missed an election never learns of it.
+            let has_missed_election = |replica: &NodeId| {
+                let image = world.nodes[position(*replica)].process.as_ref().map(|it| it.handle.image());
+                image.and_then(|it| state(&it)).is_some_and(|own| own.leader_epoch < now.leader_epoch)
+            };
+            if failure == Failure::NoQuorum && now.replicas.iter().any(has_missed_election) {
+                return false;
+            }
             is_unchanged && then.isr.len() == then.replicas.len() && (is_everywhere || has_spare)
         };
         let is_slow = matches!(failure, Failure::SlowProcess | Failure::SlowNetwork);
         let end_ms = self.now_ms + if is_slow { SLOW_MS_MAX } else { FAILURE_MS };
         self.begin_failure(failure, node, end_ms - self.now_ms);
         self.run_until(self.now_ms + ONSET_MS);
-        if let Err(index) = self.wait_for_writes(end_ms, is_writable) {
+        // With a lag limit below two round trips, the ISRs change faster than a handover can be committed.
+        let has_stable_isrs = failure != Failure::SlowNetwork || 4 * DELAY_MS <= self.plan.replica_lag_ms;
+        if let Err(index) = self.wait_for_writes(end_ms, is_writable)
+            && has_stable_isrs
+        {
             let text =
                 format!("{TOPIC}-{index} took no steady writes during {failure:?} at node {}", node + 1);
             self.checkers.report(Rule::Leadership, text);
@@ -107,17 +119,19 @@ impl World {
         }
     }
 
+    /// Describes a node that is unstable or degraded.
+    pub(in crate::cluster) fn impaired_node(&self) -> Option<String> {
+        let image = self.newest_image()?;
+        let broker = image.brokers().find(|broker| broker.impairment.is_some())?;
+        Some(format!("after the faults ended, node {} still has {:?}", broker.id, broker.impairment))
+    }
+
     /// LEAD-4. Returns whether the history should continue.
     pub(in crate::cluster) fn wait_for_standings(&mut self) -> bool {
-        let impaired = |world: &Self| {
-            let image = world.newest_image()?;
-            let broker = image.brokers().find(|broker| broker.impairment.is_some())?;
-            Some(format!("after the faults ended, node {} still has {:?}", broker.id, broker.impairment))
-        };
         // A path is judged by its last ten probes.
         let within_ms =
             STANDING_PERIODS_MAX * self.plan.standing_period_ms + 20 * self.plan.probe_interval_ms;
-        if let Some(text) = self.run_while(within_ms, impaired) {
+        if let Some(text) = self.run_while(within_ms, Self::impaired_node) {
             self.checkers.report(Rule::Leadership, text);
         }
         self.checkers.is_ok()
