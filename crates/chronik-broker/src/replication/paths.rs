@@ -22,7 +22,8 @@ use crate::peer::{CLIENT_ID, PeerChannel, endpoint_of};
 const SAMPLES_MAX: usize = 10;
 /// Fewer brokers cannot tell which of them is to blame.
 const BROKERS_MIN: usize = 3;
-/// How far that timer moves within the interval each time, in thousandths. The golden ratio matches no period of pauses.
+/// How far the timer that measures lateness moves within each interval, in thousandths. The golden ratio matches no
+/// period of pauses.
 const PHASE_STEP: u64 = 618;
 const PROBE_VERSION: i16 = 4;
 

@@ -26,7 +26,7 @@ use super::{Shared, checks, join, observer, requests};
 use crate::config::node_security_remedy;
 use crate::os::open_files::{CONNECTIONS_PER_PEER_MAX, HANDSHAKES_MAX};
 
-/// The handshake timeout, in milliseconds.
+/// How long a caller's first byte, or sending a probe's status, may take, in milliseconds.
 const HELLO_MS_MAX: u64 = 2_000;
 /// The maximum size of a message other than a snapshot: one maximum-size entry plus overhead.
 const FRAME_BYTES_MAX: usize = 2 * PROPOSAL_BYTES_MAX;
