@@ -45,8 +45,8 @@ impl Partition {
 
     /// The offsets from the first such record to that end.
     pub(crate) fn awaited_offsets(&self) -> Option<Range<Offset>> {
-        let end = self.awaited_gaps_end()?;
-        Some(self.first_unavailable(&self.log.gaps())?..end)
+        let gaps = self.log.is_awaiting_repair().then(|| self.log.gaps())?;
+        Some(self.first_unavailable(&gaps)?..gaps.last()?.end)
     }
 
     /// On a leader that is alone in the ISR, returns the largest log end offset of its followers once all have fetched.
@@ -78,8 +78,7 @@ impl Partition {
     }
 
     fn is_copied_by_link(&self, image: &MetadataImage) -> bool {
-        let mirror = image.topic_by_id(self.topic_id).and_then(|topic| image.read_only_mirror(topic));
-        mirror.is_some_and(|mirror| mirror.state().is_copying())
+        self.read_only_mirror(image).is_some_and(|mirror| mirror.state().is_copying())
     }
 
     /// On the leader, the awaited offsets, once it is known that no follower has them all.

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use chronik_coordinator::Producer;
 use chronik_link::epochs;
 use chronik_log::{AppendError, AppendOrigin, EpochEndOffset, LogError, TransactionNumber};
-use chronik_metadata::{MetadataImage, MirrorState};
+use chronik_metadata::{MetadataImage, MirrorImage, MirrorState};
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, patch_append};
 use chronik_types::{LeaderEpoch, Now, Offset};
 use parking_lot::Mutex;
@@ -37,6 +37,11 @@ impl Partition {
     /// On the leader, whether only a link may append.
     pub(crate) fn is_mirror(&self) -> bool {
         self.was_elected_as_mirror() && self.check_role().is_ok()
+    }
+
+    /// The mirror of this partition's topic, unless it is promoted.
+    pub(super) fn read_only_mirror<'a>(&self, image: &'a MetadataImage) -> Option<&'a Arc<MirrorImage>> {
+        image.read_only_mirror(image.topic_by_id(self.topic_id)?)
     }
 
     pub(super) fn was_elected_as_mirror(&self) -> bool {
@@ -80,8 +85,7 @@ impl Partition {
         let planned = self.mirror.reset.lock().take();
         // A promotion may have begun that epoch instead.
         let image = self.services.metadata.image();
-        let is_mirror =
-            || image.topic_by_id(self.topic_id).is_some_and(|it| image.read_only_mirror(it).is_some());
+        let is_mirror = || self.read_only_mirror(&image).is_some();
         match planned.filter(|(planned_for, _)| *planned_for == epoch && is_mirror()) {
             None => return Ok(()),
             Some((_, MirrorReset::TruncateTo(offset))) => self.log.truncate_to(now, offset).map(drop)?,
@@ -100,7 +104,6 @@ impl Partition {
         epoch: LeaderEpoch,
     ) -> Result<(), LogError> {
         let topic = image.topic_by_id(self.topic_id);
-        let is_mirror = topic.is_some_and(|topic| image.read_only_mirror(topic).is_some());
         if let Some(first_epoch) = topic.and_then(|topic| image.mirror(topic)?.promoted_epoch(self.index)) {
             let copied = self.log.end_offset_for_epoch(LeaderEpoch(first_epoch.get() - 1));
             let copied_end = copied.map_or(Offset::ZERO, |end| end.end_offset);
@@ -122,7 +125,7 @@ impl Partition {
                 self.log.forget_producers_below(copied_end);
             }
         }
-        self.mirror.is_mirror.store(is_mirror, Ordering::Release);
+        self.mirror.is_mirror.store(self.read_only_mirror(image).is_some(), Ordering::Release);
         Ok(())
     }
 

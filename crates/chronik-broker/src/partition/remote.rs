@@ -124,8 +124,7 @@ impl Partition {
     /// A mirror gets those from its source.
     pub(crate) fn unfinished_transactions(&self, head: &RemoteHead) -> Vec<ProducerSummary> {
         let image = self.services.metadata.image();
-        let is_mirror =
-            image.topic_by_id(self.topic_id).is_some_and(|it| image.read_only_mirror(it).is_some());
+        let is_mirror = self.read_only_mirror(&image).is_some();
         let Some(contents) = head.contents.as_ref().filter(|_| !is_mirror) else { return Vec::new() };
         let mut open = self.log.open_transactions();
         open.retain(|open| {

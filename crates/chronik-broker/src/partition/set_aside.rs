@@ -26,8 +26,7 @@ impl Partition {
     ) -> Range<Offset> {
         let image = self.services.metadata.image();
         // A link truncates a mirror's committed records on purpose.
-        let is_mirror =
-            image.topic_by_id(self.topic_id).is_some_and(|it| image.read_only_mirror(it).is_some());
+        let is_mirror = self.read_only_mirror(&image).is_some();
         let recovery_epoch = self.state_in(&image).and_then(|state| state.recovery_epoch);
         // Any record of an earlier epoch may have been committed.
         let earlier = recovery_epoch

@@ -40,6 +40,8 @@ const FENCING_PERIODS: u64 = 20;
 const PERIODS_MAX: u64 = 30;
 /// A node is degraded once it has been blamed for this fraction of a period. Reports do not arrive together.
 const BLAME_PERIOD_DIVISOR: u64 = 15;
+/// A node is not blamed for this fraction of a period after the others were slow too. Medians do not recover together.
+const SHARED_DELAY_PERIOD_DIVISOR: u64 = 5;
 /// How many times slower than the others' paths those of a node must be for it to become degraded, and to stay so.
 const BLAME_FACTOR: u32 = 5;
 const RETAIN_FACTOR: u32 = 2;
@@ -76,6 +78,8 @@ struct Observed {
     /// On the controller, since when it has been blamed, or has had good paths although it is degraded.
     blamed_since: Option<MonotonicMs>,
     good_since: Option<MonotonicMs>,
+    /// On the controller, when its paths were last slow, but not much slower than the slow paths of the others.
+    shared_delay_at: Option<MonotonicMs>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -217,8 +221,8 @@ impl Observed {
         let evidence = paths.evidence(broker.id);
         let is_measured = evidence.is_some();
         let evidence = evidence.filter(|it| settings.latency_ms < it.wait_ms);
-        let ratio =
-            evidence.as_ref().and_then(|it| Some(it.wait_ms / paths.median_without(broker.id)?.max(1)));
+        let others_ms = evidence.as_ref().and_then(|_| paths.median_without(broker.id));
+        let ratio = evidence.as_ref().zip(others_ms).map(|(it, others_ms)| it.wait_ms / others_ms.max(1));
         if let Some(current) = degradation_of(broker) {
             // A dead node must not keep others from being degraded (LEAD-3).
             let is_good = broker.fenced
@@ -230,8 +234,12 @@ impl Observed {
             let kept = Impairment { wait_ms: unreachable_ms.unwrap_or(current.wait_ms), ..current.clone() };
             return self.good_since.is_none_or(|since| now.since_ms(since) < wait_ms).then_some(kept);
         }
-        let blame = evidence
-            .filter(|it| 2 <= it.waiting.len() && Some(BLAME_FACTOR) <= ratio && self.settling.is_none());
+        if Some(settings.latency_ms) < others_ms && ratio < Some(BLAME_FACTOR) {
+            self.shared_delay_at = Some(now);
+        }
+        let is_recent = |at| now.since_ms(at) < settings.period_ms / SHARED_DELAY_PERIOD_DIVISOR;
+        let is_excused = self.settling.is_some() || self.shared_delay_at.is_some_and(is_recent);
+        let blame = evidence.filter(|it| 2 <= it.waiting.len() && Some(BLAME_FACTOR) <= ratio && !is_excused);
         (self.blamed_since, self.good_since) =
             (blame.as_ref().map(|_| self.blamed_since.unwrap_or(now)), None);
         let blame = blame.filter(|_| {

@@ -97,6 +97,14 @@ fn nobody_is_blamed_for_even_load_distance_one_path_or_a_brief_delay() {
 }
 
 #[test]
+fn node_whose_medians_recover_last_is_blamed_only_if_it_stays_slow() {
+    let mut controller = Controller::new(3);
+    assert_eq!(controller.pass(30, slow(&[1, 2, 3])), NOBODY);
+    assert_eq!(controller.pass(6, slow(&[2])), NOBODY);
+    assert_eq!(controller.pass(3, slow(&[2])), [2]);
+}
+
+#[test]
 fn lead_3_second_slow_node_in_another_rack_is_not_degraded() {
     let mut controller = Controller::new(7);
     assert_eq!(controller.pass(4, slow(&[7])), [7]);
