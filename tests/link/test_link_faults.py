@@ -12,6 +12,7 @@ from link_load import GroupReader
 from link_site import (
     MAGIC_AT,
     Site,
+    Transaction,
     await_same_records,
     await_same_replicas,
     await_value,
@@ -21,6 +22,7 @@ from link_site import (
 )
 from link_source import Source
 from link_tool import POLL_PAUSE_S, REFUSED, SHORT_WAIT, UNHEALTHY, WAIT, Link, expect_match
+from workload import read_all
 
 import wire
 from checks import expect
@@ -164,14 +166,20 @@ def test_all_replicas_equal_the_source_after_an_unclean_election_and_resume_trun
 
 
 @pytest.mark.parametrize("lost_at", [0, 1], ids=["first", "middle"])
-@pytest.mark.parametrize("replica_count", [1, 3])
+@pytest.mark.parametrize(("replica_count", "policy"), [(1, "delete"), (3, "delete"), (3, "compact")])
 def test_segment_that_all_replicas_have_lost_is_copied_again(
-    new_link: NewLink, new_site: NewSite, source: Source, replica_count: int, lost_at: int
+    new_link: NewLink, new_site: NewSite, source: Source, replica_count: int, policy: str, lost_at: int
 ) -> None:
     destination = new_site({"default.replication.factor": str(replica_count)})
-    source.create_topic("orders", configs={"segment.bytes": str(1 << 20)})
+    source.create_topic("orders", configs={"segment.bytes": str(1 << 20), "cleanup.policy": policy})
+    # Each segment has the marker of one transaction, and the record of the next. Those records have no keys.
+    transaction = None
     for index in range(4):
         source.append("orders", keyed_batch([(str(index), bytes(600_000))]))
+        if transaction:
+            transaction.end(commits=index == 3)
+        if policy == "delete" and index < 3:
+            transaction = Transaction(source, "orders", name=f"payments-{index}")
     link = new_link(source, destination)
     link.mirror()
     source.proxy.cut()
@@ -189,6 +197,8 @@ def test_segment_that_all_replicas_have_lost_is_copied_again(
     source.proxy.restore()
     link.promote()
     await_same_records(source, destination, "orders")
+    originals, copies = (read_all(site.bootstrap, "orders", 1) for site in (source, destination))
+    expect("the offsets of committed records", sorted(copies), sorted(originals))
     destination.start_stopped_nodes()
 
 
