@@ -15,7 +15,6 @@ pytestmark = [
     pytest.mark.full,
     pytest.mark.heavy,
     pytest.mark.chronik_only,
-    pytest.mark.failure_detection,
 ]
 
 
