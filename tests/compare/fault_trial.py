@@ -117,6 +117,9 @@ def measure(case: str, nodes: list[AnyNode], network: Network, scale: float) -> 
             network.isolate(victim.node_id)
             seconds = seconds_until_writes(producer)
             network.heal()
+            # Until it follows its successor, Kafka's node serves its old log as if that were complete.
+            witness = nodes[controller - 1]
+            eventually("the node is in sync", lambda: len(witness.metadata([TOPIC]).topics[TOPIC][0].isr) == 3)
         else:
             with victim.connect() as connection:
                 rack = racks[(quorum_leader(connection) - 1) // rack_size]
