@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::collector::Collector;
 use crate::query::Query;
 use crate::response::ConsoleResponse;
+use crate::route::AccessList;
 use crate::search::Search;
 
 /// The maximum number of rows in a response. `skip` selects later ones.
@@ -17,8 +18,8 @@ const ROWS_MAX: usize = 100;
 /// The timeout for fetching a list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the list `acls`, `users` or `quotas`.
-pub(crate) fn handle(collector: &Arc<Collector>, list: &str, query: &Query) -> ConsoleResponse {
+/// Returns one page of a list.
+pub(crate) fn handle(collector: &Arc<Collector>, list: AccessList, query: &Query) -> ConsoleResponse {
     let search = match Search::of(query, ROWS_MAX) {
         Ok(search) => search,
         Err(reason) => return ConsoleResponse::error(400, &reason),
@@ -36,22 +37,22 @@ pub(crate) fn handle(collector: &Arc<Collector>, list: &str, query: &Query) -> C
     }
 }
 
-fn fetch(client: &Client, list: &str, search: &Search) -> Result<Value, AdminError> {
+fn fetch(client: &Client, list: AccessList, search: &Search) -> Result<Value, AdminError> {
     let deadline = Deadline::after(LIST_TIMEOUT);
     Ok(match list {
-        "acls" => {
+        AccessList::Acls => {
             let text = |AclBinding(acl): &AclBinding| {
                 let (entry, pattern) = (&acl.entry, &acl.pattern);
                 let names = [entry.permission.name(), entry.operation.name(), pattern.resource_type.name()];
                 let names = names.join(" ");
                 format!("{} {} {names} {} {}", entry.principal, entry.host, pattern.name, pattern.pattern_type.name())
             };
-            let mut data = search.page(list, list_acls(client, deadline)?, text, |acls| acls);
+            let mut data = search.page("acls", list_acls(client, deadline)?, text, |acls| acls);
             data["has_authorizer"] = json!(true);
             data
         }
-        "users" => search.page(list, list_users(client, deadline)?, |user| user.user.clone(), |users| users),
-        _ => search.page(list, list_quotas(client, deadline)?, |quota| quota.entity.to_string(), |quotas| {
+        AccessList::Users => search.page("users", list_users(client, deadline)?, |user| user.user.clone(), |users| users),
+        AccessList::Quotas => search.page("quotas", list_quotas(client, deadline)?, |quota| quota.entity.to_string(), |quotas| {
             let shown = quotas.into_iter().map(|quota| {
                 let texts = quota.values.iter().map(|(key, value)| (key.clone(), json!(format_quota(key, *value))));
                 json!({ "entity": quota.entity, "values": quota.values, "texts": Value::Object(texts.collect()) })

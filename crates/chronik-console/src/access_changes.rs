@@ -15,6 +15,7 @@ use chronik_security::{
 use serde::Deserialize;
 
 use crate::changes::{parse_body, with_warnings};
+use crate::route::AccessChange;
 
 /// ACLs that differ only in their operation.
 #[derive(Deserialize)]
@@ -52,21 +53,21 @@ struct QuotaChange {
     values: BTreeMap<String, Option<String>>,
 }
 
-/// Applies a change and describes the result. Returns `None` for an unknown path.
+/// Applies a change and describes the result.
 pub(crate) fn apply(
     client: &Client,
-    segments: &[&str],
+    change: AccessChange,
     body: &[u8],
     deadline: Deadline,
-) -> Result<Option<String>, AdminError> {
-    Ok(Some(match segments {
-        ["acls"] => {
+) -> Result<String, AdminError> {
+    Ok(match change {
+        AccessChange::CreateAcls => {
             let acls = parse_body::<Acls>(body)?.checked().map_err(AdminError::Invalid)?;
             let warnings = review_new_acls(client, &acls, deadline)?;
             create_acls(client, &acls, deadline)?;
             with_warnings(&format!("Created {}.", describe(&acls)), &warnings)
         }
-        ["acls", "delete"] => {
+        AccessChange::DeleteAcls => {
             let mut acls = parse_body::<Acls>(body)?.bindings().map_err(AdminError::Invalid)?;
             let existing = list_acls(client, deadline)?;
             acls.retain(|acl| existing.contains(acl));
@@ -78,9 +79,9 @@ pub(crate) fn apply(
             delete_acls(client, &acls, deadline)?;
             format!("Deleted {}.", describe(&acls))
         }
-        ["users"] => write_password(client, body, true, deadline)?,
-        ["users", "password"] => write_password(client, body, false, deadline)?,
-        ["users", "delete"] => {
+        AccessChange::CreateUser => write_password(client, body, true, deadline)?,
+        AccessChange::SetPassword => write_password(client, body, false, deadline)?,
+        AccessChange::DeleteUser => {
             let UserDeletion { user, name } = parse_body(body)?;
             if name != user {
                 let message = format!("nothing was deleted: the confirmation did not match '{user}'");
@@ -91,9 +92,8 @@ pub(crate) fn apply(
             }
             format!("Deleted user {user}. Any ACLs and quotas for that name remain.")
         }
-        ["quotas"] => change_quotas(client, &parse_body(body)?, deadline)?,
-        _ => return Ok(None),
-    }))
+        AccessChange::SetQuotas => change_quotas(client, &parse_body(body)?, deadline)?,
+    })
 }
 
 impl Acls {

@@ -19,6 +19,7 @@ use crate::access_changes;
 use crate::collector::Collector;
 use crate::groups::{Deletion, Reset};
 use crate::response::ConsoleResponse;
+use crate::route::Change;
 
 /// The timeout for a change.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -61,54 +62,59 @@ struct Trim {
     before: String,
 }
 
-/// Applies a change and responds with a description of the result.
-pub(crate) fn handle(collector: &Arc<Collector>, segments: &[&str], body: &[u8]) -> ConsoleResponse {
+/// Applies a change to the topic or group `object`, and responds with a description of the result.
+pub(crate) fn handle(
+    collector: &Arc<Collector>,
+    change: Change,
+    object: &str,
+    body: &[u8],
+) -> ConsoleResponse {
     let client = match collector.client() {
         Ok(client) => client,
         Err(reason) => return ConsoleResponse::error(503, &reason),
     };
-    let change = Change { client, now: collector.host().now(), deadline: Deadline::after(CHANGE_TIMEOUT) };
-    match change.apply(segments, body) {
-        Ok(Some(done)) => ConsoleResponse::json(&json!({ "done": done })),
-        Ok(None) => ConsoleResponse::error(404, "Unknown operation."),
+    let context = Context { client, now: collector.host().now(), deadline: Deadline::after(CHANGE_TIMEOUT) };
+    match context.apply(change, object, body) {
+        Ok(done) => ConsoleResponse::json(&json!({ "done": done })),
         Err(error) => ConsoleResponse::failure(&error, 409),
     }
 }
 
-struct Change {
+struct Context {
     client: Client,
     now: TimestampMs,
     deadline: Deadline,
 }
 
-impl Change {
-    fn apply(&self, segments: &[&str], body: &[u8]) -> Result<Option<String>, AdminError> {
+impl Context {
+    fn apply(&self, change: Change, object: &str, body: &[u8]) -> Result<String, AdminError> {
         let (client, deadline) = (&self.client, self.deadline);
-        Ok(Some(match segments {
-            ["topics"] => self.create(&parse_body(body)?)?,
-            ["topics", topic, "configs"] => {
+        let (topic, group) = (object, object);
+        Ok(match change {
+            Change::CreateTopic => self.create(&parse_body(body)?)?,
+            Change::SetConfig => {
                 let Setting { name, value } = parse_body(body)?;
                 let done = match &value {
                     Some(value) => format!("Set {name} of {topic} to {value}."),
                     None => format!("Reset {name} of {topic} to the cluster default."),
                 };
-                let resource = Resource::Topic((*topic).to_owned());
+                let resource = Resource::Topic(topic.to_owned());
                 let changes = [(name, value)];
                 let review = review_configs(client, &resource, &changes, deadline)?;
                 alter_configs(client, &resource, &changes, false, deadline)?;
                 with_warnings(&done, &review.warnings)
             }
-            ["topics", topic, "partitions"] => {
+            Change::AddPartitions => {
                 let Count { count } = parse_body(body)?;
                 add_partitions(client, topic, count, false, deadline)?;
                 format!("{topic} now has {count} partitions.")
             }
-            ["topics", topic, "replicas"] => {
+            Change::SetReplicas => {
                 let Count { count } = parse_body(body)?;
                 let layout = Layout::fetch_all(client, deadline)?;
                 let targets = plan_replication_factor(&layout, topic, usize::try_from(count).unwrap_or(0))?;
                 if targets.is_empty() {
-                    return Ok(Some(format!("{topic} already has the replication factor {count}.")));
+                    return Ok(format!("{topic} already has the replication factor {count}."));
                 }
                 let targets = targets.into_iter().map(|(id, nodes)| (id, Some(nodes)));
                 reassign(client, &targets.collect(), deadline)?;
@@ -116,29 +122,27 @@ impl Change {
                     "Changing the replication factor of {topic} to {count}; the Nodes page shows the progress."
                 )
             }
-            ["topics", topic, "trim"] => self.trim(topic, &parse_body(body)?)?,
-            ["topics", topic, "delete"] => {
+            Change::Trim => self.trim(topic, &parse_body(body)?)?,
+            Change::DeleteTopic => {
                 confirm(topic, &parse_body::<Confirmed>(body)?.name)?;
-                delete_topics(client, &[(*topic).to_owned()], deadline)?;
+                delete_topics(client, &[topic.to_owned()], deadline)?;
                 format!("Deleted topic {topic}.")
             }
-            ["groups", group, "reset"] => {
-                parse_body::<Reset>(body)?.apply(client, group, self.now, deadline)?
-            }
-            ["groups", group, "delete"] => parse_body::<Deletion>(body)?.apply(client, group, deadline)?,
-            ["moves", "cancel"] => {
+            Change::ResetGroup => parse_body::<Reset>(body)?.apply(client, group, self.now, deadline)?,
+            Change::DeleteGroup => parse_body::<Deletion>(body)?.apply(client, group, deadline)?,
+            Change::CancelMoves => {
                 let cancellations = reassignments(client, deadline)?.into_iter();
                 let cancellations: BTreeMap<_, _> = cancellations
                     .map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), None))
                     .collect();
                 if cancellations.is_empty() {
-                    return Ok(Some("No reassignment is in progress; nothing was changed.".to_owned()));
+                    return Ok("No reassignment is in progress; nothing was changed.".to_owned());
                 }
                 reassign(client, &cancellations, deadline)?;
                 format!("Cancelled {}.", counted(cancellations.len(), "reassignment"))
             }
-            _ => return access_changes::apply(client, segments, body, deadline),
-        }))
+            Change::Access(change) => access_changes::apply(client, change, body, deadline)?,
+        })
     }
 
     fn create(&self, wanted: &NewTopic) -> Result<String, AdminError> {

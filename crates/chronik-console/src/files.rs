@@ -53,7 +53,7 @@ pub(crate) fn handle(path: &str) -> ConsoleResponse {
     };
     match FILES.iter().find(|file| file.name == name) {
         Some(file) => ConsoleResponse::of(200, file.content_type, content(file)),
-        None => ConsoleResponse::error(404, "Page not found."),
+        None => ConsoleResponse::not_found(),
     }
 }
 

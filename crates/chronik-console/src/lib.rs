@@ -30,6 +30,7 @@ mod replay;
 mod reports;
 mod resend;
 mod response;
+mod route;
 mod sampler;
 mod schedule;
 mod schemas;
@@ -49,11 +50,13 @@ use chronik_types::TimestampMs;
 
 pub use guard::{Origin, OriginGuard};
 pub use response::ConsoleResponse;
+pub use route::{Effect, RouteMatch};
 
 use collector::{Collector, Update, Watcher};
 use query::Query;
 use readers::ReadLimiter;
 use reports::Reports;
+use route::Route;
 use schedule::Interest;
 
 /// A server-sent event comment. Browsers ignore it, but writing it detects a closed page.
@@ -183,7 +186,8 @@ impl Console {
 
     /// Returns whether a request is for this node's own events, clients or uploads, as sent by other nodes and the CLI.
     pub fn is_report(request: Request<'_>) -> bool {
-        matches!(request.path.strip_prefix(Self::API), Some("events" | "clients" | "remote-storage"))
+        let route = RouteMatch::find("GET", request.path).map(|found| found.route);
+        matches!(route, Some(Route::Events | Route::Clients | Route::RemoteStorage))
             && Query::parse(request.query).get("own").is_some()
     }
 
@@ -201,55 +205,56 @@ impl Console {
 
     /// Handles a read request. It may block for a few seconds while it waits for nodes.
     pub fn handle(&self, request: Request<'_>) -> ConsoleResponse {
-        let Some(path) = request.path.strip_prefix(Self::API) else { return files::handle(request.path) };
-        let query = Query::parse(request.query);
-        let segments: Vec<String> = path.split('/').map(query::decode).collect();
-        let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-        let unavailable = |reason: String| ConsoleResponse::error(503, &reason);
-        match segments.as_slice() {
-            ["topics", topic, "records", rest @ ..] => match self.access {
-                Access::Read | Access::Write => match self.readers.acquire() {
-                    Some(_reading) => records::handle(&self.collector, topic, rest, &query),
-                    None => {
-                        ConsoleResponse::error(503, "Too many concurrent record requests; try again shortly.")
-                    }
-                },
-                Access::Metadata => ConsoleResponse::error(
-                    403,
-                    "This console does not show records, because CHRONIK_CONSOLE is 'metadata'.",
-                ),
-            },
-            ["clients"] => self.reports().clients(&query).unwrap_or_else(unavailable),
-            ["remote-storage"] => self.reports().remote_storage(&query),
-            ["events"] => self.reports().events(&query).unwrap_or_else(unavailable),
-            ["topics", topic, "configs"] => {
-                pages::configs(&self.collector, Resource::Topic((*topic).to_owned()))
-            }
-            ["nodes", id, "configs"] => match id.parse() {
-                Ok(id) => pages::configs(&self.collector, Resource::Node(id)),
-                Err(_) => ConsoleResponse::error(404, &format!("Node {id} does not exist.")),
-            },
-            ["schemas", rest @ ..] => match self.readers.acquire() {
-                Some(_reading) => schemas::handle(&self.collector, rest, &query),
-                None => ConsoleResponse::error(503, "Too many concurrent requests; try again shortly."),
-            },
-            ["groups", group, "reset"] => match self.readers.acquire() {
-                Some(_reading) => groups::reset_plan(&self.collector, group, &query),
-                None => ConsoleResponse::error(503, "Too many concurrent requests; try again shortly."),
-            },
-            ["tables"] | ["tables", _] => match self.readers.acquire() {
-                Some(_reading) => {
-                    tables::handle(&self.collector, segments.get(1).copied(), self.user.is_some(), &query)
-                }
-                None => ConsoleResponse::error(503, "Too many concurrent requests; try again shortly."),
-            },
-            ["links"] => links::handle(&self.collector),
-            [list @ ("acls" | "users" | "quotas")] => access::handle(&self.collector, list, &query),
-            segments => match self.collector.view(Interest::of(segments)) {
-                Ok(view) => pages::handle(&view, segments, &query),
-                Err(reason) => unavailable(reason),
-            },
+        if !request.path.starts_with(Self::API) {
+            return files::handle(request.path);
         }
+        match RouteMatch::find("GET", request.path) {
+            Some(found) => self.dispatch(&found, &Query::parse(request.query), &[]),
+            None => ConsoleResponse::not_found(),
+        }
+    }
+
+    fn dispatch(&self, found: &RouteMatch, query: &Query, body: &[u8]) -> ConsoleResponse {
+        if found.effect() == Effect::ReadRecords && self.access == Access::Metadata {
+            let reason = "This console does not show records, because CHRONIK_CONSOLE is 'metadata'.";
+            return ConsoleResponse::error(403, reason);
+        }
+        let permit = found.route.needs_permit().then(|| self.readers.acquire());
+        if matches!(permit, Some(None)) {
+            return ConsoleResponse::error(503, "Too many concurrent requests; try again shortly.");
+        }
+        let (collector, name) = (&self.collector, found.parameter(0));
+        let unavailable = |reason: String| ConsoleResponse::error(503, &reason);
+        let answered = match found.route {
+            Route::Records => records::page(collector, name, query),
+            Route::Record => records::show(collector, found, query),
+            Route::Download(part) => records::download_part(collector, found, query, part),
+            Route::Decoded(part) => records::download_decoded(collector, found, query, part),
+            Route::Page(page) => collector
+                .view(Interest::of(page, name))
+                .map(|view| pages::handle(&view, page, name, query))
+                .map_err(unavailable),
+            Route::TopicConfigs => Ok(pages::configs(collector, Resource::Topic(name.to_owned()))),
+            Route::NodeConfigs => match name.parse() {
+                Ok(id) => Ok(pages::configs(collector, Resource::Node(id))),
+                Err(_) => Err(ConsoleResponse::error(404, &format!("Node {name} does not exist."))),
+            },
+            Route::ResetPlan => Ok(groups::reset_plan(collector, name, query)),
+            Route::Schemas(page) => Ok(schemas::handle(collector, page, query)),
+            Route::Tables => {
+                Ok(tables::handle(collector, found.object().map(|_| name), self.user.is_some(), query))
+            }
+            Route::Links => Ok(links::handle(collector)),
+            Route::List(list) => Ok(access::handle(collector, list, query)),
+            Route::Clients => self.reports().clients(query).map_err(unavailable),
+            Route::Events => self.reports().events(query).map_err(unavailable),
+            Route::RemoteStorage => Ok(self.reports().remote_storage(query)),
+            Route::Write(write) => Ok(write::handle(collector, write, name, body)),
+            Route::CheckSchema => Ok(schemas::register::handle(collector, false, body)),
+            Route::RegisterSchema => Ok(schemas::register::handle(collector, true, body)),
+            Route::Change(change) => Ok(changes::handle(collector, change, name, body)),
+        };
+        answered.unwrap_or_else(|refusal| refusal)
     }
 
     /// Returns whether write access is enabled.
@@ -259,18 +264,11 @@ impl Console {
 
     /// Applies a change. The caller must have authorized the request.
     pub fn change(&self, path: &str, body: &[u8]) -> ConsoleResponse {
-        let path = path.strip_prefix(Self::API).unwrap_or_default();
-        let segments: Vec<String> = path.split('/').map(query::decode).collect();
-        let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-        let response = match segments.as_slice() {
-            ["topics", topic, "records", rest @ ..] => {
-                write::handle(&self.collector, &self.readers, topic, rest, body)
-            }
-            ["schemas"] => schemas::register::handle(&self.collector, true, body),
-            ["schemas", "check"] => return schemas::register::handle(&self.collector, false, body),
-            segments => changes::handle(&self.collector, segments, body),
+        let Some(found) = RouteMatch::find("POST", path) else {
+            return ConsoleResponse::error(404, "Unknown operation.");
         };
-        if response.status == 200 {
+        let response = self.dispatch(&found, &Query::default(), body);
+        if response.status == 200 && matches!(found.effect(), Effect::WriteRecords | Effect::Change) {
             self.collector.notify_changed();
         }
         response
@@ -280,15 +278,17 @@ impl Console {
     /// data's path after [`Console::API`], including the query.
     pub fn watch(&self, data_path: &str, sink: Sink) {
         let (path, query) = data_path.split_once('?').unwrap_or((data_path, ""));
-        let segments: Vec<String> = path.split('/').map(query::decode).collect();
-        let query = Query::parse(query);
-        let interest = Interest::of(&segments.iter().map(String::as_str).collect::<Vec<_>>());
+        let (found, query) = (RouteMatch::find("GET", &format!("{}{path}", Self::API)), Query::parse(query));
+        let name = found.as_ref().map(|found| found.parameter(0).to_owned()).unwrap_or_default();
+        let page =
+            found.and_then(|found| if let Route::Page(page) = found.route { Some(page) } else { None });
+        let interest = page.map_or(Interest::Nodes, |page| Interest::of(page, &name));
         let on_update = move |update: Update<'_>| {
             let Some(view) = update else { return sink(Bytes::from_static(KEEP_ALIVE)) };
-            let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-            let response = match view {
-                Ok(view) => pages::handle(view, &segments, &query),
-                Err(reason) => ConsoleResponse::error(503, reason),
+            let response = match (view, page) {
+                (Ok(view), Some(page)) => pages::handle(view, page, &name, &query),
+                (Ok(_), None) => ConsoleResponse::not_found(),
+                (Err(reason), _) => ConsoleResponse::error(503, reason),
             };
             sink(response.as_event())
         };

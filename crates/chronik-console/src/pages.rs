@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::collector::Collector;
 use crate::query::Query;
 use crate::response::ConsoleResponse;
+use crate::route::Page;
 use crate::view::ClusterView;
 
 /// The maximum number of rows in a list. Users find other rows by filtering on the name.
@@ -23,21 +24,19 @@ const LISTED_READERS_MAX: usize = 6;
 /// The timeout for describing configs.
 const CONFIGS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Returns the data of a page.
-pub(crate) fn handle(view: &ClusterView, segments: &[&str], query: &Query) -> ConsoleResponse {
-    let data = match segments {
-        ["overview"] => Some(overview(view)),
-        ["topics"] => Some(topics(view, query)),
-        ["topics", name] => topic(view, name),
-        ["groups"] => Some(groups(view, query)),
-        ["groups", id] => group(view, id),
-        ["nodes"] => Some(nodes(view)),
-        // A heartbeat for pages that fetch their data with separate requests.
-        ["pulse"] => Some(json!({})),
-        _ => None,
+/// Returns the data of a page. `name` is its topic or group.
+pub(crate) fn handle(view: &ClusterView, page: Page, name: &str, query: &Query) -> ConsoleResponse {
+    let data = match page {
+        Page::Overview => Ok(overview(view)),
+        Page::Topics => Ok(topics(view, query)),
+        Page::Topic => topic(view, name).ok_or("Topic"),
+        Page::Groups => Ok(groups(view, query)),
+        Page::Group => group(view, name).ok_or("Group"),
+        Page::Nodes => Ok(nodes(view)),
+        Page::Pulse => Ok(json!({})),
     };
-    match (data, segments) {
-        (Some(mut data), _) => {
+    match data {
+        Ok(mut data) => {
             if let Some(data) = data.as_object_mut() {
                 data.insert("at".to_owned(), json!(iso_time(view.at)));
                 data.insert("node".to_owned(), json!(view.node));
@@ -45,9 +44,7 @@ pub(crate) fn handle(view: &ClusterView, segments: &[&str], query: &Query) -> Co
             }
             ConsoleResponse::json(&data)
         }
-        (None, ["topics", name]) => ConsoleResponse::error(404, &format!("Topic {name} does not exist.")),
-        (None, ["groups", id]) => ConsoleResponse::error(404, &format!("Group {id} does not exist.")),
-        (None, _) => ConsoleResponse::error(404, "Page not found."),
+        Err(kind) => ConsoleResponse::error(404, &format!("{kind} {name} does not exist.")),
     }
 }
 

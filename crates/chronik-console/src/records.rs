@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use chronik_admin::schemas::{Decoded, Part};
 use chronik_admin::{
     AdminError, Filter, HeldBack, Isolation, Layout, OffsetSpec, Range, Reader, Record, offsets_at,
@@ -20,6 +21,7 @@ use crate::decoding::TopicDecoder;
 use crate::display::{DETAIL_BYTES_MAX, DisplayRecord};
 use crate::query::Query;
 use crate::response::ConsoleResponse;
+use crate::route::RouteMatch;
 use crate::schedule::Interest;
 
 /// The timeout for looking up a topic's start and end offsets.
@@ -35,24 +37,11 @@ const LIMIT_MAX: usize = 500;
 const PARAMETERS: [&str; 9] =
     ["after", "cursor", "filter", "from", "isolation", "key", "limit", "partition", "save"];
 
-/// Handles `records`, `records/PARTITION/OFFSET`, and the `value` and `key` downloads below the latter, which
-/// `value/decoded` and `key/decoded` return as JSON.
-pub(crate) fn handle(
-    collector: &Arc<Collector>,
-    topic: &str,
-    rest: &[&str],
-    query: &Query,
-) -> ConsoleResponse {
-    let isolation = match query.get("isolation").map(str::parse::<Isolation>).transpose() {
-        Ok(isolation) => isolation.unwrap_or_default(),
-        Err(reason) => return bad_request(format!("Cannot read {topic}: {reason}.")),
-    };
-    let result = match rest {
-        [] => page(collector, topic, query, isolation),
-        [partition, offset, part @ ..] => single_record(collector, topic, partition, offset, part, isolation),
-        _ => return ConsoleResponse::error(404, "Page not found."),
-    };
-    result.unwrap_or_else(|rejection| rejection)
+fn isolation(topic: &str, query: &Query) -> Result<Isolation, ConsoleResponse> {
+    let isolation = query.get("isolation").map(str::parse::<Isolation>).transpose();
+    Ok(isolation
+        .map_err(|reason| bad_request(format!("Cannot read {topic}: {reason}.")))?
+        .unwrap_or_default())
 }
 
 /// Builds the response to an invalid request.
@@ -77,12 +66,12 @@ fn failed(error: &AdminError) -> ConsoleResponse {
 
 /// Returns a page of records. `from` is `newest`, `start`, an offset, a time or `group:NAME`. `cursor` continues from a
 /// previous page, and `after` requests the records written since one.
-fn page(
+pub(crate) fn page(
     collector: &Arc<Collector>,
     topic: &str,
     query: &Query,
-    isolation: Isolation,
 ) -> Result<ConsoleResponse, ConsoleResponse> {
+    let isolation = isolation(topic, query)?;
     let filter = Filter::parse(query.get("filter").unwrap_or_default()).map_err(bad_request)?;
     let filter = query.get("key").into_iter().fold(filter, Filter::with_key);
     let partition: Option<i32> = query.number("partition").map_err(bad_request)?;
@@ -296,14 +285,14 @@ fn begin(
     Ok(ends.iter().map(or_end).collect())
 }
 
+/// Reads the record whose topic, partition and offset are in the path.
 fn single_record(
     collector: &Arc<Collector>,
-    topic: &str,
-    partition: &str,
-    offset: &str,
-    part: &[&str],
-    isolation: Isolation,
-) -> Result<ConsoleResponse, ConsoleResponse> {
+    found: &RouteMatch,
+    query: &Query,
+) -> Result<(Client, Record), ConsoleResponse> {
+    let [topic, partition, offset] = [0, 1, 2].map(|index| found.parameter(index));
+    let isolation = isolation(topic, query)?;
     let invalid_position = || bad_request(format!("Invalid partition and offset: {partition}/{offset}."));
     let position = partition.parse::<i32>().ok().zip(offset.parse::<i64>().ok());
     let (partition, offset) = position.ok_or_else(invalid_position)?;
@@ -316,36 +305,62 @@ fn single_record(
         );
         ConsoleResponse::error(404, &reason)
     };
-    let record = record.ok_or_else(not_found)?;
-    let (name, bytes) = match part {
-        [] => {
-            let shown = TopicDecoder::with(collector, &client, topic, |decoder| {
-                let decoded = decoder.decode(record);
-                decoder.display(&decoded, DETAIL_BYTES_MAX)
-            });
-            return Ok(ConsoleResponse::json(&shown));
-        }
-        ["value"] => ("value", record.value),
-        ["key"] => ("key", record.key),
-        [name @ ("key" | "value"), "decoded"] => {
-            let (part, file) =
-                if *name == "key" { (Part::Key, "key.json") } else { (Part::Value, "value.json") };
-            let undecoded =
-                |cause: &str| ConsoleResponse::error(409, &format!("Cannot decode the {name}: {cause}."));
-            match TopicDecoder::with(collector, &client, topic, |decoder| decoder.decode_part(&record, part))
-            {
-                Decoded::Json { text, .. } => (file, Some(text.into())),
-                Decoded::Failed { reason, .. } => return Err(undecoded(&reason)),
-                Decoded::Plain(cause) => return Err(undecoded(&cause.to_string())),
-                Decoded::Absent => return Err(undecoded("it is null, or there is no schema registry")),
-            }
-        }
-        _ => return Err(ConsoleResponse::error(404, "Page not found.")),
-    };
-    let mut file = ConsoleResponse::of(200, "application/octet-stream", bytes.unwrap_or_default());
+    Ok((client, record.ok_or_else(not_found)?))
+}
+
+/// Returns one record in display form.
+pub(crate) fn show(
+    collector: &Arc<Collector>,
+    found: &RouteMatch,
+    query: &Query,
+) -> Result<ConsoleResponse, ConsoleResponse> {
+    let (client, record) = single_record(collector, found, query)?;
+    let shown = TopicDecoder::with(collector, &client, found.parameter(0), |decoder| {
+        let decoded = decoder.decode(record);
+        decoder.display(&decoded, DETAIL_BYTES_MAX)
+    });
+    Ok(ConsoleResponse::json(&shown))
+}
+
+/// Returns the bytes of a key or value.
+pub(crate) fn download_part(
+    collector: &Arc<Collector>,
+    found: &RouteMatch,
+    query: &Query,
+    part: Part,
+) -> Result<ConsoleResponse, ConsoleResponse> {
+    let (_, record) = single_record(collector, found, query)?;
+    let bytes = if part == Part::Key { &record.key } else { &record.value };
+    Ok(record_file(&record, part.name(), bytes.clone().unwrap_or_default()))
+}
+
+/// Returns a key or value as JSON.
+pub(crate) fn download_decoded(
+    collector: &Arc<Collector>,
+    found: &RouteMatch,
+    query: &Query,
+    part: Part,
+) -> Result<ConsoleResponse, ConsoleResponse> {
+    let ((client, record), name) = (single_record(collector, found, query)?, part.name());
+    let undecoded = |cause: &str| ConsoleResponse::error(409, &format!("Cannot decode the {name}: {cause}."));
+    match TopicDecoder::with(collector, &client, &record.topic, |decoder| decoder.decode_part(&record, part))
+    {
+        Decoded::Json { text, .. } => Ok(record_file(&record, &format!("{name}.json"), text.into())),
+        Decoded::Failed { reason, .. } => Err(undecoded(&reason)),
+        Decoded::Plain(cause) => Err(undecoded(&cause.to_string())),
+        Decoded::Absent => Err(undecoded("it is null, or there is no schema registry")),
+    }
+}
+
+fn record_file(
+    Record { topic, partition, offset, .. }: &Record,
+    extension: &str,
+    bytes: Bytes,
+) -> ConsoleResponse {
+    let mut file = ConsoleResponse::of(200, "application/octet-stream", bytes);
     // The topic exists, so its name contains only characters that are safe in a header.
-    file.file_name = Some(format!("{topic}-{partition}-{offset}.{name}"));
-    Ok(file)
+    file.file_name = Some(format!("{topic}-{partition}-{offset}.{extension}"));
+    file
 }
 
 pub(crate) fn read_one(

@@ -35,6 +35,10 @@ impl ConsoleResponse {
         Self::of(status, "application/json", json!({ "error": reason }).to_string())
     }
 
+    pub(crate) fn not_found() -> Self {
+        Self::error(404, "Page not found.")
+    }
+
     /// Builds the response to a failed operation. `rejected` is the status if the cluster rejected it for another
     /// reason than a missing permission on the cluster.
     pub(crate) fn failure(error: &AdminError, rejected: u16) -> Self {

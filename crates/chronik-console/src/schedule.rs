@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use chronik_admin::{Group, Snapshot, UpdateScope};
 
+use crate::route::Page;
+
 /// The interval between rounds. Every round at least checks which nodes respond.
 pub(crate) const ROUND: Duration = Duration::from_secs(2);
 /// The full refresh interval per partition or committed offset: 120 s for 10,000 of each.
@@ -29,13 +31,13 @@ pub(crate) enum Interest {
 }
 
 impl Interest {
-    /// Returns the interest of the page with this path.
-    pub(crate) fn of(segments: &[&str]) -> Self {
-        match segments {
-            ["overview" | "topics" | "groups"] => Self::Lists,
-            ["topics", name] => Self::Topic((*name).to_owned()),
-            ["groups", id] => Self::Group((*id).to_owned()),
-            _ => Self::Nodes,
+    /// Returns the interest of a page. `name` is its topic or group.
+    pub(crate) fn of(page: Page, name: &str) -> Self {
+        match page {
+            Page::Overview | Page::Topics | Page::Groups => Self::Lists,
+            Page::Topic => Self::Topic(name.to_owned()),
+            Page::Group => Self::Group(name.to_owned()),
+            Page::Nodes | Page::Pulse => Self::Nodes,
         }
     }
 }

@@ -12,11 +12,11 @@ use serde_json::json;
 use crate::changes::parse_body;
 use crate::collector::Collector;
 use crate::decoding::TopicDecoder;
-use crate::readers::ReadLimiter;
 use crate::records::read_one;
 use crate::replay;
 use crate::resend::{self, Kept};
 use crate::response::ConsoleResponse;
+use crate::route::Write;
 
 /// The timeout for one request.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -46,31 +46,19 @@ struct Original {
 }
 
 /// Handles a change below `topics/TOPIC/records`.
-pub(crate) fn handle(
-    collector: &Arc<Collector>,
-    readers: &ReadLimiter,
-    topic: &str,
-    rest: &[&str],
-    body: &[u8],
-) -> ConsoleResponse {
+pub(crate) fn handle(collector: &Arc<Collector>, route: Write, topic: &str, body: &[u8]) -> ConsoleResponse {
     let client = match collector.client() {
         Ok(client) => client,
         Err(reason) => return ConsoleResponse::error(503, &reason),
     };
     let write_draft = |draft| write(collector, &client, topic, draft);
-    let result = match rest {
-        [] => parse_body(body).and_then(|record| write_draft(Draft { record, ..Draft::default() })),
-        ["encoded"] => parse_body(body).and_then(write_draft),
-        ["replay"] | ["replay", "plan"] => match readers.acquire() {
-            Some(_reading) => replay::handle(collector, &client, topic, body, rest.ends_with(&["plan"])),
-            None => {
-                return ConsoleResponse::error(
-                    503,
-                    "Too many concurrent record requests; try again shortly.",
-                );
-            }
-        },
-        _ => return ConsoleResponse::error(404, "Unknown operation."),
+    let result = match route {
+        Write::Record => {
+            parse_body(body).and_then(|record| write_draft(Draft { record, ..Draft::default() }))
+        }
+        Write::Encoded => parse_body(body).and_then(write_draft),
+        Write::Replay => replay::handle(collector, &client, topic, body, false),
+        Write::ReplayPlan => replay::handle(collector, &client, topic, body, true),
     };
     result.unwrap_or_else(|error| ConsoleResponse::failure(&error, 409))
 }

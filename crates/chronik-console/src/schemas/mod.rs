@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use crate::collector::Collector;
 use crate::query::Query;
 use crate::response::ConsoleResponse;
+use crate::route::SchemaPage;
 use crate::schedule::Interest;
 
 /// The timeout for all requests of one page.
@@ -45,10 +46,10 @@ struct Catalog {
     deadline: Deadline,
 }
 
-/// Handles `schemas` and the paths below it. Subjects are parameters, because a browser drops a segment such as `..`.
-pub(crate) fn handle(collector: &Arc<Collector>, rest: &[&str], query: &Query) -> ConsoleResponse {
+/// Handles `schemas` and the paths below it.
+pub(crate) fn handle(collector: &Arc<Collector>, page: SchemaPage, query: &Query) -> ConsoleResponse {
     match Catalog::open(collector) {
-        Ok(catalog) => catalog.respond(rest, query),
+        Ok(catalog) => catalog.respond(page, query),
         Err(reason) => ConsoleResponse::error(503, &reason),
     }
 }
@@ -105,13 +106,12 @@ impl Catalog {
         Ok(Self { registry: collector.registry(&client), url, topics, is_restricted, deadline })
     }
 
-    fn respond(&self, rest: &[&str], query: &Query) -> ConsoleResponse {
-        let page = match rest {
-            [] => self.list(query),
-            ["subject"] => self.subject(query),
-            ["version"] => self.version(query),
-            ["id"] => self.by_id(query),
-            _ => Err(ConsoleResponse::error(404, "Page not found.")),
+    fn respond(&self, page: SchemaPage, query: &Query) -> ConsoleResponse {
+        let page = match page {
+            SchemaPage::List => self.list(query),
+            SchemaPage::Subject => self.subject(query),
+            SchemaPage::Version => self.version(query),
+            SchemaPage::Id => self.by_id(query),
         };
         match page {
             Ok(data) => ConsoleResponse::json(&merged(data, json!({ "has_registry": true }))),

@@ -1,5 +1,6 @@
 use super::*;
 use crate::fake_registry::FakeRegistry;
+use crate::route::{Route, RouteMatch};
 
 fn version(subject: &str, id: i32) -> Value {
     json!({ "subject": subject, "version": 1, "id": id, "schema": "\"long\"" })
@@ -35,7 +36,9 @@ fn get(fake: &Arc<FakeRegistry>, is_restricted: bool, target: &str) -> (u16, Val
         deadline: Deadline::after(PAGE_TIMEOUT),
     };
     let (path, query) = target.split_once('?').unwrap();
-    let response = catalog.respond(&path.split_terminator('/').collect::<Vec<_>>(), &Query::parse(query));
+    let found = RouteMatch::find("GET", format!("/api/v1/schemas/{path}").trim_end_matches('/')).unwrap();
+    let Route::Schemas(page) = found.route else { panic!("{path} is no schema page") };
+    let response = catalog.respond(page, &Query::parse(query));
     (response.status, serde_json::from_slice(&response.body).unwrap())
 }
 

@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use chronik_admin::RemoteReport;
-use chronik_console::{Console, ConsoleResponse};
+use chronik_console::{Console, ConsoleResponse, Effect, RouteMatch};
 use chronik_security::PlainLogin;
 use hyper::header::{CONTENT_TYPE, HeaderValue, ORIGIN, SET_COOKIE};
 use hyper::http::request::Parts;
@@ -113,7 +113,8 @@ impl Api {
         let (site, path) = (Arc::clone(&self.site), request.uri.path().to_owned());
         // The broker's events have the user's name and address only if the console acts as the user.
         let acts_as_user = user.is_some() && site.transports.console_keys.is_some();
-        let is_dry_run = path == "/api/v1/schemas/check" || path.ends_with("/records/replay/plan");
+        let is_dry_run = RouteMatch::find("POST", &path)
+            .is_some_and(|found| matches!(found.effect(), Effect::Describe | Effect::ReadRecords));
         let audit = move |status| {
             if !acts_as_user && !is_dry_run {
                 audit_route(&site, &request, caller, status);

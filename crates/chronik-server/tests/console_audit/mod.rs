@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use chronik_admin::{Resource, create_topics, describe_configs};
+use chronik_console::{Console, RouteMatch};
 use chronik_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use chronik_protocol::messages::{FindCoordinatorRequest, OffsetCommitRequest};
-use regex::Regex;
 use serde_json::Value;
 
 use super::{deadline, start_with};
@@ -44,23 +44,12 @@ const SAMPLES: [(&str, &str, &str); 21] = [
     ("schemas", SCHEMA, "POST /subjects/{subject}/versions"),
 ];
 
-/// The console routes by slice patterns, so only its source can list the routes.
 #[test]
 fn every_write_route_has_a_sample() {
-    let sources = [
-        include_str!("../../../chronik-console/src/lib.rs").split_once("pub fn change(").unwrap().1,
-        include_str!("../../../chronik-console/src/changes.rs"),
-        include_str!("../../../chronik-console/src/access_changes.rs"),
-        include_str!("../../../chronik-console/src/write.rs"),
-    ]
-    .concat();
-    let arms = Regex::new(r#"\[("[^\]\n]*)\] (?:=>|\|)"#).unwrap();
-    assert!(SAMPLES.len() <= arms.find_iter(&sources).count());
-    for arm in arms.captures_iter(&sources) {
-        let segments =
-            arm[1].split(", ").map(|it| if it.starts_with('"') { it.trim_matches('"') } else { "[^/]+" });
-        let route = Regex::new(&(segments.collect::<Vec<_>>().join("/") + "$")).unwrap();
-        assert!(SAMPLES.iter().any(|(path, ..)| route.is_match(path)), "add a sample for {route}");
+    let sampled = SAMPLES
+        .map(|(path, ..)| RouteMatch::find("POST", &format!("{}{path}", Console::API)).unwrap().template());
+    for (_, template) in RouteMatch::templates().filter(|(method, _)| *method == "POST") {
+        assert!(sampled.contains(&template), "add a sample for {template}");
     }
 }
 

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use chronik_broker::{Login, LoginOutcome};
+use chronik_console::{Console, RouteMatch};
 use chronik_security::Principal;
 use hyper::http::request::Parts;
 
@@ -32,13 +33,9 @@ pub(in crate::http) fn audit(
 pub(in crate::http) fn audit_route(site: &Site, request: &Parts, caller: Caller, status: u16) {
     let Some(node) = site.telemetry.as_ref().and_then(|telemetry| telemetry.node()) else { return };
     let path = request.uri.path();
-    let mut segments: Vec<&str> = path.split('/').collect();
-    match &mut segments[..] {
-        [_, _, _, "topics", name, ..] => *name = "{topic}",
-        [_, _, _, "groups", name, ..] => *name = "{group}",
-        _ => {}
-    }
-    let api = format!("{} {}", request.method, segments.join("/"));
+    let template = RouteMatch::find(request.method.as_str(), path)
+        .map_or_else(|| path.to_owned(), |found| format!("{}{}", Console::API, found.template()));
+    let api = format!("{} {template}", request.method);
     let user = request
         .extensions
         .get::<Session>()
