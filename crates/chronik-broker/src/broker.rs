@@ -13,7 +13,7 @@ use chronik_security::{Mechanism, Operation, Requester, Resource};
 use chronik_types::{MonotonicMs, Now, PartitionIndex, TopicId};
 
 use crate::admission::Admissions;
-use crate::authentication::{Authenticator, KerberosAcceptor, TokenCheck};
+use crate::authentication::{Authenticator, KerberosAcceptor, SessionSource, TokenCheck};
 use crate::authorization::{AccessControl, DenialCounts};
 use crate::clock::SharedClock;
 use crate::cluster::Cluster;
@@ -257,6 +257,11 @@ impl Broker {
     /// Sets the Kerberos service of a listener; `None` is the main listener.
     pub fn set_kerberos_acceptor(&self, listener: Option<Arc<str>>, acceptor: KerberosAcceptor) {
         self.authenticator.set_kerberos_acceptor(listener, acceptor);
+    }
+
+    /// Sets where the broker finds the sessions that an operator lists or revokes. Call it once.
+    pub fn set_session_source(&self, source: Arc<dyn SessionSource>) {
+        self.authenticator.set_session_source(source);
     }
 
     /// Returns the number of authentications, by mechanism and by whether they succeeded.

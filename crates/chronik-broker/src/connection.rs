@@ -49,7 +49,7 @@ pub trait Connections: Send + Sync {
     /// Closes a connection once all its requests have a response. Does not block, and ignores a closed connection.
     fn end(&self, connection: ConnectionId);
 
-    /// Wakes a connection whose mute has been shortened. Does not wait.
+    /// Wakes a connection whose mute has been shortened, or that is marked as closed. Does not wait.
     fn resume(&self, connection: ConnectionId);
 }
 
@@ -235,7 +235,7 @@ impl Connection {
         *self.principal.write() = Arc::clone(&session.principal);
         let authenticated_until = session.ends_at.map_or(NEVER_EXPIRES, |end| end.0);
         self.with_sasl_state(|sasl| {
-            *sasl = SaslState { step: Step::Handshake, session: Some(session), has_invalid_groups: false }
+            *sasl = SaslState { session: Some(session), ..SaslState::default() }
         });
         self.authenticated_until.store(authenticated_until, Ordering::Release);
     }
@@ -256,7 +256,8 @@ impl Connection {
         self.is_frame_released.swap(false, Ordering::Relaxed)
     }
 
-    /// Marks the connection as closed, so that no more requests are parked on it.
+    /// Marks the connection as closed, so that no more requests are parked on it. Once woken, its task closes the
+    /// socket.
     pub fn mark_closed(&self) {
         self.closed.store(true, Ordering::SeqCst);
     }

@@ -59,7 +59,7 @@ mod waiting;
 pub use api::{API_SPECS, ApiSpec, Operation, Quota, RequiredAcl, Resource, waits_for_earlier};
 pub use assembly::{Recovered, Recovery};
 pub use audit::{AuditLog, DETAIL_EVENT, Login, LoginOutcome, RecentLines};
-pub use authentication::{KerberosAcceptor, TokenCheck, TokenChecked};
+pub use authentication::{ConsoleSession, KerberosAcceptor, SessionSource, TokenCheck, TokenChecked};
 pub use authorization::DenialCounts;
 pub use broker::{Broker, Pools};
 pub use chronik_coordinator::GroupStats;

@@ -100,7 +100,7 @@ mod administration {
         AlterClientQuotasRequest, AlterClientQuotasResponse, AlterUserScramCredentialsRequest,
         AlterUserScramCredentialsResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest,
         DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
-        DescribeClientQuotasResponse, DescribeProducersRequest, DescribeProducersResponse,
+        DescribeClientQuotasResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, DescribeProducersRequest, DescribeProducersResponse,
         DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeUserScramCredentialsRequest,
         DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse,
         ListTransactionsRequest, ListTransactionsResponse, Message, UpdateFeaturesRequest,
@@ -116,10 +116,12 @@ mod administration {
         DeleteAclsRequest => DeleteAclsResponse, change = true;
         DescribeAclsRequest => DescribeAclsResponse;
         DescribeClientQuotasRequest => DescribeClientQuotasResponse;
+        DescribeDelegationTokenRequest => DescribeDelegationTokenResponse;
         DescribeProducersRequest => DescribeProducersResponse;
         DescribeTransactionsRequest => DescribeTransactionsResponse;
         DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse;
         ElectLeadersRequest => ElectLeadersResponse, change = true;
+        ExpireDelegationTokenRequest => ExpireDelegationTokenResponse, change = true;
         ListTransactionsRequest => ListTransactionsResponse;
         UpdateFeaturesRequest => UpdateFeaturesResponse, change = true;
         WriteTxnMarkersRequest => WriteTxnMarkersResponse, at most 1, change = true;
@@ -183,13 +185,14 @@ mod own {
         DescribeRemoteOperationResponse, DescribeStandingsRequest, DescribeStandingsResponse,
         DescribeTablesRequest, DescribeTablesResponse, DiscardSetAsideRequest, DiscardSetAsideResponse,
         ListMirrorsRequest, ListMirrorsResponse, ListSetAsideRequest, ListSetAsideResponse, Message,
-        ReadSetAsideRequest, ReadSetAsideResponse, UndeleteTopicRequest, UndeleteTopicResponse,
+        ReadSetAsideRequest, ReadSetAsideResponse, RevokeSessionsRequest, RevokeSessionsResponse, DescribeSessionsRequest, DescribeSessionsResponse, UndeleteTopicRequest, UndeleteTopicResponse,
     };
 
     use super::Ask;
 
     const ADMIN: &str = "chronik.admin.version";
     const LINK: &str = "chronik.link.version";
+    const SESSION: &str = "chronik.session.version";
     const SET_ASIDE: &str = "chronik.set.aside.version";
     const STANDING: &str = "chronik.standing.version";
     const TABLE: &str = "chronik.table.version";
@@ -211,6 +214,9 @@ mod own {
         ReadSetAsideRequest => ReadSetAsideResponse, long = true, feature = SET_ASIDE;
         AlterStandingRequest => AlterStandingResponse, change = true, feature = STANDING;
         DescribeStandingsRequest => DescribeStandingsResponse, feature = STANDING;
+        DescribeSessionsRequest => DescribeSessionsResponse, feature = SESSION;
+        // Repeating it does no harm.
+        RevokeSessionsRequest => RevokeSessionsResponse, feature = SESSION;
     }
 }
 

@@ -6,7 +6,7 @@ use chronik_admin::{
     AclBinding, AdminError, CLUSTER_RESOURCE, QuotaEntity, ScramUser, UserCredential, alter_quotas,
     check_new_acl, check_new_quota, counted, create_acls, delete_acls, delete_credential, format_quota,
     list_acls, list_users, parse_acl_host, parse_acl_operation, parse_principal, parse_quota,
-    parse_resource_type, quota_key, review_new_acls, set_password,
+    parse_resource_type, quota_key, review_new_acls, set_password, survivor_warnings,
 };
 use chronik_client::{Client, Deadline};
 use chronik_security::{
@@ -87,10 +87,12 @@ pub(crate) fn apply(
                 let message = format!("nothing was deleted: the confirmation did not match '{user}'");
                 return Err(AdminError::Invalid(message));
             }
-            for credential in find_user(client, &user, deadline)?.ok_or_else(|| no_user(&user))?.credentials {
+            let found = find_user(client, &user, deadline)?.ok_or_else(|| no_user(&user))?;
+            let warnings = survivor_warnings(client, &user, true, deadline);
+            for credential in found.credentials {
                 delete_credential(client, &user, credential.mechanism, deadline)?;
             }
-            format!("Deleted user {user}. Any ACLs and quotas for that name remain.")
+            with_warnings(&format!("Deleted user {user}. Any ACLs and quotas for that name remain."), &warnings)
         }
         AccessChange::SetQuotas => change_quotas(client, &parse_body(body)?, deadline)?,
     })
@@ -167,11 +169,13 @@ fn write_password(
             .map(|mechanism| UserCredential { mechanism, iterations: ITERATIONS_MIN })
             .into(),
     };
+    let warnings = if is_new { Vec::new() } else { survivor_warnings(client, user, false, deadline) };
     let password = Secret::from(password.as_str());
     for credential in credentials {
         set_password(client, user, credential, &password, deadline)?;
     }
-    Ok(if is_new { format!("Created user {user}.") } else { format!("Changed the password of {user}.") })
+    let done = if is_new { format!("Created user {user}.") } else { format!("Changed the password of {user}.") };
+    Ok(with_warnings(&done, &warnings))
 }
 
 fn find_user(client: &Client, name: &str, deadline: Deadline) -> Result<Option<ScramUser>, AdminError> {

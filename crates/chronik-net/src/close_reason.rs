@@ -88,6 +88,8 @@ pub(crate) enum CloseReason {
     HandlerPanicked(String),
     #[error("its producer's transaction timed out and was aborted, or moved to another coordinator")]
     Ended,
+    #[error("an operator has revoked its user's access")]
+    Revoked,
     #[error("this node is shutting down")]
     ShuttingDown,
 }

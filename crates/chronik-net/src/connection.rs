@@ -221,6 +221,7 @@ fn log_end(shared: &Shared, registration: &Registration, connection: &Connection
         | CloseReason::Idle(_)
         | CloseReason::Silent(_)
         | CloseReason::Ended
+        | CloseReason::Revoked
         | CloseReason::ShuttingDown => tracing::debug!("Closed connection {id} from {peer}: {reason}"),
         CloseReason::FrameTooLong { .. }
         | CloseReason::LoginTooLong { .. }
@@ -384,6 +385,7 @@ impl Task {
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         let mut turn = Turn::default();
         loop {
+            self.check_revoked()?;
             self.run_deferred()?;
             let collected = self.collect();
             if self.unauthenticated.is_some() {
@@ -411,6 +413,11 @@ impl Task {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Fails if the broker has closed the connection. It then neither runs another request nor sends another response.
+    fn check_revoked(&self) -> Result<(), CloseReason> {
+        if self.connection.is_closed() { Err(CloseReason::Revoked) } else { Ok(()) }
     }
 
     /// Runs the jobs that other threads have left to this task.
@@ -586,6 +593,7 @@ impl Task {
         PartialFrame { bytes, lease, length }: PartialFrame,
         began_at: Instant,
     ) -> Result<(), CloseReason> {
+        self.check_revoked()?;
         if let Some(unauthenticated) = &mut self.unauthenticated {
             unauthenticated.requests_left =
                 unauthenticated.requests_left.checked_sub(1).ok_or(CloseReason::UnauthenticatedRequests)?;

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 /// API keys below this are counted separately; Kafka's go up to 93. All unknown ones share one counter.
 pub const API_KEYS_MAX: usize = 128;
 /// The keys of Chronik's own APIs, which are also counted separately.
-pub const OWN_API_KEYS: std::ops::Range<i16> = 32_000..32_016;
+pub const OWN_API_KEYS: std::ops::Range<i16> = 32_000..32_019;
 
 /// The position of an API's counters.
 fn position_of(api_key: i16) -> usize {

@@ -153,6 +153,8 @@ api_keys! {
         DiscardSetAside = 32014;
         DescribeStandings = 32015;
         AlterStanding = 32016;
+        DescribeSessions = 32017;
+        RevokeSessions = 32018;
     }
 }
 

@@ -21,6 +21,7 @@ mod sasl;
 mod scram;
 mod scram_client;
 mod secret;
+pub mod session_terms;
 mod tokens;
 
 pub use acl::{Acl, Entry, Operation, Pattern, PatternType, Permission, ResourceType};

@@ -27,10 +27,11 @@ use chronik_remote::Store;
 use chronik_types::{DiskId, LogIndex, MonotonicMs, Now, Term};
 
 use crate::client_limits::ClientLimits;
-use crate::config::{Config, Directory, ExternalListeners};
+use crate::config::{Config, Directory, ExternalListeners, ListenerSettings};
 use crate::data_dir;
 use crate::directory_checks;
 use crate::health::{Health, Phase};
+use crate::http::NodeSessions;
 use crate::link_client::LinkConnector;
 use crate::listeners::Listeners;
 use crate::memory::MemoryLimits;
@@ -449,9 +450,13 @@ impl Environment {
         Some(Arc::new(PeerNetwork::start(cluster.sockets, channels, identity, raft, self.clock, on_failure)))
     }
 
-    /// Starts the threads for OAUTHBEARER and Kerberos.
+    /// Starts the threads for OAUTHBEARER and Kerberos, and shows the broker the sessions.
     fn start_authentication(&self, config: &Config, broker: &Broker) -> Result<(), Box<dyn Error>> {
-        for listener in config.all_listener_settings()? {
+        let listeners = config.all_listener_settings()?;
+        let accepts_certificates = listeners.iter().any(ListenerSettings::accepts_certificate_alone);
+        let sessions = NodeSessions::new(config, accepts_certificates, &self.telemetry.requests);
+        broker.set_session_source(Arc::new(sessions));
+        for listener in listeners {
             if let Some(kerberos) = listener.kerberos {
                 let directory = config.data_dir.join(METADATA_DIR);
                 let acceptor = start_kerberos(&listener.shown, kerberos, &directory, &self.on_panic)?;

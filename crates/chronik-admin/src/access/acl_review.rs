@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_client::{Client, Deadline};
-use chronik_security::{Acl, Groups, Principal};
+use chronik_security::{Acl, Groups, Permission, Principal};
 
 use super::acl_input::check_match;
 use super::group_acls::{group_acl_warning, names_group, why_no_groups};
@@ -11,6 +11,7 @@ use super::{AclBinding, list_acls};
 use crate::configs::{Config, Resource, Source, describe_configs};
 use crate::error::AdminError;
 use crate::probe::{cluster_operations, is_chronik};
+use crate::text::shell_quote;
 
 /// The principal with which the import of a Kafka volume keeps a resource closed. It matches no client on purpose.
 const PLACEHOLDER: &str = "Placeholder:no-client";
@@ -19,8 +20,36 @@ const PLACEHOLDER: &str = "Placeholder:no-client";
 const ADMIN_SETTINGS: [&str; 4] =
     ["admin.password", "admin.password.file", "cluster.secret", "cluster.secret.file"];
 
-/// Returns the warning about an ACL for each super user of one node. It is empty if the node does not tell the user.
-pub(crate) fn super_user_warnings(client: &Client, deadline: Deadline) -> BTreeMap<String, String> {
+/// The super users of one node, each with the warning about an ACL for it.
+pub(crate) struct SuperUsers(BTreeMap<String, String>);
+
+impl SuperUsers {
+    /// The result is empty if the node does not tell the user.
+    pub(crate) fn fetch(client: &Client, deadline: Deadline) -> Self {
+        Self(super_user_warnings(client, deadline))
+    }
+
+    /// Returns the warning if an ACL's principal ignores it, or may do so. Only the identity provider knows a group's
+    /// members.
+    pub(crate) fn warning(&self, acl: &Acl) -> Option<String> {
+        let principal = &*acl.entry.principal;
+        self.0.get(principal).cloned().or_else(|| {
+            let groups: Vec<&str> =
+                self.0.keys().map(String::as_str).filter(|it| it.starts_with(Groups::PREFIX)).collect();
+            let is_user = principal.strip_prefix("User:").is_some_and(|user| user != "*");
+            (is_user && acl.entry.permission == Permission::Deny && !groups.is_empty()).then(|| {
+                format!(
+                    "the DENY has no effect while {principal} is a super user through {} in super.users; to find such \
+                     sessions, run: chronik user sessions {}",
+                    groups.join(" or "),
+                    shell_quote(principal)
+                )
+            })
+        })
+    }
+}
+
+fn super_user_warnings(client: &Client, deadline: Deadline) -> BTreeMap<String, String> {
     // A denied request would be written to the audit log.
     let may_ask = cluster_operations(client, deadline).unwrap_or_default().may_describe_configs();
     let Some(node) = client.nodes().first().map(|node| node.id).filter(|_| may_ask) else {
@@ -100,10 +129,10 @@ pub fn review_new_acls(
     deadline: Deadline,
 ) -> Result<Vec<String>, AdminError> {
     let (is_chronik, mut warnings) = (is_chronik(client, deadline)?, BTreeSet::new());
-    let super_users = super_user_warnings(client, deadline);
+    let super_users = SuperUsers::fetch(client, deadline);
     warnings.extend(group_acl_warning(client, acls, deadline));
     for acl in acls {
-        warnings.extend(super_users.get(&*acl.0.entry.principal).cloned());
+        warnings.extend(super_users.warning(&acl.0));
         warnings.extend(review_acl(&acl.0, is_chronik).map_err(AdminError::Invalid)?);
     }
     Ok(warnings.into_iter().collect())
@@ -125,7 +154,7 @@ pub fn ineffective_acls(
 
 #[cfg(test)]
 mod tests {
-    use chronik_security::{Entry, Operation, Pattern, PatternType, Permission, ResourceType};
+    use chronik_security::{Entry, Operation, Pattern, PatternType, ResourceType};
 
     use super::*;
 

@@ -6,6 +6,7 @@ mod acls;
 mod group_acls;
 mod quota_input;
 mod quotas;
+mod sessions;
 mod users;
 
 use chronik_types::ErrorCode;
@@ -14,12 +15,13 @@ pub use acl_input::{
     check_new_acl, parse_acl_host, parse_acl_operation, parse_principal, parse_resource_type, same_acl_host,
 };
 pub use acl_review::{ineffective_acls, review_new_acls};
-pub(crate) use acl_review::{review_acl, super_user_warnings};
+pub(crate) use acl_review::{SuperUsers, review_acl};
 pub(crate) use acls::acl_probe;
 pub use acls::{AclBinding, CLUSTER_RESOURCE, create_acls, delete_acls, list_acls, validate_acl_change};
 pub(crate) use group_acls::{GROUPS_CLAIM, group_acl_warning};
 pub use quota_input::{check_new_quota, format_quota, parse_quota, quota_key};
 pub use quotas::{Quota, QuotaEntity, QuotaEntityType, alter_quotas, list_quotas};
+pub use sessions::{NodeScope, UserSession, UserSessions, revoke_sessions, survivor_warnings};
 pub use users::{
     ScramUser, UserCredential, delete_credential, list_users, parse_mechanism, set_password,
     validate_user_change,

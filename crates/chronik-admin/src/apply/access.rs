@@ -8,7 +8,7 @@ use chronik_security::{Permission, ResourceType};
 
 use super::{ApplyPlan, Declared, LineError, PlannedChange, Request};
 use crate::access::{
-    AclBinding, format_quota, group_acl_warning, list_acls, list_quotas, review_acl, super_user_warnings,
+    AclBinding, format_quota, group_acl_warning, list_acls, list_quotas, review_acl, SuperUsers,
 };
 use crate::error::AdminError;
 use crate::probe::is_chronik;
@@ -70,10 +70,10 @@ pub(super) fn plan_acls(
         plan.add(steps.collect(), Request::Acls);
     }
     let is_chronik = is_chronik(client, Deadline::after(timeout))?;
-    let super_users = super_user_warnings(client, Deadline::after(timeout));
+    let super_users = SuperUsers::fetch(client, Deadline::after(timeout));
     plan.warnings.extend(group_acl_warning(client, declared.acls.keys(), Deadline::after(timeout)));
     for (acl, line) in &declared.acls {
-        plan.warnings.extend(super_users.get(&*acl.0.entry.principal).cloned());
+        plan.warnings.extend(super_users.warning(&acl.0));
         match review_acl(&acl.0, is_chronik) {
             Ok(warnings) => plan.warnings.extend(warnings),
             // An ACL that is already stored must not block the file's other changes.

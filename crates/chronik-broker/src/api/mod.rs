@@ -78,6 +78,7 @@ mod repeats;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod schema_registry;
+mod sessions;
 mod set_aside;
 mod share_acknowledge;
 mod share_fetch;
@@ -222,6 +223,8 @@ pub(crate) const OWN_APIS: &[ApiEntry] = &[
     ApiEntry::of::<set_aside::DiscardSetAside>(),
     ApiEntry::of::<standings::DescribeStandings>(),
     ApiEntry::of::<standings::AlterStanding>(),
+    ApiEntry::of::<sessions::DescribeSessions>(),
+    ApiEntry::of::<sessions::RevokeSessions>(),
 ];
 
 /// The APIs and versions that this broker advertises, in key order.
@@ -243,8 +246,9 @@ fn entry(api_key: ApiKey) -> Option<&'static ApiEntry> {
 const PRE_AUTHENTICATION_APIS: [ApiKey; 3] =
     [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
-/// The APIs that the controller listener serves besides those: the admin APIs of Kafka's controllers.
-const CONTROLLER_APIS: [ApiKey; 27] = [
+/// The APIs that the controller listener serves besides those: the admin APIs of Kafka's controllers, and those that
+/// end the connections to it.
+const CONTROLLER_APIS: [ApiKey; 29] = [
     ApiKey::CreateTopics,
     ApiKey::DeleteTopics,
     ApiKey::DescribeAcls,
@@ -272,6 +276,8 @@ const CONTROLLER_APIS: [ApiKey; 27] = [
     ApiKey::AddRaftVoter,
     ApiKey::RemoveRaftVoter,
     ApiKey::UnregisterController,
+    ApiKey::DescribeSessions,
+    ApiKey::RevokeSessions,
 ];
 
 /// Whether a connection's listener serves an API.

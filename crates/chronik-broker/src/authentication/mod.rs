@@ -8,14 +8,15 @@ mod delegation_tokens;
 mod hash_queue;
 mod kerberos;
 mod passwords;
+mod sessions;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use chronik_executor::Pool;
 use chronik_metadata::{ACCESS_FORMAT, FINALIZE_ADVICE};
 use chronik_security::{
-    AuthenticationFailure, ClientFirst, Mechanism, PlainLogin, Principal, ScramMechanism, ScramServer,
+    AuthenticationFailure, ClientFirst, DelegationToken, Mechanism, PlainLogin, Principal, ScramMechanism, ScramServer,
     TokenError, base36_string,
 };
 use chronik_types::{MonotonicMs, Now, TimestampMs};
@@ -29,6 +30,8 @@ pub(crate) use delegation_tokens::DelegationTokens;
 pub use kerberos::KerberosAcceptor;
 use passwords::Found;
 pub(crate) use passwords::Passwords;
+pub(crate) use sessions::tokens_of;
+pub use sessions::{ConsoleSession, SessionSource};
 
 /// The challenge for a rejected token. The client replies with one byte, and then gets the failure.
 const TOKEN_REJECTED: &[u8] = br#"{"status":"invalid_token"}"#;
@@ -71,6 +74,7 @@ pub(crate) struct Authenticator {
     kerberos_acceptors: Mutex<BTreeMap<Option<Arc<str>>, KerberosAcceptor>>,
     pub(crate) delegation_tokens: DelegationTokens,
     counts: Mutex<BTreeMap<(Mechanism, bool), u64>>,
+    session_source: OnceLock<Arc<dyn SessionSource>>,
 }
 
 /// An authentication in progress.
@@ -78,11 +82,17 @@ struct Attempt {
     connection: Arc<Connection>,
     mechanism: Mechanism,
     now: Now,
-    /// Whether the client presents a delegation token.
-    is_token: bool,
+    /// The delegation token that the client has proved.
+    token: Option<Arc<DelegationToken>>,
 }
 
 impl Attempt {
+    /// Exposes the attempt to a revocation of these users. Call it before reading their credentials for the last time.
+    fn claim(&self, users: &[&str]) {
+        let users = users.iter().map(|user| (*user).to_owned()).collect();
+        self.connection.with_sasl_state(|sasl| sasl.claimed_users = users);
+    }
+
     /// Returns the failure for the client. Its message does not reveal the cause.
     fn failed(&self) -> AuthOutcome {
         let is_reauthentication = self.connection.with_sasl_state(|sasl| sasl.session.is_some());
@@ -104,6 +114,7 @@ impl Authenticator {
             kerberos_acceptors: Mutex::default(),
             delegation_tokens: DelegationTokens::new(cluster),
             counts: Mutex::default(),
+            session_source: OnceLock::new(),
         }
     }
 
@@ -137,7 +148,7 @@ impl Authenticator {
     ) {
         let step = connection.with_sasl_state(|sasl| std::mem::take(&mut sasl.step));
         let attempt =
-            |mechanism| Attempt { connection: Arc::clone(connection), mechanism, now, is_token: false };
+            |mechanism| Attempt { connection: Arc::clone(connection), mechanism, now, token: None };
         match step {
             Step::Handshake => done(AuthOutcome::Rejected("No SASL mechanism has been selected".to_owned())),
             Step::Refused(text) => done(AuthOutcome::Rejected(text)),
@@ -159,11 +170,12 @@ impl Authenticator {
                 self.evaluate_kerberos(attempt(Mechanism::Gssapi), Some(exchange), message, done);
             }
             Step::Proof { user, is_token: true, server } => {
-                let attempt = Attempt { is_token: true, ..attempt(Mechanism::Scram(server.mechanism())) };
+                let attempt = attempt(Mechanism::Scram(server.mechanism()));
                 let found = self.delegation_tokens.valid(&user, now.wall);
                 done(match found.and_then(|found| Ok((found, server.finish(message)?))) {
                     Ok((found, token)) => {
-                        self.start_session(&attempt, found.owner.clone(), Some(found.expires_at), token)
+                        let (owner, expires_at) = (found.owner.clone(), found.expires_at);
+                        self.start_session(&Attempt { token: Some(found), ..attempt }, owner, Some(expires_at), token)
                     }
                     Err(failure) => self.reject(&attempt, Some(&user), failure),
                 });
@@ -216,8 +228,14 @@ impl Authenticator {
     }
 
     fn begin_scram(&self, attempt: &Attempt, scram: ScramMechanism, first: ClientFirst) -> AuthOutcome {
+        if !first.is_token {
+            attempt.claim(&[first.user.as_str()]);
+        }
         let image = self.cluster.metadata.image();
         let found = if first.is_token {
+            if let Some(token) = image.delegation_token(&first.user) {
+                attempt.claim(&[token.owner.name(), token.requester.name()]);
+            }
             let decoy = self.passwords.decoy(&image, &first.user, scram);
             let credential = self.delegation_tokens.credential(&first.user, scram, &decoy.salt);
             Found { is_known: credential.is_some(), credential: credential.unwrap_or(decoy) }
@@ -242,6 +260,7 @@ impl Authenticator {
             Err(failure) => return done(self.reject(&attempt, None, failure)),
         };
         attempt.connection.with_sasl_state(|sasl| sasl.step = Step::Wait(attempt.mechanism));
+        attempt.claim(&[login.user.as_str()]);
         let authenticator = Arc::clone(self);
         let (user, connection) = (login.user.clone(), Arc::clone(&attempt.connection));
         if self.passwords.is_admin_login(&login) {
@@ -358,7 +377,7 @@ impl Authenticator {
             principal: Arc::new(principal),
             began_at,
             ends_at: lifetime_ms.map(|lifetime_ms| began_at.plus_ms(lifetime_ms)),
-            is_token: attempt.is_token,
+            token: attempt.token.clone(),
         });
         AuthOutcome::Success { token, lifetime_ms: lifetime_ms.unwrap_or_default() }
     }

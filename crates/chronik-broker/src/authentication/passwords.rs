@@ -111,6 +111,12 @@ impl Passwords {
         self.admin(&login.user).is_some_and(|admin| self.matches(admin, &login.password))
     }
 
+    /// Returns whether any listener has a configured password for a user.
+    pub(super) fn has_configured(&self, user: &str) -> bool {
+        let mut users = self.listeners.values().flat_map(|listener| listener.by_mechanism.values());
+        self.admin(user).is_some() || users.any(|users| users.contains_key(user))
+    }
+
     /// Returns the passwords that the connection's listener has for a user.
     fn configured(&self, connection: &Connection, mechanism: Mechanism, user: &str) -> &[Configured] {
         let listener = self.listeners.get(&connection.listener);

@@ -30,7 +30,7 @@ pub(crate) use topics::TopicPermissions;
 
 /// The APIs that are enforced even in audit-only mode. Otherwise an unauthenticated client could grant itself lasting
 /// access.
-const ALWAYS_ENFORCED: [ApiKey; 7] = [
+const ALWAYS_ENFORCED: [ApiKey; 8] = [
     ApiKey::AlterLink,
     ApiKey::CreateDelegationToken,
     ApiKey::DescribeDelegationToken,
@@ -38,6 +38,7 @@ const ALWAYS_ENFORCED: [ApiKey; 7] = [
     ApiKey::DeleteAcls,
     ApiKey::AlterUserScramCredentials,
     ApiKey::AlterClientQuotas,
+    ApiKey::RevokeSessions,
 ];
 /// The inter-node APIs. An authenticated cluster node may use these and no others.
 pub(crate) const NODE_APIS: [ApiKey; 19] = [

@@ -54,7 +54,7 @@ impl Cluster {
         }
     }
 
-    /// Wakes a throttled client connection after a quota change has shortened its throttle time.
+    /// Wakes a client connection after a quota change has shortened its throttle time, or after it was marked as closed.
     pub(crate) fn resume_connection(&self, connection: ConnectionId) {
         if let Some(connections) = self.connections.get() {
             connections.resume(connection);

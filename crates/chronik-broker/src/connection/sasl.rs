@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_security::{Mechanism, Principal, ScramServer};
+use chronik_security::{DelegationToken, Mechanism, Principal, ScramServer};
 use chronik_types::MonotonicMs;
 
 /// The minimum time between two authentications on one connection, in milliseconds, as in Kafka.
@@ -63,8 +63,8 @@ pub(crate) struct Session {
     pub(crate) began_at: MonotonicMs,
     /// When the session expires, if ever.
     pub(crate) ends_at: Option<MonotonicMs>,
-    /// Whether the client has authenticated with a delegation token.
-    pub(crate) is_token: bool,
+    /// The delegation token with which the client has authenticated.
+    pub(crate) token: Option<Arc<DelegationToken>>,
 }
 
 /// The SASL exchange and session of one connection.
@@ -74,6 +74,8 @@ pub(crate) struct SaslState {
     pub(crate) step: Step,
     /// The current session. It is kept during re-authentication.
     pub(crate) session: Option<Session>,
+    /// The user whose password is being checked, or the owner and the requester of such a delegation token.
+    pub(crate) claimed_users: Vec<String>,
     /// Whether the last token was valid except for its groups claim.
     pub(crate) has_invalid_groups: bool,
 }

@@ -342,6 +342,10 @@ pub(super) fn call_every_api(fixture: &Fixture) -> Vec<(ApiKey, ErrorCode)> {
     call!(DiscardSetAside, 0, request, r: m::DiscardSetAsideResponse => r.error_code);
     call!(DescribeStandings, 0, m::DescribeStandingsRequest::default(), r: m::DescribeStandingsResponse => r.error_code);
     call!(AlterStanding, 0, m::AlterStandingRequest::default(), r: m::AlterStandingResponse => r.error_code);
+    let request = m::DescribeSessionsRequest { user: "leaver".to_owned() };
+    call!(DescribeSessions, 0, request, r: m::DescribeSessionsResponse => r.error_code);
+    let request = m::RevokeSessionsRequest { user: "leaver".to_owned() };
+    call!(RevokeSessions, 0, request, r: m::RevokeSessionsResponse => r.error_code);
     errors.sort_by_key(|(api_key, _)| api_key.key());
     errors
 }
@@ -440,12 +444,13 @@ fn every_api_denies_a_client_without_acls() {
 }
 
 /// The APIs with which a client could make the temporary access of audit-only mode permanent.
-const ALWAYS_ENFORCED: [ApiKey; 5] = [
+const ALWAYS_ENFORCED: [ApiKey; 6] = [
     ApiKey::AlterLink,
     ApiKey::CreateAcls,
     ApiKey::DeleteAcls,
     ApiKey::AlterClientQuotas,
     ApiKey::AlterUserScramCredentials,
+    ApiKey::RevokeSessions,
 ];
 
 #[test]

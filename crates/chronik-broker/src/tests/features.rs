@@ -163,6 +163,7 @@ fn fixed_features_are_finalized_and_cannot_be_changed() {
             ("chronik.admin.version", 1),
             ("chronik.set.aside.version", 1),
             ("chronik.standing.version", 1),
+            ("chronik.session.version", 1),
             ("chronik.format.version", 1)
         ]
     );

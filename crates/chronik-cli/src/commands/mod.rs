@@ -70,6 +70,7 @@ pub(crate) mod transaction;
 mod transaction_producers;
 pub(crate) mod upgrade;
 pub(crate) mod user;
+mod user_sessions;
 
 use crate::arguments::{ClusterCommand, Command, SecurityCommand};
 use crate::error::{CliError, Exit};

@@ -2,22 +2,22 @@
 
 use chronik_admin::{
     AdminError, ScramUser, UserCredential, counted, delete_credential, list_acls, list_users,
-    parse_mechanism, set_password, shell_quote, validate_user_change,
+    parse_mechanism, set_password, shell_quote, survivor_warnings, validate_user_change,
 };
 use chronik_security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism};
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 
 use super::immediate::Immediate;
-use super::listing;
 use super::password::PasswordSource;
+use super::{listing, user_sessions};
 use crate::completion::users;
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
-use crate::output::Table;
+use crate::output::{Table, warn};
 use crate::session::Session;
 
-/// List, create and delete SCRAM users, and change their passwords.
+/// Manage SCRAM users, and list or end any user's sessions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     #[command(visible_alias = "ls", alias = "describe")]
@@ -28,6 +28,8 @@ pub(crate) enum Command {
     Password(PasswordArguments),
     #[command(visible_alias = "remove", alias = "rm")]
     Delete(DeleteArguments),
+    Sessions(user_sessions::SessionsArguments),
+    Revoke(user_sessions::RevokeArguments),
 }
 
 /// List SCRAM users with their mechanisms.
@@ -61,7 +63,8 @@ pub(crate) struct CreateArguments {
 #[derive(Debug, Args)]
 #[command(
     after_help = "On a terminal, the command prompts for the password. It changes all of the user's mechanisms \
-    unless you name one.\n\nExamples:\n  chronik user password alice\n  \
+    unless you name one. Open connections and delegation tokens remain; end them with \
+    'chronik user revoke --keep-password'.\n\nExamples:\n  chronik user password alice\n  \
     chronik user password billing --password-env NEW_PASSWORD"
 )]
 pub(crate) struct PasswordArguments {
@@ -92,7 +95,8 @@ struct Credentials {
 /// Delete SCRAM users.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A user's ACLs and quotas remain, and apply to any new user of that name.\n\nExamples:\n  \
+    after_help = "A user's ACLs and quotas remain, and apply to any new user of that name. Open connections and \
+    delegation tokens remain too; 'chronik user revoke' also ends those.\n\nExamples:\n  \
     chronik user delete alice --dry-run\n  chronik user delete alice --mechanism SCRAM-SHA-256 --yes"
 )]
 pub(crate) struct DeleteArguments {
@@ -119,6 +123,8 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Create(arguments) => create(session, &arguments),
         Command::Password(arguments) => change_password(session, &arguments.credentials),
         Command::Delete(arguments) => delete(session, &arguments),
+        Command::Sessions(arguments) => user_sessions::list(session, &arguments),
+        Command::Revoke(arguments) => user_sessions::revoke(session, &arguments),
     }
 }
 
@@ -152,7 +158,13 @@ fn change_password(session: &mut Session, credentials: &Credentials) -> Result<E
     for kept in existing.iter().filter(|it| !named.is_empty() && !named.contains(&it.mechanism)) {
         session.output.remark(&format!("the old password stays valid for {}", kept.mechanism.name()))?;
     }
+    warn_of_survivors(session, name, false)?;
     credentials.set(session, &existing)
+}
+
+fn warn_of_survivors(session: &mut Session, user: &str, is_deleted: bool) -> Result<(), CliError> {
+    warn(session.execute(|client, deadline| Ok(survivor_warnings(client, user, is_deleted, deadline)))?);
+    Ok(())
 }
 
 impl Credentials {
@@ -224,6 +236,9 @@ fn delete(session: &mut Session, arguments: &DeleteArguments) -> Result<Exit, Cl
     if found.is_empty() {
         session.output.remark("no users to delete")?;
         return Confirmation::nothing_to_do(session);
+    }
+    for user in &found {
+        warn_of_survivors(session, &user.user, arguments.mechanism.is_none())?;
     }
     let deletes = found.iter().map(|user| user.user.clone()).collect();
     let plan = Plan { table: table(&found), changes: found, deletes };

@@ -59,6 +59,7 @@ use crate::os::open_files::HTTP_CONNECTIONS_MAX;
 use crate::threads::{OnPanic, Worker};
 
 pub use key::Key;
+pub(crate) use login::NodeSessions;
 pub(crate) use registry::RegistryPort;
 pub use site::{Site, serve_console};
 pub use transport::console_keys;

@@ -337,6 +337,17 @@ pub(crate) const AUDITED: &[Audited] = table! { |request, response, changes|
     Update: AlterStandingRequest, AlterStandingResponse, unless request.validate_only => {
         changes.add("node", &request.node_id.to_string(), Some(response.error_code), json!({ "demoted": request.is_demoted }));
     };
+    Delete: RevokeSessionsRequest, RevokeSessionsResponse => {
+        let data = json!({
+            "connections": response.connection_count,
+            "console_sessions": response.console_session_count,
+            "delegation_tokens": response.token_ids.len(),
+        });
+        changes.add("user", &request.user, Some(response.error_code), data);
+        for id in &response.token_ids {
+            changes.add("delegation_token", id, Some(response.error_code), Value::Null);
+        }
+    };
     Delete: DiscardSetAsideRequest, DiscardSetAsideResponse, unless request.validate_only => {
         changes.add("topic", &request.topic, Some(response.error_code), json!({ "set_aside_file": request.path }));
     };

@@ -7,6 +7,7 @@ mod passwords;
 mod provider;
 pub(super) mod sasl;
 mod sessions;
+mod source;
 mod views;
 
 use std::net::IpAddr;
@@ -32,6 +33,7 @@ pub(super) use events::{audit, audit_route};
 pub(super) use passwords::{LoginError, Passwords, Verified};
 pub(super) use provider::{Attempt, Provider, SignOnError};
 use sessions::{AGE_MS_MAX, StoredSession, entry_name, password_user};
+pub(crate) use source::NodeSessions;
 use views::Views;
 
 /// The minimum time between two proposals that store the use of a session.

@@ -50,6 +50,15 @@ pub(super) fn password_user(name: &str) -> Principal {
     Principal::user(name).vouched_by_node()
 }
 
+/// Whether the principal's text in a stored session is that of this user.
+fn names_user(method: Method, text: &str, user: &str) -> bool {
+    match method {
+        Method::Password => text == user,
+        // An encoded name has its length, so it is the prefix of no other user.
+        Method::SingleSignOn => text.starts_with(&Principal::user(user).encode()),
+    }
+}
+
 impl StoredSession {
     pub(super) fn encode(&self) -> String {
         let Self { began_at, used_at, address, proof, principal, method } = self;
@@ -68,6 +77,12 @@ impl StoredSession {
             Method::SingleSignOn => Principal::decode(user).filter(|it| !it.is_built_in())?,
         };
         Some(Self { principal, ..session })
+    }
+
+    /// Like [`Self::decode`], for any entry of the shared state. Returns `None` unless it is a session of this user.
+    pub(super) fn of_user(name: &str, text: &str, user: &str, now: i64) -> Option<Self> {
+        let (head, encoded) = Self::decode_head(text, now).filter(|_| name.starts_with(NAME_PREFIX))?;
+        names_user(head.method, encoded, user).then(|| Self::decode(text, now))?
     }
 
     /// Returns the session without its principal, and the text of that, which may have thousands of groups.
@@ -110,14 +125,9 @@ impl StoredSession {
         age_ms_max: impl Fn(Method) -> u64,
     ) -> Changes {
         let others = entries.into_iter().filter(|(name, _)| name.starts_with(NAME_PREFIX));
-        // An encoded name has its length, so it is the prefix of no other user.
-        let own_prefix = self.principal.without_groups().encode();
         let summary = |text: &str| {
             let (other, user) = Self::decode_head(text, self.began_at)?;
-            let has_own_name = match other.method {
-                Method::Password => user == self.principal.name(),
-                Method::SingleSignOn => user.starts_with(&own_prefix),
-            };
+            let has_own_name = names_user(other.method, user, self.principal.name());
             (0 < other.remaining_ms(self.began_at, age_ms_max(other.method)))
                 .then_some((other.used_at, has_own_name && other.method == self.method))
         };
