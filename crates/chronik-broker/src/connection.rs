@@ -234,9 +234,7 @@ impl Connection {
     pub(crate) fn start_session(&self, session: Session) {
         *self.principal.write() = Arc::clone(&session.principal);
         let authenticated_until = session.ends_at.map_or(NEVER_EXPIRES, |end| end.0);
-        self.with_sasl_state(|sasl| {
-            *sasl = SaslState { session: Some(session), ..SaslState::default() }
-        });
+        self.with_sasl_state(|sasl| *sasl = SaslState { session: Some(session), ..SaslState::default() });
         self.authenticated_until.store(authenticated_until, Ordering::Release);
     }
 

@@ -100,11 +100,13 @@ mod administration {
         AlterClientQuotasRequest, AlterClientQuotasResponse, AlterUserScramCredentialsRequest,
         AlterUserScramCredentialsResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest,
         DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
-        DescribeClientQuotasResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, DescribeProducersRequest, DescribeProducersResponse,
-        DescribeTransactionsRequest, DescribeTransactionsResponse, DescribeUserScramCredentialsRequest,
+        DescribeClientQuotasResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
+        DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
+        DescribeTransactionsResponse, DescribeUserScramCredentialsRequest,
         DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse,
-        ListTransactionsRequest, ListTransactionsResponse, Message, UpdateFeaturesRequest,
-        UpdateFeaturesResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+        ExpireDelegationTokenRequest, ExpireDelegationTokenResponse, ListTransactionsRequest,
+        ListTransactionsResponse, Message, UpdateFeaturesRequest, UpdateFeaturesResponse,
+        WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     };
 
     use super::Ask;
@@ -182,10 +184,11 @@ mod own {
         AlterStandingResponse, AlterTableRequest, AlterTableResponse, DescribeBuildsRequest,
         DescribeBuildsResponse, DescribeDeletedTopicsRequest, DescribeDeletedTopicsResponse,
         DescribeLinksRequest, DescribeLinksResponse, DescribeRemoteOperationRequest,
-        DescribeRemoteOperationResponse, DescribeStandingsRequest, DescribeStandingsResponse,
-        DescribeTablesRequest, DescribeTablesResponse, DiscardSetAsideRequest, DiscardSetAsideResponse,
-        ListMirrorsRequest, ListMirrorsResponse, ListSetAsideRequest, ListSetAsideResponse, Message,
-        ReadSetAsideRequest, ReadSetAsideResponse, RevokeSessionsRequest, RevokeSessionsResponse, DescribeSessionsRequest, DescribeSessionsResponse, UndeleteTopicRequest, UndeleteTopicResponse,
+        DescribeRemoteOperationResponse, DescribeSessionsRequest, DescribeSessionsResponse,
+        DescribeStandingsRequest, DescribeStandingsResponse, DescribeTablesRequest, DescribeTablesResponse,
+        DiscardSetAsideRequest, DiscardSetAsideResponse, ListMirrorsRequest, ListMirrorsResponse,
+        ListSetAsideRequest, ListSetAsideResponse, Message, ReadSetAsideRequest, ReadSetAsideResponse,
+        RevokeSessionsRequest, RevokeSessionsResponse, UndeleteTopicRequest, UndeleteTopicResponse,
     };
 
     use super::Ask;

@@ -92,7 +92,10 @@ pub(crate) fn apply(
             for credential in found.credentials {
                 delete_credential(client, &user, credential.mechanism, deadline)?;
             }
-            with_warnings(&format!("Deleted user {user}. Any ACLs and quotas for that name remain."), &warnings)
+            with_warnings(
+                &format!("Deleted user {user}. Any ACLs and quotas for that name remain."),
+                &warnings,
+            )
         }
         AccessChange::SetQuotas => change_quotas(client, &parse_body(body)?, deadline)?,
     })
@@ -174,7 +177,8 @@ fn write_password(
     for credential in credentials {
         set_password(client, user, credential, &password, deadline)?;
     }
-    let done = if is_new { format!("Created user {user}.") } else { format!("Changed the password of {user}.") };
+    let done =
+        if is_new { format!("Created user {user}.") } else { format!("Changed the password of {user}.") };
     Ok(with_warnings(&done, &warnings))
 }
 

@@ -3,10 +3,10 @@
 #![expect(clippy::disallowed_methods, reason = "this module is the core's only access to real files")]
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt, MetadataExt, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -144,10 +144,15 @@ fn syncfs_reports_errors(release: &str) -> bool {
     }
 }
 
+/// The mode of new files, which have records or credentials. The umask decides only about the group's access.
+const FILE_MODE: u32 = 0o660;
+/// The mode of new directories.
+const DIRECTORY_MODE: u32 = 0o770;
+
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
-        options.read(true);
+        options.read(true).mode(FILE_MODE);
         match mode {
             OpenMode::Read => {}
             OpenMode::ReadWrite => {
@@ -168,7 +173,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path)
     }
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

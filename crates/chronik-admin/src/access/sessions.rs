@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::{Ask, Bootstrap, CONNECT_MAX, Client, ClientError, DEFAULT_PORT, Deadline, parse_addresses};
+use chronik_client::{
+    Ask, Bootstrap, CONNECT_MAX, Client, ClientError, DEFAULT_PORT, Deadline, parse_addresses,
+};
 use chronik_protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
 use chronik_protocol::messages::describe_sessions_response::DescribedSession;
 use chronik_protocol::messages::{
@@ -84,13 +86,15 @@ impl Nodes {
     fn find(client: &Client, scope: NodeScope, deadline: Deadline) -> Result<Self, AdminError> {
         let (layout, fenced) = (Layout::fetch(client, [""; 0], deadline)?, fenced(client, deadline));
         let mut missing: Vec<String> = fenced.keys().map(|node| format!("node {node} is offline")).collect();
-        let mut reachable: Vec<(Client, BTreeSet<i32>)> = vec![(client.clone(), layout.nodes.iter().map(|it| it.id).collect())];
+        let mut reachable: Vec<(Client, BTreeSet<i32>)> =
+            vec![(client.clone(), layout.nodes.iter().map(|it| it.id).collect())];
         if scope == NodeScope::Brokers {
             return Ok(Self { reachable, missing });
         }
         let quorum = quorum(client, deadline).unwrap_or_default();
         if quorum.leader.is_none() {
-            missing.push("the controllers are unknown, because the metadata quorum is unavailable".to_owned());
+            missing
+                .push("the controllers are unknown, because the metadata quorum is unavailable".to_owned());
         }
         let controllers = quorum.dedicated_controllers(&layout, &fenced);
         if !controllers.is_empty() {
@@ -115,7 +119,8 @@ impl Nodes {
                 })),
             }
         }
-        let is_known = |id: &i32| fenced.contains_key(id) || reachable.iter().any(|(_, nodes)| nodes.contains(id));
+        let is_known =
+            |id: &i32| fenced.contains_key(id) || reachable.iter().any(|(_, nodes)| nodes.contains(id));
         let hidden = quorum.learners.iter().filter(|id| !is_known(id));
         missing.extend(hidden.map(|node| format!("node {node} has no address on this listener")));
         Ok(Self { reachable, missing })
@@ -127,7 +132,9 @@ impl Nodes {
         for (client, nodes) in &mut self.reachable {
             // A node that hangs must leave time for the following requests.
             let deadline = deadline.at_most(deadline.remaining().unwrap_or_default() / 2);
-            for (node, response) in client.each(nodes.iter().map(|it| (*it, request.clone())).collect(), deadline) {
+            for (node, response) in
+                client.each(nodes.iter().map(|it| (*it, request.clone())).collect(), deadline)
+            {
                 match response {
                     Ok(response) => drop(responses.insert(node, response)),
                     Err(ClientError::Unsupported { .. }) => self.missing.push(format!(
@@ -144,7 +151,12 @@ impl Nodes {
 
 impl UserSessions {
     /// Asks the nodes. The connections that carry the request are not listed.
-    pub fn fetch(client: &Client, user: &str, scope: NodeScope, deadline: Deadline) -> Result<Self, AdminError> {
+    pub fn fetch(
+        client: &Client,
+        user: &str,
+        scope: NodeScope,
+        deadline: Deadline,
+    ) -> Result<Self, AdminError> {
         let (responses, missing) = if is_chronik(client, deadline)? {
             let mut nodes = Nodes::find(client, scope, deadline)?;
             (nodes.send(&DescribeSessionsRequest { user: user.to_owned() }, deadline), nodes.missing)
@@ -164,7 +176,12 @@ impl UserSessions {
         }
         for (node, response) in responses {
             let operation = format!("cannot list the sessions of user {user}");
-            check_cluster_response(operation, "DESCRIBE", response.error_code, response.error_message.as_deref())?;
+            check_cluster_response(
+                operation,
+                "DESCRIBE",
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             found.sessions.extend(response.sessions.into_iter().map(|it| UserSession::new(Some(node), it)));
             found.external_logins.extend(response.external_logins);
             found.deny_obstacle = found.deny_obstacle.or(response.deny_obstacle);
@@ -211,7 +228,8 @@ impl UserSessions {
 
     /// Describes how the user can return after a revocation, and the remedies.
     pub fn login_warnings(&self) -> Vec<String> {
-        let mut warnings: Vec<String> = self.external_logins.iter().map(|it| self.login_warning(it)).collect();
+        let mut warnings: Vec<String> =
+            self.external_logins.iter().map(|it| self.login_warning(it)).collect();
         let (user, principal) = (&self.user, shell_quote(&Principal::user(self.user.as_str()).to_string()));
         if !warnings.is_empty() {
             warnings.push(match &self.deny_obstacle {
@@ -272,7 +290,12 @@ pub fn survivor_warnings(client: &Client, user: &str, is_deleted: bool, deadline
 
 /// Closes a user's connections, and removes its console sessions and delegation tokens. If a node fails, the others
 /// still do, and the error names it.
-pub fn revoke_sessions(client: &Client, user: &str, scope: NodeScope, deadline: Deadline) -> Result<(), AdminError> {
+pub fn revoke_sessions(
+    client: &Client,
+    user: &str,
+    scope: NodeScope,
+    deadline: Deadline,
+) -> Result<(), AdminError> {
     let (mut failures, mut is_supported) = (Vec::new(), false);
     if is_chronik(client, deadline)? {
         let mut nodes = Nodes::find(client, scope, deadline)?;
@@ -281,7 +304,8 @@ pub fn revoke_sessions(client: &Client, user: &str, scope: NodeScope, deadline: 
             failures.clear();
             for (node, response) in nodes.send(&RevokeSessionsRequest { user: user.to_owned() }, deadline) {
                 let (operation, code) = (format!("node {node}"), response.error_code);
-                let checked = check_cluster_response(operation, "ALTER", code, response.error_message.as_deref());
+                let checked =
+                    check_cluster_response(operation, "ALTER", code, response.error_message.as_deref());
                 failures.extend(checked.err().map(|error| error.to_string()));
                 is_supported = true;
             }
@@ -294,7 +318,8 @@ pub fn revoke_sessions(client: &Client, user: &str, scope: NodeScope, deadline: 
         failures.push(KAFKA_LIMIT.to_owned());
     }
     if !is_supported {
-        failures.extend(expire_tokens(client, user, deadline).unwrap_or_else(|error| vec![error.to_string()]));
+        failures
+            .extend(expire_tokens(client, user, deadline).unwrap_or_else(|error| vec![error.to_string()]));
     }
     if failures.is_empty() {
         return Ok(());
@@ -315,10 +340,15 @@ fn visible_tokens(
     };
     match to_error(response.error_code) {
         // An anonymous caller gets the second error even if tokens are disabled.
-        None | Some(ErrorCode::DelegationTokenAuthDisabled | ErrorCode::DelegationTokenRequestNotAllowed) => {}
-        Some(_) => return Err(AdminError::rejected("cannot list delegation tokens", response.error_code, None)),
+        None | Some(ErrorCode::DelegationTokenAuthDisabled | ErrorCode::DelegationTokenRequestNotAllowed) => {
+        }
+        Some(_) => {
+            return Err(AdminError::rejected("cannot list delegation tokens", response.error_code, None));
+        }
     }
-    let is_held = |it: &DescribedDelegationToken| it.principal_name == user || it.token_requester_principal_name == user;
+    let is_held = |it: &DescribedDelegationToken| {
+        it.principal_name == user || it.token_requester_principal_name == user
+    };
     Ok(response.tokens.into_iter().filter(is_held).collect())
 }
 

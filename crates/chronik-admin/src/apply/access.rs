@@ -8,7 +8,7 @@ use chronik_security::{Permission, ResourceType};
 
 use super::{ApplyPlan, Declared, LineError, PlannedChange, Request};
 use crate::access::{
-    AclBinding, format_quota, group_acl_warning, list_acls, list_quotas, review_acl, SuperUsers,
+    AclBinding, SuperUsers, format_quota, group_acl_warning, list_acls, list_quotas, review_acl,
 };
 use crate::error::AdminError;
 use crate::probe::is_chronik;

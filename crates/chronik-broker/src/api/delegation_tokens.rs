@@ -41,7 +41,8 @@ const LOGGED_CHARS_MAX: usize = 249;
 /// Returns the key, if the client may use these APIs: it has authenticated, and not with a token.
 fn key_for<'a>(broker: &'a Broker, context: &RequestContext) -> Result<&'a DelegationTokenKey, ErrorCode> {
     let connection = &context.connection;
-    let is_token = connection.with_sasl_state(|sasl| sasl.session.as_ref().is_some_and(|it| it.token.is_some()));
+    let is_token =
+        connection.with_sasl_state(|sasl| sasl.session.as_ref().is_some_and(|it| it.token.is_some()));
     if is_token || *connection.principal() == Principal::anonymous() {
         return Err(ErrorCode::DelegationTokenRequestNotAllowed);
     }

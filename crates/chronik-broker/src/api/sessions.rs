@@ -72,24 +72,30 @@ impl Api for DescribeSessions {
     }
 }
 
-fn describe(broker: &Broker, context: &RequestContext, image: &MetadataImage, user: &str) -> Vec<DescribedSession> {
+fn describe(
+    broker: &Broker,
+    context: &RequestContext,
+    image: &MetadataImage,
+    user: &str,
+) -> Vec<DescribedSession> {
     let (authenticator, now) = (&broker.authenticator, context.now);
     let mut found: BTreeMap<_, (usize, i64)> = BTreeMap::new();
-    let mut add = |kind: &'static str, login: &'static str, source: String, owner: &Principal, expiry: i64| {
-        if now.wall.get() < expiry {
-            let key = (kind, login, source, broker.cluster.authorizer.is_super_user(owner));
-            let (count, latest) = found.entry(key).or_default();
-            (*count, *latest) = (*count + 1, expiry.max(*latest));
-        }
-    };
+    let mut add =
+        |kind: &'static str, login: &'static str, source: String, owner: &Principal, expiry: i64| {
+            if now.wall.get() < expiry {
+                let key = (kind, login, source, broker.cluster.authorizer.is_super_user(owner));
+                let (count, latest) = found.entry(key).or_default();
+                (*count, *latest) = (*count + 1, expiry.max(*latest));
+            }
+        };
     for connection in authenticator.connections_of(user, context.connection.id) {
         let (login, ends_at) = connection.with_sasl_state(|sasl| match &sasl.session {
             Some(session) if session.token.is_some() => (terms::DELEGATION_TOKEN, session.ends_at),
             Some(session) => (session.mechanism.name(), session.ends_at),
             None => (terms::CERTIFICATE, None),
         });
-        let expiry =
-            ends_at.map_or(i64::MAX, |end| now.wall.get().saturating_add_unsigned(end.since_ms(now.monotonic)));
+        let expiry = ends_at
+            .map_or(i64::MAX, |end| now.wall.get().saturating_add_unsigned(end.since_ms(now.monotonic)));
         let address = connection.peer.ip().to_canonical().to_string();
         add(terms::CONNECTION, login, address, &connection.principal(), expiry);
     }
@@ -102,14 +108,15 @@ fn describe(broker: &Broker, context: &RequestContext, image: &MetadataImage, us
     for token in tokens_of(image, user) {
         add(terms::DELEGATION_TOKEN, "", token.id.clone(), &token.owner, token.expires_at.get());
     }
-    let rows = found.into_iter().map(|((kind, login, source, is_super_user), (count, expiry))| DescribedSession {
-        kind: kind.to_owned(),
-        login: login.to_owned(),
-        source,
-        is_super_user,
-        count: int(count),
-        expiry_timestamp_ms: if expiry == i64::MAX { NEVER } else { expiry },
-    });
+    let rows =
+        found.into_iter().map(|((kind, login, source, is_super_user), (count, expiry))| DescribedSession {
+            kind: kind.to_owned(),
+            login: login.to_owned(),
+            source,
+            is_super_user,
+            count: int(count),
+            expiry_timestamp_ms: if expiry == i64::MAX { NEVER } else { expiry },
+        });
     rows.collect()
 }
 
@@ -125,7 +132,9 @@ fn deny_obstacle(broker: &Broker, user: &str, sessions: &[DescribedSession]) -> 
     {
         Some("it is a super user, by its name or by a group in super.users")
     } else if cluster.config.allow_everyone_if_no_acl_found {
-        Some("with allow.everyone.if.no.acl.found=true, an ACL for all resources would lock out other users too")
+        Some(
+            "with allow.everyone.if.no.acl.found=true, an ACL for all resources would lock out other users too",
+        )
     } else {
         None
     }
@@ -158,7 +167,8 @@ impl Api for RevokeSessions {
             let token_ids: Vec<String> = tokens_of(image, &name).iter().map(|it| it.id.clone()).collect();
             let mut commands: Vec<Command> =
                 sessions.iter().map(|it| SetConfig::new(&CONSOLE_STATE, &it.name, None).into()).collect();
-            commands.extend(token_ids.iter().map(|id| Command::from(RemoveDelegationToken { id: id.clone() })));
+            commands
+                .extend(token_ids.iter().map(|id| Command::from(RemoveDelegationToken { id: id.clone() })));
             Planned { commands, outcome: (sessions.len(), token_ids) }
         };
         let respond = move |context: RequestContext, outcome: Result<(usize, Vec<String>), ApiError>| {

@@ -16,8 +16,8 @@ use std::sync::{Arc, OnceLock};
 use chronik_executor::Pool;
 use chronik_metadata::{ACCESS_FORMAT, FINALIZE_ADVICE};
 use chronik_security::{
-    AuthenticationFailure, ClientFirst, DelegationToken, Mechanism, PlainLogin, Principal, ScramMechanism, ScramServer,
-    TokenError, base36_string,
+    AuthenticationFailure, ClientFirst, DelegationToken, Mechanism, PlainLogin, Principal, ScramMechanism,
+    ScramServer, TokenError, base36_string,
 };
 use chronik_types::{MonotonicMs, Now, TimestampMs};
 use parking_lot::Mutex;
@@ -147,8 +147,7 @@ impl Authenticator {
         done: AuthCallback,
     ) {
         let step = connection.with_sasl_state(|sasl| std::mem::take(&mut sasl.step));
-        let attempt =
-            |mechanism| Attempt { connection: Arc::clone(connection), mechanism, now, token: None };
+        let attempt = |mechanism| Attempt { connection: Arc::clone(connection), mechanism, now, token: None };
         match step {
             Step::Handshake => done(AuthOutcome::Rejected("No SASL mechanism has been selected".to_owned())),
             Step::Refused(text) => done(AuthOutcome::Rejected(text)),
@@ -175,7 +174,12 @@ impl Authenticator {
                 done(match found.and_then(|found| Ok((found, server.finish(message)?))) {
                     Ok((found, token)) => {
                         let (owner, expires_at) = (found.owner.clone(), found.expires_at);
-                        self.start_session(&Attempt { token: Some(found), ..attempt }, owner, Some(expires_at), token)
+                        self.start_session(
+                            &Attempt { token: Some(found), ..attempt },
+                            owner,
+                            Some(expires_at),
+                            token,
+                        )
                     }
                     Err(failure) => self.reject(&attempt, Some(&user), failure),
                 });

@@ -62,7 +62,9 @@ impl Authenticator {
     /// The clients' connections, except the caller's. A console's connections serve its sessions, and end with them.
     fn client_connections(&self, caller: ConnectionId) -> Vec<Arc<Connection>> {
         let mut all = self.session_source.get().map(|source| source.connections()).unwrap_or_default();
-        all.retain(|it| it.id != caller && it.access.node.is_none() && it.access.console_user_address.is_none());
+        all.retain(|it| {
+            it.id != caller && it.access.node.is_none() && it.access.console_user_address.is_none()
+        });
         all
     }
 
@@ -77,7 +79,8 @@ impl Authenticator {
         let mut connections = self.client_connections(caller);
         // A login sets the principal before it clears the claim, so this order misses none.
         connections.retain(|it| {
-            it.with_sasl_state(|sasl| sasl.claimed_users.iter().any(|name| name == user)) || belongs_to(it, user)
+            it.with_sasl_state(|sasl| sasl.claimed_users.iter().any(|name| name == user))
+                || belongs_to(it, user)
         });
         for connection in &connections {
             connection.mark_closed();

@@ -26,7 +26,9 @@ struct Subject {
 
 /// List a user's connections, console sessions and delegation tokens.
 #[derive(Debug, Args)]
-#[command(after_help = "The exit code is 1 if the list is incomplete.\n\nExamples:\n  chronik user sessions alice")]
+#[command(
+    after_help = "The exit code is 1 if the list is incomplete.\n\nExamples:\n  chronik user sessions alice"
+)]
 pub(crate) struct SessionsArguments {
     #[command(flatten)]
     subject: Subject,
