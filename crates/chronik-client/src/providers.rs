@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use regex::Regex;
+use chronik_regex::Regex;
 use thiserror::Error;
 
 use crate::properties::parse_properties;
@@ -173,11 +173,9 @@ impl Provider {
         match class.strip_prefix(PACKAGE) {
             Some(".EnvVarConfigProvider") => {
                 let compile = |pattern: &str| {
-                    Regex::new(&format!("^(?:{pattern})$")).map_err(|_| {
-                        let problem = format!(
-                            "is '{pattern}', and should be a regular expression without lookaround or \
-                             backreferences"
-                        );
+                    Regex::java_whole(pattern).ok_or_else(|| {
+                        let problem =
+                            format!("is '{pattern}', and should be a regular expression in Java's syntax");
                         error("param.allowlist.pattern", problem)
                     })
                 };
@@ -225,9 +223,11 @@ impl Provider {
             Self::Environment { .. } if !path.is_empty() => {
                 Err(format!("this provider takes no path or default; write ${{{name}:VARIABLE}}"))
             }
-            Self::Environment { allowlist: Some(allowlist) } if !allowlist.is_match(key) => Err(format!(
-                "{key} is not allowed; change {PROVIDERS}.{name}.param.allowlist.pattern to match it"
-            )),
+            Self::Environment { allowlist: Some(allowlist) } if allowlist.matches_name(key) != Ok(true) => {
+                Err(format!(
+                    "{key} is not allowed; change {PROVIDERS}.{name}.param.allowlist.pattern to match it"
+                ))
+            }
             Self::Environment { .. } => {
                 variable(key).ok_or_else(|| format!("the variable {key} is not set; set it"))
             }
@@ -355,7 +355,8 @@ mod tests {
         let with = |line: &str| format!("{DECLARED}config.providers.{line}");
         assert!(resolved(&with("env.param.allowlist.pattern=A|P."), "${env:PW}").is_ok());
         assert_refused(&with("env.param.allowlist.pattern=P"), "${env:PW}", "PW is not allowed");
-        assert_refused(&with("env.param.allowlist.pattern=(?!P).*"), "x", "without lookaround");
+        assert_refused(&with("env.param.allowlist.pattern=(?!P).*"), "${env:PW}", "PW is not allowed");
+        assert_refused(&with("env.param.allowlist.pattern=P)|(W"), "x", "regular expression");
         assert!(resolved(&with("dir.param.allowed.paths=/t,/s"), "${dir:/t/../s:pw}").is_ok());
         assert_refused(&with("dir.param.allowed.paths=/t"), "${dir:/t/../s:pw}", "not allowed");
         assert_refused(

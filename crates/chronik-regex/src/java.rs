@@ -66,7 +66,7 @@ fn translate_with(java: &str, flags: String) -> Result<Translation, String> {
 }
 
 /// Replaces each `\Q…\E` with escaped characters.
-fn unquote(mut java: &str) -> String {
+pub(crate) fn unquote(mut java: &str) -> String {
     let mut text = String::new();
     while let Some((before, after)) = java.split_once('\\') {
         text.push_str(before);

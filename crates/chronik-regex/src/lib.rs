@@ -2,6 +2,8 @@
 //!
 //! Other crates parse a pattern. The matcher is Chronik's own, because no library reports the work that a search has
 //! done. With that count, a caller can accept every cheap search, and still stop an expensive one.
+//!
+//! A pattern that Kafka gives to `java.util.regex` is a [`Regex`]. Chronik's own options take a [`WholePattern`].
 
 pub mod java;
 mod matcher;
@@ -9,14 +11,18 @@ mod program;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod whole;
 
 use jsonschema_regex::{is_valid_ecma_regex, to_rust_regex, to_standard_regex};
 
 use self::program::Program;
 use self::tree::Tree;
+pub use self::whole::{InvalidPattern, WholePattern};
 
 /// The size of one compiled pattern, in bytes.
 const COMPILED_BYTES_MAX: usize = 16 << 20;
+/// The steps for one name.
+const NAME_STEPS_MAX: u64 = 10_000_000;
 
 /// A search has used all its steps, or its limit of memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,5 +64,11 @@ impl Regex {
     /// Searches a text, and subtracts the steps that it takes. A step reads one character or makes one decision.
     pub fn is_match(&self, text: &str, steps_left: &mut u64) -> Result<bool, TooComplex> {
         matcher::is_match(&self.0, text, steps_left)
+    }
+
+    /// Searches a short text, such as the name of a topic, with a budget of its own.
+    pub fn matches_name(&self, name: &str) -> Result<bool, TooComplex> {
+        let mut steps_left = NAME_STEPS_MAX;
+        self.is_match(name, &mut steps_left)
     }
 }

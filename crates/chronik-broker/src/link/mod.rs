@@ -32,9 +32,9 @@ use chronik_metadata::{
     Command, Delta, LinkImage, MetadataImage, MirrorImage, MirrorState, PartitionKey, ProposeError,
     SetMirror, TopicImage,
 };
+use chronik_regex::WholePattern;
 use chronik_types::{MonotonicMs, Now};
 use parking_lot::Mutex;
-use regex::{Regex, RegexBuilder};
 
 use crate::cluster::Cluster;
 use crate::controller::Controller;
@@ -112,9 +112,9 @@ pub struct Links {
 pub(crate) struct Session {
     pub(crate) link: Arc<LinkImage>,
     pub(crate) source: Source,
-    topic_filter: Regex,
-    excluded_filter: Regex,
-    group_filter: Regex,
+    topic_filter: WholePattern,
+    excluded_filter: WholePattern,
+    group_filter: WholePattern,
     copier: Mutex<Copier>,
     /// Whether the link was altered or deleted, so that the session's tasks end.
     is_over: AtomicBool,
@@ -128,12 +128,9 @@ impl Session {
 }
 
 /// Compiles a filter that matches whole names.
-fn filter(flag: &'static str, regex: &str) -> Result<Regex, LinkError> {
-    let build = |regex: &str| RegexBuilder::new(regex).size_limit(REGEX_BYTES_MAX).build();
-    build(regex).and_then(|_| build(&format!("^(?:{regex})$"))).map_err(|error| {
-        let cause = error.to_string();
-        LinkError::InvalidFilter { flag, cause: cause.lines().last().unwrap_or_default().to_owned() }
-    })
+fn filter(flag: &'static str, regex: &str) -> Result<WholePattern, LinkError> {
+    WholePattern::stored(regex, REGEX_BYTES_MAX)
+        .map_err(|cause| LinkError::InvalidFilter { flag, cause: cause.to_string() })
 }
 
 /// Shortens a list of warnings to its limit.

@@ -23,6 +23,7 @@ use chronik_coordinator::{
 };
 use chronik_metadata::Delta;
 use chronik_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use chronik_regex::WholePattern;
 use chronik_types::{ErrorCode, Now, ProducerId};
 
 use crate::connection::ConnectionId;
@@ -159,9 +160,7 @@ impl Transactions {
             return refuse(ErrorCode::CoordinatorNotAvailable);
         }
         let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
-        // The whole id has to match, as on Kafka.
-        let pattern = match pattern.map(|pattern| regex::Regex::new(&format!("^(?:{pattern})$"))).transpose()
-        {
+        let pattern = match pattern.map(WholePattern::new).transpose() {
             Ok(pattern) => pattern,
             Err(error) => {
                 tracing::debug!("invalid transactional id pattern: {error}");

@@ -8,8 +8,10 @@ use chronik_client::{
     DEFAULT_PORT, VariableLookup, is_provider_setting, link_settings, parse_addresses, parse_properties,
     resolve_placeholders, unused_security_settings,
 };
+use chronik_regex::WholePattern;
 use clap::{Args, ValueEnum};
 
+use super::name_patterns;
 use crate::confirm::Confirmation;
 use crate::error::CliError;
 use crate::output::note;
@@ -110,11 +112,9 @@ fn parse_settings(text: &str, variable: VariableLookup<'_>) -> Result<Parsed, St
     Ok((link_settings(&properties)?, unused_security_settings(&properties)))
 }
 
+/// Checks the syntax of a filter. The cluster limits its size.
 fn regex(text: &str) -> Result<String, String> {
-    regex::Regex::new(text).map(|_| text.to_owned()).map_err(|_| {
-        "expected a regular expression without lookaround or backreferences, such as 'orders|clicks-.*'"
-            .to_owned()
-    })
+    WholePattern::check_stored(text).map(|()| text.to_owned()).map_err(|cause| name_patterns::invalid(&cause))
 }
 
 fn rate(text: &str) -> Result<u64, String> {

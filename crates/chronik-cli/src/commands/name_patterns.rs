@@ -1,22 +1,27 @@
-//! `--regex`: selects topics or groups by their names.
+//! The options that select topics, groups or transactions by a regular expression.
 
 use chronik_admin::AdminError;
-use regex::Regex;
+use chronik_regex::{InvalidPattern, WholePattern};
 
 use crate::error::CliError;
+
+/// Returns the usage error for an option's pattern.
+pub(super) fn invalid(cause: &InvalidPattern) -> String {
+    format!(
+        "expected a regular expression without lookaround or backreferences, such as 'orders|test-.*': {cause}"
+    )
+}
 
 /// A regular expression that must match a whole name.
 #[derive(Clone, Debug)]
 pub(super) struct NamePattern {
     pub(super) text: String,
-    regex: Regex,
+    regex: WholePattern,
 }
 
 impl NamePattern {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        // Text such as `a)|(b` is valid only inside the anchors, and would escape them.
-        let regex = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
-        let regex = regex.map_err(|_| "expected a regular expression such as 'test-.*'")?;
+        let regex = WholePattern::new(text).map_err(|cause| invalid(&cause))?;
         Ok(Self { text: text.to_owned(), regex })
     }
 

@@ -8,8 +8,8 @@ use chronik_admin::{
 use chronik_types::TimestampMs;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
-use regex::Regex;
 
+use super::name_patterns::NamePattern;
 use super::{listing, transaction_producers};
 use crate::arguments::span;
 use crate::clock::now;
@@ -56,8 +56,8 @@ pub(crate) struct ListArguments {
     #[arg(value_name = "TEXT")]
     find: Option<String>,
     /// Show only ids that match this regular expression as a whole.
-    #[arg(long, alias = "transactional-id-pattern", value_name = "REGEX", value_parser = whole_match)]
-    pattern: Option<Regex>,
+    #[arg(long, alias = "transactional-id-pattern", value_name = "REGEX", value_parser = NamePattern::parse)]
+    pattern: Option<NamePattern>,
     /// Show only these states, such as Ongoing or Empty.
     #[arg(long, value_name = "STATE,…", value_delimiter = ',', value_parser = STATES, ignore_case = true, hide_possible_values = true)]
     state: Vec<String>,
@@ -130,10 +130,6 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
     }
 }
 
-fn whole_match(pattern: &str) -> Result<Regex, regex::Error> {
-    Regex::new(&format!("^(?:{pattern})$"))
-}
-
 fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliError> {
     let mut found =
         session.execute(|client, deadline| list_transactions(client, &arguments.producer_id, deadline))?;
@@ -143,7 +139,7 @@ fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliErr
         arguments.find.as_ref().is_none_or(|text| it.transactional_id.contains(text.as_str()))
             && (arguments.state.is_empty()
                 || arguments.state.iter().any(|state| state.eq_ignore_ascii_case(&it.state)))
-            && arguments.pattern.as_ref().is_none_or(|pattern| pattern.is_match(&it.transactional_id))
+            && arguments.pattern.as_ref().is_none_or(|pattern| pattern.matches(&it.transactional_id))
             && started_before.is_none_or(|before| it.start.is_some_and(|start| start <= before))
     });
     listing::print(session, "transactions", &found, &table(&found), "no transactions found")

@@ -10,13 +10,13 @@ use chronik_admin::{
 };
 use chronik_client::Deadline;
 use chronik_types::{ErrorCode, TopicPartition};
-use regex::Regex;
 
 use super::Call;
 use super::connect::{self, Cluster, RETRY_BACKOFF, topic_request};
 use super::error::{ToolError, check, fail};
 use super::flags::Flags;
 use super::record_options::RecordOptions;
+use super::topic_filter::TopicFilter;
 use crate::interrupt::Interrupt;
 use crate::output::note;
 
@@ -35,7 +35,7 @@ type Positions = BTreeMap<TopicPartition, i64>;
 /// The partitions to read, and where to start.
 struct Subscription<'a> {
     topic: Option<&'a str>,
-    pattern: Option<Regex>,
+    pattern: Option<TopicFilter>,
     partition: Option<i32>,
     group: Option<&'a str>,
     /// The start for a partition without a committed offset.
@@ -97,12 +97,9 @@ impl<'a> Subscription<'a> {
             let offset = text.parse::<i64>().ok().filter(|offset| *offset >= 0);
             offset.map_or_else(|| fail("--offset must be 'earliest', 'latest' or a number from 0"), Ok)
         };
-        let pattern = |text: &str| {
-            Regex::new(&format!("^(?:{text})$")).or_else(|_| fail(format!("{text} is an invalid regex.")))
-        };
         Ok(Self {
             topic,
-            pattern: include.map(pattern).transpose()?,
+            pattern: include.map(TopicFilter::new).transpose()?,
             partition,
             group,
             reset: if is_earliest { OffsetSpec::Start } else { isolation.end() },
@@ -116,8 +113,11 @@ impl<'a> Subscription<'a> {
     fn layout(&self, cluster: &Cluster) -> Result<Layout, ToolError> {
         let Some(topic) = self.topic else {
             let mut layout = Layout::fetch_all(&cluster.client, cluster.deadline())?;
-            let matches = |name: &str| self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(name));
-            layout.topics.retain(|name, topic| !topic.is_internal && matches(name));
+            for (name, topic) in std::mem::take(&mut layout.topics) {
+                if !topic.is_internal && self.pattern.as_ref().map_or(Ok(false), |it| it.matches(&name))? {
+                    layout.topics.insert(name, topic);
+                }
+            }
             return Ok(layout);
         };
         let response = cluster.client.metadata(&topic_request(topic, true), cluster.deadline())?;

@@ -4,12 +4,12 @@ use std::ops::Range;
 
 use chronik_admin::{Layout, OffsetSpec, missing_offset_error, offsets_at};
 use chronik_types::TopicPartition;
-use regex::Regex;
 
 use super::Call;
 use super::connect::Cluster;
 use super::error::{ToolError, fail};
 use super::flags::Flags;
+use super::topic_filter::TopicFilter;
 
 const FLAGS: &str = "bootstrap-server|broker-list= command-config= topic= partitions= topic-partitions= time= \
                      exclude-internal-topics";
@@ -40,10 +40,15 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     if flags.has("exclude-internal-topics") {
         layout.topics.retain(|_, topic| !topic.is_internal);
     }
-    let is_selected = |id: &TopicPartition| {
-        rules.iter().any(|(topics, indexes)| indexes.contains(&id.partition.0) && topics.is_match(&id.topic))
-    };
-    let mut ids: Vec<TopicPartition> = layout.ids().filter(is_selected).collect();
+    let mut ids: Vec<TopicPartition> = Vec::new();
+    for id in layout.ids() {
+        for (topics, indexes) in &rules {
+            if indexes.contains(&id.partition.0) && topics.matches(&id.topic)? {
+                ids.push(id);
+                break;
+            }
+        }
+    }
     if ids.is_empty() {
         return fail("Could not match any topic-partitions with the specified filters");
     }
@@ -59,7 +64,7 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
 }
 
 /// Returns the selected topics, each pattern with its partitions.
-fn rules(flags: &Flags) -> Result<Vec<(Regex, Range<i32>)>, ToolError> {
+fn rules(flags: &Flags) -> Result<Vec<(TopicFilter, Range<i32>)>, ToolError> {
     let texts: Vec<(&str, &str)> = if let Some(list) = flags.one("topic-partitions")? {
         flags.reject_with("topic-partitions", &["topic", "partitions"])?;
         list.split(',').map(|rule| rule.split_once(':').unwrap_or((rule, ""))).collect()
@@ -68,9 +73,8 @@ fn rules(flags: &Flags) -> Result<Vec<(Regex, Range<i32>)>, ToolError> {
         flags.one("partitions")?.unwrap_or_default().split(',').map(|index| (topic, index)).collect()
     };
     let parse = |(topic, indexes): (&str, &str)| {
-        let pattern =
-            if topic.is_empty() { ".*".to_owned() } else { topic.replace(',', "|").replace(' ', "") };
-        let rule = Regex::new(&format!("^(?:{pattern})$")).ok().zip(range(indexes));
+        let rule =
+            TopicFilter::include_list(if topic.is_empty() { ".*" } else { topic }).ok().zip(range(indexes));
         rule.map_or_else(|| fail(format!("Invalid rule specification: {topic}:{indexes}")), Ok)
     };
     texts.into_iter().map(parse).collect()

@@ -38,6 +38,7 @@ mod share_groups;
 mod storage;
 mod streams_groups;
 mod streams_reset;
+mod topic_filter;
 mod topics;
 mod topics_describe;
 mod transactions;

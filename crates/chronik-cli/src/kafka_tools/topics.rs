@@ -12,11 +12,11 @@ use chronik_protocol::messages::create_topics_request::{
 use chronik_protocol::messages::metadata_response::MetadataResponseTopic;
 use chronik_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use chronik_types::ErrorCode;
-use regex::Regex;
 
 use super::connect::{self, Cluster, RETRY_BACKOFF, topic_request};
 use super::error::{ToolError, check, fail};
 use super::flags::Flags;
+use super::topic_filter::TopicFilter;
 use super::{Call, topics_describe};
 use crate::output::note;
 
@@ -72,21 +72,17 @@ fn check_flags(flags: &Flags, action: &str) -> Result<(), ToolError> {
     Ok(())
 }
 
-/// Compiles Kafka's include list: a regular expression for the whole name, in which a comma separates alternatives.
-pub(super) fn include_list(text: &str) -> Result<Regex, ToolError> {
-    let pattern = text.trim().replace(',', "|").replace(' ', "");
-    let pattern = pattern.trim_matches(['"', '\'']);
-    Regex::new(&format!("^(?:{pattern})$")).or_else(|_| fail(format!("{pattern} is an invalid regex.")))
-}
-
 /// Returns the topics that the flags select.
 fn select(cluster: &Cluster, flags: &Flags) -> Result<Vec<MetadataResponseTopic>, ToolError> {
-    let pattern = flags.one("topic")?.map(include_list).transpose()?;
-    let mut topics = cluster.metadata()?.topics;
-    topics.retain(|topic| {
-        pattern.as_ref().is_none_or(|pattern| pattern.is_match(name_of(topic)))
-            && !(topic.is_internal && flags.has("exclude-internal"))
-    });
+    let filter = flags.one("topic")?.map(TopicFilter::include_list).transpose()?;
+    let mut topics = Vec::new();
+    for topic in cluster.metadata()?.topics {
+        if !(topic.is_internal && flags.has("exclude-internal"))
+            && filter.as_ref().map_or(Ok(true), |filter| filter.matches(name_of(&topic)))?
+        {
+            topics.push(topic);
+        }
+    }
     Ok(topics)
 }
 

@@ -5,8 +5,8 @@
 
 use std::fmt;
 
+use chronik_regex::WholePattern;
 use chronik_types::ErrorCode;
-use regex::{Regex, RegexBuilder};
 
 use super::{BrokerValues, ConfigType, Settings, TopicConfigDef, TopicOverrides, effective};
 use crate::api_error::ApiError;
@@ -17,14 +17,6 @@ const PARTITIONS: &str = "partitions";
 const REPLICAS: &str = "replicas";
 /// The memory of one compiled pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
-
-/// Compiles a pattern that must match a whole text.
-fn whole_match(pattern: &str) -> Result<Regex, regex::Error> {
-    let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
-    // By itself first, because `a)|(b` is valid only inside the group.
-    compile(pattern)?;
-    compile(&format!(r"\A(?:{pattern})\z"))
-}
 
 /// The allowed values of one number. Integers are exact up to 2^53, far above any bound in use.
 #[derive(Debug)]
@@ -79,8 +71,8 @@ fn violation(message: String) -> ApiError {
 #[derive(Debug, Default)]
 pub struct TopicPolicy {
     /// The pattern of names, also as the operator wrote it.
-    name: Option<(Regex, String)>,
-    exempt: Option<Regex>,
+    name: Option<(WholePattern, String)>,
+    exempt: Option<WholePattern>,
     ranges: Vec<Range>,
 }
 
@@ -88,12 +80,10 @@ impl TopicPolicy {
     /// Parses the settings, or returns the message for the operator.
     pub fn parse(settings: &Settings) -> Result<Self, String> {
         let compile = |name: &str, pattern: &Option<String>| {
-            let compiled = pattern.as_deref().map(whole_match).transpose();
-            compiled.map_err(|error| {
-                let cause = error.to_string();
-                let cause = cause.lines().last().unwrap_or_default().trim_start_matches("error: ");
-                format!("Invalid regular expression for configuration {name}: {cause}")
-            })
+            let compiled = pattern.as_deref().map(|text| WholePattern::stored(text, PATTERN_BYTES_MAX));
+            compiled
+                .transpose()
+                .map_err(|cause| format!("Invalid regular expression for configuration {name}: {cause}"))
         };
         Ok(Self {
             name: compile(NAME_PATTERN, &settings.topic_policy_name_pattern)?
