@@ -23,7 +23,7 @@ mod registry;
 mod segments;
 mod session;
 mod settings;
-pub mod text_file;
+mod text_file;
 mod version;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use chronik_regex::Regex;
+use chronik_types::text::{EncodingError, decode_properties, decode_unicode};
 use thiserror::Error;
 
 use crate::properties::parse_properties;
@@ -232,7 +233,7 @@ impl Provider {
                 variable(key).ok_or_else(|| format!("the variable {key} is not set; set it"))
             }
             Self::File { allowed_paths } => {
-                let text = read_text(&allowed(allowed_paths)?, read)?;
+                let text = read_text(&allowed(allowed_paths)?, read, decode_properties)?;
                 // The parser's message would quote part of a value.
                 let mut properties = parse_properties(&text).map_err(|(line, _)| {
                     format!("line {line} of {path} has an invalid \\u escape; write a backslash as \\\\")
@@ -242,19 +243,23 @@ impl Provider {
             Self::Directory { .. } if key.contains('/') || matches!(key, "" | "." | "..") => {
                 Err(format!("'{key}' is not a file name; write ${{{name}:DIRECTORY:FILE}}"))
             }
-            Self::Directory { allowed_paths } => read_text(&allowed(allowed_paths)?.join(key), read),
+            Self::Directory { allowed_paths } => {
+                read_text(&allowed(allowed_paths)?.join(key), read, decode_unicode)
+            }
         }
     }
 }
 
-/// Reads a UTF-8 file without its byte order mark.
-fn read_text(path: &Path, read: FileReader<'_>) -> Result<String, String> {
+fn read_text(
+    path: &Path,
+    read: FileReader<'_>,
+    decode: fn(&[u8]) -> Result<String, EncodingError>,
+) -> Result<String, String> {
     let shown = path.display();
     let bytes = read(path)
         .map_err(|error| format!("{shown} cannot be read: {error}; check the path and its permissions"))?;
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| format!("{shown} is not UTF-8 text; save it as UTF-8"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    // The decoder's message would show a byte of a secret.
+    decode(&bytes).map_err(|_| format!("{shown} is neither UTF-8 nor UTF-16; save it as UTF-8"))
 }
 
 /// Removes `.` and `..` without following links, as Java's `Path.normalize` does.
@@ -291,7 +296,7 @@ mod tests {
             Some("/s/all.properties") => Ok("\u{feff}pw = hunter\\u0032\r\n".into()),
             Some("/s/pw") => Ok(b"hunter2\n".to_vec()),
             Some("/s/broken") => Ok(b"pw=\\uhunter2".to_vec()),
-            Some("/s/utf16") => Ok(b"h\0u\0".to_vec()),
+            Some("/s/latin1") => Ok(b"hunt\xf6".to_vec()),
             _ => Err(io::ErrorKind::NotFound.into()),
         };
         resolve_placeholders(&mut properties, &variable, &mut read).map_err(|error| error.to_string())?;
@@ -329,7 +334,7 @@ mod tests {
             ("${file:/missing:pw}", "/missing cannot be read"),
             ("${file:pw}", "no path"),
             ("${file:/s/broken:pw}", "line 1 of /s/broken"),
-            ("${dir:/s:utf16}", "save it as UTF-8"),
+            ("${dir:/s:latin1}", "save it as UTF-8"),
             ("${dir:/:s/pw}", "not a file name"),
             ("x${vault:a:b}", "'vault', which is not declared"),
         ] {

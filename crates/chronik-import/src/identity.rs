@@ -4,6 +4,7 @@ use std::path::Path;
 
 use chronik_client::parse_properties;
 use chronik_disk::Disk;
+use chronik_types::text::decode_properties;
 use chronik_types::{NodeId, TopicId};
 
 use crate::Refusal;
@@ -27,7 +28,8 @@ impl Identity {
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Refusal> {
         let path = dir.join(META_PROPERTIES);
         let bytes = disk.read_file(&path).map_err(|error| Refusal::unreadable(&path, &error))?;
-        let properties = parse_properties(&String::from_utf8_lossy(&bytes))
+        let text = decode_properties(&bytes).map_err(|error| Refusal::unreadable(&path, &error))?;
+        let properties = parse_properties(&text)
             .map_err(|(line, cause)| Refusal::unreadable(&path, &format!("line {line}: {cause}")))?;
         let find =
             |name: &str| properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());

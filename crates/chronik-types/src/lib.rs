@@ -1,12 +1,13 @@
-//! Ids, offsets, epochs, timestamps, limits and error codes that all other crates share.
+//! Ids, offsets, epochs, timestamps, limits and error codes that all other crates share, and the decoder of text files.
 //!
-//! This crate contains only value types: it does not parse requests, read a clock or access a disk. Each quantity that
-//! Kafka sends as a plain integer has its own type, so that a leader epoch cannot be passed as a partition epoch.
+//! This crate does not parse requests, read a clock or access a disk. Each quantity that Kafka
+//! sends as a plain integer has its own type, so that a leader epoch cannot be passed as a partition epoch.
 
 mod error_code;
 mod ids;
 mod limit;
 pub mod log_event;
+pub mod text;
 mod time;
 mod topic;
 

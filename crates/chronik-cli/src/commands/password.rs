@@ -3,11 +3,11 @@
 use std::io::{self, IsTerminal as _, Read};
 
 use chronik_security::Secret;
+use chronik_types::text::decode_unicode;
 use clap::Args;
 
 use crate::error::CliError;
 use crate::output::note;
-use crate::text_file::decode_unicode;
 
 /// The maximum size of a password file or of standard input.
 const INPUT_BYTES_MAX: usize = 16 * 1024;

@@ -9,6 +9,7 @@ use chronik_admin::NewRecord;
 use chronik_admin::schemas::{Decoder, Part, Version, context_of};
 use chronik_schema::json::Json;
 use chronik_schema::{Budget, Format, Frame, Policy, Schema, SchemaId};
+use chronik_types::text::decode_unicode;
 use clap::Args;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -17,7 +18,6 @@ use super::schema::file::read_schema;
 use crate::error::CliError;
 use crate::output::note;
 use crate::session::Session;
-use crate::text_file::decode_unicode;
 
 /// The schemas of keys and values.
 #[derive(Clone, Debug, Args)]

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use chronik_security::Secret;
 use chronik_tls::Source;
+use chronik_types::text::decode_unicode;
 use thiserror::Error;
 
 use crate::address::Address;
@@ -93,8 +94,8 @@ impl Tokens {
 fn read(path: &str) -> Result<Secret, String> {
     let content =
         Source::file(URL, path).and_then(|file| file.read()).map_err(|it| it.problem.to_string())?;
-    let text = String::from_utf8_lossy(content.expose());
-    valid_token(text.trim_start_matches('\u{feff}')).ok_or_else(|| "it is not one token".to_owned())
+    let text = decode_unicode(content.expose()).unwrap_or_default();
+    valid_token(&text).ok_or_else(|| "it is not one token".to_owned())
 }
 
 /// A token must not contain the separators of the SASL message.

@@ -6,6 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use chronik_types::text::decode_properties;
 use parking_lot::Mutex;
 
 use crate::variables::trim;
@@ -19,21 +20,15 @@ fn read_bytes(path: &str) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn decode(bytes: &[u8]) -> String {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    trim(&text).to_owned()
+fn decode(bytes: &[u8]) -> io::Result<String> {
+    let text =
+        decode_properties(bytes).map_err(|cause| io::Error::other(format!("{cause}; save it as UTF-8")))?;
+    Ok(trim(&text).to_owned())
 }
 
 /// The trimmed text of a file.
 pub(crate) fn read_text(path: &str) -> io::Result<String> {
-    Ok(decode(&read_bytes(path)?))
+    decode(&read_bytes(path)?)
 }
 
 /// The trimmed text of a file, as a file in memory. The library takes only a path, and uses that file's bytes unchanged.
@@ -48,7 +43,7 @@ impl CleanCopy {
     pub(super) fn if_needed(original: &str) -> Option<Self> {
         // A pipe can be read only once.
         let bytes = Path::new(original).is_file().then(|| read_bytes(original))?.ok()?;
-        if decode(&bytes).as_bytes() == bytes {
+        if decode(&bytes).ok()?.as_bytes() == bytes {
             return None;
         }
         let copy = Self { original: original.to_owned(), file: memory_file()?, text: Mutex::default() };

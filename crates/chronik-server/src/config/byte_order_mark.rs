@@ -3,8 +3,8 @@
 //! Release 2 read the mark as part of the secret. A node whose cluster secret has one therefore keeps the node key that
 //! includes it, which release 2 accepts, and every node accepts the keys with and without it.
 
-use chronik_cli::text_file::{EncodingError, decode_unicode};
 use chronik_security::Secret;
+use chronik_types::text::{EncodingError, decode_unicode};
 
 const MARK: char = '\u{feff}';
 

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use chronik_cli::text_file::decode_properties;
 use chronik_security::{JaasEntry, JaasFile, Mechanism, Secret};
+use chronik_types::text::decode_properties;
 
 use super::external::ExternalListeners;
 use super::load::{ConfigError, SettingSource};

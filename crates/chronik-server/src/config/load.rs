@@ -138,7 +138,7 @@ pub enum ConfigError {
         /// The file.
         path: PathBuf,
         /// Why decoding failed.
-        cause: chronik_cli::text_file::EncodingError,
+        cause: chronik_types::text::EncodingError,
     },
     /// A file with a syntax error.
     #[error("{}{}: {message}; a line should look like num.partitions = 3", path.display(), line.map(|line| format!(", line {line}")).unwrap_or_default())]

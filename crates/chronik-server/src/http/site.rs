@@ -8,13 +8,14 @@ use std::sync::Arc;
 use chronik_admin::schemas::External;
 use chronik_admin::{ClientConnection, Event, RemoteReport};
 use chronik_broker::{ClientInfo, Connection};
-use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties};
+use chronik_client::{Address, Bootstrap, Security, Visitor, parse_properties, resolve_placeholders};
 use chronik_console::{Access, ClusterTarget, Console, ConsoleHost, OriginGuard};
 use chronik_metadata::MetadataLog as _;
 use chronik_net::tls::{ClientAuth, LiveTls, TlsSettings};
 use chronik_net::{ApiStats, Clock, LATENCY_BOUNDS_US, Socket};
 use chronik_security::{Principal, Secret};
 use chronik_types::TimestampMs;
+use chronik_types::text::decode_properties;
 use parking_lot::Mutex;
 
 use super::catalog::Catalog;
@@ -225,12 +226,16 @@ impl ConsoleHost for StandaloneEnvironment {
     }
 }
 
-/// Reads the file that `console.client.config` names.
+/// Reads the file that `console.client.config` names, as the CLI reads its `--command-config`.
 fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
     let bytes = system::read_file(path).map_err(|error| invalid_client_config(path, &error))?;
-    let text = String::from_utf8(bytes).map_err(|_| invalid_client_config(path, &"it is not UTF-8 text"))?;
-    parse_properties(&text)
-        .map_err(|(line, reason)| invalid_client_config(path, &format!("line {line}: {reason}")))
+    let text = decode_properties(&bytes)
+        .map_err(|cause| invalid_client_config(path, &format!("{cause}; save it as UTF-8")))?;
+    let mut properties = parse_properties(&text)
+        .map_err(|(line, reason)| invalid_client_config(path, &format!("line {line}: {reason}")))?;
+    resolve_placeholders(&mut properties, &|name| std::env::var(name).ok(), &mut system::read_file)
+        .map_err(|error| invalid_client_config(path, &error))?;
+    Ok(properties)
 }
 
 fn read_security(path: &Path) -> Result<Security, String> {

@@ -10,10 +10,10 @@ use std::thread;
 use std::time::Duration;
 
 use chronik_broker::{TokenCheck, TokenChecked};
-use chronik_cli::text_file::decode_unicode;
 use chronik_client::{Deadline, fetch_document};
 use chronik_security::{AuthenticationFailure, TokenError, TokenKeys, TokenRules};
 use chronik_types::TimestampMs;
+use chronik_types::text::decode_unicode;
 use parking_lot::RwLock;
 
 use crate::config::{KeySource, TokenSettings};

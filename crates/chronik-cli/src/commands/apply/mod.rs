@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use chronik_admin::{AdminError, ApplyError, ApplyPlan, LineError, PlannedChange, counted};
 use chronik_security::Secret;
+use chronik_types::text::decode_document;
 use clap::Args;
 use serde::Serialize;
 
@@ -18,7 +19,6 @@ use super::password;
 use crate::error::{CliError, Exit};
 use crate::output::{Table, note, warn};
 use crate::session::Session;
-use crate::text_file::decode_unicode;
 use file::PasswordLocation;
 
 /// The maximum size of the file.
@@ -104,10 +104,7 @@ fn read_text(input: impl Read) -> io::Result<String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it exceeds {FILE_BYTES_MAX} bytes; split it")));
     }
-    let text =
-        decode_unicode(&bytes).map_err(|error| io::Error::other(format!("{error}; save it as UTF-8")))?;
-    // Concatenated files have a byte order mark each.
-    Ok(text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n"))
+    decode_document(&bytes).map_err(|error| io::Error::other(format!("{error}; save it as UTF-8")))
 }
 
 fn read_password(directory: &Path, location: PasswordLocation<'_>) -> Result<Secret, String> {

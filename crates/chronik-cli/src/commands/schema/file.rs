@@ -7,9 +7,9 @@ use std::path::Path;
 use chronik_admin::schemas::Definition;
 use chronik_schema::json::Json;
 use chronik_schema::{Format, without_comments};
+use chronik_types::text::decode_document;
 
 use crate::error::CliError;
-use crate::text_file::decode_unicode;
 
 /// The size of a schema file. It may have comments and indentation that the registry does not store.
 const SCHEMA_FILE_BYTES_MAX: u64 = 8 << 20;
@@ -24,13 +24,9 @@ pub(super) fn read_text(path: &str, bytes_max: u64) -> Result<String, CliError> 
         if input.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
             return Err(io::Error::other(format!("it exceeds the limit of {} MiB", bytes_max >> 20)));
         }
-        let text =
-            decode_unicode(&bytes).map_err(|error| io::Error::other(format!("{error}; save it as UTF-8")))?;
-        if text.trim().is_empty() {
-            Err(io::Error::other("it is empty"))
-        } else {
-            Ok(text.replace("\r\n", "\n"))
-        }
+        let text = decode_document(&bytes)
+            .map_err(|error| io::Error::other(format!("{error}; save it as UTF-8")))?;
+        if text.trim().is_empty() { Err(io::Error::other("it is empty")) } else { Ok(text) }
     };
     let path = if path == "-" { "standard input" } else { path };
     read().map_err(|source| CliError::File { path: path.to_owned(), source })

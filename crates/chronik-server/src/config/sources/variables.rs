@@ -4,6 +4,7 @@ use std::path::Path;
 
 use chronik_broker::config::is_kafka_broker_config;
 use chronik_client::{FileReader, is_provider_setting, parse_properties};
+use chronik_types::text::decode_properties;
 
 use super::kafka::KafkaSettings;
 use super::{Environment, Setting, bitnami, wurstmeister};
@@ -177,7 +178,8 @@ pub(super) fn read_indirect(
     if has_sasl && let Some((variable, path)) = jvm_property(environment, JAAS_FILE) {
         // `kafka-server-start.sh` also takes the file from here, but in a shell it may be a client's.
         let mut is_for_broker = || {
-            read(Path::new(path)).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("KafkaServer"))
+            read(Path::new(path))
+                .is_ok_and(|bytes| decode_properties(&bytes).is_ok_and(|text| text.contains("KafkaServer")))
         };
         if is_active || is_for_broker() {
             kafka.derive(JAAS_FILE, variable, path);
