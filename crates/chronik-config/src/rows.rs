@@ -601,10 +601,10 @@ settings! {
         /// from.
         "group.share.max.share.sessions" group_share_max_share_sessions: usize = "2000" in 1..=INT;
         /// Whether a missing dead-letter queue topic is created when a share group first writes to it.
-        "errors.deadletterqueue.auto.create.topics.enable" errors_deadletterqueue_auto_create_topics_enable: bool = "false";
-        /// The prefix that the names of dead-letter queue topics must have. In a `server.properties`, an
-        /// empty value allows any name.
-        "errors.deadletterqueue.topic.name.prefix" errors_deadletterqueue_topic_name_prefix: Option<String> = "dlq.";
+        "errors.deadletterqueue.auto.create.topics.enable" errors_deadletterqueue_auto_create_topics_enable: bool = "false" => Dynamic;
+        /// The prefix that the names of dead-letter queue topics must have. In a `server.properties` or as a dynamic
+        /// config, an empty value allows any name.
+        "errors.deadletterqueue.topic.name.prefix" errors_deadletterqueue_topic_name_prefix: Option<String> = "dlq." => Dynamic;
         /// How long a change of share state waits for its record to be replicated, in milliseconds.
         "share.coordinator.write.timeout.ms" share_coordinator_write_timeout_ms: u64 = "5000" in 1..=INT;
         /// The number of updates of a share partition after which the share coordinator writes a snapshot.

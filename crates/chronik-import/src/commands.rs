@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_controller::configs::{Subscription, TOPIC_CONFIGS, TopicConfigDef};
+use chronik_controller::configs::{Subscription, TOPIC_CONFIGS, TopicConfigDef, is_accepted_if_set};
 use chronik_metadata::{
     AclMessage, AddAcl, AssignPartition, BatchOutcome, Command, CommandBatch, ConfigResource, CreateTopic,
     Endpoint, FORMAT_VERSION_MAX, METADATA_VERSION, MetadataImage, PartitionKey, RaiseLeaderEpoch,
@@ -290,7 +290,9 @@ fn is_about_local_files(key: &str) -> bool {
 /// Whether a broker config decides who can connect. Chronik reads those only from its settings.
 fn is_about_access(key: &str) -> bool {
     let prefixes = ["listener", "advertised.listeners", "ssl.", "sasl.", "principal.builder."];
-    prefixes.iter().any(|prefix| key.starts_with(prefix)) && !key.contains(".max.connection")
+    prefixes.iter().any(|prefix| key.starts_with(prefix))
+        && !key.contains(".max.connection")
+        && !is_accepted_if_set(key)
 }
 
 fn delegation_token(token: &Token, key: &DelegationTokenKey) -> Option<DelegationToken> {

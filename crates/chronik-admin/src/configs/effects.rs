@@ -9,7 +9,7 @@ use super::names::suggestion;
 use crate::probe::is_chronik;
 
 /// The dynamic configs of brokers, topics and groups that Chronik accepts only for compatibility, by reason.
-const IGNORED: [(&[&str], &str); 10] = [
+const IGNORED: [(&[&str], &str); 13] = [
     (
         &[
             "background.threads",
@@ -22,7 +22,10 @@ const IGNORED: [(&[&str], &str); 10] = [
         "Chronik sizes its own thread pools",
     ),
     (&["num.network.threads", "config.providers"], "Chronik reads it only from a node's own configuration"),
-    (&["group.coordinator.cached.buffer.max.bytes"], "Chronik sizes its own buffers"),
+    (
+        &["group.coordinator.cached.buffer.max.bytes", "share.coordinator.cached.buffer.max.bytes"],
+        "Chronik sizes its own buffers",
+    ),
     (
         &["remote.log.index.file.cache.total.size.bytes"],
         "remote.cache.bytes limits the cache of remote indexes",
@@ -34,12 +37,31 @@ const IGNORED: [(&[&str], &str); 10] = [
     (
         &[
             "consumer.assignor.offload.enable",
+            "group.consumer.assignor.offload.enable",
+            "group.share.assignor.offload.enable",
+            "group.streams.assignor.offload.enable",
             "share.assignor.offload.enable",
             "streams.assignor.offload.enable",
         ],
         "Chronik decides on which thread assignors run",
     ),
     (&["streams.num.warmup.replicas"], "Chronik's sticky assignor assigns no warm-up tasks"),
+    (
+        &[
+            "sasl.kerberos.kinit.cmd",
+            "sasl.kerberos.min.time.before.relogin",
+            "sasl.kerberos.service.name",
+            "sasl.kerberos.ticket.renew.jitter",
+            "sasl.kerberos.ticket.renew.window.factor",
+            "sasl.login.refresh.buffer.seconds",
+            "sasl.login.refresh.min.period.seconds",
+            "sasl.login.refresh.window.factor",
+            "sasl.login.refresh.window.jitter",
+        ],
+        "it configures the broker as a client, and Chronik's nodes authenticate each other with a shared secret",
+    ),
+    (&["ssl.protocol"], "ssl.enabled.protocols selects the TLS versions"),
+    (&["ssl.secure.random.implementation"], "the TLS library has its own random number generator"),
 ];
 
 /// The values of those configs that describe what Chronik does anyway.
@@ -55,6 +77,8 @@ const READ_AT_STARTUP: [&str; 3] =
 
 /// Returns why Chronik ignores a config with this value.
 pub(crate) fn ignored_reason(name: &str, value: &str) -> Option<&'static str> {
+    let of_listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let name = of_listener.map_or(name, |(_, setting)| setting);
     let is_equivalent = EQUIVALENT.iter().any(|it| it.0 == name && it.1.eq_ignore_ascii_case(value));
     IGNORED.iter().find(|it| !is_equivalent && it.0.contains(&name)).map(|it| it.1)
 }

@@ -22,7 +22,7 @@ use crate::authorization::{Permissions, rejection};
 use crate::broker::Broker;
 use crate::config::{
     BrokerConfigEntry, BrokerValues, ConfigSource, ConfigType, DescribedConfig, GROUP_CONFIGS, Loggers,
-    SUBSCRIPTION_CONFIGS, Synonym, TOPIC_CONFIGS, TopicConfigDef, TopicOverrides, listener_entry,
+    SUBSCRIPTION_CONFIGS, Synonym, TOPIC_CONFIGS, TopicConfigDef, TopicOverrides, entry_if_set,
     resource_type,
 };
 use crate::context::RequestContext;
@@ -183,7 +183,7 @@ fn describe(
                 .filter(|config| config.value.is_some() || !THROTTLE_RATES.contains(&config.name.as_str()));
             let unknown =
                 broker.cluster.configs.unknown_names(&values).into_iter().filter(|name| wanted(name));
-            let unknown = unknown.map(|name| match listener_entry(name) {
+            let unknown = unknown.map(|name| match entry_if_set(name) {
                 Some(entry) => broker_config(broker, &entry, &values, detail),
                 None => unknown_config(name, broker.cluster.configs.describe_unknown(name, &values), detail),
             });
@@ -349,8 +349,8 @@ fn describe_all_brokers(
     for (source, layer) in values.layers().filter(|(source, _)| *source == ConfigSource::DynamicDefaultBroker)
     {
         for (name, value) in layer.iter().filter(|(name, _)| wanted(name)) {
-            let of_listener = listener_entry(name);
-            let Some(entry) = broker.cluster.configs.entry(name).or(of_listener.as_ref()) else {
+            let if_set = entry_if_set(name);
+            let Some(entry) = broker.cluster.configs.entry(name).or(if_set.as_ref()) else {
                 let mut described = broker.cluster.configs.describe_unknown(name, &values);
                 described.source = source;
                 described.synonyms.retain(|synonym| synonym.source == source);

@@ -24,8 +24,8 @@ use chronik_types::{BrokerEpoch, MonotonicMs, NodeId, Now};
 use crate::audit::Audit;
 use crate::clock::SharedClock;
 use crate::config::{
-    BALANCE_ENABLED, BalanceConfig, BrokerConfig, BrokerConfigs, MIN_INSYNC_REPLICAS, MOVE_BYTES_PER_SECOND,
-    REPLACE_AFTER_MS, topic_log_config,
+    BALANCE_ENABLED, BalanceConfig, BrokerConfig, BrokerConfigs, DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX,
+    MIN_INSYNC_REPLICAS, MOVE_BYTES_PER_SECOND, REPLACE_AFTER_MS, topic_log_config,
 };
 use crate::connection::Connections;
 use crate::random::Random;
@@ -224,6 +224,19 @@ impl Cluster {
             settling_ms: config.settling_ms.min(replace_after_ms),
             move_bytes_per_second: values.get_or(MOVE_BYTES_PER_SECOND, config.cluster_move_bytes_per_second),
         }
+    }
+
+    /// Returns the effective prefix that the name of a dead-letter queue must have. An empty one allows any name.
+    pub(crate) fn dead_letter_prefix(&self) -> String {
+        let at_start = self.config.errors_deadletterqueue_topic_name_prefix.clone();
+        self.configs.values().get_or(DEAD_LETTER_PREFIX, at_start).unwrap_or_default()
+    }
+
+    /// Returns whether a missing dead-letter queue is created, by the effective config.
+    pub(crate) fn creates_dead_letter_queues(&self) -> bool {
+        self.configs
+            .values()
+            .get_or(DEAD_LETTER_AUTO_CREATE, self.config.errors_deadletterqueue_auto_create_topics_enable)
     }
 
     /// Returns the effective settings of automatic demotion.

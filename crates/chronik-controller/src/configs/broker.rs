@@ -8,11 +8,10 @@ use chronik_metadata::{ConfigResource, Delta, MetadataImage, NODES_DEMOTED_CONFI
 use chronik_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 
-use super::accepted::accepted_configs;
+use super::accepted::{accepted_configs, find_if_set};
 use super::{AllowedValues, BrokerValues, ConfigSource, ConfigType, Loggers, TOPIC_CONFIGS, TopicConfigDef};
 use super::{
-    ReloadTls, SETTINGS, SettingDef, Settings, TopicOverrides, TopicPolicy, effective, ignored,
-    listener_entry,
+    ReloadTls, SETTINGS, SettingDef, Settings, TopicOverrides, TopicPolicy, effective, entry_if_set, ignored,
 };
 use crate::balance::NODES_JOINING_CONFIG;
 use crate::roles::{TopicOperation, allows};
@@ -211,7 +210,7 @@ impl BrokerConfigs {
 
     /// Whether a broker config's value must be hidden. An unknown config may be a password, so it is sensitive.
     pub fn is_sensitive(&self, name: &str) -> bool {
-        self.entry(name).map_or_else(|| listener_entry(name).is_none(), |entry| entry.is_sensitive)
+        self.entry(name).map_or_else(|| entry_if_set(name).is_none(), |entry| entry.is_sensitive)
     }
 
     /// The numeric value that a broker config would have with `values`, if it is a number.
@@ -224,7 +223,7 @@ impl BrokerConfigs {
         text?.parse().ok()
     }
 
-    /// The dynamic configs without an entry: those of listeners, and unknown ones such as those of Kafka plug-ins.
+    /// The dynamic configs without an entry: those of [`entry_if_set`], and unknown ones such as a plug-in's.
     pub fn unknown_names<'a>(&self, values: &'a BrokerValues) -> BTreeSet<&'a str> {
         let dynamic = values.layers().filter(|(source, _)| *source != ConfigSource::StaticBroker);
         let names = dynamic.flat_map(|(_, layer)| layer.keys().map(String::as_str));
@@ -353,6 +352,9 @@ pub(super) const NODE_LISTS: [(&str, &str); 3] = [
 
 /// Adds the configs accepted for compatibility and the node lists, and sorts by name.
 fn with_compatibility_entries(mut entries: Vec<BrokerConfigEntry>) -> Vec<BrokerConfigEntry> {
+    for entry in &mut entries {
+        entry.dynamic = entry.dynamic.or_else(|| Some(find_if_set(&entry.name)?.1));
+    }
     for accepted in accepted_configs() {
         if let Some(entry) = entries.iter_mut().find(|entry| entry.name == accepted.name) {
             entry.dynamic = Some(accepted.allowed);

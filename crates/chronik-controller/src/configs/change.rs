@@ -14,13 +14,14 @@ use chronik_types::{ErrorCode, NodeId, validate_topic_name};
 use super::client_metrics::SUBSCRIPTIONS_MAX;
 use super::conditions::related_names;
 use super::ignored::is_harmful;
+use super::refused::refusal;
 use super::remote_rules::{check_inherited_policy, check_remote_constraints};
 use super::scopes::{check_config_support, check_format};
 use super::topic::COMPACTION_LAGS;
 use super::{
     BrokerConfigs, BrokerRule, GroupConfigDef, LogLevel, MIN_INSYNC_REPLICAS, ROOT_LOGGER,
     SUBSCRIPTION_CONFIGS, Settings, Subscription, TopicConfigDef, TopicPolicy, check_topic_constraints,
-    is_kafka_broker_config, listener_entry, resource_type,
+    entry_if_set, is_kafka_broker_config, resource_type,
 };
 use crate::api_error::ApiError;
 use crate::removal::check_leaving;
@@ -424,7 +425,7 @@ impl BrokerConfigs {
         let requested: BTreeSet<&str> = wanted.names().into_iter().collect();
         for (key, value) in changed {
             let dynamic = self.entry(&key).map(|entry| entry.dynamic);
-            let dynamic = listener_entry(&key).map(|entry| entry.dynamic).or(dynamic);
+            let dynamic = entry_if_set(&key).map(|entry| entry.dynamic).or(dynamic);
             // Repeating a valid value has effects, such as the reload of a key store. A harmful one would stay ignored.
             let is_obsolete = current.get(&key) == Some(&value)
                 && !is_harmful(&key, &value)
@@ -457,8 +458,7 @@ impl BrokerConfigs {
             }
         }
         if !fixed.is_empty() {
-            let names = fixed.join(", ");
-            return Err(invalid_request(format!("Cannot update these configs dynamically: [{names}]")));
+            return Err(invalid_request(refusal(&fixed)));
         }
         let values = self.values().with(&resource, next.clone());
         if requested.iter().any(|name| name.starts_with("topic.policy.")) {

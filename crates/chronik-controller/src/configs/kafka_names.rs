@@ -2,17 +2,32 @@
 
 use std::sync::LazyLock;
 
+use super::ConfigType;
+
+/// Where Kafka can change a broker config at run time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateMode {
+    /// Nowhere.
+    ReadOnly,
+    /// On one broker.
+    PerBroker,
+    /// On one broker, or as the default of all.
+    ClusterWide,
+}
+
 /// One of Kafka's broker configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KafkaBrokerConfig {
     /// Its name.
     pub name: &'static str,
-    /// The name of its `ConfigDef.Type`, such as `INT` or `PASSWORD`.
-    pub type_name: &'static str,
+    /// Its type.
+    pub config_type: ConfigType,
     /// Its default, if it has one.
     pub default: Option<&'static str>,
     /// Whether Kafka's documentation omits it.
     pub is_internal: bool,
+    /// Where Kafka can change it at run time.
+    pub update_mode: UpdateMode,
 }
 
 /// Every config, sorted by name.
@@ -21,13 +36,34 @@ static CONFIGS: LazyLock<Vec<KafkaBrokerConfig>> = LazyLock::new(|| {
         let mut fields = line.split('\t');
         Some(KafkaBrokerConfig {
             name: fields.next()?,
-            type_name: fields.next()?,
+            config_type: config_type(fields.next()?),
             default: Some(fields.next()?).filter(|default| *default != "null"),
             is_internal: fields.next()? == "internal",
+            update_mode: match fields.next()? {
+                "read-only" => UpdateMode::ReadOnly,
+                "per-broker" => UpdateMode::PerBroker,
+                "cluster-wide" => UpdateMode::ClusterWide,
+                _ => return None,
+            },
         })
     };
     include_str!("kafka_broker_configs.tsv").lines().filter_map(parse).collect()
 });
+
+fn config_type(kafka_name: &str) -> ConfigType {
+    match kafka_name {
+        "BOOLEAN" => ConfigType::Boolean,
+        "STRING" => ConfigType::String,
+        "INT" => ConfigType::Int,
+        "SHORT" => ConfigType::Short,
+        "LONG" => ConfigType::Long,
+        "DOUBLE" => ConfigType::Double,
+        "LIST" => ConfigType::List,
+        "CLASS" => ConfigType::Class,
+        "PASSWORD" => ConfigType::Password,
+        _ => ConfigType::Unknown,
+    }
+}
 
 /// Every name, sorted.
 static NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| CONFIGS.iter().map(|config| config.name).collect());

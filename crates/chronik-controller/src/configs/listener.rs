@@ -25,8 +25,8 @@ pub(super) fn split(name: &str) -> Option<(&str, &str)> {
     name.strip_prefix("listener.name.")?.split_once('.')
 }
 
-/// The definition of a listener's dynamic config. Like Kafka, DescribeConfigs lists it only while it is set.
-pub fn listener_entry(name: &str) -> Option<BrokerConfigEntry> {
+/// The definition of a listener's dynamic config.
+pub(super) fn listener_entry(name: &str) -> Option<BrokerConfigEntry> {
     let (_, setting) = split(name)?;
     let (_, allowed, documentation) = SETTINGS.into_iter().find(|(known, ..)| *known == setting)?;
     Some(BrokerConfigEntry {

@@ -18,6 +18,7 @@ mod loggers;
 mod managed;
 pub mod mirrored;
 mod protection;
+mod refused;
 mod remote;
 mod remote_rules;
 mod schemas;
@@ -27,6 +28,7 @@ mod topic;
 mod topic_policy;
 mod values;
 
+pub use accepted::{entry_if_set, is_accepted_if_set};
 pub use broker::{BrokerConfigEntry, BrokerConfigs, DescribedConfig, Synonym, ValuesListener};
 pub use broker_rules::BrokerRule;
 pub use change::{ConfigChange, ConfigRequest, PlannedConfigs};
@@ -37,10 +39,10 @@ pub use conditions::is_condition;
 pub use group::{CONFIGURED_GROUPS_MAX, GroupCapacity, GroupConfigDef};
 pub use group_configs::GROUP_CONFIGS;
 pub use kafka_names::{
-    KafkaBrokerConfig, is_kafka_broker_config, kafka_broker_config, kafka_broker_configs,
+    KafkaBrokerConfig, UpdateMode, is_kafka_broker_config, kafka_broker_config, kafka_broker_configs,
     kafka_broker_default,
 };
-pub use listener::{ReloadTls, listener_entry};
+pub use listener::ReloadTls;
 pub use loggers::{LogLevel, Loggers, ROOT_LOGGER};
 pub use managed::check_unmanaged;
 pub(crate) use managed::is_safe_change;
@@ -63,6 +65,11 @@ pub use values::BrokerValues;
 
 /// The minimum ISR size for `acks=all`. The topic config and its broker default share this name.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// The broker config that lets a share group create its dead-letter queue.
+pub const DEAD_LETTER_AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+/// The broker config with the prefix that the name of a dead-letter queue must have.
+pub const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 /// Kafka's config resource type ids.
 #[expect(missing_docs, reason = "the names are Kafka's own")]

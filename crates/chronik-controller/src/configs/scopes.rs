@@ -7,8 +7,12 @@ use chronik_metadata::{
 };
 use chronik_types::{ErrorCode, NodeId};
 
+use super::accepted::find_if_set;
 use super::topic::RECORD_BYTES_MAX;
-use super::{BrokerConfigs, Scope, SettingDef, TopicConfigDef, TopicOverrides, list_items, listener};
+use super::{
+    BrokerConfigs, DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX, Scope, SettingDef, TopicConfigDef,
+    TopicOverrides, UpdateMode, list_items, listener,
+};
 use crate::api_error::ApiError;
 use crate::ranking::LEADER_RACKS;
 
@@ -94,9 +98,11 @@ impl BrokerConfigs {
         let unsupported = |message| ApiError::new(ErrorCode::UnsupportedVersion, message);
         let is_for_all = *resource == ConfigResource::BrokerDefault;
         let is_own = *resource == ConfigResource::Broker(self.node_id);
-        let store = listener::split(name).filter(|(_, setting)| setting.starts_with("ssl."));
+        let store = listener::split(name).filter(|(_, setting)| setting.ends_with("store.location"));
+        let accepted = find_if_set(name).map(|(kafka, _)| kafka.update_mode);
         let own_scope = SettingDef::find(name).map(|it| it.scope);
-        let scope = store.map(|_| Scope::PerBroker).or(own_scope);
+        let is_per_broker = store.is_some() || accepted == Some(UpdateMode::PerBroker);
+        let scope = if is_per_broker { Some(Scope::PerBroker) } else { own_scope };
         if scope == Some(Scope::PerBroker) && is_for_all {
             return Err(invalid(format!(
                 "Cannot update these configs at default cluster level, broker id must be specified: [{name}]"
@@ -108,6 +114,10 @@ impl BrokerConfigs {
         // Earlier formats have no settings with these scopes.
         if matches!(own_scope, Some(Scope::PerBroker | Scope::ClusterWide)) && !value.is_empty() {
             check_format(image, name).map_err(unsupported)?;
+        }
+        // The releases before this format read these only at startup, and refuse to change them.
+        if accepted.is_some() || [DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_PREFIX].contains(&name) {
+            require_format(image, name, STANDING_FORMAT).map_err(unsupported)?;
         }
         check_config_support(image, &[(name.to_owned(), value.to_owned())].into()).map_err(unsupported)?;
         if name == NODES_DEMOTED_CONFIG {

@@ -51,7 +51,7 @@ impl Config {
         }
         // A setting that accepts larger numbers than Kafka's keeps its wider type.
         if entry.config_type != ConfigType::Long {
-            entry.config_type = config_type(kafka.type_name);
+            entry.config_type = kafka.config_type;
         }
         if entry.default.is_none() {
             entry.default = self.derived_default(&entry.name).or_else(|| kafka.default.map(str::to_owned));
@@ -88,8 +88,7 @@ impl Config {
 
 /// An entry for one of Kafka's settings. As in Kafka, the value is hidden if it is a password or its type is unknown.
 pub(super) fn static_entry(name: &str, value: &str, documentation: &str) -> BrokerConfigEntry {
-    let config_type =
-        kafka_broker_config(name).map_or(ConfigType::Unknown, |kafka| config_type(kafka.type_name));
+    let config_type = kafka_broker_config(name).map_or(ConfigType::Unknown, |kafka| kafka.config_type);
     let is_sensitive = matches!(config_type, ConfigType::Password | ConfigType::Unknown);
     BrokerConfigEntry {
         name: name.to_owned(),
@@ -100,20 +99,5 @@ pub(super) fn static_entry(name: &str, value: &str, documentation: &str) -> Brok
         config_type,
         dynamic: None,
         documentation: documentation.to_owned(),
-    }
-}
-
-fn config_type(kafka_name: &str) -> ConfigType {
-    match kafka_name {
-        "BOOLEAN" => ConfigType::Boolean,
-        "STRING" => ConfigType::String,
-        "INT" => ConfigType::Int,
-        "SHORT" => ConfigType::Short,
-        "LONG" => ConfigType::Long,
-        "DOUBLE" => ConfigType::Double,
-        "LIST" => ConfigType::List,
-        "CLASS" => ConfigType::Class,
-        "PASSWORD" => ConfigType::Password,
-        _ => ConfigType::Unknown,
     }
 }

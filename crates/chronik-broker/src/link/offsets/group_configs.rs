@@ -135,18 +135,16 @@ impl Links {
         link: &str,
         promoted: Option<&[String]>,
     ) -> Vec<String> {
-        let (image, config, mut findings) = (self.image(), &self.cluster.config, Findings::default());
+        let (image, mut findings) = (self.image(), Findings::default());
         for SetCopiedGroup { group, warnings, .. } in image.copied_groups(link) {
             findings.group(group, warnings.iter().cloned().map(Finding::Config));
             let name = image.group_configs(group).and_then(|it| DEAD_LETTER_TOPIC.value_in::<String>(it));
             let Some(name) = name.filter(|it| !it.is_empty()) else { continue };
-            let prefix = config.errors_deadletterqueue_topic_name_prefix.clone().unwrap_or_default();
+            let prefix = self.cluster.dead_letter_prefix();
             let is_left = promoted.is_some_and(|topics| topics.binary_search(&name).is_err());
             let finding = match image.topic(&name) {
                 _ if !name.starts_with(&prefix) => Finding::DeadLetterPrefix { topic: name, prefix },
-                None if !config.errors_deadletterqueue_auto_create_topics_enable => {
-                    Finding::NoDeadLetterTopic(name)
-                }
+                None if !self.cluster.creates_dead_letter_queues() => Finding::NoDeadLetterTopic(name),
                 Some(topic) if is_left && image.read_only_mirror(topic).is_some() => {
                     Finding::ReadOnlyDeadLetterTopic(name)
                 }

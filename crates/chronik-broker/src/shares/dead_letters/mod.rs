@@ -145,12 +145,10 @@ impl Shares {
         image: &'a MetadataImage,
         name: &str,
     ) -> Result<Option<&'a TopicImage>, DeadLetterError> {
-        let config = &self.partitions.cluster.config;
+        let cluster = &self.partitions.cluster;
         if validate_topic_name(name).is_err() || name.starts_with("__") {
             return Err(DeadLetterError::InvalidName);
-        } else if !name
-            .starts_with(config.errors_deadletterqueue_topic_name_prefix.as_deref().unwrap_or_default())
-        {
+        } else if !name.starts_with(&cluster.dead_letter_prefix()) {
             return Err(DeadLetterError::WrongPrefix);
         }
         check(image, name, TopicOperation::WriteDeadLetters)
@@ -159,7 +157,7 @@ impl Shares {
             Some(_) if requires_schemas(image, name) => Err(DeadLetterError::Validated),
             Some(topic) if accepts_dead_letters(image, name) => Ok(Some(topic)),
             Some(_) => Err(DeadLetterError::NoOptIn),
-            None if config.errors_deadletterqueue_auto_create_topics_enable => Ok(None),
+            None if cluster.creates_dead_letter_queues() => Ok(None),
             None => Err(DeadLetterError::MissingTopic),
         }
     }
