@@ -149,7 +149,8 @@ impl Client {
             }
         }
         let first = failures.into_iter().next().map(|(_, error)| error);
-        Err(first.unwrap_or(ClientError::NoAddress))
+        let explain = |error| crate::protocol_probe::explain(error, &bootstrap.security, deadline);
+        Err(first.map_or(ClientError::NoAddress, explain))
     }
 
     fn from_connection(

@@ -17,7 +17,7 @@ use chronik_types::ErrorCode;
 use crate::address::Address;
 use crate::correlation::CorrelationIds;
 use crate::deadline::Deadline;
-use crate::error::ClientError;
+use crate::error::{ClientError, TLS};
 use crate::request::Ask;
 use crate::sasl::authenticate;
 use crate::security::Security;
@@ -252,7 +252,7 @@ fn other_protocol(first: [u8; 4]) -> Option<&'static str> {
         b"HTTP" => Some("HTTP"),
         b"SSH-" => Some("SSH"),
         // A TLS alert, version 3.x.
-        [0x15, 3, _, _] => Some("TLS (set security.protocol to SSL or SASL_SSL in --command-config)"),
+        [0x15, 3, _, _] => Some(TLS),
         _ => None,
     }
 }

@@ -10,6 +10,10 @@ use thiserror::Error;
 
 use crate::address::Address;
 
+/// The protocols of a Kafka port, in [`ClientError::Speaks`].
+pub(crate) const TLS: &str = "TLS";
+pub(crate) const PLAINTEXT: &str = "plaintext, not TLS";
+
 /// The reason a request to a node failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
@@ -32,7 +36,7 @@ pub enum ClientError {
         source: io::Error,
     },
     /// The port serves another protocol.
-    #[error("{address} speaks {protocol}; Kafka clients use a different port, usually 9092")]
+    #[error("{address} speaks {protocol}; {}", protocol_remedy(protocol))]
     Speaks {
         /// The node's address.
         address: Address,
@@ -171,6 +175,14 @@ impl ClientError {
             | Self::Protocol { .. }
             | Self::Length { .. } => false,
         }
+    }
+}
+
+fn protocol_remedy(protocol: &str) -> &'static str {
+    match protocol {
+        TLS => "set security.protocol to SSL or SASL_SSL in --command-config",
+        PLAINTEXT => "set security.protocol to PLAINTEXT or SASL_PLAINTEXT in --command-config",
+        _ => "Kafka clients use a different port, usually 9092",
     }
 }
 

@@ -20,6 +20,7 @@ mod link_settings;
 mod oauth;
 mod partitioner;
 mod properties;
+mod protocol_probe;
 mod providers;
 mod request;
 mod rest;
