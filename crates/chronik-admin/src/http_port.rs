@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::thread;
 
-use chronik_client::{Address, Client, ClientError, Deadline, HttpAnswer, Node, http_get};
+use chronik_client::{Address, Client, ClientError, Deadline, HttpAnswer, Node, http_get, survey};
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::de::DeserializeOwned;
@@ -31,6 +31,12 @@ pub(crate) enum PortError {
     NoPort(i32),
     #[error("the HTTP port of node {node} is closed, or accepts only local connections: {error}")]
     Unreachable { node: i32, error: ClientError },
+    /// Nodes behind translated ports may advertise one host, and all have the same HTTP port inside.
+    #[error(
+        "the HTTP port of node {node} is unknown from here, because node {other} also has the address {address}; run \
+         the command in the nodes' network, as with 'docker exec'"
+    )]
+    Ambiguous { node: i32, other: i32, address: Address },
     #[error("cannot start a thread for the HTTP request")]
     NoThread,
 }
@@ -71,15 +77,32 @@ pub(crate) fn http_addresses(
     deadline: Deadline,
 ) -> BTreeMap<i32, Result<Address, PortError>> {
     let nodes: BTreeMap<i32, Node> = client.nodes().into_iter().map(|node| (node.id, node)).collect();
+    let mut owners = BTreeMap::new();
     let addresses = broker_config(client, HTTP_PORT, deadline).into_iter().map(|(id, port)| {
         let address = port.and_then(|port| {
             let port = port.and_then(|port| port.parse().ok()).ok_or(PortError::NoPort(id))?;
             let host = nodes.get(&id).map(|node| node.address.host.clone()).unwrap_or_default();
-            Ok(Address { host, port })
+            let address = Address { host, port };
+            match *owners.entry(address.clone()).or_insert(id) {
+                other if other == id => Ok(on_open_loopback(address, deadline)),
+                other => Err(PortError::Ambiguous { node: id, other, address }),
+            }
         });
         (id, address)
     });
     addresses.collect()
+}
+
+/// A single node advertises the address that the client connected to. That is `::1` if `localhost` resolves to it first,
+/// but the default HTTP port listens only on 127.0.0.1. The name comes first, because certificates more often have it.
+fn on_open_loopback(address: Address, deadline: Deadline) -> Address {
+    if address.host != "::1" {
+        return address;
+    }
+    let is_open = |it: &Address| survey(it, deadline).is_ok_and(|all| all.iter().any(|(_, is_open)| *is_open));
+    let port = address.port;
+    let candidates = ["::1", "localhost", "127.0.0.1"].map(|host| Address { host: host.to_owned(), port });
+    candidates.into_iter().find(is_open).unwrap_or(address)
 }
 
 /// Sends `GET path` in parallel to the HTTP port of every node but `own`.
