@@ -21,6 +21,7 @@ mod profile;
 mod profiles;
 mod registry;
 mod segments;
+mod selection;
 mod session;
 mod settings;
 mod text_file;
@@ -37,6 +38,7 @@ use chronik_client::Bootstrap;
 pub use commands::dev::SOCKETS_VARIABLE;
 pub use invocation::Invocation;
 pub use local_node::{LocalListener, LocalNode};
+pub use output::{Hints, program_alias};
 pub use version::{IS_OPTIMIZED, UNOPTIMIZED_NOTICE, commit, set_commit, version};
 
 use arguments::{Arguments, Color, Command};
@@ -128,9 +130,12 @@ fn execute(
         Target::find(Some("localhost"), None, variables)?
     } else {
         let target = Target::find(common.bootstrap.as_deref(), common.profile.as_deref(), variables)?;
-        let mut properties = common.command_properties;
-        properties.extend(common.schema_registry.map(|url| format!("{EXTERNAL_URL}={url}")));
-        target.with_settings(common.command_config.as_deref(), &properties, variables)?.or_local(local_node)
+        let mut properties = common.command_properties.clone();
+        properties.extend(common.schema_registry.as_ref().map(|url| format!("{EXTERNAL_URL}={url}")));
+        let target = target.with_settings(common.command_config.as_deref(), &properties, variables)?;
+        let target = target.or_local(local_node);
+        selection::hints(&common, &target, variables).select();
+        target
     };
     for notice in &target.notices {
         note(notice);

@@ -57,6 +57,8 @@ pub(crate) struct Target {
     /// The `security.protocol` of the client properties.
     protocol: Option<String>,
     source: Source,
+    /// The name of the profile that applies.
+    profile: Option<String>,
     /// The client properties file from the profile.
     properties: Option<PathBuf>,
 }
@@ -91,12 +93,18 @@ impl Target {
                 registry: None,
                 protocol: None,
                 source,
+                profile: None,
                 properties: None,
             })
         };
         let from_profile = |profile: Profile, name: &str, source| {
             let target = plain(&profile.addresses(), &format!("the profile '{name}'"), source)?;
-            Ok(Self { is_production: profile.production, properties: profile.properties, ..target })
+            Ok(Self {
+                is_production: profile.production,
+                properties: profile.properties,
+                profile: Some(name.to_owned()),
+                ..target
+            })
         };
         if let Some(name) = profile {
             // `-b` selects another node of the same cluster, so the profile's credentials and production flag still
@@ -176,6 +184,11 @@ impl Target {
         self.defaults = config.defaults;
         self.protocol = config.protocol;
         Ok(self)
+    }
+
+    /// Returns the name of the profile that applies.
+    pub(crate) fn profile(&self) -> Option<&str> {
+        self.profile.as_deref()
     }
 
     /// Uses the node in this container, if there is one and nothing has selected a cluster.

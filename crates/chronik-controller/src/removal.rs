@@ -108,7 +108,7 @@ pub fn removal_blockers(image: &MetadataImage, leaving: &BTreeSet<NodeId>) -> Ve
     if !too_wide.is_empty() {
         reasons.push(format!(
             "{} nodes would remain, fewer than the replication factor of {too_wide}: reduce it with \
-             chronik topic alter TOPIC replicas=N first",
+             'chronik topic alter TOPIC replicas=N' first",
             staying.len()
         ));
     }

@@ -96,7 +96,7 @@ fn uneven_leaders(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
         format!("chronik leader elect {name}")
     } else {
         format!(
-            "chronik config set cluster.nodes.joining={node} rebalances them; on Kafka, use kafka-reassign-partitions.sh"
+            "to rebalance them: chronik config set cluster.nodes.joining={node}; on Kafka, use kafka-reassign-partitions.sh"
         )
     };
     Some(Finding::warning(CHECK, sentence).advise(advice).about(Subject::Topic(name.to_string())))

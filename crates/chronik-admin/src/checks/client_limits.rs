@@ -43,7 +43,7 @@ fn advice(limit: &str) -> String {
     let raise = format!("raise the limit: chronik config set {limit}=VALUE");
     match limit {
         "configured-groups" => {
-            "remove the configs of unused groups: chronik config unset --group GROUP".to_owned()
+            "remove the configs of unused groups: chronik config unset NAME --group GROUP".to_owned()
         }
         "share-session-partitions" => "stop unused share consumers, or add nodes".to_owned(),
         "group.share.max.share.sessions" => {

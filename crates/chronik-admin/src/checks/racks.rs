@@ -38,7 +38,7 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
         }
     }
     let advice = format!(
-        "chronik config set cluster.nodes.joining={any_node} spreads them; on Kafka, use kafka-reassign-partitions.sh"
+        "to spread them: chronik config set cluster.nodes.joining={any_node}; on Kafka, use kafka-reassign-partitions.sh"
     );
     let finding = |partitions: &[TopicPartition], state: &str| {
         let topic = partitions.first()?.topic.to_string();

@@ -15,7 +15,7 @@ use chronik_protocol::messages::{MetadataRequest, MetadataResponse};
 use super::Call;
 use super::error::{ToolError, fail};
 use super::flags::Flags;
-use crate::output::note;
+use crate::output::{Hints, note};
 use crate::text_file;
 
 /// The connection flags of the admin scripts.
@@ -106,6 +106,22 @@ pub(super) fn topic_request(topic: &str, allow_auto_topic_creation: bool) -> Met
     MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation, ..MetadataRequest::default() }
 }
 
+/// Makes the `chronik` commands in messages reach the script's cluster.
+fn select_hints(flags: &Flags, servers: Option<&str>) -> Result<(), ToolError> {
+    let mut hints = Hints::default();
+    if let Some(servers) = servers {
+        hints.add("-b", servers);
+    }
+    if let Some(path) = flags.one("command-config")? {
+        hints.add_config(path);
+    }
+    for (name, value) in flags.pairs("command-property")? {
+        hints.add_property(&name, &value);
+    }
+    hints.select();
+    Ok(())
+}
+
 /// Returns the client properties from `--command-config`, `--command-property` and the bootstrap flags.
 #[expect(clippy::disallowed_methods, reason = "config providers read files that the user names")]
 pub(super) fn properties(call: &Call, flags: &Flags) -> Result<Properties, ToolError> {
@@ -122,6 +138,7 @@ pub(super) fn properties(call: &Call, flags: &Flags) -> Result<Properties, ToolE
         )?),
         (None, None) => None,
     };
+    select_hints(flags, servers.as_deref())?;
     let (name, other, addresses) = match (servers, flags.one("bootstrap-controller")?) {
         (Some(_), Some(_)) => {
             return fail("Only one of --bootstrap-server or --bootstrap-controller can be specified");

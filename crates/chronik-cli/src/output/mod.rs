@@ -1,6 +1,7 @@
 //! Command output. Data goes to standard output; everything else goes to standard error.
 
 mod clean;
+mod hints;
 mod pattern;
 mod payload;
 mod progress;
@@ -15,6 +16,7 @@ use chronik_admin::{Finding, Level};
 use serde::Serialize;
 
 pub(crate) use clean::clean;
+pub use hints::{Hints, program_alias};
 pub(crate) use pattern::Pattern;
 pub(crate) use payload::{PayloadFormat, PayloadFormats};
 pub(crate) use progress::Progress;
@@ -70,8 +72,13 @@ impl Output {
         self.stdout.write_all(bytes)
     }
 
-    /// Writes a line, escaping control characters.
+    /// Writes a line, completing the commands that it suggests and escaping control characters.
     pub(crate) fn line(&mut self, text: &str) -> io::Result<()> {
+        self.data_line(&hints::complete(text))
+    }
+
+    /// Writes a line of a user's document, escaping control characters.
+    pub(crate) fn data_line(&mut self, text: &str) -> io::Result<()> {
         self.raw(clean(text).as_bytes())?;
         self.raw(b"\n")
     }
@@ -104,9 +111,10 @@ impl Output {
             } else {
                 Default::default()
             };
-            self.raw(format!("{sign} {check}{}\n", clean(&finding.sentence)).as_bytes())?;
+            self.raw(format!("{sign} {check}").as_bytes())?;
+            self.line(&finding.sentence)?;
             if let Some(advice) = &finding.advice {
-                self.raw(format!("  {indent}{}\n", clean(advice)).as_bytes())?;
+                self.line(&format!("  {indent}{advice}"))?;
             }
         }
         Ok(())
@@ -139,8 +147,8 @@ pub(crate) fn warn(warnings: impl IntoIterator<Item = String>) {
     }
 }
 
-/// Writes a message to standard error.
+/// Writes a message to standard error, completing the commands that it suggests.
 pub(crate) fn note(text: &str) {
     // A failure to write to standard error cannot be reported.
-    drop(writeln!(io::stderr().lock(), "{}", clean(text)));
+    drop(writeln!(io::stderr().lock(), "{}", clean(&hints::complete(text))));
 }

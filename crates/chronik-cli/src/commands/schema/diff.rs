@@ -52,7 +52,7 @@ pub(super) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         for (sign, it) in [("---", &old), ("+++", &new)] {
             session.output.line(&format!("{sign} {subject}, version {}, id {}", it.version, it.id))?;
         }
-        lines.iter().try_for_each(|line| session.output.line(line))?;
+        lines.iter().try_for_each(|line| session.output.data_line(line))?;
     }
     Ok(Exit::Success)
 }

@@ -166,7 +166,7 @@ pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<Exit, CliErr
             session.output.remark(&line)?;
         }
         if session.output.is_terminal() {
-            lines(&definition).iter().try_for_each(|line| session.output.line(line))?;
+            lines(&definition).iter().try_for_each(|line| session.output.data_line(line))?;
         } else {
             session.output.raw(format!("{}\n", definition.schema.trim_end()).as_bytes())?;
         }
