@@ -3,6 +3,10 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use clap::Args as _;
+
+use crate::arguments::Common;
+use crate::kafka_flags::takes_value;
 use crate::kafka_tools::is_kafka_tool;
 
 /// The program name that selects the CLI.
@@ -24,7 +28,7 @@ pub enum Invocation {
 
 impl Invocation {
     /// Selects the mode. `chronik-server` runs a node if it has no arguments or starts with a flag, and runs the CLI if
-    /// it starts with a subcommand. The name of one of Kafka's scripts always runs the CLI.
+    /// it starts with a subcommand or an option of the CLI. The name of one of Kafka's scripts always runs the CLI.
     pub fn from_arguments(arguments: impl IntoIterator<Item = OsString>) -> Self {
         let mut arguments: Vec<OsString> = arguments.into_iter().collect();
         if arguments.first().is_some_and(is_kafka_tool) {
@@ -44,9 +48,16 @@ impl Invocation {
             // A shell's completion request starts with `--`.
             Some(word) if !word.starts_with('-') || word == "--" => Self::Tool(arguments),
             Some(_) | None if is_tool => Self::Tool(arguments),
+            Some(word) if is_common_option(word) => Self::Tool(arguments),
             Some(_) | None => Self::Node(arguments),
         }
     }
+}
+
+/// Whether `word` is an option that all commands of the CLI accept. A node has none of them.
+fn is_common_option(word: &str) -> bool {
+    let flag = word.split_once('=').map_or(word, |(flag, _)| flag);
+    takes_value(&Common::augment_args(clap::Command::new(TOOL)), flag)
 }
 
 #[cfg(test)]
@@ -71,6 +82,9 @@ mod tests {
         check("chronik-server quorum", "node quorum");
         check("chronik-server server --kafka-port 1", "node --kafka-port 1");
         check("chronik-server topic list", "tool topic list");
+        check("chronik-server -b kafka status", "tool -b kafka status");
+        check("chronik-server --profile=prod status", "tool --profile=prod status");
+        check("chronik-server --schema-registry-port 1", "node --schema-registry-port 1");
         check("/usr/bin/chronik", "tool");
         check("chronik --help", "tool --help");
         check("chronik -b kafka status", "tool -b kafka status");

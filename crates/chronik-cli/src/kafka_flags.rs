@@ -83,7 +83,7 @@ pub(crate) fn rewrite(root: &Command, arguments: &[OsString]) -> Result<Vec<OsSt
     Ok(if path.first() == Some(&"config") { with_entity_flags(rewritten) } else { rewritten })
 }
 
-fn takes_value(command: &Command, word: &str) -> bool {
+pub(crate) fn takes_value(command: &Command, word: &str) -> bool {
     command.get_arguments().filter(|option| option.get_action().takes_values()).any(|option| {
         let mut longs = option.get_long().into_iter().chain(option.get_all_aliases().unwrap_or_default());
         longs.any(|long| word.strip_prefix("--") == Some(long))

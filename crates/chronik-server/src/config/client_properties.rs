@@ -7,8 +7,20 @@ use chronik_tls::{KeyStore, Source};
 
 use super::load::ConfigError;
 use super::options::Config;
+use super::security::ListenerSettings;
 
 impl Config {
+    /// Whether [`Self::client_properties`] has all that a client of the main listener needs.
+    pub(crate) fn has_client_properties(&self, main: &ListenerSettings) -> bool {
+        let is_trusted = |store: &KeyStore| {
+            matches!(store.chain, Source::File(_))
+                && (store.password.is_none() || store.chain.read().is_ok_and(|it| it.store_type() == "PEM"))
+        };
+        main.tls.as_ref().is_none_or(|tls| is_trusted(&tls.key_store))
+            && !main.requires_certificate()
+            && (main.is_anonymous() || self.admin_user_password().is_some() && main.accepts_password_alone())
+    }
+
     /// The contents of a `--command-config` file for the user `admin`.
     pub(super) fn client_properties(&self) -> Result<String, ConfigError> {
         self.check_secured()?;
@@ -40,15 +52,18 @@ impl Config {
                 ),
             );
         }
-        if let Some(KeyStore { chain: source @ Source::File(_), password, .. }) = tls.map(|tls| tls.key_store)
+        if let Some(KeyStore { chain: source @ Source::File(path), password, .. }) = tls.as_ref().map(|tls| &tls.key_store)
         {
             // A key store trusts its own certificate. A file that cannot be read here is assumed to be PEM.
             let kind = source.read().map_or("PEM", |content| content.store_type());
+            // The properties may be used in another directory.
+            let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
             write_all(
                 &mut text,
                 format_args!(
                     "# The CA certificate also works here, and stays valid when the certificate is renewed.\n\
-                     ssl.truststore.type={kind}\nssl.truststore.location={source}\n"
+                     ssl.truststore.type={kind}\nssl.truststore.location={}\n",
+                    path.display()
                 ),
             );
             if kind != "PEM" && password.is_some() {

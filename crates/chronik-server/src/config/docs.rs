@@ -31,6 +31,8 @@ pub(super) enum Arguments {
     ForgetKafka { flags: Flags, is_confirmed: bool },
     /// Print client properties for the node that these flags configure.
     ClientProperties(Flags),
+    /// Print client properties for the node with this process id.
+    ClientPropertiesOf(u32),
     /// Print the data directory that these flags select.
     DataDir(Flags),
     /// Run with these flags.
@@ -129,6 +131,13 @@ fn command() -> Command {
                 .about(
                     "Print the admin user's client properties, for --command-config in chronik and Kafka's tools.",
                 )
+                .arg(
+                    Arg::new("pid")
+                        .long("pid")
+                        .value_name("PID")
+                        .value_parser(clap::value_parser!(u32))
+                        .help("Use the flags and variables of the running node with this process id (Linux only)."),
+                )
                 .args(sources.clone()),
         )
         .args(sources)
@@ -200,50 +209,49 @@ pub(super) fn parse_arguments(
         }
         Err(error) => return Err(one_line(&error)),
     };
-    if let Some((CONFIG_DOCS, docs)) = matches.subcommand() {
-        return Ok(Arguments::Print(if docs.get_flag("kafka") { verdicts::markdown() } else { markdown() }));
-    }
-    if let Some((HEALTH, health)) = matches.subcommand() {
-        let is_in_sync_check = health.get_flag("in-sync");
-        if let Some(url) = health.get_one::<String>("url") {
-            return Ok(Arguments::HealthAt { url: url.clone(), is_in_sync_check });
-        }
-        let names = health::SETTINGS.into_iter();
-        return Ok(Arguments::Health { flags: flags_of(health, names)?, is_in_sync_check });
-    }
-    if let Some((QUORUM, quorum)) = matches.subcommand() {
-        let names = QUORUM_SETTINGS.into_iter();
-        return Ok(Arguments::Quorum(flags_of(quorum, names)?));
-    }
-    if let Some((FORGET_KAFKA, forget)) = matches.subcommand() {
-        let flags = flags_of(forget, FORGET_KAFKA_SETTINGS.into_iter())?;
-        return Ok(Arguments::ForgetKafka { flags, is_confirmed: forget.get_flag("yes") });
-    }
-    if let Some((CLIENT_PROPERTIES, client)) = matches.subcommand() {
-        return Ok(Arguments::ClientProperties(flags_of(client, std::iter::empty())?));
-    }
-    let names = SETTINGS.iter().flat_map(|spec| [Some(spec.name), spec.alias]).flatten();
-    let names = names.chain(translated_names());
-    if let Some((DATA_DIR, data_dir)) = matches.subcommand() {
-        return flags_of(data_dir, names).map(Arguments::DataDir);
-    }
-    flags_of(&matches, names).map(Arguments::Flags)
+    let Some((name, own)) = matches.subcommand() else { return flags_of(&[&matches]).map(Arguments::Flags) };
+    let flags = flags_of(&[&matches, own])?;
+    Ok(match name {
+        CONFIG_DOCS => Arguments::Print(if own.get_flag("kafka") { verdicts::markdown() } else { markdown() }),
+        HEALTH => match (own.get_one::<String>("url").cloned(), own.get_flag("in-sync")) {
+            (Some(url), is_in_sync_check) => Arguments::HealthAt { url, is_in_sync_check },
+            (None, is_in_sync_check) => Arguments::Health { flags, is_in_sync_check },
+        },
+        QUORUM => Arguments::Quorum(flags),
+        FORGET_KAFKA => Arguments::ForgetKafka { flags, is_confirmed: own.get_flag("yes") },
+        CLIENT_PROPERTIES => match own.get_one::<u32>("pid") {
+            Some(_) if flags != Flags::default() => {
+                let text = "--pid reads all settings from the node's process, so remove the other flags";
+                return Err(ConfigError::Arguments(text.to_owned()));
+            }
+            Some(pid) => Arguments::ClientPropertiesOf(*pid),
+            None => Arguments::ClientProperties(flags),
+        },
+        _ => Arguments::DataDir(flags),
+    })
 }
 
-/// The files, the overrides, and the flags among `names` that are present.
-fn flags_of(matches: &ArgMatches, names: impl Iterator<Item = &'static str>) -> Result<Flags, ConfigError> {
-    let value = |name: &str| matches.get_one::<String>(name).cloned();
+/// The files, the overrides and the settings, before and after a subcommand. The later one of two flags applies.
+fn flags_of(levels: &[&ArgMatches]) -> Result<Flags, ConfigError> {
+    // A subcommand defines only some of the flags.
+    let value_in = |level: &ArgMatches, name: &str| level.try_get_one::<String>(name).ok().flatten().cloned();
+    let value = |name: &str| levels.iter().rev().find_map(|level| value_in(level, name));
+    let names = SETTINGS.iter().flat_map(|spec| [Some(spec.name), spec.alias]).flatten().chain(translated_names());
     let split = |text: &String| {
         let (name, value) = text
             .split_once('=')
             .ok_or_else(|| ConfigError::Arguments("--override needs NAME=VALUE".to_owned()))?;
         Ok((name.trim().to_owned(), value.to_owned()))
     };
-    let by_flag = value("properties").map(|path| (path, "--properties"));
+    let properties = levels.iter().rev().find_map(|level| {
+        let by_flag = value_in(level, "properties").map(|path| (path, "--properties"));
+        by_flag.or_else(|| Some((value_in(level, "file")?, "the FILE argument")))
+    });
+    let overrides = levels.iter().filter_map(|level| level.try_get_many::<String>("override").ok().flatten());
     Ok(Flags {
         config: value("config"),
-        properties: by_flag.or_else(|| Some((value("file")?, "the FILE argument"))),
-        overrides: matches.get_many("override").into_iter().flatten().map(split).collect::<Result<_, _>>()?,
+        properties,
+        overrides: overrides.flatten().map(split).collect::<Result<_, _>>()?,
         settings: names.filter_map(|name| Some((name.to_owned(), value(name)?))).collect(),
     })
 }

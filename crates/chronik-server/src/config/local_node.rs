@@ -36,22 +36,22 @@ pub fn local_node(
     read: FileReader<'_>,
 ) -> Option<LocalNode> {
     let own = Some(Environment::new(environment)).filter(Environment::is_in_image)?;
-    let (flags, environment) = first_process(read).unwrap_or_default();
+    let (flags, environment) = node_process(1, read).unwrap_or_default();
     let values = read_values(&flags, &environment.unwrap_or(own), read, SCOPE).ok()?;
     let has_address =
         ["advertise", "bind", "cluster.peers", "kafka.port"].iter().any(|name| values.is_set(name));
     describe(&values).ok().filter(|_| has_address)
 }
 
-/// The flags of process 1 if it is a node, and its variables if they are readable. A start script may have set both.
-fn first_process(read: FileReader<'_>) -> Option<(Flags, Option<Environment>)> {
-    let command = read(Path::new("/proc/1/cmdline")).ok()?;
+/// The flags of a process if it is a node, and its variables if they are readable. A start script may have set both.
+pub(super) fn node_process(pid: u32, read: FileReader<'_>) -> Option<(Flags, Option<Environment>)> {
+    let command = read(Path::new(&format!("/proc/{pid}/cmdline"))).ok()?;
     let words = command.strip_suffix(b"\0")?.split(|byte| *byte == 0);
     let words: Vec<OsString> = words.map(|word| OsStr::from_bytes(word).to_owned()).collect();
     Path::new(words.first()?).file_name().filter(|name| *name == "chronik-server" || *name == "chronik")?;
     let Invocation::Node(arguments) = Invocation::from_arguments(words) else { return None };
     let Ok(Arguments::Flags(flags)) = parse_arguments(arguments) else { return None };
-    let environment = read(Path::new("/proc/1/environ")).ok().map(|bytes| {
+    let environment = read(Path::new(&format!("/proc/{pid}/environ"))).ok().map(|bytes| {
         let text = String::from_utf8_lossy(&bytes);
         let pairs = text.split('\0').filter_map(|variable| variable.split_once('='));
         Environment::new(pairs.map(|(name, value)| (name.into(), value.into())))

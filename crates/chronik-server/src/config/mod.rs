@@ -149,6 +149,7 @@ pub fn load(
         docs::Arguments::ClientProperties(flags) => {
             return packaged::client_properties(&flags, &environment, &mut read);
         }
+        docs::Arguments::ClientPropertiesOf(pid) => return packaged::client_properties_of(pid, &mut read),
         docs::Arguments::Flags(flags) => (flags, ""),
     };
     let values = read_values(&flags, &environment, &mut read, Scope::All)?;

@@ -1,4 +1,5 @@
-//! Finds the settings of the packaged service, which a login shell does not have, for `client-properties`.
+//! Finds a node's settings that a login shell does not have, for `client-properties`: those of the packaged service, or
+//! of a running process.
 
 use std::ffi::OsString;
 use std::io;
@@ -6,6 +7,7 @@ use std::path::Path;
 
 use chronik_client::FileReader;
 
+use super::local_node::node_process;
 use super::sources::{Environment, Flags, Scope, read_values};
 use super::{CONFIG_VARIABLE, Command, ConfigError, PROPERTIES_VARIABLE, Values, command, docs};
 
@@ -47,6 +49,20 @@ pub(super) fn client_properties(
     let mut read = |path: &Path| read(&Path::new(WORKING_DIR).join(path));
     let values = read_values(&flags, &environment, &mut read, Scope::All)?;
     print(values, &mut read)
+}
+
+/// Runs `client-properties` with the settings of the node that has this process id.
+pub(super) fn client_properties_of(pid: u32, read: FileReader<'_>) -> Result<Command, ConfigError> {
+    let unreadable = || {
+        ConfigError::Arguments(format!(
+            "cannot read the settings of a node from /proc/{pid}; run this beside the running node, as its user"
+        ))
+    };
+    let Some((flags, Some(environment))) = node_process(pid, read) else { return Err(unreadable()) };
+    // The node's relative paths start there.
+    std::env::set_current_dir(format!("/proc/{pid}/cwd")).map_err(|_| unreadable())?;
+    let values = read_values(&flags, &environment, read, Scope::All)?;
+    print(values, read)
 }
 
 fn print(values: Values, read: FileReader<'_>) -> Result<Command, ConfigError> {

@@ -3,11 +3,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use chronik_admin::shell_quote;
+use chronik_cli::Hints;
 use chronik_metadata::Roles;
 use chronik_types::log_event::PROGRESS;
 
 use super::LOGGER;
-use crate::config::{Config, LogFormat, Peer, SecurityMode};
+use crate::config::{Config, LogFormat, Peer, SecurityMode, is_loopback};
 use crate::logging;
 use crate::memory::MIB;
 
@@ -67,13 +69,37 @@ pub(super) fn log_configuration(config: &Config, memory_source: &str) {
     }
 }
 
+/// Returns commands that work on this machine with the main listener, which is at `address`.
+fn examples(config: &Config, address: &str) -> Vec<String> {
+    let main = config.listener_settings().ok().and_then(|all| all.into_iter().next());
+    let secured = main.filter(|it| !it.is_lenient && (it.tls.is_some() || !it.is_anonymous()));
+    let (mut hints, mut input) = (Hints::default(), String::new());
+    hints.add("-b", address);
+    match &secured {
+        Some(main) if cfg!(target_os = "linux") && config.has_client_properties(main) => {
+            input = format!("chronik client-properties --pid {} | ", std::process::id());
+            hints.add("--command-config", "/dev/stdin");
+            // Those properties trust only the node's own certificate, which need not name this machine's addresses.
+            if main.tls.is_some() && config.advertise.as_ref().is_none_or(|it| is_loopback(&it.host)) {
+                hints.add_property("ssl.endpoint.identification.algorithm", "");
+            }
+        }
+        Some(_) => hints.add("--command-config", "FILE"),
+        None => {}
+    }
+    let example = |command: &str| format!("{input}{}", hints.complete(&format!("  chronik {command}")).trim_start());
+    let mut examples = vec![example("status"), example("topic create hello --if-not-exists")];
+    examples.extend(secured.is_none().then(|| format!("kcat -b {} -L", shell_quote(address))));
+    examples
+}
+
 /// The message that is printed when the node is ready.
 pub(super) struct Banner {
     pub(super) node_id: i32,
     format: LogFormat,
     listening: String,
-    /// An address that a client on this machine can use.
-    address: String,
+    /// The commands to try.
+    examples: Vec<String>,
     /// The console's URL.
     pub(super) console_url: Option<String>,
     /// The schema registry's URL.
@@ -109,7 +135,7 @@ impl Banner {
             node_id: config.node_id.0,
             format: config.log_format,
             listening,
-            address,
+            examples: examples(config, &address),
             console_url,
             registry_url,
             data_dir,
@@ -122,7 +148,7 @@ impl Banner {
     }
 
     pub(super) fn print(&self) {
-        let Self { node_id, listening, address, console_url, registry_url, data_dir, .. } = self;
+        let Self { node_id, listening, examples, console_url, registry_url, data_dir, .. } = self;
         if let Some(address) = &self.controller {
             let data_dir = data_dir.display();
             tracing::info!(
@@ -138,14 +164,16 @@ impl Banner {
                     console_url.as_ref().map(|url| format!("Console  {url}\n  ")).unwrap_or_default();
                 let registry =
                     registry_url.as_ref().map(|url| format!("Schemas  {url}\n  ")).unwrap_or_default();
+                let alias =
+                    chronik_cli::program_alias().map(|line| format!("CLI      {line}\n  ")).unwrap_or_default();
                 let block = format!(
                     "\nChronik {version}, node {node_id}, is ready for Kafka clients.\n  \
                      Address  {listening}\n  \
                      {console}{registry}\
                      Data     {data}\n  \
-                     Try      chronik status -b {address}\n           \
-                     chronik topic create hello -b {address}\n           \
-                     kcat -b {address} -L\n\n",
+                     {alias}\
+                     Try      {examples}\n\n",
+                    examples = examples.join("\n           "),
                     version = env!("CARGO_PKG_VERSION"),
                     data = data_dir.display(),
                 );

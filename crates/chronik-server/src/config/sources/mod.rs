@@ -46,7 +46,7 @@ impl Setting {
 }
 
 /// The settings on the command line.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Flags {
     /// The TOML file.
     pub(super) config: Option<String>,
