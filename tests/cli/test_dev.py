@@ -229,7 +229,10 @@ def test_command_on_a_terminal_reads_it_and_ends_with_a_killed_supervisor(machin
         ("--nodes 2", 2, "expected 1 or 3"),
         ("-f missing.yaml", 2, "cannot read missing.yaml"),
         ("-f bad.yaml", 2, "bad.yaml, line 1"),
-        ("-f three-replicas.yaml", 1, "three-replicas.yaml, line 1"),
+        ("-f bad-config.yaml", 1, "bad-config.yaml, line 1"),
+        ("--set security=enforced", 2, "pass one as --set CHRONIK_NAME=VALUE"),
+        ("--set bind=0.0.0.0", 2, "use --bind"),
+        ("--advertise localhost:1", 2, "expected a host without a port"),
         ("--data-dir bad.yaml", 1, "cannot create --data-dir bad.yaml"),
         ("--data-dir node-data", 2, "is the data directory of a node"),
         ("-b localhost:1", 2, "would have no effect"),
@@ -241,7 +244,7 @@ def test_command_on_a_terminal_reads_it_and_ends_with_a_killed_supervisor(machin
 )
 def test_mistake_is_explained_and_leaves_nothing(machine: Machine, line: str, code: int, text: str) -> None:
     (machine.home / "bad.yaml").write_text("topics: [{name: orders, partitons: 1}]\n")
-    (machine.home / "three-replicas.yaml").write_text("topics: [{name: orders, replicas: 3}]\n")
+    (machine.home / "bad-config.yaml").write_text("topics: [{name: orders, config: {cleanup.policy: never}}]\n")
     (machine.home / "node-data/raft").mkdir(parents=True)
     done = machine.run("dev", "--any-port", *line.split())
     assert (done.returncode, done.stdout, text in done.stderr) == (code, "", True), done.stderr

@@ -8,7 +8,7 @@ mod yaml;
 use std::io::{self, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
-use chronik_admin::{AdminError, ApplyError, ApplyPlan, LineError, PlannedChange, counted};
+use chronik_admin::{AdminError, ApplyError, ApplyPlan, Declared, LineError, PlannedChange, counted};
 use chronik_security::Secret;
 use chronik_types::text::decode_document;
 use clap::Args;
@@ -39,6 +39,9 @@ pub(crate) struct Arguments {
     /// Read this file, or standard input for '-'.
     #[arg(short, long, alias = "filename", value_name = "FILE")]
     file: PathBuf,
+    /// Reduce higher replication factors to this one, as 'chronik dev' does.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replicas_max: Option<i16>,
     #[command(flatten)]
     immediate: Immediate,
 }
@@ -63,8 +66,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     };
     let text = text.map_err(|source| CliError::File { path: name.clone(), source })?;
     let directory = path.parent().unwrap_or(path);
-    let declared = file::parse(&text, &|location| read_password(directory, location))
+    let mut declared = file::parse(&text, &|location| read_password(directory, location))
         .map_err(|errors| CliError::Usage(report(&name, errors, UNCHANGED)))?;
+    if let Some(count) = arguments.replicas_max {
+        cap_replicas(&mut declared, count);
+    }
 
     let cluster = session.cluster_name()?;
     let (client, timeout) = (session.connect()?, session.timeout());
@@ -91,6 +97,19 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     })?;
     printed?;
     Ok(Exit::Success)
+}
+
+fn cap_replicas(declared: &mut Declared, count: i16) {
+    let factors = declared.topics.values_mut().filter_map(|topic| topic.value.replicas.as_mut());
+    let mut capped = 0_usize;
+    for factor in factors.filter(|factor| factor.value > count) {
+        factor.value = count;
+        capped += 1;
+    }
+    if capped > 0 {
+        let topics = counted(capped, "topic");
+        note(&format!("reduced the replicas of {topics} to {count}, the number of nodes"));
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "the user names these files")]

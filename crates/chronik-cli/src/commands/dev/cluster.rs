@@ -10,10 +10,11 @@ use chronik_client::Deadline;
 use super::child::Signals;
 use super::control::{Control, Outcome};
 use super::directory::{self, Directory};
+use super::network::{self, Network};
 use super::node::Node;
 use super::settings::Settings;
 use super::{Arguments, DEMO_MARKER, Failure, bucket};
-use crate::output::note;
+use crate::output::{note, warn};
 
 /// The interval at which a wait checks its condition.
 pub(super) const POLL: Duration = Duration::from_millis(5);
@@ -47,7 +48,12 @@ impl Cluster {
     ) -> Result<Self, Failure> {
         let count = arguments.nodes.unwrap_or(1);
         let is_any_port = arguments.any_port || !arguments.command.is_empty();
-        let ports = (0..count).map(|index| Node::reserve_ports(settings, index, count, is_any_port));
+        if count > 1 {
+            settings.add_cluster_secret()?;
+        }
+        warn(network::warning(arguments, settings));
+        let network = Network::new(arguments, settings);
+        let ports = (0..count).map(|index| Node::reserve_ports(settings, &network, index, count, is_any_port));
         let ports = ports.collect::<Result<Vec<_>, Failure>>()?;
         let data_dir = arguments.data_dir.as_deref().map(|path| open_data_dir(path, count)).transpose()?;
         directory::remove_abandoned();
@@ -55,7 +61,7 @@ impl Cluster {
         let root = data_dir.unwrap_or_else(|| directory.path().to_owned());
         let is_new_demo = arguments.demo && !root.join(DEMO_MARKER).exists();
         settings.add_demo_defaults(arguments.demo, bucket::url(&root, is_new_demo)?);
-        let nodes = (1..=count).zip(ports).map(|(id, ports)| Node::new(id, ports, &root)).collect();
+        let nodes = (1..=count).zip(ports).map(|(id, ports)| Node::new(id, ports, network.clone(), &root)).collect();
         let program = std::env::current_exe().map_err(Failure::of("find this program's path"))?;
         let mut cluster = Self { nodes, directory, root, signals, timeout, program };
         std::fs::write(cluster.settings_file(), settings.to_toml())
@@ -84,6 +90,10 @@ impl Cluster {
 
     pub(super) fn bootstrap_servers(&self) -> String {
         self.nodes.iter().map(Node::address).collect::<Vec<_>>().join(",")
+    }
+
+    pub(super) fn registry_urls(&self) -> String {
+        self.nodes.iter().map(Node::registry_url).collect::<Vec<_>>().join(",")
     }
 
     pub(super) fn settings_file(&self) -> PathBuf {
@@ -153,6 +163,9 @@ impl Cluster {
     fn describe_exit(&self, id: u16, status: ExitStatus, log: &str) -> Failure {
         let cause = self.with_option_names(last_words(log));
         match status.code() {
+            Some(2) if cause.contains("CHRONIK_") => Failure::usage(format!(
+                "{cause}. 'chronik dev' ignores variables; pass one as --set CHRONIK_NAME=VALUE"
+            )),
             Some(2) => Failure::usage(cause),
             Some(_) => Failure::new(format!("node {id} has exited ({status}): {cause}")),
             None => Failure::new(format!("node {id} has exited ({status})")),

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::cluster::Cluster;
 use super::settings::KAFKA_PORT;
 use super::{DIRECTORY_VARIABLE, Failure, directory};
+use crate::output::Hints;
 use crate::session::Session;
 
 const SOCKET: &str = "control";
@@ -110,7 +111,13 @@ impl Requests {
 
 /// Sends a control to the supervisor, and prints the outcome.
 pub(super) fn send(session: &mut Session, control: Control) -> Result<(), Failure> {
-    let stream = connect()?;
+    let directory = std::env::var_os(DIRECTORY_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
+    if let Some(path) = &directory {
+        let mut hints = Hints::default();
+        hints.set_dev_directory(&path.to_string_lossy());
+        hints.select();
+    }
+    let stream = connect(directory.as_deref())?;
     let response: io::Result<Result<Outcome, Failure>> =
         write(&stream, &control).and_then(|()| read(&stream));
     let Ok(response) = response else {
@@ -128,9 +135,9 @@ pub(super) fn send(session: &mut Session, control: Control) -> Result<(), Failur
     printed.map_err(Failure::of("write the output"))
 }
 
-fn connect() -> Result<UnixStream, Failure> {
-    let (candidates, place) = match std::env::var_os(DIRECTORY_VARIABLE).filter(|path| !path.is_empty()) {
-        Some(path) => (vec![PathBuf::from(&path)], format!("in {}", path.display())),
+fn connect(selected: Option<&Path>) -> Result<UnixStream, Failure> {
+    let (candidates, place) = match selected {
+        Some(path) => (vec![path.to_owned()], format!("in {}", path.display())),
         None => (directory::list(Some(KAFKA_PORT)), format!("on port {KAFKA_PORT}")),
     };
     let stream = candidates.iter().find_map(|path| with_socket(path, UnixStream::connect).ok());

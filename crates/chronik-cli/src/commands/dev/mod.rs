@@ -9,6 +9,7 @@ mod child;
 mod cluster;
 mod control;
 mod directory;
+mod network;
 mod node;
 mod ports;
 mod ready;
@@ -18,6 +19,7 @@ mod settings;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -55,7 +57,7 @@ const WAIT_MIN: Duration = Duration::from_mins(1);
     console, and ignores the CHRONIK_* and KAFKA_* variables. With --format json, standard output gets one line with \
     its addresses once it is ready.\n\n\
     COMMAND implies --any-port, and its exit code is returned. It gets the variables KAFKA_BOOTSTRAP_SERVERS, \
-    SCHEMA_REGISTRY_URL, CHRONIK_BOOTSTRAP and CHRONIK_DEV_DIR. The controls act on the cluster of CHRONIK_DEV_DIR, \
+    SCHEMA_REGISTRY_URL, SCHEMA_REGISTRY_URLS, CHRONIK_BOOTSTRAP and CHRONIK_DEV_DIR. The controls act on the cluster of CHRONIK_DEV_DIR, \
     or else on the one with port 9092. See docs/testing-applications.md.\n\nExamples:\n  \
     chronik dev --nodes 3 --demo\n  chronik dev -f topics.yaml -- npm test"
 )]
@@ -66,7 +68,7 @@ pub(crate) struct Arguments {
     /// Add schemas, records, a lagging group, dead letters, and a bucket with an Iceberg table.
     #[arg(long)]
     demo: bool,
-    /// Create the resources in this file, as 'chronik apply' does.
+    /// Create the resources in this file, as 'chronik apply' does, with at most one replica per node.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Change a setting of all nodes; can be repeated.
@@ -78,6 +80,12 @@ pub(crate) struct Arguments {
     /// Use free ports instead of 9092, 8081 and 9644.
     #[arg(long)]
     any_port: bool,
+    /// Also listen on this address, such as 0.0.0.0; any client that reaches it can use the cluster.
+    #[arg(long, value_name = "IP")]
+    bind: Option<IpAddr>,
+    /// Advertise this host, which this machine must also reach. [default: that of --bind, or 127.0.0.1]
+    #[arg(long, value_name = "HOST", value_parser = network::host)]
+    advertise: Option<String>,
     /// Run this command once the cluster is ready.
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -130,8 +138,8 @@ pub(crate) fn check_common_options(common: &Common) -> Result<(), CliError> {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Exit {
-    let Arguments { nodes, demo, file, set, data_dir, any_port, command, control } = arguments;
-    let has_options = nodes.is_some() || *demo || file.is_some() || data_dir.is_some() || *any_port;
+    let Arguments { nodes, demo, file, set, data_dir, any_port, bind, advertise, command, control } = arguments;
+    let has_options = nodes.is_some() || *demo || file.is_some() || data_dir.is_some() || *any_port || bind.is_some() || advertise.is_some();
     let outcome = match control {
         Some(_) if has_options || !set.is_empty() || !command.is_empty() => Err(Failure::usage(
             "a control acts on a running cluster, and takes no options of 'chronik dev'; remove them"
@@ -157,6 +165,7 @@ fn supervise(session: &mut Session, arguments: &Arguments) -> Result<u8, Failure
     let mut settings = Settings::parse(&arguments.set)?;
     let signals = Signals::install().map_err(Failure::of("handle signals"))?;
     let mut cluster = Cluster::start(arguments, &mut settings, signals, session.timeout().max(WAIT_MIN))?;
+    ready::select_hints(&cluster, &settings);
     let query = seed::run(&cluster, arguments, &settings)?;
     let requests = Requests::listen(cluster.directory.path())?;
     ready::print(session, &cluster, arguments, &settings, &query).map_err(Failure::of("write the output"))?;
@@ -198,9 +207,10 @@ fn start_command(
         .args(arguments)
         .env("KAFKA_BOOTSTRAP_SERVERS", cluster.bootstrap_servers())
         .env("SCHEMA_REGISTRY_URL", cluster.first_node().registry_url())
+        .env("SCHEMA_REGISTRY_URLS", cluster.registry_urls())
         .env(BOOTSTRAP_VARIABLE, cluster.bootstrap_servers())
         .env(DIRECTORY_VARIABLE, cluster.directory.path());
-    if settings.is_secured() {
+    if settings.needs_client_properties() {
         command.env(COMMAND_CONFIG_VARIABLE, cluster.directory.path().join(seed::ADMIN_PROPERTIES));
     }
     Guarded::spawn(&mut command, is_interactive).map(Some).map_err(|error| Failure {

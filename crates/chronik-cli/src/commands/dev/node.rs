@@ -13,12 +13,11 @@ use chronik_client::{Address, Deadline, Security, http_get};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
+use super::network::{LOOPBACK, Network};
 use super::ports::Port;
 use super::settings::{PORTS, Settings};
 use super::{Failure, SOCKETS_VARIABLE, child};
 
-/// The address that nodes advertise.
-const HOST: &str = "127.0.0.1";
 /// The timeout of one readiness request.
 const PROBE_MAX: Duration = Duration::from_secs(3);
 /// The most bytes that are read from a log.
@@ -29,6 +28,7 @@ pub(super) struct Node {
     pub(super) id: u16,
     /// In the order of [`PORTS`]. A single node has no Raft port.
     ports: Vec<Port>,
+    network: Network,
     data_dir: PathBuf,
     pub(super) log_file: PathBuf,
     /// The size of the log before the last start.
@@ -49,19 +49,20 @@ impl Node {
     /// Reserves the ports of the node at `index`.
     pub(super) fn reserve_ports(
         settings: &Settings,
+        network: &Network,
         index: u16,
         node_count: u16,
         is_any_port: bool,
     ) -> Result<Vec<Port>, Failure> {
         let reserve = |(name, default): (&'static str, u16)| {
-            Port::reserve(name, settings.port(name, if is_any_port { 0 } else { default }, index)?)
+            Port::reserve(name, network.bind, settings.port(name, if is_any_port { 0 } else { default }, index)?)
         };
         PORTS.into_iter().take(PORTS.len() - usize::from(node_count == 1)).map(reserve).collect()
     }
 
-    pub(super) fn new(id: u16, ports: Vec<Port>, root: &Path) -> Self {
+    pub(super) fn new(id: u16, ports: Vec<Port>, network: Network, root: &Path) -> Self {
         let (data_dir, log_file) = (Self::data_dir(root, id), root.join(format!("node-{id}.log")));
-        Self { id, ports, data_dir, log_file, log_start: 0, process: None }
+        Self { id, ports, network, data_dir, log_file, log_start: 0, process: None }
     }
 
     pub(super) fn data_dir(root: &Path, id: u16) -> PathBuf {
@@ -69,15 +70,19 @@ impl Node {
     }
 
     pub(super) fn address(&self) -> String {
-        format!("{HOST}:{}", self.ports[0].number)
+        self.advertised(&self.ports[0]).to_string()
+    }
+
+    fn advertised(&self, port: &Port) -> Address {
+        Address { host: self.network.host.clone(), port: port.number }
     }
 
     pub(super) fn registry_url(&self) -> String {
-        format!("http://{HOST}:{}", self.ports[2].number)
+        format!("{}://{}", self.network.scheme, self.advertised(&self.ports[2]))
     }
 
     pub(super) fn catalog_url(&self) -> String {
-        format!("http://{HOST}:{}/iceberg", self.ports[1].number)
+        format!("{}://{}/iceberg", self.network.scheme, self.advertised(&self.ports[1]))
     }
 
     /// The node's entry in `cluster.peers`, unless it is a single node.
@@ -96,8 +101,8 @@ impl Node {
         command.env(SOCKETS_VARIABLE, numbers.join(","));
         command.args([
             format!("--node-id={}", self.id),
-            format!("--bind={HOST}"),
-            format!("--advertise={HOST}"),
+            format!("--bind={}", self.network.bind),
+            format!("--advertise={}", self.network.host),
         ]);
         command.arg("--data-dir").arg(&self.data_dir);
         self.launch(command, sockets, lock).map_err(Failure::of(format!("start node {}", self.id)))
@@ -215,7 +220,7 @@ impl Node {
 
 /// Accepts any status but a server error, because a secured registry requires credentials.
 fn probe(port: &Port, path: &str) -> Result<(), String> {
-    let address = Address { host: HOST.to_owned(), port: port.number };
+    let address = Address { host: LOOPBACK.to_string(), port: port.number };
     let response = http_get(&address, path, &Security::default(), Deadline::after(PROBE_MAX))
         .map_err(|error| error.to_string())?;
     if response.status < 500 { Ok(()) } else { Err(format!("{path} returns {}", response.body.trim_end())) }

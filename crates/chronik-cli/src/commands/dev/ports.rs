@@ -1,19 +1,20 @@
 //! The ports of a node, which the supervisor holds for as long as it runs.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::Failure;
+use super::network::listening_addresses;
 
 /// How often to try another free IPv4 port if it is taken for IPv6.
 const ATTEMPTS_MAX: usize = 32;
 /// The backlog until the node sets its own.
 const BACKLOG: i32 = 128;
 
-/// A port on both loopback addresses.
+/// A port on both loopback addresses, and on that of `--bind`.
 ///
 /// Its sockets are bound but never listen. So the system gives the port to no other process, and still refuses
 /// connections while the node is down, which clients and the other nodes rely on.
@@ -26,22 +27,26 @@ pub(super) struct Port {
 
 impl Port {
     /// Reserves this port, or a free one for 0.
-    pub(super) fn reserve(setting: &'static str, number: u16) -> Result<Self, Failure> {
-        let mut attempts = (0..ATTEMPTS_MAX).map(|_| Self::reserve_once(setting, number));
+    pub(super) fn reserve(setting: &'static str, address: IpAddr, number: u16) -> Result<Self, Failure> {
+        let mut attempts = (0..ATTEMPTS_MAX).map(|_| Self::reserve_once(setting, address, number));
         let outcome = attempts.find(|outcome| outcome.is_ok() || number != 0);
-        let outcome = outcome.unwrap_or_else(|| Self::reserve_once(setting, number));
+        let outcome = outcome.unwrap_or_else(|| Self::reserve_once(setting, address, number));
         outcome.map_err(|error| failure(setting, number, &error))
     }
 
-    fn reserve_once(setting: &'static str, number: u16) -> io::Result<Self> {
-        let ipv4 = bind(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), number))?;
-        let number = ipv4.local_addr()?.port();
-        let reserved = match bind(SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), number)) {
-            Ok(ipv6) => vec![ipv4, ipv6],
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
-            // The machine has no IPv6.
-            Err(_) => vec![ipv4],
-        };
+    fn reserve_once(setting: &'static str, address: IpAddr, mut number: u16) -> io::Result<Self> {
+        let mut reserved = Vec::new();
+        for ip in listening_addresses(address) {
+            match bind(SocketAddr::new(ip, number)) {
+                Ok(socket) => {
+                    number = socket.local_addr()?.port();
+                    reserved.push(socket);
+                }
+                // The machine has no IPv6.
+                Err(error) if ip.is_ipv6() && ip != address && error.kind() != io::ErrorKind::AddrInUse => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(Self { number, setting, reserved })
     }
 
@@ -62,6 +67,9 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
     fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
+    if address.is_ipv6() && address.ip().is_unspecified() {
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
     if cfg!(target_os = "macos") {
         sockopt::set_socket_reuseport(&socket, true)?;
     }
@@ -70,6 +78,9 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 fn failure(setting: &str, number: u16, error: &io::Error) -> Failure {
+    if error.kind() == io::ErrorKind::AddrNotAvailable {
+        return Failure::usage("cannot listen: --bind is not an address of this machine; use 0.0.0.0 for all".to_owned());
+    }
     let cause = if error.kind() == io::ErrorKind::AddrInUse {
         "it is in use; stop the process that uses it".to_owned()
     } else {
@@ -84,18 +95,19 @@ fn failure(setting: &str, number: u16, error: &io::Error) -> Failure {
 mod tests {
     use std::net::TcpStream;
 
+    use super::super::network::LOOPBACK;
     use super::*;
 
     #[test]
     fn reserved_port_accepts_connections_only_while_it_has_listeners() {
-        let port = Port::reserve("kafka.port", 0).unwrap();
+        let port = Port::reserve("kafka.port", LOOPBACK, 0).unwrap();
         let connect =
-            || TcpStream::connect((Ipv4Addr::LOCALHOST, port.number)).map(drop).map_err(|it| it.kind());
+            || TcpStream::connect((LOOPBACK, port.number)).map(drop).map_err(|it| it.kind());
         for _ in 0..2 {
             assert_eq!(connect(), Err(io::ErrorKind::ConnectionRefused));
             let _listeners = port.listen().unwrap();
             assert_eq!(connect(), Ok(()));
-            let busy = Port::reserve("kafka.port", port.number).err().unwrap();
+            let busy = Port::reserve("kafka.port", LOOPBACK, port.number).err().unwrap();
             assert!(busy.message.contains("it is in use"), "{}", busy.message);
         }
     }

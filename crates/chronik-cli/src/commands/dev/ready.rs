@@ -8,13 +8,15 @@ use super::cluster::Cluster;
 use super::node::Node;
 use super::settings::{KAFKA_PORT, Settings};
 use super::{Arguments, DIRECTORY_VARIABLE, seed};
-use crate::output::note;
+use crate::output::{Hints, note, program_alias};
+use crate::profile::{COMMAND_CONFIG_VARIABLE, REGISTRY_VARIABLE};
 use crate::session::Session;
 
 #[derive(Serialize)]
 struct ReadyOutput {
     bootstrap_servers: String,
     schema_registry_url: String,
+    schema_registry_urls: String,
     console_url: Option<String>,
     iceberg_catalog_url: Option<String>,
     directory: String,
@@ -42,6 +44,26 @@ impl NodeOutput {
     }
 }
 
+/// Makes suggested commands reach this cluster, whichever one the user's profiles and variables select.
+pub(super) fn select_hints(cluster: &Cluster, settings: &Settings) {
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let directory = cluster.directory.path();
+    let mut hints = Hints::default();
+    hints.add("-b", &cluster.bootstrap_servers());
+    if settings.needs_client_properties() {
+        hints.add_config(&directory.join(seed::ADMIN_PROPERTIES).to_string_lossy());
+    } else if is_set(COMMAND_CONFIG_VARIABLE) {
+        hints.add_config("/dev/null");
+    }
+    if is_set(REGISTRY_VARIABLE) {
+        hints.add_registry("");
+    }
+    if is_set(DIRECTORY_VARIABLE) || !cluster.first_node().address().ends_with(&format!(":{KAFKA_PORT}")) {
+        hints.set_dev_directory(&directory.to_string_lossy());
+    }
+    hints.select();
+}
+
 /// Prints the startup message. It goes to standard error if the ready line or a command has standard output.
 pub(super) fn print(
     session: &mut Session,
@@ -53,6 +75,7 @@ pub(super) fn print(
     let ready = ReadyOutput {
         bootstrap_servers: cluster.bootstrap_servers(),
         schema_registry_url: cluster.first_node().registry_url(),
+        schema_registry_urls: cluster.registry_urls(),
         console_url: cluster.first_node().console_url(),
         iceberg_catalog_url: settings.has_bucket().then(|| cluster.first_node().catalog_url()),
         directory: cluster.directory.path().display().to_string(),
@@ -84,27 +107,23 @@ fn message(
     let mut lines = vec![
         format!("Chronik {} is ready for development, with {nodes}.", env!("CARGO_PKG_VERSION")),
         row("Kafka", &ready.bootstrap_servers),
-        row("Schemas", &ready.schema_registry_url),
+        row("Schemas", &ready.schema_registry_urls),
     ];
     lines.extend(ready.console_url.as_deref().map(|url| row("Console", url)));
+    if settings.needs_client_properties() {
+        let needs = if settings.is_secured() { "authentication" } else { "TLS" };
+        lines.push(row("Clients", &format!("need {needs}: {}/{}", ready.directory, seed::ADMIN_PROPERTIES)));
+    }
     let remedy = if arguments.data_dir.is_some() { "" } else { "--demo, or " };
     let no_bucket = format!("need a bucket: add {remedy}--set remote.storage.url=file:///PATH");
     lines.push(row("Tables", ready.iceberg_catalog_url.as_ref().unwrap_or(&no_bucket)));
     lines.push(row("Data", &format!("{} (with the logs; {fate})", cluster.root.display())));
     lines.extend((!crate::IS_OPTIMIZED).then(|| row("Note", crate::UNOPTIMIZED_NOTICE)));
     if arguments.command.is_empty() {
-        let address = &ready.nodes[0].address;
-        let (mut options, variable) = if address.ends_with(&format!(":{KAFKA_PORT}")) {
-            (String::new(), String::new())
-        } else {
-            (format!(" -b {address}"), format!("{DIRECTORY_VARIABLE}={} ", ready.directory))
-        };
-        if settings.is_secured() {
-            options = format!("{options} --command-config {}/{}", ready.directory, seed::ADMIN_PROPERTIES);
-        }
-        let command = if arguments.demo { "consume orders" } else { "topic create orders" };
-        lines.push(row("Try", &format!("chronik {command}{options}")));
-        lines.push(row("", &format!("{variable}chronik dev restart 1")));
+        let command = if arguments.demo { "consume orders" } else { "topic create orders --if-not-exists" };
+        lines.extend(program_alias().map(|line| row("CLI", &line)));
+        lines.push(row("Try", &format!("chronik {command}")));
+        lines.push(row("", "chronik dev restart 1"));
     }
     lines.extend(
         query.iter().enumerate().map(|(index, line)| row(if index == 0 { "DuckDB" } else { "" }, line)),

@@ -1,7 +1,7 @@
 //! Fills a new cluster from `--file` and `--demo`, by running the commands that a user would.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::settings::Settings;
 use super::{Arguments, DEMO_MARKER, Failure};
 use crate::output::note;
 
-/// The file in the private directory with the credentials of `admin`, if the cluster is secured.
+/// The file in the private directory with the client properties of `admin`, if the cluster has TLS or a password.
 pub(super) const ADMIN_PROPERTIES: &str = "admin.properties";
 /// How long the start waits for the rows of the demo's table, and how often it checks them.
 const TABLE_WAIT: Duration = Duration::from_secs(20);
@@ -49,18 +49,14 @@ pub(super) fn run(
     arguments: &Arguments,
     settings: &Settings,
 ) -> Result<Vec<String>, Failure> {
-    let tools = Tools { cluster, is_secured: settings.is_secured() };
-    if tools.is_secured {
-        let path = cluster.directory.path().join(ADMIN_PROPERTIES);
-        let file = File::create(path).map_err(Failure::of("save the credentials"))?;
-        let mut command = cluster.server();
-        command.args(["client-properties", "--config"]).arg(cluster.settings_file());
-        tools.run(command.stdin(Stdio::null()).stdout(file), "get the credentials of admin", false)?;
+    let tools = Tools { cluster, has_properties: settings.needs_client_properties() };
+    if tools.has_properties {
+        tools.save_properties(settings)?;
     }
     if let Some(path) = &arguments.file {
         let is_interactive = io::stdin().is_terminal();
-        let errors =
-            tools.run(tools.command("apply -f").arg(path), "apply the file of -f", is_interactive)?;
+        let mut command = tools.command(&format!("apply --replicas-max {} -f", cluster.nodes.len()));
+        let errors = tools.run(command.arg(path), "apply the file of -f", is_interactive)?;
         errors.lines().filter(|line| !line.starts_with("changes for ")).for_each(note);
     }
     let marker = cluster.root.join(DEMO_MARKER);
@@ -75,7 +71,7 @@ pub(super) fn run(
         && settings.has_bucket()
         && tools.demo_table()?.is_some_and(|table| table.state != "deleted");
     Ok(if has_table {
-        catalog_query(&cluster.first_node().catalog_url(), "orders", tools.is_secured)
+        catalog_query(&cluster.first_node().catalog_url(), "orders", settings.is_secured())
     } else {
         Vec::new()
     })
@@ -90,7 +86,7 @@ struct DemoTable {
 
 struct Tools<'a> {
     cluster: &'a Cluster,
-    is_secured: bool,
+    has_properties: bool,
 }
 
 impl Tools<'_> {
@@ -99,11 +95,27 @@ impl Tools<'_> {
         let mut command = self.cluster.tool();
         command.args(["-b", &self.cluster.bootstrap_servers()]);
         command.arg(format!("--timeout={}s", self.cluster.timeout.as_secs()));
-        if self.is_secured {
+        if self.has_properties {
             command.arg("--command-config").arg(self.cluster.directory.path().join(ADMIN_PROPERTIES));
         }
         command.args(line.split(' ')).stdout(Stdio::null());
         command
+    }
+
+    /// Writes [`ADMIN_PROPERTIES`].
+    fn save_properties(&self, settings: &Settings) -> Result<(), Failure> {
+        const OPERATION: &str = "save the client properties";
+        let path = self.cluster.directory.path().join(ADMIN_PROPERTIES);
+        let mut file = File::create(path).map_err(Failure::of(OPERATION))?;
+        let mut command = self.cluster.server();
+        command.args(["client-properties", "--config"]).arg(self.cluster.settings_file());
+        command.stdin(Stdio::null()).stdout(file.try_clone().map_err(Failure::of(OPERATION))?);
+        self.run(&mut command, OPERATION, false)?;
+        if !settings.has_tls() {
+            return Ok(());
+        }
+        // The properties trust only the nodes' own certificate, which need not name the advertised host.
+        writeln!(file, "ssl.endpoint.identification.algorithm=").map_err(Failure::of(OPERATION))
     }
 
     /// Runs a command, and returns its standard error. `operation` continues "cannot".

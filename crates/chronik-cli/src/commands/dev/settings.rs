@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 use super::Failure;
 
 /// The differences from a node's own defaults, with their effects.
@@ -36,7 +39,7 @@ const RESERVED: [(&[&str], &str); 3] = [
     (&["data.dir", "log.dir", "log.dirs", "metadata.log.dir"], "use --data-dir"),
     (
         &["bind", "http.bind", "advertise", "listeners", "advertised.listeners"],
-        "its nodes listen only on this machine; run chronik-server to serve others",
+        "use --bind and --advertise",
     ),
     (
         &[
@@ -55,6 +58,10 @@ const RESERVED: [(&[&str], &str); 3] = [
 
 /// The settings that turn on authentication, with the user `admin`.
 const SECRETS: [&str; 4] = ["cluster.secret", "cluster.secret.file", "admin.password", "admin.password.file"];
+
+/// The settings besides a password and TLS with which the nodes of a cluster need a secret.
+const ACCESS_CONTROLS: [&str; 2] = ["authorizer.class.name", "sasl.enabled.mechanisms"];
+const SECRET_BYTES: usize = 32;
 
 pub(super) struct Settings {
     /// The values of `--set` and the demo's bucket, by name. The nodes validate them.
@@ -98,7 +105,7 @@ impl Settings {
     }
 
     pub(super) fn has_bucket(&self) -> bool {
-        self.values.get(BUCKET).is_some_and(|url| !url.is_empty())
+        self.get(BUCKET).is_some()
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -106,7 +113,38 @@ impl Settings {
     }
 
     pub(super) fn is_secured(&self) -> bool {
-        SECRETS.iter().any(|name| self.values.get(*name).is_some_and(|value| !value.is_empty()))
+        self.has_any(&SECRETS)
+    }
+
+    pub(super) fn has_tls(&self) -> bool {
+        self.get("tls.cert").is_some()
+    }
+
+    pub(super) fn needs_client_properties(&self) -> bool {
+        self.is_secured() || self.has_tls()
+    }
+
+    /// Returns a value of `--set`, unless it is empty.
+    fn get(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    fn has_any(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.get(name).is_some())
+    }
+
+    /// Generates the secret with which the nodes authenticate each other, if they need one and `--set` has none.
+    pub(super) fn add_cluster_secret(&mut self) -> Result<(), Failure> {
+        let is_needed = self.needs_client_properties()
+            || self.has_any(&ACCESS_CONTROLS)
+            || self.get("security").is_some_and(|mode| mode != "off");
+        if is_needed && !self.has_any(&["cluster.secret", "cluster.secret.file"]) {
+            let mut bytes = [0; SECRET_BYTES];
+            getrandom::fill(&mut bytes)
+                .map_err(|error| Failure::new(format!("cannot generate the cluster secret: {error}")))?;
+            self.values.insert("cluster.secret".to_owned(), STANDARD.encode(bytes));
+        }
+        Ok(())
     }
 
     /// Returns a port of the node at `index`. It is 0 if any free port will do.
