@@ -9,28 +9,36 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 import time
+import warnings
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-__all__ = ["ChronikError", "Cluster", "Node"]
+__all__ = ["ChronikError", "ChronikWarning", "Cluster", "Node"]
 
 # The cluster ends with this command, which ends with its input: a pipe that closes even if this process is killed.
 _WAIT_FOR_PARENT = ["/bin/sh", "-c", "read line"]
 # A line of either log format with the level WARN or ERROR, or the error with which a node exits.
 _WARNING = re.compile(r'^\[[^]]*\] (WARN|ERROR) |"level":"(WARN|ERROR)"|^chronik-server: ', re.IGNORECASE)
+# A line with which a successful command warns, or says that its output lacks records.
+_COMMAND_WARNING = re.compile(r"warning: |printed only ")
 
 
 class ChronikError(RuntimeError):
     """A cluster did not start, or a command failed."""
 
 
+class ChronikWarning(UserWarning):
+    """A command succeeded, but warned or printed only some records."""
+
+
 class Cluster:
     """A running cluster of one or three nodes, on free ports. Close it, or use it in a `with` statement.
 
-    `settings`, `file` and `demo` are the options `--set`, `-f` and `--demo` of `chronik dev`.
+    `settings` is the option `--set` of `chronik dev`. The other keywords are its options of the same name.
     """
 
     def __init__(
@@ -40,12 +48,16 @@ class Cluster:
         settings: Mapping[str, object] | None = None,
         file: str | os.PathLike[str] | None = None,
         demo: bool = False,
+        bind: str | None = None,
+        advertise: str | None = None,
     ) -> None:
         command = [_server(), "dev", "--format=json", f"--nodes={nodes}"]
         for name, value in (settings or {}).items():
             command.append(f"--set={name}={str(value).lower() if isinstance(value, bool) else value}")
         command += [f"--file={os.fspath(file)}"] if file is not None else []
         command += ["--demo"] if demo else []
+        command += [f"--bind={bind}"] if bind is not None else []
+        command += [f"--advertise={advertise}"] if advertise is not None else []
         with tempfile.TemporaryFile() as errors:
             # In its own session, the cluster outlasts a Ctrl-C until the teardown of other fixtures is done.
             self._process = subprocess.Popen(
@@ -70,6 +82,8 @@ class Cluster:
         self.bootstrap_servers: str = ready["bootstrap_servers"]
         #: The schema registry of node 1.
         self.schema_registry_url: str = ready["schema_registry_url"]
+        #: The schema registries of all nodes, separated by commas, for a client that must survive a node's failure.
+        self.schema_registry_urls: str = ready["schema_registry_urls"]
         #: The console of node 1, with its access key.
         self.console_url: str | None = ready["console_url"]
         #: The Iceberg REST catalog of node 1, if the cluster has a bucket.
@@ -113,21 +127,29 @@ class Cluster:
                 raise ChronikError(f"{topic}-{partition} has no running leader after {timeout} s; start more nodes")
             time.sleep(0.05)
 
-    def run(self, *arguments: str, input: str = "") -> str:
-        """Run a `chronik` command on this cluster, such as `run("topic", "create", "orders")`. Return its output."""
+    def run(self, *arguments: str | float | os.PathLike[str], input: str = "") -> str:
+        """Run a `chronik` command on this cluster, such as `run("topic", "create", "orders")`. Return its output.
+
+        The command's warnings become a `ChronikWarning`, and its other messages go to standard error.
+        """
         addresses = ",".join(node.address for node in self.nodes if node.is_running)
         environment = {name: value for name, value in os.environ.items() if not name.startswith("CHRONIK_")}
         environment["CHRONIK_BOOTSTRAP"] = addresses or self.bootstrap_servers
         environment["CHRONIK_DEV_DIR"] = str(self.directory)
         if (credentials := self.directory / "admin.properties").exists():
             environment["CHRONIK_COMMAND_CONFIG"] = str(credentials)
-        command = ["chronik", *arguments]
+        command = ["chronik", *(os.fspath(it) if isinstance(it, os.PathLike) else str(it) for it in arguments)]
         done = subprocess.run(
             command, executable=_server(), env=environment, input=input.encode(), capture_output=True, check=False
         )
         if done.returncode:
             message = (done.stderr or done.stdout).decode(errors="replace").strip()
             raise ChronikError(f"'{' '.join(command)}' failed (exit code {done.returncode}):\n{message}")
+        for line in done.stderr.decode(errors="replace").splitlines():
+            if _COMMAND_WARNING.match(line):
+                warnings.warn(f"'{' '.join(command)}': {line}", ChronikWarning, stacklevel=2)
+            else:
+                print(line, file=sys.stderr)
         return done.stdout.decode(errors="replace")
 
 

@@ -15,7 +15,7 @@ WARNINGS_MAX = 50
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", "chronik(settings, file, demo): options for the fixtures chronik and chronik_cluster"
+        "markers", "chronik(settings, file, demo, bind, advertise): options for the fixtures of Chronik"
     )
 
 
@@ -38,7 +38,7 @@ def _start(request: pytest.FixtureRequest, nodes: int) -> Cluster:
     options: dict[str, Any] = {}
     for node, marker in reversed(list(request.node.iter_markers_with_node("chronik"))):
         if marker.args:
-            raise pytest.UsageError("the marker chronik takes only the keywords settings, file and demo")
+            raise pytest.UsageError("the marker chronik takes only keywords: settings, file, demo, bind and advertise")
         settings = {**options.get("settings", {}), **marker.kwargs.get("settings", {})}
         options |= {**marker.kwargs, "settings": settings}
         if marker.kwargs.get("file") is not None:
