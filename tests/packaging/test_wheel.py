@@ -114,6 +114,11 @@ def test_example_and_manual_pass_with_a_killed_leader(project: Project) -> None:
     assert list((project.home / "tmp").glob("chronik-dev-*")) == []
 
 
+def test_example_passes_inside_the_checkout(project: Project) -> None:
+    done = project.run("pytest", "-p", "no:cacheprovider", ROOT / "examples/orders", PYTHONDONTWRITEBYTECODE="1")
+    assert done.returncode == 0 and "3 passed" in done.stdout, done
+
+
 def test_failures_show_the_warnings_and_the_cause(project: Project) -> None:
     (project.home / "test_failing.py").write_text(FAILING)
     output = project.run("pytest", "test_failing.py").stdout
