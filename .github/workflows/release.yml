@@ -19,9 +19,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The oldest Ubuntu, because a binary needs the C library of its build machine or a newer one.
-        os: [ubuntu-22.04, ubuntu-22.04-arm, macos-14]
+        # A job for a retired runner would wait for a day, so macOS has the label that is never retired.
+        os: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest]
     runs-on: ${{ matrix.os }}
+    # Chronik has never been linked on macOS. If that fails, the release has only the packages for Linux.
+    continue-on-error: ${{ startsWith(matrix.os, 'macos') }}
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -32,10 +34,19 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
+      # A binary needs the C library of its build machine or a newer one, and the runner's is newer than the image's.
+      - name: Compile on Debian 12
+        if: runner.os == 'Linux'
+        run: |
+          docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source rust:1.95-bookworm \
+            sh -c 'rustup toolchain install && cargo build --profile dist --locked --bin chronik-server'
+      - name: Compile on macOS
+        if: runner.os == 'macOS'
+        run: cargo build --profile dist --locked --bin chronik-server
       - name: Build the packages and the wheel
         env:
           DEB_MAINTAINER: ${{ vars.DEB_MAINTAINER }}
-        run: scripts/package --output dist
+        run: scripts/package --binary target/dist/chronik-server --output dist
       - name: Check that the tag is the version
         if: github.ref_type == 'tag'
         run: test "v$(target/dist/chronik-server --version | cut -d' ' -f2)" = "$GITHUB_REF_NAME"
