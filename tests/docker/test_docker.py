@@ -268,6 +268,16 @@ def test_down_with_volumes_removes_everything(engine: Engine) -> None:
         expect(kind, left.split(), [])
 
 
+def test_events_and_clients_work_with_the_setting_from_the_readme(engine: Engine, project: ComposeCluster) -> None:
+    engine.compose("down", "-v")
+    replacements = {"docker-compose -f": f"CHRONIK_CONSOLE=read docker-compose -p {PROJECT} -f"}
+    run_block(engine, "README.md", "docker-compose", ROOT, replacements)
+    project.await_healthy(*NODES)
+    for command, column in (("events", "EVENT"), ("clients", "SOFTWARE")):
+        assert column in engine.run("docker", "exec", "chronik-node-1", "chronik", command)
+    engine.compose("down", "-v")
+
+
 def run_block(engine: Engine, page: str, key: str, directory: Path, replacements: dict[str, str]) -> None:
     """Run a code block of the manual in a directory, after substituting the names and ports of these tests."""
     (text,) = [block.text for block in blocks(page) if block.key == key]
@@ -306,8 +316,10 @@ def test_secret_from_the_manual_secures_all_nodes(engine: Engine, project: Compo
         replacements = {"docker-compose -f": f"docker-compose -p {PROJECT} -f"}
         run_block(engine, "docs/security.md", "docker-compose", Path(directory), replacements)
     project.await_healthy(*NODES)
-    command = "chronik-server client-properties >/tmp/admin; chronik node list --command-config /tmp/admin"
-    listed = engine.run("docker", "exec", "chronik-node-1", "bash", "-c", command)
+    [users] = [block.text for block in blocks("docs/security.md") if block.key == "client-properties"]
+    properties = users.partition(">")[0]
+    listing = "docker exec -i chronik-node-1 chronik node list --command-config /dev/stdin"
+    listed = engine.run("bash", "-o", "pipefail", "-c", f"{properties} | {listing}")
     expect("nodes that admin sees", [node for node in NODES if f"chronik-node-{node}" in listed], list(NODES))
     for node in NODES:
         with wire.Connection(project.address(node)) as anonymous, contextlib.suppress(OSError, wire.Closed):
