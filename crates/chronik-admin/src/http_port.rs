@@ -99,7 +99,8 @@ fn on_open_loopback(address: Address, deadline: Deadline) -> Address {
     if address.host != "::1" {
         return address;
     }
-    let is_open = |it: &Address| survey(it, deadline).is_ok_and(|all| all.iter().any(|(_, is_open)| *is_open));
+    let is_open =
+        |it: &Address| survey(it, deadline).is_ok_and(|all| all.iter().any(|(_, is_open)| *is_open));
     let port = address.port;
     let candidates = ["::1", "localhost", "127.0.0.1"].map(|host| Address { host: host.to_owned(), port });
     candidates.into_iter().find(is_open).unwrap_or(address)

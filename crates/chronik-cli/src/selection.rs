@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::arguments::Common;
 use crate::output::Hints;
-use crate::profile::{BOOTSTRAP_VARIABLE, COMMAND_CONFIG_VARIABLE, DEFAULT_PROFILE, PROFILE_VARIABLE, Target};
+use crate::profile::{
+    BOOTSTRAP_VARIABLE, COMMAND_CONFIG_VARIABLE, DEFAULT_PROFILE, PROFILE_VARIABLE, Target,
+};
 
 /// Repeats this command's options. A variable may have been set for this command only, so it becomes an option too if
 /// the next command could otherwise reach the cluster of a profile.

@@ -97,7 +97,8 @@ impl Hints {
             let quote = before.chars().next_back().filter(|char| "'`".contains(*char));
             let is_hint = quote.is_some() || ["run ", ": ", "  "].iter().any(|start| before.ends_with(start));
             let found = is_hint.then(|| split_command(after, quote)).flatten();
-            let Some((words, tail)) = found.filter(|it| it.0.first().is_some_and(|name| Command::has_subcommand(name)))
+            let Some((words, tail)) =
+                found.filter(|it| it.0.first().is_some_and(|name| Command::has_subcommand(name)))
             else {
                 completed.push_str("chronik ");
                 rest = after;
@@ -166,7 +167,8 @@ fn split_command(text: &str, quote: Option<char>) -> Option<(Vec<&str>, &str)> {
     let (mut words, mut start, mut is_quoted) = (Vec::new(), 0, false);
     for (index, char) in text.char_indices() {
         let (word, rest) = (&text[start..index], &text[index..]);
-        let is_end = quote.map_or_else(|| ["; ", ", ", ". "].iter().any(|it| rest.starts_with(it)), |it| it == char);
+        let is_end =
+            quote.map_or_else(|| ["; ", ", ", ". "].iter().any(|it| rest.starts_with(it)), |it| it == char);
         if is_quoted {
             is_quoted = char != '\'';
         } else if char == '\'' && (word.is_empty() || word.ends_with('\\') || word.ends_with("\\'")) {
@@ -205,10 +207,16 @@ mod tests {
         hints.set_default_profile("p");
         hints.set_dev_directory("/d");
         for (text, expected) in [
-            ("run 'chronik status' or `chronik node list`.", "run 'chronik status -b a:1' or `chronik node list -b a:1`."),
+            (
+                "run 'chronik status' or `chronik node list`.",
+                "run 'chronik status -b a:1' or `chronik node list -b a:1`.",
+            ),
             ("run: chronik topic create é; or wait", "run: chronik topic create é -b a:1; or wait"),
             ("  chronik group describe 'a; b'", "  chronik group describe 'a; b' -b a:1"),
-            (r"see 'chronik user password 'o'\''n'', then", r"see `chronik user password 'o'\''n' -b a:1`, then"),
+            (
+                r"see 'chronik user password 'o'\''n'', then",
+                r"see `chronik user password 'o'\''n' -b a:1`, then",
+            ),
             ("  chronik group describe '-g' --members", "  chronik group describe --members -b a:1 -- '-g'"),
             ("  chronik config get --group '-g'", "  chronik config get --group='-g' -b a:1"),
             ("run: chronik acl delete -b a:1", "run: chronik acl delete -b a:1 --profile p"),

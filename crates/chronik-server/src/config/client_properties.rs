@@ -52,7 +52,8 @@ impl Config {
                 ),
             );
         }
-        if let Some(KeyStore { chain: source @ Source::File(path), password, .. }) = tls.as_ref().map(|tls| &tls.key_store)
+        if let Some(KeyStore { chain: source @ Source::File(path), password, .. }) =
+            tls.as_ref().map(|tls| &tls.key_store)
         {
             // A key store trusts its own certificate. A file that cannot be read here is assumed to be PEM.
             let kind = source.read().map_or("PEM", |content| content.store_type());

@@ -212,7 +212,9 @@ pub(super) fn parse_arguments(
     let Some((name, own)) = matches.subcommand() else { return flags_of(&[&matches]).map(Arguments::Flags) };
     let flags = flags_of(&[&matches, own])?;
     Ok(match name {
-        CONFIG_DOCS => Arguments::Print(if own.get_flag("kafka") { verdicts::markdown() } else { markdown() }),
+        CONFIG_DOCS => {
+            Arguments::Print(if own.get_flag("kafka") { verdicts::markdown() } else { markdown() })
+        }
         HEALTH => match (own.get_one::<String>("url").cloned(), own.get_flag("in-sync")) {
             (Some(url), is_in_sync_check) => Arguments::HealthAt { url, is_in_sync_check },
             (None, is_in_sync_check) => Arguments::Health { flags, is_in_sync_check },
@@ -236,7 +238,8 @@ fn flags_of(levels: &[&ArgMatches]) -> Result<Flags, ConfigError> {
     // A subcommand defines only some of the flags.
     let value_in = |level: &ArgMatches, name: &str| level.try_get_one::<String>(name).ok().flatten().cloned();
     let value = |name: &str| levels.iter().rev().find_map(|level| value_in(level, name));
-    let names = SETTINGS.iter().flat_map(|spec| [Some(spec.name), spec.alias]).flatten().chain(translated_names());
+    let names =
+        SETTINGS.iter().flat_map(|spec| [Some(spec.name), spec.alias]).flatten().chain(translated_names());
     let split = |text: &String| {
         let (name, value) = text
             .split_once('=')

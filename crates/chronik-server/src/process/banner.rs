@@ -87,7 +87,8 @@ fn examples(config: &Config, address: &str) -> Vec<String> {
         Some(_) => hints.add("--command-config", "FILE"),
         None => {}
     }
-    let example = |command: &str| format!("{input}{}", hints.complete(&format!("  chronik {command}")).trim_start());
+    let example =
+        |command: &str| format!("{input}{}", hints.complete(&format!("  chronik {command}")).trim_start());
     let mut examples = vec![example("status"), example("topic create hello --if-not-exists")];
     examples.extend(secured.is_none().then(|| format!("kcat -b {} -L", shell_quote(address))));
     examples
@@ -164,8 +165,9 @@ impl Banner {
                     console_url.as_ref().map(|url| format!("Console  {url}\n  ")).unwrap_or_default();
                 let registry =
                     registry_url.as_ref().map(|url| format!("Schemas  {url}\n  ")).unwrap_or_default();
-                let alias =
-                    chronik_cli::program_alias().map(|line| format!("CLI      {line}\n  ")).unwrap_or_default();
+                let alias = chronik_cli::program_alias()
+                    .map(|line| format!("CLI      {line}\n  "))
+                    .unwrap_or_default();
                 let block = format!(
                     "\nChronik {version}, node {node_id}, is ready for Kafka clients.\n  \
                      Address  {listening}\n  \

@@ -53,7 +53,8 @@ impl Cluster {
         }
         warn(network::warning(arguments, settings));
         let network = Network::new(arguments, settings);
-        let ports = (0..count).map(|index| Node::reserve_ports(settings, &network, index, count, is_any_port));
+        let ports =
+            (0..count).map(|index| Node::reserve_ports(settings, &network, index, count, is_any_port));
         let ports = ports.collect::<Result<Vec<_>, Failure>>()?;
         let data_dir = arguments.data_dir.as_deref().map(|path| open_data_dir(path, count)).transpose()?;
         directory::remove_abandoned();
@@ -61,7 +62,8 @@ impl Cluster {
         let root = data_dir.unwrap_or_else(|| directory.path().to_owned());
         let is_new_demo = arguments.demo && !root.join(DEMO_MARKER).exists();
         settings.add_demo_defaults(arguments.demo, bucket::url(&root, is_new_demo)?);
-        let nodes = (1..=count).zip(ports).map(|(id, ports)| Node::new(id, ports, network.clone(), &root)).collect();
+        let nodes =
+            (1..=count).zip(ports).map(|(id, ports)| Node::new(id, ports, network.clone(), &root)).collect();
         let program = std::env::current_exe().map_err(Failure::of("find this program's path"))?;
         let mut cluster = Self { nodes, directory, root, signals, timeout, program };
         std::fs::write(cluster.settings_file(), settings.to_toml())

@@ -138,8 +138,15 @@ pub(crate) fn check_common_options(common: &Common) -> Result<(), CliError> {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Exit {
-    let Arguments { nodes, demo, file, set, data_dir, any_port, bind, advertise, command, control } = arguments;
-    let has_options = nodes.is_some() || *demo || file.is_some() || data_dir.is_some() || *any_port || bind.is_some() || advertise.is_some();
+    let Arguments { nodes, demo, file, set, data_dir, any_port, bind, advertise, command, control } =
+        arguments;
+    let has_options = nodes.is_some()
+        || *demo
+        || file.is_some()
+        || data_dir.is_some()
+        || *any_port
+        || bind.is_some()
+        || advertise.is_some();
     let outcome = match control {
         Some(_) if has_options || !set.is_empty() || !command.is_empty() => Err(Failure::usage(
             "a control acts on a running cluster, and takes no options of 'chronik dev'; remove them"

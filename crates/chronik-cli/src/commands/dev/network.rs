@@ -57,5 +57,7 @@ pub(super) fn warning(arguments: &Arguments, settings: &Settings) -> Option<Stri
 pub(super) fn host(text: &str) -> Result<String, &'static str> {
     let host = text.trim_matches(['[', ']']);
     let is_valid = host.parse::<IpAddr>().is_ok() || !host.is_empty() && !host.contains([':', ',']);
-    is_valid.then(|| host.to_owned()).ok_or("expected a host without a port; --set kafka.port=PORT chooses that")
+    is_valid
+        .then(|| host.to_owned())
+        .ok_or("expected a host without a port; --set kafka.port=PORT chooses that")
 }

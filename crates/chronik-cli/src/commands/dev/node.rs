@@ -55,7 +55,11 @@ impl Node {
         is_any_port: bool,
     ) -> Result<Vec<Port>, Failure> {
         let reserve = |(name, default): (&'static str, u16)| {
-            Port::reserve(name, network.bind, settings.port(name, if is_any_port { 0 } else { default }, index)?)
+            Port::reserve(
+                name,
+                network.bind,
+                settings.port(name, if is_any_port { 0 } else { default }, index)?,
+            )
         };
         PORTS.into_iter().take(PORTS.len() - usize::from(node_count == 1)).map(reserve).collect()
     }

@@ -79,7 +79,9 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 fn failure(setting: &str, number: u16, error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::AddrNotAvailable {
-        return Failure::usage("cannot listen: --bind is not an address of this machine; use 0.0.0.0 for all".to_owned());
+        return Failure::usage(
+            "cannot listen: --bind is not an address of this machine; use 0.0.0.0 for all".to_owned(),
+        );
     }
     let cause = if error.kind() == io::ErrorKind::AddrInUse {
         "it is in use; stop the process that uses it".to_owned()
@@ -101,8 +103,7 @@ mod tests {
     #[test]
     fn reserved_port_accepts_connections_only_while_it_has_listeners() {
         let port = Port::reserve("kafka.port", LOOPBACK, 0).unwrap();
-        let connect =
-            || TcpStream::connect((LOOPBACK, port.number)).map(drop).map_err(|it| it.kind());
+        let connect = || TcpStream::connect((LOOPBACK, port.number)).map(drop).map_err(|it| it.kind());
         for _ in 0..2 {
             assert_eq!(connect(), Err(io::ErrorKind::ConnectionRefused));
             let _listeners = port.listen().unwrap();

@@ -37,10 +37,7 @@ pub(super) const KAFKA_PORT: u16 = 9092;
 /// The settings that the supervisor decides, with the remedy for each.
 const RESERVED: [(&[&str], &str); 3] = [
     (&["data.dir", "log.dir", "log.dirs", "metadata.log.dir"], "use --data-dir"),
-    (
-        &["bind", "http.bind", "advertise", "listeners", "advertised.listeners"],
-        "use --bind and --advertise",
-    ),
+    (&["bind", "http.bind", "advertise", "listeners", "advertised.listeners"], "use --bind and --advertise"),
     (
         &[
             "node.id",
