@@ -210,7 +210,7 @@ pub fn doctor(
         let stalled = watch_rebalances(client, &snapshot.groups, groups, stall, limit);
         findings.extend(run_sample_checks(&snapshot, &SecondSample { events, stalled, ..second }));
     }
-    findings.retain(|finding| is_wanted(finding.check));
+    findings.retain(|finding| is_wanted(finding.check) || (is_wanted("groups") && finding.fails("groups")));
     findings.sort_by_key(|finding| finding.level);
     let (remote_gap, is_remote_checked) = match &snapshot.remote {
         Some(remote) => (remote.missing.first().map(String::as_str), remote.missing.is_empty()),
@@ -219,13 +219,17 @@ pub fn doctor(
         None if snapshot.operations.may_describe_events() => (None, true),
         None => (Some("it requires DESCRIBE and DESCRIBE_CONFIGS on the cluster"), false),
     };
+    let mut gaps = snapshot_gaps(&snapshot);
+    gaps.retain(|(check, _)| is_wanted(check));
     let passed = CHECKS
         .into_iter()
-        .filter(|check| is_wanted(check) && findings.iter().all(|found| found.check != *check))
+        .filter(|check| is_wanted(check) && findings.iter().all(|found| !found.fails(check)))
         .filter(|check| skipped.is_empty() || !HTTP_CHECKS.contains(check))
+        .filter(|check| gaps.iter().all(|(incomplete, _)| incomplete != check))
         .filter(|check| is_remote_checked || *check != REMOTE_CHECK)
         .collect();
     skipped.extend(remote_gap.map(|reason| format!("{REMOTE_CHECK}: {reason}")));
+    skipped.extend(gaps.iter().map(|(check, reason)| format!("{check}: {reason}")));
     Ok(DoctorReport {
         is_well: findings.iter().all(|finding| finding.level != Level::Error),
         passed,
@@ -233,6 +237,27 @@ pub fn doctor(
         skipped,
         versions: snapshot.versions.clone().filter(|_| is_wanted("versions")),
     })
+}
+
+/// Returns the checks for which the snapshot lacks data, with the reason. They have not passed.
+fn snapshot_gaps(snapshot: &Snapshot) -> Vec<(&'static str, String)> {
+    let cluster = (!snapshot.operations.may_describe()).then(|| "it requires DESCRIBE on the cluster".to_owned());
+    let groups = snapshot.groups.missing.first().cloned().or_else(|| {
+        let group = snapshot.groups.groups.iter().find(|it| it.state != "Dead" && snapshot.lag_of(it).is_none())?;
+        Some(format!("the lag of {} is unknown", group.id))
+    });
+    let mut topics = snapshot.layout.topics.iter().filter(|(_, topic)| !topic.is_internal);
+    let settings = topics
+        .find(|(name, _)| !snapshot.settings.contains_key(*name))
+        .map(|(name, _)| format!("the configs of {name} are unknown; they require DESCRIBE_CONFIGS on the topic"));
+    let gaps = [
+        ("quorum", cluster.clone()),
+        ("disks", cluster),
+        ("loss", settings.clone()),
+        ("retention", settings.or_else(|| groups.clone())),
+        ("groups", groups),
+    ];
+    gaps.into_iter().filter_map(|(check, reason)| Some((check, reason?))).collect()
 }
 
 /// Returns the groups whose rebalance stalls from the first sample until `end`. Returns as soon as there are

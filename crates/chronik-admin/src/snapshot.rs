@@ -144,6 +144,8 @@ impl Snapshot {
         };
         let standings = versions.as_ref().and_then(|_| standings(client, deadline).ok()).unwrap_or_default();
         let configs = topic_configs(client, &readable, deadline);
+        // `Group::out_of_range` needs this order.
+        let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
         let groups = fetch_groups(client, deadline);
         let dedicated_controllers =
             quorum.as_ref().map(|quorum| quorum.dedicated_controllers(&layout, &fenced)).unwrap_or_default();
@@ -155,7 +157,7 @@ impl Snapshot {
             dedicated_controllers,
             settings: topic_settings(&readable, &configs),
             ranking: Ranking::new(standings, readable.iter().zip(&configs)),
-            starts: offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?,
+            starts,
             ends: offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?,
             layout,
             is_leaderless: quorum.as_ref().is_some_and(|quorum| quorum.leader.is_none()),

@@ -31,6 +31,10 @@ pub struct TopicSummary {
     pub replica_count: usize,
     /// The number of under-replicated partitions.
     pub behind_count: usize,
+    /// The fewest in-sync replicas that a partition has.
+    pub in_sync_min: usize,
+    /// The most in-sync replicas that a partition has.
+    pub in_sync_max: usize,
     /// The number of partitions without a leader.
     pub offline_count: usize,
     /// The number of records.
@@ -78,6 +82,7 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
     }
     let summarize = |(name, topic): (&Arc<str>, &Topic)| {
         let count = snapshot.records_of(name);
+        let in_sync = || topic.partitions.iter().map(|partition| partition.in_sync.len());
         TopicSummary {
             topic: Arc::clone(name),
             is_internal: topic.is_internal,
@@ -85,6 +90,8 @@ pub fn summarize_topics(snapshot: &Snapshot) -> Vec<TopicSummary> {
             partition_count: topic.partitions.len(),
             replica_count: topic.replica_count(),
             behind_count: topic.partitions.iter().filter(|partition| partition.is_under_replicated()).count(),
+            in_sync_min: in_sync().min().unwrap_or(0),
+            in_sync_max: in_sync().max().unwrap_or(0),
             offline_count: topic.partitions.iter().filter(|partition| partition.leader.is_none()).count(),
             record_count: count.map(|it| it.records),
             is_record_count_bound: snapshot.is_compacted(name) || count.is_some_and(|it| it.is_bound),

@@ -8,7 +8,7 @@ use chronik_types::TopicPartition;
 
 use crate::counts::RecordCounts;
 use crate::error::AdminError;
-use crate::groups::{GroupList, add_details, fetch_groups};
+use crate::groups::{Group, GroupList, add_details, fetch_groups};
 use crate::offsets::{OffsetSpec, Offsets, offsets_at};
 use crate::snapshot::Snapshot;
 
@@ -56,12 +56,8 @@ impl SnapshotUpdate {
         selection: &UpdateScope,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
-        let mut groups: Vec<_> =
-            selection.groups.iter().filter_map(|id| snapshot.groups.get(id)).cloned().collect();
-        add_details(client, &mut groups, deadline);
-        let find = |spec| {
-            let topics =
-                selection.topics.iter().filter_map(|name| snapshot.layout.topics.get_key_value(name));
+        let find = |topics: BTreeSet<&Arc<str>>, spec| {
+            let topics = topics.into_iter().filter_map(|name| snapshot.layout.topics.get_key_value(name));
             let ids = topics.flat_map(|(name, topic)| {
                 topic
                     .partitions
@@ -70,7 +66,13 @@ impl SnapshotUpdate {
             });
             offsets_at(client, &snapshot.layout, ids, spec, deadline)
         };
-        let (starts, ends) = (find(OffsetSpec::Start)?, find(OffsetSpec::End)?);
+        // `Group::out_of_range` needs this order, and new end offsets for all new commits.
+        let starts = find(selection.topics.iter().collect(), OffsetSpec::Start)?;
+        let mut groups: Vec<_> =
+            selection.groups.iter().filter_map(|id| snapshot.groups.get(id)).cloned().collect();
+        add_details(client, &mut groups, deadline);
+        let topics = selection.topics.iter().chain(groups.iter().flat_map(Group::topics));
+        let ends = find(topics.collect(), OffsetSpec::End)?;
         // The new counts replace those of other groups in the same partitions.
         let others = snapshot.groups.groups.iter().filter(|group| !selection.groups.contains(&group.id));
         let boundaries = snapshot.boundaries(groups.iter().chain(others), &starts, &ends, |_| true);

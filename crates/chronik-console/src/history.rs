@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_admin::Snapshot;
+use chronik_admin::{Progress, Snapshot};
 use serde_json::{Value, json};
 
 use crate::schedule::Interest;
@@ -16,7 +16,7 @@ const FINE_MAX: usize = 150;
 const COARSE_MS: i64 = 15_000;
 /// The maximum age of a sample.
 const AGE_MS_MAX: i64 = 3_600_000;
-/// The number of topics and of groups per sample; those with the highest values are kept. 390 samples take about 6 MB.
+/// The number of topics and of groups per sample; those with the highest values are kept. 390 samples take about 8 MB.
 const SERIES_MAX: usize = 100;
 /// The number of recently opened topics and groups that are kept too.
 const FOLLOWED_MAX: usize = 32;
@@ -33,6 +33,8 @@ struct Sample {
     at: i64,
     records_in: Values,
     lag: Values,
+    /// For the groups in `lag`.
+    progress: BTreeMap<Arc<str>, Progress>,
     log_bytes: Values,
     topic_bytes: Values,
     produce_p99_ms: Option<f64>,
@@ -59,7 +61,7 @@ pub(crate) struct Recording {
 impl Recording {
     /// Returns the lag of a group, and its trend.
     pub(crate) fn of_group(&self, id: &str) -> (Value, Option<Trend>) {
-        let lags = self.samples.iter().filter_map(|sample| Some((sample.at, *sample.lag.get(id)?)));
+        let lags = self.samples.iter().filter_map(|sample| Some((sample.at, *sample.lag.get(id)?, *sample.progress.get(id)?)));
         let is_current = self.samples.back().is_some_and(|sample| sample.lag.contains_key(id));
         let trend = Trend::of(&lags.collect::<Vec<_>>()).filter(|_| is_current);
         let lag: Field = |sample| &sample.lag;
@@ -124,14 +126,18 @@ impl History {
 
     /// Adds a sample and returns each topic's records per second.
     pub(crate) fn add(&mut self, at: i64, snapshot: &Snapshot, produce_p99_ms: Option<f64>) -> Values {
-        let mut sums: Vec<(Arc<str>, i64)> = Vec::new();
+        let mut sums: Vec<(Arc<str>, i64, usize)> = Vec::new();
         for (id, end) in &snapshot.ends {
             match sums.last_mut() {
-                Some((topic, sum)) if *topic == id.topic => *sum = sum.saturating_add(end.offset),
-                _ => sums.push((Arc::clone(&id.topic), end.offset)),
+                Some((topic, sum, count)) if *topic == id.topic => {
+                    (*sum, *count) = (sum.saturating_add(end.offset), *count + 1);
+                }
+                _ => sums.push((Arc::clone(&id.topic), end.offset, 1)),
             }
         }
-        let ends: BTreeMap<Arc<str>, i64> = sums.into_iter().collect();
+        // The whole log of a partition whose leader returns would otherwise count as new records.
+        sums.retain(|(name, _, count)| snapshot.layout.topics.get(name).is_some_and(|it| it.partitions.len() <= *count));
+        let ends: BTreeMap<Arc<str>, i64> = sums.into_iter().map(|(name, sum, _)| (name, sum)).collect();
         while self.ends.len() > 1 && self.ends.get(1).is_some_and(|(then, _)| at - then >= RATE_MS) {
             self.ends.pop_front();
         }
@@ -154,11 +160,16 @@ impl History {
             .topics
             .keys()
             .filter_map(|name| Some((Arc::clone(name), float(snapshot.bytes_of(name)?))));
+        let lag = self.kept(lags.collect(), Interest::Group);
+        let progress = lag.keys().filter_map(|id| {
+            Some((Arc::clone(id), snapshot.groups.get(id)?.progress(&snapshot.layout, &snapshot.starts)))
+        });
         let sample = Sample {
             at,
             records_in: self
                 .kept(own.map(|(name, rate)| (Arc::clone(name), *rate)).collect(), Interest::Topic),
-            lag: self.kept(lags.collect(), Interest::Group),
+            progress: progress.collect(),
+            lag,
             topic_bytes: self.kept(sizes.collect(), Interest::Topic),
             log_bytes: disks.collect(),
             produce_p99_ms,
@@ -263,7 +274,7 @@ fn float(value: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use chronik_admin::{OffsetAndTimestamp, Topic};
+    use chronik_admin::{OffsetAndTimestamp, Partition, Topic};
     use chronik_types::{TimestampMs, TopicPartition};
 
     use super::*;
@@ -292,6 +303,15 @@ mod tests {
             Some(&0.0),
             "the topic was recreated"
         );
+    }
+
+    #[test]
+    fn topic_has_no_rate_across_a_sample_that_lacks_a_partition() {
+        let mut partial = snapshot(&[("a", 0)]);
+        partial.layout.topics.get_mut("a").unwrap().partitions = vec![Partition::default(); 2];
+        let mut history = History::default();
+        history.add(0, &partial, None);
+        assert!(history.add(2_000, &snapshot(&[("a", 1_000_000)]), None).is_empty());
     }
 
     #[test]

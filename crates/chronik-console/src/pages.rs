@@ -115,6 +115,8 @@ fn readers<'a>(view: &ClusterView, topic: &Arc<str>, groups: impl Iterator<Item 
             "members_error": group.members_error,
             "lag": lag.map(|it| it.records),
         });
+        let out_of_range = group.out_of_range_in(|name| name == &**topic, &snapshot.starts, &snapshot.ends);
+        insert_present(&mut row, "out_of_range", out_of_range.map(|it| json!(it)));
         insert_present(&mut row, "is_lag_bound", lag.filter(|it| it.is_bound).map(|_| Value::Bool(true)));
         row
     };
@@ -214,7 +216,7 @@ fn group(view: &ClusterView, id: &str) -> Option<Value> {
     if let Some(data) = data.as_object_mut() {
         data.insert("why".to_owned(), json!(explain_lag));
         data.insert("plots".to_owned(), plots);
-        data.insert("trend".to_owned(), json!(trend));
+        data.insert("trend".to_owned(), json!(trend.filter(|_| detail.out_of_range.is_none())));
     }
     Some(data)
 }
@@ -224,19 +226,25 @@ fn explain_lag(group: &GroupDetail) -> String {
     let lag = group.lag.map_or_else(
         || "The lag is unknown.".to_owned(),
         |lag| match lag {
+            0 if group.out_of_range.is_some() => "No records remain after its offsets.".to_owned(),
             0 => "The group has no lag.".to_owned(),
             records => format!("The lag is {}.", Count { records, is_bound: group.is_lag_bound }.describe()),
         },
     );
     let has_lag = group.lag.is_none_or(|lag| lag > 0);
+    let lacks_commit = group.partitions.iter().any(|it| it.committed.is_none() && it.lag > Some(0));
     let state = match (group.state.as_str(), group.members.len()) {
-        ("Empty", _) if has_lag && group.is_share() => {
+        ("Empty", _) if group.out_of_range.is_some() || !has_lag => "It has no members.".to_owned(),
+        ("Empty", _) if lacks_commit => {
+            "It has no members. Start its consumers; auto.offset.reset applies to the partitions without a committed offset."
+                .to_owned()
+        }
+        ("Empty", _) if group.is_share() => {
             "It has no members. Start its consumers; they receive the records that are not acknowledged.".to_owned()
         }
-        ("Empty", _) if has_lag => {
+        ("Empty", _) => {
             "It has no members. Start its consumers; they resume from the committed offsets.".to_owned()
         }
-        ("Empty", _) => "It has no members.".to_owned(),
         ("NotReady", _) => "It is not ready, so its members have no tasks.".to_owned(),
         ("Assigning" | "Reconciling", _) if group.topology.is_some() => {
             "It is rebalancing. Members keep running the tasks that do not move.".to_owned()

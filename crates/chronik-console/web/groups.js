@@ -7,7 +7,8 @@ import { button, deletion } from "./forms.js";
 import { assignments, clientCell } from "./members.js";
 
 export const groupState = (group) =>
-  group.state === "Empty" ? (group.lag ? warned("no members") : html`<span class="muted">no members</span>`) : group.state === "Stable" ? good("stable") : warned(group.state === "NotReady" ? "not ready" : group.state);
+  group.out_of_range ? warned(group.out_of_range.deleted_offset_count ? "unread records deleted" : "beyond the log end")
+  : group.state === "Empty" ? (group.lag ? warned("no members") : html`<span class="muted">no members</span>`) : group.state === "Stable" ? good("stable") : warned(group.state === "NotReady" ? "not ready" : group.state);
 
 export const memberCount = (group) => count(group.members_error ? null : group.member_count);
 
@@ -20,6 +21,9 @@ const groupProtocol = (group) =>
 const notReady = (why) => html`<div class="panel notice" role="status">Not ready: ${why.reason}.
   ${[["source", why.missing_source_topics], ["internal", why.missing_internal_topics]].map(([kind, names]) => (names.length ? html`<br>Missing ${kind} topics: ${names.join(", ")}` : nothing))}
   <br>Remedy: <code>${why.remedy}</code></div>`;
+
+/** Explains why the consumers cannot continue at the group's offsets. */
+const outOfRange = (why) => html`<div class="panel notice" role="status">Out of range: ${why.reason}.<br>Remedy: <code>${why.remedy}</code></div>`;
 
 /** The effect of a reset, for the group types in which it is more than new committed offsets. */
 const RESET_EFFECTS = {
@@ -77,7 +81,8 @@ function resetForm(group, preset = {}) {
 }
 
 /** Says whether a group is catching up. */
-function trend({ trend: found }) {
+function trend({ trend: found, out_of_range: isOutOfRange }) {
+  if (isOutOfRange) return html`${warned("No trend.")} The lag counts only the records that still exist.`;
   if (!found) return html`<span class="muted">The trend needs two samples of the lag.</span>`;
   const change = `by ${rate(Math.abs(found.records_per_second))} records per second over the last ${found.over}`;
   return {
@@ -110,7 +115,7 @@ export const groupPage = (eventTable) => ({
       clientCell(member), [member.host, "mono"], [count(member.partitions.length), "n"],
     ]));
     return html`<h1>${id}</h1><p class="sub">${data.why}</p><p class="sub wrap">${groupProtocol(data)}.</p>
-      ${data.not_ready ? notReady(data.not_ready) : nothing}${missing(data.offsets_error && [`Cannot describe the start offsets: ${data.offsets_error}`])}
+      ${data.out_of_range ? outOfRange(data.out_of_range) : nothing}${data.not_ready ? notReady(data.not_ready) : nothing}${missing(data.offsets_error && [`Cannot describe the start offsets: ${data.offsets_error}`])}
       ${plots(data.plots, app.draw, [{ title: "Lag", unit: "records", lines: line("lag", data.plots.lag), show: count }],
         html`<div class="panel trend"><b>Trend</b><p>${trend(data)}</p></div>`)}
       <div class="two"><div>

@@ -81,7 +81,7 @@ const overview = {
 };
 
 const readers = (groups) => groups.length
-  ? groups.map((it) => html`<span><a href=${link("groups", it.group)}>${it.group}</a> <span class=${it.lag > 1000 ? "warn" : "muted"}>${lagOf(it)}</span></span> `)
+  ? groups.map((it) => html`<span><a href=${link("groups", it.group)}>${it.group}</a> <span class=${it.lag > 1000 || it.out_of_range ? "warn" : "muted"}>${lagOf(it)}</span></span> `)
   : html`<span class="muted">no group</span>`;
 
 const mirrorTag = ({ mirror_of_link: name }) => (name ? html` <span class="tag">read-only mirror of link ${name}</span>` : nothing);
@@ -141,7 +141,7 @@ const TOPIC_TABS = {
       ...(tier ? [["Local size", "n"], [data.is_tiered ? "Remote size" : "Backup size", "n"]] : [["Size", "n"]])],
     data.partitions.map((partition) => row([
       [partition.partition], [partition.leader === null ? failed("offline") : `node ${partition.leader}`], [partition.replicas.join(", ")],
-      [partition.in_sync.length === partition.replicas.length ? good("all") : warned(partition.in_sync.join(", ") || "none")],
+      [partition.leader !== null && partition.in_sync.length === partition.replicas.length ? good("all") : warned(partition.in_sync.join(", ") || "none")],
       [count(partition.start), "n wide"], ...(data.is_tiered ? [[count(partition.local_start), "n wide"]] : []), [count(partition.end), "n"],
       [size(partition.size_bytes), "n"], ...(tier ? [[size(partition.remote_bytes), "n"]] : []),
     ])), "", "Partitions")}

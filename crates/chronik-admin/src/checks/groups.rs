@@ -1,15 +1,15 @@
-//! The `groups` check: finds groups with lag but no members, idle or stalled consumers, and repeated or stalled
-//! rebalances.
+//! The `groups` check: finds groups with lag but no members, offsets outside the log, idle or stalled consumers, and
+//! repeated or stalled rebalances.
 
 use std::collections::BTreeSet;
 
 use chronik_types::log_event::RebalanceCause;
 
-use super::{Finding, Subject, streams};
+use super::{Finding, Subject, retention, streams};
 use crate::counts::Count;
 use crate::doctor::{REBALANCE_STALL, SecondSample};
 use crate::events::Event;
-use crate::groups::{CLASSIC, Group, Member};
+use crate::groups::{CLASSIC, Group, Member, OutOfRange};
 use crate::snapshot::Snapshot;
 use crate::text::{abbreviated_list, counted, shell_quote};
 use crate::time::parse_timestamp;
@@ -59,7 +59,24 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
     findings
 }
 
-/// Reports active groups with idle members, stalled members, or committed offsets that retention has deleted.
+/// Reports groups whose offsets are outside the log, those that have lost the most first.
+pub(super) fn check_offsets(snapshot: &Snapshot) -> Vec<Finding> {
+    let groups = snapshot.groups.groups.iter();
+    let mut found: Vec<_> =
+        groups.filter_map(|group| Some((&group.id, group.out_of_range(&snapshot.starts, &snapshot.ends)?))).collect();
+    found.sort_by_key(|(_, it)| std::cmp::Reverse(it.deleted_offset_count));
+    let check = |it: &OutOfRange| if it.deleted_offset_count > 0 { retention::CHECK } else { CHECK };
+    let named = found.iter().take(NAMED_MAX).map(|(id, it)| {
+        Finding::warning(check(it), format!("{id}: {}", it.reason)).advise(&it.remedy).about(Subject::Group((*id).clone()))
+    });
+    let others = found.get(NAMED_MAX).map(|(id, it)| {
+        let sentence = format!("offsets are outside the log in {}", counted(found.len() - NAMED_MAX, "more group"));
+        Finding::warning(check(it), sentence).advise("chronik group list").about(Subject::Group((*id).clone()))
+    });
+    named.chain(others).collect()
+}
+
+/// Reports active groups with idle or stalled members.
 pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec<Finding> {
     let mut findings = Vec::new();
     // The members of a share group share partitions, and its start offset trails the records that they acknowledge.
@@ -94,17 +111,6 @@ pub(super) fn check_consumers(snapshot: &Snapshot, second: &SecondSample) -> Vec
                 let finding = Finding::warning(CHECK, sentence).advise(advice);
                 findings.push(finding.about(Subject::Group(id.clone())));
             }
-        }
-        let lost = first.iter().find(|(partition, committed)| {
-            snapshot.starts.get(*partition).is_some_and(|start| **committed < start.offset)
-        });
-        if let Some((partition, committed)) = lost {
-            let sentence = format!("{id}: offset {committed} of {partition} was deleted before it was read");
-            findings.push(
-                Finding::warning(CHECK, sentence)
-                    .advise(format!("chronik group describe {}", shell_quote(id)))
-                    .about(Subject::Group(id.clone())),
-            );
         }
     }
     findings

@@ -104,6 +104,11 @@ impl Finding {
     pub(crate) fn about(self, subject: Subject) -> Self {
         Self { about: Some(subject), ..self }
     }
+
+    /// Returns whether the finding fails a check. One about a group also fails `groups`.
+    pub(crate) fn fails(&self, check: &str) -> bool {
+        self.check == check || (check == groups::CHECK && matches!(self.about, Some(Subject::Group(_))))
+    }
 }
 
 /// Runs the checks that need only a snapshot. Returns the findings, most severe first.
@@ -119,6 +124,7 @@ pub fn check(snapshot: &Snapshot) -> Vec<Finding> {
         disks::check,
         remote::check,
         loss::check,
+        groups::check_offsets,
         groups::check,
         streams::check,
         versions::check_finalized,

@@ -11,7 +11,7 @@ use crate::offsets::Offsets;
 use crate::snapshot::Snapshot;
 use crate::text::format_duration;
 
-const CHECK: &str = "retention";
+pub(super) const CHECK: &str = "retention";
 
 /// Reports topics that receive records with timestamps older than their retention time, which the next retention check
 /// deletes.

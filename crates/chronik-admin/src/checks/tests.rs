@@ -322,7 +322,6 @@ fn idle_stalled_and_rebalancing_groups_are_reported() {
     let wanted = [
         "billing has 2 members, but partitions are assigned to only 1",
         "consumer reader of billing is stalled: it has lag on orders-0, but its committed offset is not advancing",
-        "billing: offset 10 of orders-0 was deleted before it was read",
         "billing has rebalanced 5 times in 5 minutes; latest cause: member m joined",
     ];
     assert_eq!(run("Stable", 10, "00:58"), wanted);

@@ -8,7 +8,7 @@ use chronik_types::TopicPartition;
 use serde::Serialize;
 
 use super::fetch::{add_details, list_groups};
-use super::{Group, Member, NotReady, SHARE, Topology, no_group};
+use super::{Group, Member, NotReady, OutOfRange, Outside, SHARE, Topology, no_group};
 use crate::counts::{Boundaries, RecordCounts};
 use crate::error::AdminError;
 use crate::layout::Layout;
@@ -37,6 +37,9 @@ pub struct GroupDetail {
     /// Whether `lag` is only an upper bound, because it may include markers and other offsets without a record.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lag_bound: bool,
+    /// The reason why the consumers cannot continue at the group's offsets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub out_of_range: Option<OutOfRange>,
     /// The group's members.
     pub members: Vec<Member>,
     /// The reason why the members are unknown, such as a missing ACL on one of their topics.
@@ -73,6 +76,9 @@ pub struct GroupPartition {
     /// Whether `lag` is only an upper bound, because it may include markers and other offsets without a record.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lag_bound: bool,
+    /// Where `committed` is, if it is outside the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outside: Option<Outside>,
     /// The id of the assigned member. A share group has `members` instead.
     pub member: Option<String>,
     /// The ids of the assigned members of a share group.
@@ -116,6 +122,10 @@ pub fn describe_groups(
     let layout = Layout::fetch_all(client, deadline)?;
     let partitions: BTreeSet<TopicPartition> = groups.iter().flat_map(|it| it.partitions(&layout)).collect();
     let starts = offsets_at(client, &layout, partitions.iter().cloned(), OffsetSpec::Start, deadline)?;
+    // Kafka Streams deletes repartitioned records as soon as it has committed them, which it may have done meanwhile.
+    if groups.iter().any(|group| group.is_active() && group.out_of_range(&starts, &Offsets::new()).is_some()) {
+        add_details(client, &mut groups, deadline);
+    }
     let ends = offsets_at(client, &layout, partitions, OffsetSpec::End, deadline)?;
     let boundaries = Boundaries::of_lag(&groups, &layout, &starts, &ends);
     let counts = RecordCounts::default().update(client, &layout, boundaries, deadline);
@@ -164,6 +174,7 @@ impl GroupDetail {
                 end,
                 lag: lag.map(|it| it.records),
                 is_lag_bound: lag.is_some_and(|it| it.is_bound),
+                outside: committed.and_then(|offset| Outside::of(offset, start, end)),
                 member: if group.is_share() { None } else { readers.pop() },
                 members: group.is_share().then_some(readers),
                 target_member: targets.get(&id).map(|member| (*member).to_owned()),
@@ -174,6 +185,7 @@ impl GroupDetail {
         let partitions = partitions.collect();
         Self {
             not_ready: group.not_ready(layout),
+            out_of_range: group.out_of_range(starts, ends),
             group: group.id,
             state: group.state,
             kind: group.kind,
@@ -188,6 +200,16 @@ impl GroupDetail {
             offsets_error: group.offsets_error,
             topology: group.topology,
             partitions,
+        }
+    }
+
+    /// Returns the lag including the unread offsets that were deleted, so that only consumption lowers it. It is unknown
+    /// if an offset is beyond the log end.
+    pub fn unconsumed(&self) -> Option<u64> {
+        match &self.out_of_range {
+            None => self.lag,
+            Some(found) if found.beyond_end_count > 0 => None,
+            Some(found) => Some(self.lag?.saturating_add(found.deleted_offset_count)),
         }
     }
 

@@ -279,7 +279,7 @@ impl Group {
 
     /// Returns the offset from which the lag counts. It is `start` if there is no commit, or if retention has deleted the
     /// committed offset. A share group without a start offset has none, because it starts at the end by default.
-    fn next_offset(&self, id: &TopicPartition, start: i64) -> Option<i64> {
+    pub(super) fn next_offset(&self, id: &TopicPartition, start: i64) -> Option<i64> {
         let committed = self.commits.as_ref()?.get(id).copied();
         committed.or((!self.is_share()).then_some(start)).map(|offset| offset.max(start))
     }

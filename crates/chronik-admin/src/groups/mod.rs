@@ -4,6 +4,7 @@ mod describe;
 mod detail;
 mod fetch;
 mod members;
+mod out_of_range;
 mod share;
 mod tasks;
 mod topology;
@@ -16,6 +17,7 @@ pub(crate) use fetch::add_details;
 pub use fetch::{Group, GroupList, fetch_groups, fetch_selected_groups, list_groups};
 pub use members::Member;
 pub(crate) use members::assigned;
+pub use out_of_range::{OutOfRange, Outside, Progress};
 pub use share::ShareLag;
 pub(crate) use share::offsets_request as share_offsets_request;
 pub use tasks::{StreamsMember, TaskId, Tasks};
@@ -63,6 +65,9 @@ pub struct GroupSummary {
     /// Whether `lag` is only an upper bound, because it may include markers and other offsets without a record.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lag_bound: bool,
+    /// The reason why the consumers cannot continue at the group's offsets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub out_of_range: Option<OutOfRange>,
     /// The topics for which the group has offsets or assignments, or that its topology reads.
     pub topics: Vec<String>,
 }
@@ -93,6 +98,7 @@ impl Group {
             offsets_error: self.offsets_error.clone(),
             lag: lag.map(|it| it.records),
             is_lag_bound: lag.is_some_and(|it| it.is_bound),
+            out_of_range: self.out_of_range(starts, ends),
             topics: self.topics().into_iter().map(ToString::to_string).collect(),
         }
     }

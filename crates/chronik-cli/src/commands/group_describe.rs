@@ -1,6 +1,6 @@
 //! `group describe`: shows a group's offset, lag and assigned member for each partition, or its members.
 
-use chronik_admin::{Count, GroupDetail, GroupPartition, counted, describe_groups, with_separators};
+use chronik_admin::{Count, GroupDetail, GroupPartition, Outside, counted, describe_groups, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     /// List the members with their current and target assignments, instead of the partitions.
     #[arg(long)]
     members: bool,
-    /// Exit with code 10 if a group's lag exceeds N or is unknown.
+    /// Exit with code 10 if a group's lag, with its deleted unread offsets, exceeds N or is unknown.
     #[arg(long, value_name = "N")]
     max_lag: Option<u64>,
     /// Refresh every 2 s.
@@ -67,7 +67,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                 }
             }
         }
-        let is_well = |max: u64| groups.iter().all(|group| group.lag.is_some_and(|lag| lag <= max));
+        let is_well = |max: u64| groups.iter().all(|group| group.unconsumed().is_some_and(|lag| lag <= max));
         Ok(Exit::from_health(arguments.max_lag.is_none_or(is_well)))
     })
 }
@@ -103,6 +103,10 @@ fn print(session: &mut Session, group: &GroupDetail, arguments: &Arguments) -> R
     if let Some(why) = &group.offsets_error {
         session.output.remark(&format!("cannot describe the start offsets of {}: {why}", group.group))?;
     }
+    if let Some(why) = &group.out_of_range {
+        session.output.line(&format!("Out of range: {}.", why.reason))?;
+        session.output.line(&format!("Remedy: {}", why.remedy))?;
+    }
     if let Some(why) = &group.not_ready {
         session.output.line(&format!("Cause: {}.", why.reason))?;
         for (kind, topics) in
@@ -122,7 +126,7 @@ fn print(session: &mut Session, group: &GroupDetail, arguments: &Arguments) -> R
     }
     let with_all = arguments.all || !session.output.is_terminal();
     let (shown, hidden): (Vec<_>, Vec<_>) =
-        group.partitions.iter().partition(|partition| with_all || partition.lag != Some(0));
+        group.partitions.iter().partition(|it| with_all || it.lag != Some(0) || it.outside.is_some());
     let table = table(group, shown.into_iter());
     if !table.is_empty() {
         session.output.table(&table)?;
@@ -215,18 +219,16 @@ fn summary(group: &GroupDetail) -> String {
 }
 
 fn remark(group: &GroupDetail, partition: &GroupPartition) -> &'static str {
-    match (partition.committed, partition.start, partition.end) {
+    match (partition.committed, partition.outside, partition.end) {
         (_, _, None) => "leader is not responding",
         (None, _, _) if group.is_share() && partition.lag.is_some() => {
             "no start offset; share.auto.offset.reset applies"
         }
-        // A share group may have acknowledged the records after its start offset.
-        (_, _, _) if group.is_share() => "",
         (None, _, _) if partition.lag > Some(0) => "no committed offset; auto.offset.reset applies",
-        (Some(committed), Some(start), _) if committed < start => {
-            "records were deleted before they were read"
-        }
-        (Some(committed), _, Some(end)) if committed > end => "committed offset is beyond the log end",
-        (_, _, _) => "",
+        (_, Some(Outside::BeforeStart), _) if group.is_share() => "records were deleted before they were acknowledged",
+        (_, Some(Outside::BeforeStart), _) => "records were deleted before they were read",
+        (_, Some(Outside::AfterEnd), _) if group.is_share() => "start offset is beyond the log end",
+        (_, Some(Outside::AfterEnd), _) => "committed offset is beyond the log end",
+        (_, None, _) => "",
     }
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use chronik_admin::{
-    Boundaries, GROUP_TYPES, Group, GroupSummary, Layout, OffsetSpec, RecordCounts, counted,
+    Boundaries, GROUP_TYPES, Group, GroupSummary, Layout, OffsetSpec, OutOfRange, RecordCounts, counted,
     fetch_selected_groups, offsets_at,
 };
 use clap::builder::PossibleValuesParser;
@@ -56,8 +56,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     session.show(arguments.watch, |session| {
         let (mut groups, missing) = session.execute(|client, deadline| {
             let layout = Layout::fetch_all(client, deadline)?;
-            let listed = fetch_selected_groups(client, is_selected, deadline);
+            // `Group::out_of_range` needs this order.
             let starts = offsets_at(client, &layout, layout.ids(), OffsetSpec::Start, deadline)?;
+            let listed = fetch_selected_groups(client, is_selected, deadline);
             let ends = offsets_at(client, &layout, layout.ids(), OffsetSpec::End, deadline)?;
             let boundaries = Boundaries::of_lag(&listed.groups, &layout, &starts, &ends);
             let counts = RecordCounts::default().update(client, &layout, boundaries, deadline);
@@ -82,16 +83,21 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
         session.output.json(&GroupListOutput { groups, missing })?;
         return Ok(Exit::Success);
     }
-    let mut table = Table::new(&["GROUP", "STATE", ">MEMBERS", ">LAG", "TOPICS", "TYPE"]);
+    let mut headers = vec!["GROUP", "STATE", ">MEMBERS", ">LAG", "TOPICS", "TYPE"];
+    let has_notes = groups.iter().any(|group| group.out_of_range.is_some());
+    headers.extend(has_notes.then_some("NOTE"));
+    let mut table = Table::new(&headers);
     for group in groups {
-        table.row([
+        let cells = [
             group.group.clone(),
             group.state.clone(),
             dash(group.members_error.is_none().then_some(group.member_count)),
             lag(group.lag, group.is_lag_bound),
             if group.topics.is_empty() { "-".to_owned() } else { group.topics.join(", ") },
             group.kind.clone(),
-        ]);
+        ];
+        let note = dash(group.out_of_range.as_ref().map(OutOfRange::label));
+        table.row(cells.into_iter().chain(has_notes.then_some(note)));
     }
     if !table.is_empty() {
         session.output.table(&table)?;

@@ -122,13 +122,20 @@ pub(crate) fn table(topics: &[TopicSummary]) -> Table {
     table
 }
 
+/// Summarizes the in-sync replicas of the partitions: `all`, `2 of 3` or `1 to 3 of 3`.
 fn in_sync(topic: &TopicSummary) -> String {
+    let (min, max, replicas) = (topic.in_sync_min, topic.in_sync_max.min(topic.replica_count), topic.replica_count);
     if topic.offline_count > 0 {
-        return format!("{} offline", topic.offline_count);
-    }
-    match topic.behind_count {
-        0 => "all".to_owned(),
-        behind => format!("{} of {}", topic.partition_count.saturating_sub(behind), topic.partition_count),
+        format!("{} offline", topic.offline_count)
+    } else if topic.behind_count == 0 {
+        "all".to_owned()
+    } else if replicas <= min {
+        // Only a reassignment gives a partition more replicas than the replication factor.
+        format!("{replicas} of {replicas}, {} moving", topic.behind_count)
+    } else if min < max {
+        format!("{min} to {max} of {replicas}")
+    } else {
+        format!("{min} of {replicas}")
     }
 }
 

@@ -1,8 +1,10 @@
 //! `topic trim`: deletes a topic's old records.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use chronik_admin::{Boundaries, RecordCounts, trim, validate_trim, with_separators};
+use chronik_admin::{Boundaries, RecordCounts, counted, fetch_groups, trim, validate_trim, with_separators};
+use chronik_types::TopicPartition;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -11,7 +13,7 @@ use super::position::{Position, Selection};
 use crate::completion::topics;
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, note};
+use crate::output::{Table, note, warn};
 use crate::session::Session;
 
 /// Delete a topic's old records to free disk space.
@@ -40,6 +42,8 @@ struct Change {
     partition: i32,
     start: i64,
     becomes: i64,
+    /// The groups that have not read all of the deleted offsets.
+    unread_by: Vec<String>,
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
@@ -66,21 +70,26 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         boundaries.add(id, found.start, found.clamped(), found.end);
     }
     let counts = RecordCounts::default().update(&session.connect()?, &layout, boundaries, session.deadline());
+    let ranges = resolved.iter().map(|(id, found)| (id.clone(), found.start..found.clamped()));
+    let ranges: BTreeMap<_, _> = ranges.filter(|(_, range)| !range.is_empty()).collect();
+    let mut readers = if ranges.is_empty() { BTreeMap::new() } else { affected_groups(session, &ranges)? };
     let mut offsets = BTreeMap::new();
-    for (id, found) in &resolved {
-        let (start, becomes) = (found.start, found.clamped());
-        if becomes <= start {
-            continue;
-        }
+    for (id, &Range { start, end: becomes }) in &ranges {
         let number = |offset: i64| with_separators(u64::try_from(offset).unwrap_or(0));
         let deleted = counts.between(id, start, becomes).describe();
+        let unread_by = readers.remove(id).unwrap_or_default();
+        let groups = match unread_by.as_slice() {
+            [] => String::new(),
+            [group] => format!("; affects {group}"),
+            [group, others @ ..] => format!("; affects {group} and {}", counted(others.len(), "other group")),
+        };
         plan.table.row([
             id.partition.0.to_string(),
             number(start),
             number(becomes),
-            format!("deletes {deleted}"),
+            format!("deletes {deleted}{groups}"),
         ]);
-        plan.changes.push(Change { partition: id.partition.0, start, becomes });
+        plan.changes.push(Change { partition: id.partition.0, start, becomes, unread_by });
         offsets.insert(id.clone(), becomes);
     }
     if offsets.is_empty() && session.is_json() {
@@ -97,4 +106,25 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
         validate_trim(client, &layout, &offsets, deadline)
     })
+}
+
+/// Warns about each group that has not read all of these offsets, and returns their ids by partition.
+fn affected_groups<'a>(
+    session: &mut Session,
+    deleted: &'a BTreeMap<TopicPartition, Range<i64>>,
+) -> Result<BTreeMap<&'a TopicPartition, Vec<String>>, CliError> {
+    let listed = session.execute(|client, deadline| Ok(fetch_groups(client, deadline)))?;
+    let mut affected: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for group in &listed.groups {
+        let Some((partitions, warning)) = group.loss_by_trim(deleted) else { continue };
+        warn([warning]);
+        for id in partitions {
+            affected.entry(id).or_default().push(group.id.clone());
+        }
+    }
+    let unknown = listed.groups.iter().filter(|it| it.commits.is_none() || it.offsets_error.is_some());
+    let unknown = unknown.map(|group| format!("cannot fetch the offsets of {}", group.id));
+    let mut gaps = listed.missing.iter().cloned().chain(unknown);
+    warn(gaps.next().map(|reason| format!("more groups may be affected: {reason}")));
+    Ok(affected)
 }
