@@ -196,6 +196,7 @@ impl Node {
     pub(super) fn has_own_keywords(&self) -> bool {
         self.types != Types::ALL
             || self.values.is_some()
+            || self.format.is_some()
             || self.not.is_some()
             || self.condition.is_some()
             || self.described_types() != Types::NONE

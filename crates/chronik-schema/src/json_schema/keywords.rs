@@ -17,6 +17,12 @@ use crate::text;
 /// The levels of a subschema's text that its digest covers.
 const DIGEST_DEPTH: usize = 4;
 
+/// The formats of draft 7. Validators ignore all others.
+const FORMATS: [&str; 17] = [
+    "date", "date-time", "email", "hostname", "idn-email", "idn-hostname", "ipv4", "ipv6", "iri", "iri-reference",
+    "json-pointer", "regex", "relative-json-pointer", "time", "uri", "uri-reference", "uri-template",
+];
+
 impl<'a> Parser<'a> {
     pub(super) fn read(&mut self, id: Id, place: Place<'a>) -> Result<Node, SchemaError> {
         let draft = self.draft(place);
@@ -95,8 +101,7 @@ impl<'a> Keywords<'_, 'a> {
             Some("date-time") => Some(Scalar::Instant),
             _ => connect_decimal(self.place.json),
         };
-        // Checking the format `regex` would compile a payload's text.
-        let format = format.filter(|format| self.draft <= Draft::V7 && *format != "regex");
+        let format = format.filter(|format| self.draft <= Draft::V7 && FORMATS.contains(format));
         self.node.format = format.map(str::to_owned);
         Ok(())
     }

@@ -359,7 +359,8 @@ fn compile(node: &Node) -> Option<Box<Assertions>> {
     let others = [
         ("enum", values.map(Value::from)),
         ("multipleOf", node.multiple_of.clone().map(Value::from)),
-        ("format", node.format.clone().map(Value::from)),
+        // Checking the format `regex` would compile a payload's text.
+        ("format", node.format.clone().filter(|format| format != "regex").map(Value::from)),
         ("required", (!node.required.is_empty()).then(|| json!(node.required))),
         ("dependencies", (!node.dependent_required.is_empty()).then(|| json!(node.dependent_required))),
     ];

@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use super::{Checked, Comparer, Step, Term, matching};
+use super::{Checked, Comparer, Pair, Step, Term, matching};
+use crate::comparison::Policy;
 use crate::json_schema::graph::{Graph, Id};
 use crate::json_schema::values::Types;
 use crate::limits::Budget;
@@ -119,10 +120,10 @@ impl Comparer<'_> {
                 self.holds(self.terms(readers[column], written[row]))
             })?;
             if assigned.iter().all(Option::is_some) {
-                for (writer, at) in written.iter().zip(assigned.into_iter().flatten()) {
-                    self.require(Step::Index(name, at), self.terms(readers[at], *writer))?;
+                for (writer, at) in written.iter().zip(assigned.iter().flatten()) {
+                    self.require(Step::Index(name, *at), self.terms(readers[*at], *writer))?;
                 }
-                return Ok(());
+                return self.compare_new_alternatives(reader, &assigned.into_iter().flatten().collect(), &written);
             }
         }
         let containing = readers.iter().enumerate().map(|(at, term)| (Step::Index(name, at), *term, whole));
@@ -135,6 +136,9 @@ impl Comparer<'_> {
             }
         }
         if let Some((step, pair)) = found {
+            if let Step::Index(_, at) = step {
+                self.compare_new_alternatives(reader, &HashSet::from([at]), &[whole])?;
+            }
             return self.require(step, pair);
         }
 
@@ -171,6 +175,36 @@ impl Comparer<'_> {
         let taken: HashSet<_> = assigned.iter().flatten().collect();
         let free = readers.iter().copied().enumerate().filter(|(at, _)| !taken.contains(at)).collect();
         self.explain(name, free, missing.map_or(whole, |at| written[at]))
+    }
+
+    /// Rejects a new alternative of `oneOf` that includes one of the writer's, or is included in it, because a value must
+    /// not match two. Only a report can do so: while deciding, a pair that holds may yet turn out not to.
+    fn compare_new_alternatives(&mut self, reader: Term, taken: &HashSet<usize>, written: &[Term]) -> Checked {
+        if !matches!(reader, Term::OneOf(_)) || !self.is_reporting() || self.policy == Policy::Lenient {
+            return Ok(());
+        }
+        let readers = alternatives(self.reader(), reader).into_iter().enumerate();
+        for (at, new) in readers.filter(|(at, _)| !taken.contains(at)) {
+            let types = common_types(&conjuncts(self.reader(), new, self.budget)?);
+            for old in written {
+                let inside = Pair { reader: *old, writer: new, is_reversed: !self.pair().is_reversed };
+                if types.overlaps(common_types(&conjuncts(self.writer(), *old, self.budget)?))
+                    && (self.holds(self.terms(new, *old))? || self.holds(inside)?)
+                {
+                    self.reject("SUM_TYPE_OVERLAPS", Step::Index("oneOf", at), |field| {
+                        (
+                            format!(
+                                "values of {field} that the writer's schema allows match two alternatives of oneOf in \
+                                 the reader's schema"
+                            ),
+                            "let the alternatives exclude each other, for example with a required const".to_owned(),
+                        )
+                    });
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Reports the differences from the only alternative that could have been meant for `writer`, if there is one.

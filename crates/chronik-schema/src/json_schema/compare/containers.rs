@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Checked, Comparer, Pair, Step};
+use super::scalars::{LOWERED, RAISED};
+use super::unevaluated::Children;
+use super::{Checked, Comparer, Pair, Step, Term};
 use crate::comparison::Policy;
-use crate::json_schema::graph::{Graph, Id, Node};
+use crate::json_schema::graph::{Contains, Graph, Id, Node};
 use crate::json_schema::pattern::Match;
 use crate::json_schema::values::Types;
 use crate::text;
@@ -55,14 +57,11 @@ impl<'a> Comparer<'a> {
         }
         self.compare_other_properties(reader, writer)?;
         self.compare_dependencies(reader, writer)?;
-        self.warn_if_tightened(
-            "PROPERTY_NAMES_CHANGED",
-            "propertyNames",
-            reader.property_names,
-            writer.property_names,
-        )?;
-        let (read, written) = (reader.unevaluated_properties, writer.unevaluated_properties);
-        self.warn_if_tightened("UNEVALUATED_PROPERTIES_CHANGED", "unevaluatedProperties", read, written)
+        if let Some(read) = reader.property_names {
+            let written = writer.property_names.map_or(Term::Own(Id::ANYTHING, Types::STRING), Term::Whole);
+            self.require(Step::Keyword("propertyNames"), self.terms(Term::Whole(read), written))?;
+        }
+        self.compare_unevaluated(Children::Properties, reader, writer)
     }
 
     fn compare_required(&mut self, reader: &'a Node, writer: &'a Node) {
@@ -317,7 +316,7 @@ impl<'a> Comparer<'a> {
         Ok(())
     }
 
-    pub(super) fn compare_arrays(&mut self, reader: &Node, writer: &Node) -> Checked {
+    pub(super) fn compare_arrays(&mut self, reader: &'a Node, writer: &'a Node) -> Checked {
         if reader.has_unique_items && !writer.has_unique_items {
             self.reject_added("UNIQUE_ITEMS_ADDED", "uniqueItems", &true);
         }
@@ -349,20 +348,42 @@ impl<'a> Comparer<'a> {
             self.compare_rest("additionalItems", read_rest, written_rest, Some(kinds))?;
         }
         if let Some(read) = reader.contains {
-            match writer.contains.filter(|written| read.min <= written.min && written.max <= read.max) {
-                Some(written) => {
-                    self.warn_if_tightened(
-                        "CONTAINS_CHANGED",
-                        "contains",
-                        Some(read.schema),
-                        Some(written.schema),
-                    )?;
-                }
-                None => self.warn("CONTAINS_CHANGED", "contains"),
-            }
+            self.compare_contains(read, writer.contains)?;
         }
-        let (read, written) = (reader.unevaluated_items, writer.unevaluated_items);
-        self.warn_if_tightened("UNEVALUATED_ITEMS_CHANGED", "unevaluatedItems", read, written)
+        self.compare_unevaluated(Children::Items, reader, writer)
+    }
+
+    /// A minimum needs all the writer's matches to stay matches, and a maximum needs that there are no new ones.
+    fn compare_contains(&mut self, read: Contains, written: Option<Contains>) -> Checked {
+        let (has_min, has_max) = (0 < read.min, read.max < u64::MAX);
+        let Some(written) = written else {
+            if has_min || has_max {
+                self.reject_added("CONTAINS_ADDED", "contains", &"with a limit on its matches");
+            }
+            return Ok(());
+        };
+        if written.min < read.min {
+            self.reject_changed("MIN_CONTAINS_INCREASED", "minContains", [&read.min, &written.min], LOWERED);
+        }
+        if has_max && written.max == u64::MAX {
+            self.reject_added("MAX_CONTAINS_ADDED", "maxContains", &read.max);
+        } else if read.max < written.max {
+            self.reject_changed("MAX_CONTAINS_DECREASED", "maxContains", [&read.max, &written.max], RAISED);
+        }
+        if has_min {
+            self.require(Step::Keyword("contains"), self.schemas(read.schema, written.schema))?;
+        }
+        if has_max && !self.holds(self.reversed(read.schema, written.schema))? {
+            self.reject("CONTAINS_EXTENDED", Step::Keyword("contains"), |field| {
+                (
+                    format!(
+                        "more items of {field} count toward maxContains in the reader's schema than in the writer's schema"
+                    ),
+                    "keep contains as it was".to_owned(),
+                )
+            });
+        }
+        Ok(())
     }
 
     /// Checks a position that only one of the tuples has.
@@ -377,21 +398,6 @@ impl<'a> Comparer<'a> {
                     "keep the tuple's length; under BACKWARD, only a tuple that forbids additional items can grow".to_owned(),
                 )
             });
-        }
-        Ok(())
-    }
-
-    fn warn_if_tightened(
-        &mut self,
-        kind: &'static str,
-        keyword: &'static str,
-        read: Option<Id>,
-        written: Option<Id>,
-    ) -> Checked {
-        if let Some(read) = read.filter(|_| self.is_reporting())
-            && !self.holds(self.schemas(read, written.unwrap_or_default()))?
-        {
-            self.warn(kind, keyword);
         }
         Ok(())
     }

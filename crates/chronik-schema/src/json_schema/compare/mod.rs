@@ -1,7 +1,7 @@
 //! Decides whether a reader's schema accepts a writer's documents, keyword by keyword.
 //!
 //! The verdicts are those of Confluent's rules, which are close to "the writer's documents are a subset of the
-//! reader's". `tests/oracle.rs` names the differences.
+//! reader's". `tests/oracle.rs` names the differences. The keywords that those rules ignore are compared too.
 //!
 //! The rules look at one pair of subschemas at a time, and nothing recurses. To report, each pair that must be
 //! compatible is visited once. To choose among alternatives, [`Comparer::holds`] assumes that new pairs are compatible,
@@ -11,6 +11,7 @@ mod combinators;
 mod containers;
 mod matching;
 mod scalars;
+mod unevaluated;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -230,22 +231,6 @@ impl<'a> Comparer<'a> {
                 self.comparison.reject(self.difference(visit, kind, step, texts));
             }
             Mode::Report(_) => {}
-        }
-    }
-
-    /// Records that the reader has tightened a keyword that Confluent's rules ignore.
-    fn warn(&mut self, kind: &'static str, keyword: &'static str) {
-        if let Mode::Report(visit) = self.mode
-            && self.comparison.warnings.len() < Comparison::FINDINGS_MAX
-        {
-            self.comparison.warn(self.difference(visit, kind, Step::Keyword(keyword), |field| {
-                (
-                    format!(
-                        "the reader's schema adds or changes {keyword} for {field}, which is not compared"
-                    ),
-                    "check that all records satisfy it".to_owned(),
-                )
-            }));
         }
     }
 

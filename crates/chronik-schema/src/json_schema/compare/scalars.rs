@@ -8,8 +8,8 @@ use crate::json_schema::values::{Types, is_multiple, order};
 use crate::text;
 
 /// The changes of a keyword that the levels allow.
-const RAISED: &str = "BACKWARD only allows raising it, and FORWARD lowering it";
-const LOWERED: &str = "BACKWARD only allows lowering it, and FORWARD raising it";
+pub(super) const RAISED: &str = "BACKWARD only allows raising it, and FORWARD lowering it";
+pub(super) const LOWERED: &str = "BACKWARD only allows lowering it, and FORWARD raising it";
 const DIVIDED: &str = "BACKWARD only allows a divisor of it, and FORWARD a multiple";
 const REMOVED: &str = "BACKWARD only allows removing it, and FORWARD adding it";
 
@@ -130,8 +130,12 @@ impl Comparer<'_> {
             }
             _ => {}
         }
-        if reader.format.is_some() && reader.format != writer.format {
-            self.warn("FORMAT_CHANGED", "format");
+        match (&reader.format, &writer.format) {
+            (Some(read), None) => self.reject_added("FORMAT_ADDED", "format", read),
+            (Some(read), Some(written)) if read != written => {
+                self.reject_changed("FORMAT_CHANGED", "format", [read, written], REMOVED);
+            }
+            _ => {}
         }
     }
 
@@ -155,13 +159,24 @@ impl Comparer<'_> {
     fn compare_conditions(&mut self, reader: &Node, writer: &Node) -> Checked {
         match (reader.condition, writer.condition) {
             (Some(_), None) => self.reject_added("PRODUCT_TYPE_EXTENDED", "if", &"with then or else"),
-            (Some(read), Some(written)) if self.is_reporting() => {
-                let is_relaxed = self.holds(self.schemas(read.test, written.test))?
-                    && self.holds(self.reversed(read.test, written.test))?
-                    && self.holds(self.schemas(read.then, written.then))?
-                    && self.holds(self.schemas(read.otherwise, written.otherwise))?;
-                if !is_relaxed {
-                    self.warn("CONDITION_CHANGED", "if");
+            (Some(read), Some(written)) => {
+                self.require(Step::Keyword("then"), self.schemas(read.then, written.then))?;
+                self.require(Step::Keyword("else"), self.schemas(read.otherwise, written.otherwise))?;
+                // A value that changes its branch must match the new one.
+                let is_then_safe = self.holds(self.reversed(read.test, written.test))?
+                    || self.holds(self.schemas(read.then, written.otherwise))?;
+                let is_else_safe = self.holds(self.schemas(read.test, written.test))?
+                    || self.holds(self.schemas(read.otherwise, written.then))?;
+                if !(is_then_safe && is_else_safe) {
+                    self.reject("CONDITION_CHANGED", Step::Keyword("if"), |field| {
+                        (
+                            format!(
+                                "the keyword if selects another branch for some values of {field} in the reader's \
+                                 schema than in the writer's schema"
+                            ),
+                            "keep the keyword if as it was".to_owned(),
+                        )
+                    });
                 }
             }
             _ => {}
@@ -185,7 +200,7 @@ impl Comparer<'_> {
         });
     }
 
-    fn reject_changed(
+    pub(super) fn reject_changed(
         &mut self,
         kind: &'static str,
         keyword: &'static str,

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{DRAFT_4, DRAFT_2019, DRAFT_2020, compare, parse, parse_with};
+use super::{DRAFT_4, DRAFT_2019, DRAFT_2020, compare, parse, parse_with, validate};
 use crate::{Comparison, Difference, Policy, Strictness};
 
 /// Expands the abbreviations that `changes.txt` describes.
@@ -112,22 +112,74 @@ fn assumption_about_a_recursive_alternative_is_withdrawn_when_it_fails() {
     assert!(!strict(&schema("I"), &writer).is_compatible());
 }
 
+/// The keywords of the drafts' core, applicator, unevaluated, validation and format vocabularies that restrict values.
+/// Each row has the first and the last draft, a schema, a stricter one, and a value that only the former allows.
+const KEYWORDS: &[(usize, usize, &str, &str, &str)] = &[
+    (0, 4, "'type':'number'", "'type':'integer'", "0.5"),
+    (0, 4, "'enum':[1,2]", "'enum':[1]", "2"),
+    (1, 4, "'const':1", "'const':2", "1"),
+    (0, 4, "'multipleOf':2", "'multipleOf':4", "2"),
+    (0, 4, "'maximum':2", "'maximum':1", "2"),
+    (0, 4, "'minimum':1", "'minimum':2", "1"),
+    (0, 0, "'maximum':2", "'maximum':2,'exclusiveMaximum':true", "2"),
+    (0, 0, "'minimum':2", "'minimum':2,'exclusiveMinimum':true", "2"),
+    (1, 4, "'exclusiveMaximum':2", "'exclusiveMaximum':1", "1"),
+    (1, 4, "'exclusiveMinimum':1", "'exclusiveMinimum':2", "2"),
+    (0, 4, "'maxLength':2", "'maxLength':1", "'ab'"),
+    (0, 4, "'minLength':1", "'minLength':2", "'a'"),
+    (0, 4, "'pattern':'a'", "'pattern':'ab'", "'a'"),
+    (0, 2, "'title':'a'", "'format':'email'", "'a'"),
+    (0, 4, "'maxItems':2", "'maxItems':1", "[1,2]"),
+    (0, 4, "'minItems':1", "'minItems':2", "[1]"),
+    (0, 4, "'uniqueItems':false", "'uniqueItems':true", "[1,1]"),
+    (0, 4, "'items':N", "'items':I", "[0.5]"),
+    (0, 3, "'items':[S],'additionalItems':N", "'items':[S],'additionalItems':I", "['a',0.5]"),
+    (4, 4, "'prefixItems':[N]", "'prefixItems':[I]", "[0.5]"),
+    (1, 4, "'contains':N", "'contains':I", "[0.5]"),
+    (3, 4, "'contains':N,'minContains':1", "'contains':N,'minContains':2", "[1]"),
+    (3, 4, "'contains':N,'maxContains':2", "'contains':N,'maxContains':1", "[1,2]"),
+    (3, 4, "'unevaluatedItems':N", "'unevaluatedItems':I", "[0.5]"),
+    (0, 4, "'maxProperties':1", "'maxProperties':0", "{'a':1}"),
+    (0, 4, "'minProperties':1", "'minProperties':2", "{'a':1}"),
+    (0, 4, "'required':['a']", "'required':['a','b']", "{'a':1}"),
+    (0, 4, "'properties':{'a':N}", "'properties':{'a':I}", "{'a':0.5}"),
+    (0, 4, "'patternProperties':{'a':N}", "'patternProperties':{'a':I}", "{'a':0.5}"),
+    (0, 4, "'additionalProperties':N", "'additionalProperties':I", "{'a':0.5}"),
+    (1, 4, "'propertyNames':{'maxLength':2}", "'propertyNames':{'maxLength':1}", "{'ab':1}"),
+    (3, 4, "'unevaluatedProperties':N", "'unevaluatedProperties':I", "{'a':0.5}"),
+    (0, 2, "'dependencies':{'a':['b']}", "'dependencies':{'a':['b','c']}", "{'a':1,'b':1}"),
+    (3, 4, "'dependentRequired':{'a':['b']}", "'dependentRequired':{'a':['b','c']}", "{'a':1,'b':1}"),
+    (3, 4, "'dependentSchemas':{'a':{}}", "'dependentSchemas':{'a':{'required':['b']}}", "{'a':1}"),
+    (0, 4, "'allOf':[N,{'minimum':1}]", "'allOf':[N,{'minimum':2}]", "1"),
+    (0, 4, "'anyOf':[S,N]", "'anyOf':[S,I]", "0.5"),
+    (0, 4, "'oneOf':[S,N]", "'oneOf':[S,I]", "0.5"),
+    (0, 4, "'not':I", "'not':N", "0.5"),
+    (2, 4, "'if':I,'then':false", "'if':N,'then':false", "0.5"),
+    (2, 4, "'if':N,'then':N", "'if':N,'then':I", "0.5"),
+    (2, 4, "'if':S,'else':N", "'if':S,'else':I", "0.5"),
+    (0, 4, "'$ref':'#/$defs/number'", "'$ref':'#/$defs/integer'", "0.5"),
+    (4, 4, "'$dynamicRef':'#/$defs/number'", "'$dynamicRef':'#/$defs/integer'", "0.5"),
+];
+
 #[test]
-fn tightening_a_keyword_that_confluent_ignores_is_a_warning() {
-    let changes = [
-        ("S", "{'type':'string','format':'email'}", "#/format"),
-        ("{OBJ}", "{OBJ,'propertyNames':{'maxLength':1}}", "#/propertyNames"),
-        ("{V2020,OBJ}", "{V2020,OBJ,'unevaluatedProperties':false}", "#/unevaluatedProperties"),
-        ("{V2020,'type':'array'}", "{V2020,'type':'array','unevaluatedItems':S}", "#/unevaluatedItems"),
-        ("{'contains':N}", "{'contains':I}", "#/contains"),
-        ("{V2019,'contains':N}", "{V2019,'contains':N,'minContains':2}", "#/contains"),
-        ("{'if':N,'then':N}", "{'if':N,'then':I}", "#/if"),
-    ];
-    for (old, new, path) in changes {
-        let comparison = strict(new, old);
-        assert!(comparison.is_compatible(), "{new}");
-        assert_eq!(comparison.warnings.iter().map(|warning| &warning.path).collect::<Vec<_>>(), [path]);
-        assert_eq!(strict(old, new), Comparison::default(), "{new}");
+fn no_keyword_of_any_draft_can_be_tightened_wherever_it_stands() {
+    let old_draft = |number| format!("http://json-schema.org/draft-0{number}/schema#");
+    let drafts = [old_draft(4), old_draft(6), old_draft(7), DRAFT_2019.to_owned(), DRAFT_2020.to_owned()];
+    // The rules report differences in the first two places, and only decide in the last.
+    let places = [("@", "@"), ("'properties':{'p':{@}}", "{'p':@}"), ("'anyOf':[Z,{@}]", "@")];
+    for &(first, last, old, new, value) in KEYWORDS {
+        for (draft, (place, holder)) in drafts[first..=last].iter().flat_map(|it| places.map(|place| (it, place))) {
+            let [wide, narrow] = [old, new].map(|keywords| {
+                let keywords = place.replace('@', keywords);
+                parse(&expand(&format!("{{'$schema':'{draft}','$defs':{{'number':N,'integer':I}},{keywords}}}")))
+            });
+            let (value, case) = (expand(&holder.replace('@', value)), format!("{new} in {place} of {draft}"));
+            assert!(validate(&wide, &value).is_ok() && validate(&narrow, &value).is_err(), "{case}");
+            for policy in [Policy::Strict, Policy::Lenient] {
+                assert!(!compare(&narrow, &wide, policy).is_compatible(), "{case}");
+                assert_eq!(compare(&narrow, &narrow, policy), Comparison::default(), "{case}");
+            }
+        }
     }
 }
 
