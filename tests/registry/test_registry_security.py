@@ -297,3 +297,21 @@ def test_open_listener_beside_a_secured_one_admits_anonymous_clients_only_if_all
         for header, code in [(None, anonymous_code), (basic("root", "secret"), 200), (basic("root", "wrong"), 401)]:
             with RegistryPort(node, header) as registry:
                 assert registry.register("orders-value").code == code
+
+
+@pytest.mark.parametrize(
+    ("user", "subject", "advice"),
+    [
+        ("advised-1", "advised-value", "topic 'advised'"),
+        ("advised-2", "advised-shop.Order", "resource '@advised-shop.Order'"),
+        ("advised-3", ":.team:advised-value", "resource '@:.team:advised-value'"),
+    ],
+)
+def test_permission_that_a_denial_recommends_applies(node: Chronik, user: str, subject: str, advice: str) -> None:
+    header = new_user(node, user)
+    eventually("the user exists", lambda: code_of(node, header) == 200)
+    resource = advice.split("'")[1]
+    with RegistryPort(node, header) as registry:
+        assert f"Grant WRITE on the {advice}" in registry.register(subject).body["message"]
+        allow(node, f"User:{user}", "write", f"--topic {resource}")
+        eventually("the registration", lambda: registry.register(subject).code == 200)

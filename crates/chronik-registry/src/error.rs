@@ -47,14 +47,15 @@ impl Error {
             Action::Delete => ("delete from", "DELETE"),
             Action::Configure => ("configure", "ALTER_CONFIGS"),
         };
-        let subject = excerpt(subject);
-        Self::new(
-            40301,
+        let (topic, subject) = (excerpt(&names::acl_topic(subject)), excerpt(subject));
+        let remedy = if topic.starts_with('@') {
             format!(
-                "Not authorized to {verb} subject '{subject}'. Grant {operation} on the subject or its topic with \
-                 `chronik acl`."
-            ),
-        )
+                "the resource '{topic}' with `chronik acl create --subject SUBJECT`; the ACLs of real topics do not apply to it"
+            )
+        } else {
+            format!("the topic '{topic}' with `chronik acl create`")
+        };
+        Self::new(40301, format!("Not authorized to {verb} subject '{subject}'. Grant {operation} on {remedy}."))
     }
 
     pub(crate) fn subject_not_found(subject: &str) -> Self {

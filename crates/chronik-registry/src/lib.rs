@@ -25,6 +25,7 @@ use bytes::Bytes;
 
 pub use cache::SchemaCache;
 pub use counters::CountersValue;
+pub use names::acl_topic;
 pub use route::Operation;
 pub use state::State;
 

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use chronik_types::validate_topic_name;
+
 use crate::error::Error;
 use crate::{DEFAULT_CONTEXT, SUBJECT_BYTES_MAX};
 
@@ -44,6 +46,14 @@ pub(crate) fn qualify(context: &str, name: &str) -> Name {
         (context, subject) = split(subject);
     }
     if context == DEFAULT_CONTEXT { subject.into() } else { format!(":{context}:{subject}").into() }
+}
+
+/// The name of the topic resource whose ACLs apply to a subject: `T` for `T-key` and `T-value`, otherwise `@SUBJECT`. No
+/// real topic can have such a name, so Kafka's tools can manage all these ACLs.
+pub fn acl_topic(subject: &str) -> String {
+    let name = qualify(DEFAULT_CONTEXT, subject);
+    let topic = name.strip_suffix("-key").or_else(|| name.strip_suffix("-value"));
+    topic.filter(|topic| validate_topic_name(topic).is_ok()).map_or_else(|| format!("@{name}"), ToOwned::to_owned)
 }
 
 /// The names whose mode applies to a subject or scope, the most specific first.

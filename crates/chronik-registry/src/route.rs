@@ -54,7 +54,7 @@ pub(crate) enum Route {
     DeleteMode(Name),
 }
 
-/// The parameters of a request. Unknown ones are ignored.
+/// The parameters of a request. Those that Confluent's API does not have are ignored.
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
     /// The context in the path, if it has one.

@@ -119,6 +119,16 @@ impl Schema {
         if let Parsed::Avro(schema) = &self.0 { schema.resolved() } else { Ok(self.canonical()) }
     }
 
+    /// The normalized form of [`Self::resolved`], for comparisons. If that fails, this text is no schema.
+    pub fn resolved_normalized(&self) -> String {
+        if let Parsed::Avro(schema) = &self.0 { schema.resolved_normalized() } else { self.normalized() }
+    }
+
+    /// The canonical text. That of a Protobuf schema has no `extend` blocks and no extension ranges.
+    pub fn without_extensions(&self) -> Result<String, SchemaError> {
+        if let Parsed::Protobuf(schema) = &self.0 { schema.without_extensions() } else { Ok(self.canonical()) }
+    }
+
     /// A Protobuf schema as a file descriptor in base64.
     pub fn serialized(&self) -> Option<String> {
         if let Parsed::Protobuf(schema) = &self.0 { Some(schema.serialized()) } else { None }

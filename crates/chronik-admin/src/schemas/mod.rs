@@ -20,6 +20,7 @@ mod stored;
 mod tests;
 mod transport;
 
+pub use chronik_registry::acl_topic;
 pub use candidate::{Candidate, parse_reference};
 pub use concurrent::read_each;
 pub use decoder::{Decoded, DecodedRecord, Decoder, Part};
@@ -31,7 +32,7 @@ pub use model::{
     Compatibility, Definition, LEVEL, Reference, Registered, RegistryConfig, RegistryStatus, SchemaVersion,
     Version,
 };
-pub use names::{acl_topic, context_of, is_scope, qualify, scope_name};
+pub use names::{context_of, is_scope, qualify, scope_name};
 pub use registry::Registry;
 pub use stored::StoredSettings;
 pub use transport::Transport;

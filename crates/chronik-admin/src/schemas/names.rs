@@ -1,6 +1,5 @@
 //! The names of subjects and contexts.
 
-use chronik_types::validate_topic_name;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -32,14 +31,6 @@ pub fn qualify(context: &str, subject: &str) -> String {
     }
 }
 
-/// The name of the topic resource whose ACLs apply to a subject: `T` for `T-key` and `T-value`, otherwise `@SUBJECT`.
-pub fn acl_topic(subject: &str) -> String {
-    let (".", name) = split(subject) else { return format!("@{subject}") };
-    let is_topic = |topic: &&str| validate_topic_name(topic).is_ok();
-    let topic = name.strip_suffix("-key").or_else(|| name.strip_suffix("-value")).filter(is_topic);
-    topic.map_or_else(|| format!("@{name}"), ToOwned::to_owned)
-}
-
 /// Names a subject, a context, or for `None` the registry, in messages.
 pub fn scope_name(subject: Option<&str>) -> String {
     match subject.map(|subject| (subject, split(subject))) {
@@ -66,14 +57,5 @@ mod tests {
         );
         assert_eq!(qualify(".c", ":.d:a"), ":.d:a");
         assert_eq!([":.c:a:b", ":.c:", "a", ":a"].map(context_of), [".c", ".c", ".", "."]);
-    }
-
-    #[test]
-    fn only_key_and_value_subjects_of_the_default_context_use_a_topics_acls() {
-        let subjects = ["a-key", "a-key-value", ":.:a-value", "a", "-value", "@a-value", ":.c:a-value"];
-        assert_eq!(
-            subjects.map(acl_topic),
-            ["a", "a-key", "a", "@a", "@-value", "@@a-value", "@:.c:a-value"]
-        );
     }
 }

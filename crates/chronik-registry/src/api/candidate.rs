@@ -69,6 +69,7 @@ enum Form {
     Canonical,
     Normalized,
     Resolved,
+    ResolvedNormalized,
 }
 
 impl Form {
@@ -78,6 +79,7 @@ impl Form {
             Self::Normalized => schema.normalized(),
             // A text that nests too deeply equals no request.
             Self::Resolved => schema.resolved().unwrap_or_default(),
+            Self::ResolvedNormalized => schema.resolved_normalized(),
         }
     }
 }
@@ -354,11 +356,14 @@ impl<'a> Candidate<'a> {
                 && !stored.references.is_empty()
                 && annotations.finds(&stored.annotations)
         });
-        let mut referring = referring.peekable();
-        referring.peek()?;
-        let text = self.parsed().ok()?.schema.canonical();
-        let wanted = hash(&text);
-        referring.find(|version| self.prints_as(version, Form::Resolved, &text, wanted))
+        referring.clone().next()?;
+        let schema = &self.parsed().ok()?.schema;
+        let with_form = |form: Form, text: String| {
+            let wanted = hash(&text);
+            referring.clone().find(|version| self.prints_as(version, form, &text, wanted))
+        };
+        let found = with_form(Form::Resolved, schema.canonical());
+        found.or_else(|| self.normalizes.then(|| with_form(Form::ResolvedNormalized, schema.normalized()))?)
     }
 
     /// The first of `versions` that holds this schema. If none does and `is_lenient`, both sides are normalized, but

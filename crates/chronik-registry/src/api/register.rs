@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chronik_schema::Guid;
 
 use super::candidate::{Candidate, TOO_LARGE_REMEDY};
-use super::view::{View, other_format};
+use super::view::View;
 use super::{Call, ok};
 use crate::annotations::{Annotations, Presence};
 use crate::batch::Batch;
@@ -112,8 +112,12 @@ impl<'a> Call<'a> {
         if annotations.metadata.has_version() || candidate.body.version.is_some_and(|number| number != 0) {
             annotations.metadata.set_version(number);
         }
-        let verdict = self.compare(candidate, &annotations, self.live_versions(subject))?;
-        if !verdict.messages.is_empty() {
+        let mut verdict = self.compare(candidate, &annotations, self.live_versions(subject))?;
+        if let Some(first) = verdict.messages.first().filter(|_| self.query.flag("force")) {
+            // Such a caller could also set the level NONE.
+            self.require(Action::Configure, subject)?;
+            verdict.warnings.push(format!("The schema is accepted only because force is true: {first}"));
+        } else if !verdict.messages.is_empty() {
             let start = "Schema being registered is incompatible with an earlier schema for subject";
             return Err(Error::new(
                 409,
@@ -248,7 +252,7 @@ impl<'a> Call<'a> {
         (view.id, view.version, view.warnings) = (Some(id), Some(number), new.warnings);
         // Clients cache the schema in the response, so one that sent a descriptor must get a descriptor.
         if candidate.is_serialized() || self.needs_printing(content) {
-            view.schema = other_format(&candidate.parsed()?.schema).map_err(Error::invalid_schema)?.into();
+            view.schema = self.print(&candidate.parsed()?.schema).map_err(Error::invalid_schema)?.into();
         }
         let summary = format!("{verb} version {number} of {} with id {id}", names::describe(subject));
         Ok(batch.finish(ok(&view), summary))

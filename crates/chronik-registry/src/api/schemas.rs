@@ -95,7 +95,7 @@ impl<'a> Call<'a> {
             return Ok(located);
         }
         let remedy =
-            "Grant DESCRIBE on a subject that holds it, or on that subject's topic, with `chronik acl`.";
+            "Grant DESCRIBE on a subject that holds it, with `chronik acl create --subject SUBJECT`.";
         Err(Error::new(40301, format!("Not authorized to read schema {id}. {remedy}")))
     }
 

@@ -203,13 +203,31 @@ impl Call<'_> {
         ))
     }
 
+    /// With `recursive`, the subjects of a context lose their modes too.
     pub(super) fn delete_mode(&self, name: &Name) -> Result<Outcome, Error> {
         self.require_configure(name)?;
-        let Some(mode) = self.state.own_mode(name) else {
-            return Self::nothing_to_delete(name, mode_response(self.state.mode(name)));
-        };
+        let is_recursive = names::is_scope(name) && self.query.flag("recursive");
+        let subjects: Vec<_> = self.state.subjects_with_modes(name).take_while(|_| is_recursive).collect();
+        let is_denied = |subject: &&Name| !self.environment.permissions.authorize(Action::Configure, subject);
+        if let Some(subject) = subjects.iter().copied().find(is_denied) {
+            let remedy = "Grant ALTER_CONFIGS on each subject that has a mode, with `chronik acl create --subject SUBJECT`.";
+            return Err(if self.is_visible(subject) {
+                Error::denied(Action::Configure, subject)
+            } else {
+                Error::new(40301, format!("Not authorized to configure all subjects of {}. {remedy}", names::describe(name)))
+            });
+        }
+        let own = self.state.own_mode(name);
+        let old = own.or_else(|| is_global(name).then(|| self.state.mode(name)));
+        let response = ok(&json!({ "mode": old.map(Mode::name) }));
+        if own.is_none() && subjects.is_empty() {
+            return if is_recursive { Ok(Outcome::Respond(response)) } else { Self::nothing_to_delete(name, response) };
+        }
         let mut batch = Batch::begin(self.environment)?;
-        batch.remove(Key::Mode(name.clone()));
-        Ok(batch.finish(mode_response(mode), format!("Deleted the mode of {}", names::describe(name))))
+        for removed in subjects.iter().copied().chain(own.map(|_| name)) {
+            batch.remove(Key::Mode(removed.clone()));
+        }
+        let others = if is_recursive { format!(", and the modes of its subjects: {}", subjects.len()) } else { String::new() };
+        Ok(batch.finish(response, format!("Deleted the mode of {}{others}", names::describe(name))))
     }
 }

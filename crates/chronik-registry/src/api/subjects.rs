@@ -1,6 +1,6 @@
 //! Lists contexts and subjects, and reads their versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Call, list};
@@ -9,6 +9,14 @@ use crate::names::{self, ALL_CONTEXTS, Name};
 use crate::record::to_json;
 use crate::state::{Filter, Subject, Version};
 use crate::{Action, DEFAULT_CONTEXT, RESPONSE_BYTES_MAX, Response};
+
+/// Whether a name is in the context of a prefix, or that stands for all contexts, and starts with the rest of it.
+fn has_prefix(name: &str, prefix: &str) -> bool {
+    match prefix.strip_prefix(ALL_CONTEXTS) {
+        Some(prefix) => names::split(name).1.starts_with(prefix),
+        None => name.starts_with(prefix) && names::context_of(name) == names::context_of(prefix),
+    }
+}
 
 impl<'a> Call<'a> {
     pub(super) fn contexts(&self) -> Response {
@@ -26,13 +34,26 @@ impl<'a> Call<'a> {
     fn with_prefix(&self, default: &str) -> impl Iterator<Item = (&'a Name, &'a Subject)> {
         let prefix = self.operation.subject_prefix(default);
         let start = if prefix.starts_with(ALL_CONTEXTS) { "" } else { &*prefix };
-        self.state.subjects_from(start).filter(move |(name, _)| {
-            let is_selected = match prefix.strip_prefix(ALL_CONTEXTS) {
-                Some(prefix) => names::split(name).1.starts_with(prefix),
-                None => names::context_of(name) == names::context_of(&prefix),
-            };
-            is_selected && self.is_visible(name)
-        })
+        self.state.subjects_from(start).filter(move |(name, _)| has_prefix(name, &prefix) && self.is_visible(name))
+    }
+
+    /// For `aliases`, the visible aliases that `subjectPrefix` selects, by the visible subject that they stand for.
+    fn selected_aliases(&self) -> BTreeMap<Name, Vec<&'a str>> {
+        let (prefix, mut aliases) = (self.operation.subject_prefix(""), BTreeMap::<_, Vec<_>>::new());
+        if self.query.flag("aliases") {
+            for (alias, subject) in self.state.aliases() {
+                if has_prefix(alias, &prefix) && self.is_visible(alias) && self.is_visible(&subject) {
+                    aliases.entry(subject).or_default().push(&**alias);
+                }
+            }
+        }
+        aliases
+    }
+
+    /// Whether the parameters select only subjects with an association, of which there are none.
+    fn requires_association(&self) -> bool {
+        ["resourceType", "associationType", "lifecycle"].into_iter().any(|name| self.query.get(name).is_some())
+            && !self.query.all("lifecycle").any(|policy| policy.eq_ignore_ascii_case("NONE"))
     }
 
     pub(super) fn subjects(&self) -> Response {
@@ -43,7 +64,16 @@ impl<'a> Call<'a> {
 
     pub(super) fn schemas(&self) -> Result<Response, Error> {
         let (filter, is_latest_only) = (self.query.filter(), self.query.flag("latestOnly"));
-        let versions = self.with_prefix("").flat_map(|(_, subject)| {
+        if self.requires_association() {
+            return Ok(list(std::iter::empty::<()>()));
+        }
+        let aliases = self.selected_aliases();
+        let targets = aliases.keys().filter_map(|name| Some((name, self.state.subject(name)?)));
+        let mut subjects: BTreeMap<&Name, &'a Subject> = targets.collect();
+        for (name, subject) in self.with_prefix("") {
+            subjects.insert(name, subject);
+        }
+        let versions = subjects.into_values().flat_map(|subject| {
             if is_latest_only { Vec::from_iter(subject.latest(filter)) } else { subject.in_order(filter) }
         });
         let rule_type = self.query.get("ruleType").filter(|name| !name.is_empty());
@@ -54,7 +84,9 @@ impl<'a> Call<'a> {
             if body.len() > 1 {
                 body.push(b',');
             }
-            body.extend_from_slice(&to_json(&self.view(version)?));
+            let mut view = self.view(version)?;
+            view.aliases = aliases.get(&version.subject).cloned().unwrap_or_default();
+            body.extend_from_slice(&to_json(&view));
             if RESPONSE_BYTES_MAX < body.len() {
                 let remedy = "Request it in parts, with the parameters offset and limit.";
                 return Err(Error::new(
@@ -95,7 +127,11 @@ impl<'a> Call<'a> {
         }
         let filter = self.query.list_filter();
         let subject = self.existing_subject(&self.enter(Action::Read, name)?, filter)?;
-        Ok(list(self.query.page(subject.in_order(filter)).map(|version| version.number)))
+        let is_signed = self.query.flag("deletedAsNegative");
+        let number = |version: &Arc<Version>| {
+            if is_signed && !self.state.is_live(version) { version.number.saturating_neg() } else { version.number }
+        };
+        Ok(list(self.query.page(subject.in_order(if is_signed { Filter::All } else { filter })).map(number)))
     }
 
     /// A version that the caller may read, through its subject or through one that references it.

@@ -40,6 +40,8 @@ pub(super) struct View<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted: Option<bool>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) aliases: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
 }
 
@@ -58,6 +60,7 @@ impl<'a> View<'a> {
             max_id: None,
             ts: None,
             deleted: None,
+            aliases: Vec::new(),
             warnings: Vec::new(),
         }
     }
@@ -69,8 +72,16 @@ impl<'a> View<'a> {
 }
 
 /// A Protobuf schema as a descriptor in base64, or an Avro schema with the types of its references.
-pub(super) fn other_format(schema: &Schema) -> Result<String, SchemaError> {
+fn other_format(schema: &Schema) -> Result<String, SchemaError> {
     schema.serialized().map_or_else(|| schema.resolved(), Ok)
+}
+
+/// Whether a schema's text may have inline tags.
+fn may_have_tags(content: &Content) -> bool {
+    match content.format {
+        Format::Avro | Format::Json => content.text.contains("\"confluent:tags\""),
+        Format::Protobuf => content.text.contains("_meta)") && content.text.contains("tags"),
+    }
 }
 
 impl<'a> Call<'a> {
@@ -82,16 +93,24 @@ impl<'a> Call<'a> {
     /// Whether `format` asks for another text than the stored one.
     pub(super) fn needs_printing(&self, content: &Content) -> bool {
         match content.format {
-            Format::Protobuf => self.query.is("format", "serialized"),
+            Format::Protobuf => {
+                self.query.is("format", "serialized")
+                    || (self.query.is("format", "ignore_extensions") && content.text.contains("exten"))
+            }
             Format::Avro => self.query.is("format", "resolved") && !content.references.is_empty(),
             Format::Json => false,
         }
     }
 
-    /// A stored schema in its other format.
+    /// A schema in the format that the request asks for, or else in its other format.
+    pub(super) fn print(&self, schema: &Schema) -> Result<String, SchemaError> {
+        if self.query.is("format", "ignore_extensions") { schema.without_extensions() } else { other_format(schema) }
+    }
+
+    /// Like [`Self::print`], for a stored schema.
     pub(super) fn printed(&self, version: &Version) -> Result<String, Error> {
         let schema = self.environment.cache.of(self.state, version);
-        schema.and_then(|schema| other_format(&schema)).map_err(|cause| {
+        schema.and_then(|schema| self.print(&schema)).map_err(|cause| {
             Error::invalid_schema(format!(
                 "the schema with id {} cannot have this format: {cause}",
                 version.id
@@ -109,6 +128,10 @@ impl<'a> Call<'a> {
 
     /// A version with all its members, as the parameters ask.
     pub(super) fn view(&self, version: &'a Version) -> Result<View<'a>, Error> {
+        if self.query.all("findTags").any(|tag| !tag.is_empty()) && may_have_tags(&version.content) {
+            let message = "The parameter findTags is not supported. Leave it out, and read the tags in the schema's text.";
+            return Err(Error::new(422, message));
+        }
         let mut view = View {
             subject: Some(&version.subject),
             version: Some(version.number),

@@ -34,7 +34,7 @@ pub(crate) struct Version {
     /// Whether its own record soft-deletes it. A `DELETE_SUBJECT` record may do so too.
     pub(crate) has_deleted_flag: bool,
     /// Hashes of the canonical, normalized and resolved texts, so that a lookup need not parse the schema again.
-    pub(crate) text_hashes: [OnceLock<u64>; 3],
+    pub(crate) text_hashes: [OnceLock<u64>; 4],
 }
 
 impl Version {
@@ -345,6 +345,19 @@ impl State {
 
     pub(crate) fn own_mode(&self, name: &str) -> Option<Mode> {
         self.modes.get(name).copied()
+    }
+
+    /// The subjects of a context that have a mode of their own. The default context's scope is the empty name.
+    pub(crate) fn subjects_with_modes<'a>(&'a self, scope: &'a Name) -> impl Iterator<Item = &'a Name> {
+        let following = self.modes.range(scope.clone()..).map(|(name, _)| name);
+        following
+            .take_while(move |name| name.starts_with(&**scope))
+            .filter(move |name| !names::is_scope(name) && names::context_of(name) == names::context_of(scope))
+    }
+
+    /// Each alias, with the subject that it stands for.
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = (&Name, Name)> {
+        self.configs.keys().filter_map(|name| Some((name, self.alias(name)?)))
     }
 
     pub(crate) fn mode(&self, name: &str) -> Mode {

@@ -162,3 +162,29 @@ fn a_dry_run_learns_whether_a_change_is_authorized() {
     };
     assert_eq!([codes("User"), codes("new")], [[200, 40301, 40301], [40301, 40401, 40301]]);
 }
+
+#[test]
+fn a_denial_names_the_resource_whose_acls_apply() {
+    let mut registry = Registry::new();
+    registry.acls = Acls::only(&[]);
+    for (subject, wanted) in [
+        ("a-key", "topic 'a'"),
+        ("a-key-value", "topic 'a-key'"),
+        (":.:a-value", "topic 'a'"),
+        ("orders-shop.Order", "resource '@orders-shop.Order'"),
+        ("-value", "resource '@-value'"),
+        ("@a-value", "resource '@@a-value'"),
+        (":.team:orders-value", "resource '@:.team:orders-value'"),
+    ] {
+        assert!(wanted.ends_with(&format!("'{}'", crate::acl_topic(subject))), "{subject}");
+        for (line, operation) in [
+            ("GET /subjects/%/versions", "DESCRIBE"),
+            ("POST /subjects/%/versions", "WRITE"),
+            ("DELETE /subjects/%", "DELETE"),
+            ("PUT /config/%", "ALTER_CONFIGS"),
+        ] {
+            let denied = registry.send(&line.replace('%', subject), &numbered(1));
+            assert_error(&denied, 40301, &format!("Grant {operation} on the {wanted}"));
+        }
+    }
+}

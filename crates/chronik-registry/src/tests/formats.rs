@@ -51,6 +51,28 @@ fn an_avro_schema_with_its_references_inlined_is_the_version_with_the_references
 }
 
 #[test]
+fn normalization_also_applies_to_inlined_references() {
+    for (stored, sent) in [
+        (r#""type":"int","z":1,"a":2"#, r#""type":"int","a":2,"z":1"#),
+        (r#""type":"int","a":2,"z":1"#, r#""type":"int","z":1,"a":2"#),
+        (r#""type":{"type":"int","p":{"z":1,"a":2}}"#, r#""type":{"type":"int","p":{"a":2,"z":1}}"#),
+        (r#""type":"int","aliases":["z","a"]"#, r#""type":"int","aliases":["a","z"]"#),
+        (r#""type":"int","doc":"""#, r#""type":"int""#),
+        (r#""type":"double","default":1"#, r#""type":"double","default":1.0"#),
+    ] {
+        let mut registry = Registry::new();
+        let item = |members| record("Item", &format!(r#"{{"name":"n",{members}}}"#));
+        registry.register("Item", &item(stored));
+        let id = registry.register("a", &referring("Order", &[("Item", 1)]));
+        let inlined = record("Order", &format!(r#"{{"name":"f0","type":{}}}"#, item(sent)["schema"].as_str().unwrap()));
+        assert_eq!(code(&registry.lookup("a", &inlined)), 40403, "{sent}");
+        assert_eq!(registry.lookup("a?normalize=true", &inlined)["id"], id, "{sent}");
+        registry.configure("a", &json!({ "normalize": true }));
+        assert_eq!(registry.register("a", &inlined), id, "{sent}");
+    }
+}
+
+#[test]
 fn normalization_is_asked_for_by_a_parameter_or_a_config() {
     let mut registry = Registry::new();
     let texts = [r#"{"type":"object","title":"A"}"#, r#"{"title":"A","type":"object"}"#];

@@ -9,6 +9,7 @@ mod formats;
 mod guids;
 mod ids;
 mod imports;
+mod parameters;
 mod references;
 mod replay;
 mod routes;

@@ -66,6 +66,10 @@ impl AvroSchema {
         Ok(text)
     }
 
+    pub(crate) fn resolved_normalized(&self) -> String {
+        print::print(self, Style::ResolvedNormalized)
+    }
+
     pub(crate) fn can_read(&self, writer: &Self, budget: &mut Budget) -> Result<Comparison, BudgetExceeded> {
         explain::explain(&compatibility::Graph::new(self, writer, budget)?, budget)
     }

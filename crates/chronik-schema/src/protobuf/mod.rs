@@ -107,6 +107,19 @@ impl ProtobufSchema {
         if text.is_empty() { self.canonical() } else { text }
     }
 
+    pub(crate) fn without_extensions(&self) -> Result<String, SchemaError> {
+        // Unlike `self.file`, this has the names as they were written.
+        let mut file = read::text(&self.canonical, Strictness::Stored, &mut Expansion::default())?;
+        file.extensions.clear();
+        let mut pending: Vec<_> = file.messages.iter_mut().collect();
+        while let Some(message) = pending.pop() {
+            message.extensions.clear();
+            message.extension_ranges.clear();
+            pending.extend(&mut message.messages);
+        }
+        Ok(print::print(&file))
+    }
+
     pub(crate) fn serialized(&self) -> String {
         STANDARD.encode(arrange::for_descriptor(self.file.clone()).encode_to_vec())
     }
