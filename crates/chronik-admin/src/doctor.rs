@@ -241,15 +241,17 @@ pub fn doctor(
 
 /// Returns the checks for which the snapshot lacks data, with the reason. They have not passed.
 fn snapshot_gaps(snapshot: &Snapshot) -> Vec<(&'static str, String)> {
-    let cluster = (!snapshot.operations.may_describe()).then(|| "it requires DESCRIBE on the cluster".to_owned());
+    let cluster =
+        (!snapshot.operations.may_describe()).then(|| "it requires DESCRIBE on the cluster".to_owned());
     let groups = snapshot.groups.missing.first().cloned().or_else(|| {
-        let group = snapshot.groups.groups.iter().find(|it| it.state != "Dead" && snapshot.lag_of(it).is_none())?;
+        let group =
+            snapshot.groups.groups.iter().find(|it| it.state != "Dead" && snapshot.lag_of(it).is_none())?;
         Some(format!("the lag of {} is unknown", group.id))
     });
     let mut topics = snapshot.layout.topics.iter().filter(|(_, topic)| !topic.is_internal);
-    let settings = topics
-        .find(|(name, _)| !snapshot.settings.contains_key(*name))
-        .map(|(name, _)| format!("the configs of {name} are unknown; they require DESCRIBE_CONFIGS on the topic"));
+    let settings = topics.find(|(name, _)| !snapshot.settings.contains_key(*name)).map(|(name, _)| {
+        format!("the configs of {name} are unknown; they require DESCRIBE_CONFIGS on the topic")
+    });
     let gaps = [
         ("quorum", cluster.clone()),
         ("disks", cluster),

@@ -79,9 +79,9 @@ pub use doctor::{CHECKS, DoctorReport, doctor};
 pub use error::{AdminError, reason};
 pub use events::{Event, EventKind, Events, events, events_by_query};
 pub use groups::{
-    GROUP_TYPES, Group, GroupDetail, GroupList, GroupPartition, GroupSummary, Member, NotReady, OutOfRange, Outside, Progress, ShareLag,
-    StreamsMember, Subtopology, TaskId, Tasks, Topology, describe_group, describe_groups, fetch_groups,
-    fetch_selected_groups, list_groups,
+    GROUP_TYPES, Group, GroupDetail, GroupList, GroupPartition, GroupSummary, Member, NotReady, OutOfRange,
+    Outside, Progress, ShareLag, StreamsMember, Subtopology, TaskId, Tasks, Topology, describe_group,
+    describe_groups, fetch_groups, fetch_selected_groups, list_groups,
 };
 pub use layout::{Layout, Partition, Topic};
 pub use links::{

@@ -61,7 +61,10 @@ pub(crate) struct Recording {
 impl Recording {
     /// Returns the lag of a group, and its trend.
     pub(crate) fn of_group(&self, id: &str) -> (Value, Option<Trend>) {
-        let lags = self.samples.iter().filter_map(|sample| Some((sample.at, *sample.lag.get(id)?, *sample.progress.get(id)?)));
+        let lags = self
+            .samples
+            .iter()
+            .filter_map(|sample| Some((sample.at, *sample.lag.get(id)?, *sample.progress.get(id)?)));
         let is_current = self.samples.back().is_some_and(|sample| sample.lag.contains_key(id));
         let trend = Trend::of(&lags.collect::<Vec<_>>()).filter(|_| is_current);
         let lag: Field = |sample| &sample.lag;
@@ -136,7 +139,9 @@ impl History {
             }
         }
         // The whole log of a partition whose leader returns would otherwise count as new records.
-        sums.retain(|(name, _, count)| snapshot.layout.topics.get(name).is_some_and(|it| it.partitions.len() <= *count));
+        sums.retain(|(name, _, count)| {
+            snapshot.layout.topics.get(name).is_some_and(|it| it.partitions.len() <= *count)
+        });
         let ends: BTreeMap<Arc<str>, i64> = sums.into_iter().map(|(name, sum, _)| (name, sum)).collect();
         while self.ends.len() > 1 && self.ends.get(1).is_some_and(|(then, _)| at - then >= RATE_MS) {
             self.ends.pop_front();

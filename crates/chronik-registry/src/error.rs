@@ -50,12 +50,15 @@ impl Error {
         let (topic, subject) = (excerpt(&names::acl_topic(subject)), excerpt(subject));
         let remedy = if topic.starts_with('@') {
             format!(
-                "the resource '{topic}' with `chronik acl create --subject SUBJECT`; the ACLs of real topics do not apply to it"
+                "the resource '{topic}' with `chronik acl create --subject`; the ACLs of real topics do not apply to it"
             )
         } else {
             format!("the topic '{topic}' with `chronik acl create`")
         };
-        Self::new(40301, format!("Not authorized to {verb} subject '{subject}'. Grant {operation} on {remedy}."))
+        Self::new(
+            40301,
+            format!("Not authorized to {verb} subject '{subject}'. Grant {operation} on {remedy}."),
+        )
     }
 
     pub(crate) fn subject_not_found(subject: &str) -> Self {

@@ -53,7 +53,9 @@ pub(crate) fn qualify(context: &str, name: &str) -> Name {
 pub fn acl_topic(subject: &str) -> String {
     let name = qualify(DEFAULT_CONTEXT, subject);
     let topic = name.strip_suffix("-key").or_else(|| name.strip_suffix("-value"));
-    topic.filter(|topic| validate_topic_name(topic).is_ok()).map_or_else(|| format!("@{name}"), ToOwned::to_owned)
+    topic
+        .filter(|topic| validate_topic_name(topic).is_ok())
+        .map_or_else(|| format!("@{name}"), ToOwned::to_owned)
 }
 
 /// The names whose mode applies to a subject or scope, the most specific first.

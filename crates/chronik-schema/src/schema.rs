@@ -126,7 +126,11 @@ impl Schema {
 
     /// The canonical text. That of a Protobuf schema has no `extend` blocks and no extension ranges.
     pub fn without_extensions(&self) -> Result<String, SchemaError> {
-        if let Parsed::Protobuf(schema) = &self.0 { schema.without_extensions() } else { Ok(self.canonical()) }
+        if let Parsed::Protobuf(schema) = &self.0 {
+            schema.without_extensions()
+        } else {
+            Ok(self.canonical())
+        }
     }
 
     /// A Protobuf schema as a file descriptor in base64.

@@ -62,16 +62,22 @@ pub(super) fn check(snapshot: &Snapshot) -> Vec<Finding> {
 /// Reports groups whose offsets are outside the log, those that have lost the most first.
 pub(super) fn check_offsets(snapshot: &Snapshot) -> Vec<Finding> {
     let groups = snapshot.groups.groups.iter();
-    let mut found: Vec<_> =
-        groups.filter_map(|group| Some((&group.id, group.out_of_range(&snapshot.starts, &snapshot.ends)?))).collect();
+    let mut found: Vec<_> = groups
+        .filter_map(|group| Some((&group.id, group.out_of_range(&snapshot.starts, &snapshot.ends)?)))
+        .collect();
     found.sort_by_key(|(_, it)| std::cmp::Reverse(it.deleted_offset_count));
     let check = |it: &OutOfRange| if it.deleted_offset_count > 0 { retention::CHECK } else { CHECK };
     let named = found.iter().take(NAMED_MAX).map(|(id, it)| {
-        Finding::warning(check(it), format!("{id}: {}", it.reason)).advise(&it.remedy).about(Subject::Group((*id).clone()))
+        Finding::warning(check(it), format!("{id}: {}", it.reason))
+            .advise(&it.remedy)
+            .about(Subject::Group((*id).clone()))
     });
     let others = found.get(NAMED_MAX).map(|(id, it)| {
-        let sentence = format!("offsets are outside the log in {}", counted(found.len() - NAMED_MAX, "more group"));
-        Finding::warning(check(it), sentence).advise("chronik group list").about(Subject::Group((*id).clone()))
+        let sentence =
+            format!("offsets are outside the log in {}", counted(found.len() - NAMED_MAX, "more group"));
+        Finding::warning(check(it), sentence)
+            .advise("chronik group list")
+            .about(Subject::Group((*id).clone()))
     });
     named.chain(others).collect()
 }

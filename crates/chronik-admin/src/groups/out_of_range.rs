@@ -80,7 +80,11 @@ fn describe(spans: &[Span<'_>]) -> Option<String> {
     Some(match others.len() {
         0 => first,
         count => {
-            format!("{first} and {} of {}", counted(offset_count(others), "offset"), counted(count, "other partition"))
+            format!(
+                "{first} and {} of {}",
+                counted(offset_count(others), "offset"),
+                counted(count, "other partition")
+            )
         }
     })
 }
@@ -110,7 +114,11 @@ impl Group {
         }
         let deleted_offset_count = offset_count(&deleted);
         let (reason, remedy) = if let Some(offsets) = describe(&deleted) {
-            let were = if deleted_offset_count == 1 { "was deleted before it was" } else { "were deleted before they were" };
+            let were = if deleted_offset_count == 1 {
+                "was deleted before it was"
+            } else {
+                "were deleted before they were"
+            };
             let read = if self.is_share() { "acknowledged" } else { "read" };
             (format!("{offsets} {were} {read}; {}", self.reset_effect()), self.remedy(&deleted, "start"))
         } else {
@@ -142,8 +150,12 @@ impl Group {
     ) -> Option<(Vec<&'a TopicPartition>, String)> {
         let unread = self.unread_among(deleted);
         let read = if self.is_share() { "acknowledged" } else { "read" };
-        let warning =
-            format!("{} has not {read} {}; after the trim, {}", self.id, describe(&unread)?, self.reset_effect());
+        let warning = format!(
+            "{} has not {read} {}; after the trim, {}",
+            self.id,
+            describe(&unread)?,
+            self.reset_effect()
+        );
         Some((unread.into_iter().map(|(id, _)| id).collect(), warning))
     }
 

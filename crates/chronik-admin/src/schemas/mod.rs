@@ -20,8 +20,8 @@ mod stored;
 mod tests;
 mod transport;
 
-pub use chronik_registry::acl_topic;
 pub use candidate::{Candidate, parse_reference};
+pub use chronik_registry::acl_topic;
 pub use concurrent::read_each;
 pub use decoder::{Decoded, DecodedRecord, Decoder, Part};
 pub use error::RegistryError;

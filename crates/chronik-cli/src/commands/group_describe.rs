@@ -225,7 +225,9 @@ fn remark(group: &GroupDetail, partition: &GroupPartition) -> &'static str {
             "no start offset; share.auto.offset.reset applies"
         }
         (None, _, _) if partition.lag > Some(0) => "no committed offset; auto.offset.reset applies",
-        (_, Some(Outside::BeforeStart), _) if group.is_share() => "records were deleted before they were acknowledged",
+        (_, Some(Outside::BeforeStart), _) if group.is_share() => {
+            "records were deleted before they were acknowledged"
+        }
         (_, Some(Outside::BeforeStart), _) => "records were deleted before they were read",
         (_, Some(Outside::AfterEnd), _) if group.is_share() => "start offset is beyond the log end",
         (_, Some(Outside::AfterEnd), _) => "committed offset is beyond the log end",

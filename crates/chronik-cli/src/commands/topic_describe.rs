@@ -92,7 +92,8 @@ fn offset(offset: Option<i64>) -> String {
 
 fn row(partition: &PartitionDetail) -> [String; 7] {
     // An offline partition can keep its last replica in the ISR.
-    let is_fully_replicated = partition.leader.is_some() && partition.in_sync.len() == partition.replicas.len();
+    let is_fully_replicated =
+        partition.leader.is_some() && partition.in_sync.len() == partition.replicas.len();
     let in_sync = if is_fully_replicated {
         "all".to_owned()
     } else {

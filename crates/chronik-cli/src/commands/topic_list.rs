@@ -124,7 +124,8 @@ pub(crate) fn table(topics: &[TopicSummary]) -> Table {
 
 /// Summarizes the in-sync replicas of the partitions: `all`, `2 of 3` or `1 to 3 of 3`.
 fn in_sync(topic: &TopicSummary) -> String {
-    let (min, max, replicas) = (topic.in_sync_min, topic.in_sync_max.min(topic.replica_count), topic.replica_count);
+    let (min, max, replicas) =
+        (topic.in_sync_min, topic.in_sync_max.min(topic.replica_count), topic.replica_count);
     if topic.offline_count > 0 {
         format!("{} offline", topic.offline_count)
     } else if topic.behind_count == 0 {

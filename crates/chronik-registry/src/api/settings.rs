@@ -210,24 +210,39 @@ impl Call<'_> {
         let subjects: Vec<_> = self.state.subjects_with_modes(name).take_while(|_| is_recursive).collect();
         let is_denied = |subject: &&Name| !self.environment.permissions.authorize(Action::Configure, subject);
         if let Some(subject) = subjects.iter().copied().find(is_denied) {
-            let remedy = "Grant ALTER_CONFIGS on each subject that has a mode, with `chronik acl create --subject SUBJECT`.";
+            let remedy =
+                "Grant ALTER_CONFIGS on each subject that has a mode, with `chronik acl create --subject`.";
             return Err(if self.is_visible(subject) {
                 Error::denied(Action::Configure, subject)
             } else {
-                Error::new(40301, format!("Not authorized to configure all subjects of {}. {remedy}", names::describe(name)))
+                Error::new(
+                    40301,
+                    format!(
+                        "Not authorized to configure all subjects of {}. {remedy}",
+                        names::describe(name)
+                    ),
+                )
             });
         }
         let own = self.state.own_mode(name);
         let old = own.or_else(|| is_global(name).then(|| self.state.mode(name)));
         let response = ok(&json!({ "mode": old.map(Mode::name) }));
         if own.is_none() && subjects.is_empty() {
-            return if is_recursive { Ok(Outcome::Respond(response)) } else { Self::nothing_to_delete(name, response) };
+            return if is_recursive {
+                Ok(Outcome::Respond(response))
+            } else {
+                Self::nothing_to_delete(name, response)
+            };
         }
         let mut batch = Batch::begin(self.environment)?;
         for removed in subjects.iter().copied().chain(own.map(|_| name)) {
             batch.remove(Key::Mode(removed.clone()));
         }
-        let others = if is_recursive { format!(", and the modes of its subjects: {}", subjects.len()) } else { String::new() };
+        let others = if is_recursive {
+            format!(", and the modes of its subjects: {}", subjects.len())
+        } else {
+            String::new()
+        };
         Ok(batch.finish(response, format!("Deleted the mode of {}{others}", names::describe(name))))
     }
 }

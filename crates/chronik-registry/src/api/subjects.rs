@@ -34,7 +34,9 @@ impl<'a> Call<'a> {
     fn with_prefix(&self, default: &str) -> impl Iterator<Item = (&'a Name, &'a Subject)> {
         let prefix = self.operation.subject_prefix(default);
         let start = if prefix.starts_with(ALL_CONTEXTS) { "" } else { &*prefix };
-        self.state.subjects_from(start).filter(move |(name, _)| has_prefix(name, &prefix) && self.is_visible(name))
+        self.state
+            .subjects_from(start)
+            .filter(move |(name, _)| has_prefix(name, &prefix) && self.is_visible(name))
     }
 
     /// For `aliases`, the visible aliases that `subjectPrefix` selects, by the visible subject that they stand for.
@@ -52,7 +54,9 @@ impl<'a> Call<'a> {
 
     /// Whether the parameters select only subjects with an association, of which there are none.
     fn requires_association(&self) -> bool {
-        ["resourceType", "associationType", "lifecycle"].into_iter().any(|name| self.query.get(name).is_some())
+        ["resourceType", "associationType", "lifecycle"]
+            .into_iter()
+            .any(|name| self.query.get(name).is_some())
             && !self.query.all("lifecycle").any(|policy| policy.eq_ignore_ascii_case("NONE"))
     }
 
@@ -129,7 +133,11 @@ impl<'a> Call<'a> {
         let subject = self.existing_subject(&self.enter(Action::Read, name)?, filter)?;
         let is_signed = self.query.flag("deletedAsNegative");
         let number = |version: &Arc<Version>| {
-            if is_signed && !self.state.is_live(version) { version.number.saturating_neg() } else { version.number }
+            if is_signed && !self.state.is_live(version) {
+                version.number.saturating_neg()
+            } else {
+                version.number
+            }
         };
         Ok(list(self.query.page(subject.in_order(if is_signed { Filter::All } else { filter })).map(number)))
     }

@@ -104,7 +104,11 @@ impl<'a> Call<'a> {
 
     /// A schema in the format that the request asks for, or else in its other format.
     pub(super) fn print(&self, schema: &Schema) -> Result<String, SchemaError> {
-        if self.query.is("format", "ignore_extensions") { schema.without_extensions() } else { other_format(schema) }
+        if self.query.is("format", "ignore_extensions") {
+            schema.without_extensions()
+        } else {
+            other_format(schema)
+        }
     }
 
     /// Like [`Self::print`], for a stored schema.

@@ -64,7 +64,8 @@ fn normalization_also_applies_to_inlined_references() {
         let item = |members| record("Item", &format!(r#"{{"name":"n",{members}}}"#));
         registry.register("Item", &item(stored));
         let id = registry.register("a", &referring("Order", &[("Item", 1)]));
-        let inlined = record("Order", &format!(r#"{{"name":"f0","type":{}}}"#, item(sent)["schema"].as_str().unwrap()));
+        let inlined =
+            record("Order", &format!(r#"{{"name":"f0","type":{}}}"#, item(sent)["schema"].as_str().unwrap()));
         assert_eq!(code(&registry.lookup("a", &inlined)), 40403, "{sent}");
         assert_eq!(registry.lookup("a?normalize=true", &inlined)["id"], id, "{sent}");
         registry.configure("a", &json!({ "normalize": true }));

@@ -11,13 +11,9 @@ fn recursive_deletes_the_modes_in_one_context() {
         (
             ":.team:a?recursive=true",
             json!("READONLY"),
-            &[":.team:", ":.team:unregistered", ":.teams:a", "a", ""][..],
+            &[":.team:", ":.team:unregistered", ":.teams:a", "a", ""],
         ),
-        (
-            ":.teams:?recursive=true",
-            Value::Null,
-            &[":.team:", ":.team:a", ":.team:unregistered", "a", ""][..],
-        ),
+        (":.teams:?recursive=true", Value::Null, &[":.team:", ":.team:a", ":.team:unregistered", "a", ""]),
         (":.none:?recursive=true", Value::Null, &names[..]),
         ("?recursive=true", json!("READONLY"), &names[..4]),
     ] {
@@ -25,7 +21,11 @@ fn recursive_deletes_the_modes_in_one_context() {
         assert_eq!(names.map(|name| registry.set_mode(name, "READONLY")), [200; 6]);
         assert_eq!(registry.delete(&format!("/mode/{target}")), json!({ "mode": old }), "{target}");
         let state = registry.compacted().state;
-        assert_eq!(names.into_iter().filter(|it| state.own_mode(it).is_some()).collect::<Vec<_>>(), kept, "{target}");
+        assert_eq!(
+            names.into_iter().filter(|it| state.own_mode(it).is_some()).collect::<Vec<_>>(),
+            kept,
+            "{target}"
+        );
     }
 }
 
@@ -37,7 +37,8 @@ fn recursive_and_force_need_the_permission_to_configure_each_subject() {
     registry.acls = Acls { is_cluster_denied: false, ..Acls::only(&[(Action::Register, "a")]) };
     let denied = registry.delete("/mode/:.team:?recursive=true");
     assert!(code(&denied) == 40301 && !denied.to_string().contains("secret"), "{denied}");
-    let forced = |registry: &mut Registry| registry.send("POST /subjects/a/versions?force=true", &avro("\"string\""));
+    let forced =
+        |registry: &mut Registry| registry.send("POST /subjects/a/versions?force=true", &avro("\"string\""));
     assert_error(&forced(&mut registry), 40301, "ALTER_CONFIGS");
     registry.acls = Acls::default();
     assert_eq!(code(&registry.post("a", &avro("\"string\""))), 409);

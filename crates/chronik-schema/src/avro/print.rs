@@ -21,7 +21,8 @@ pub(super) fn print(schema: &AvroSchema, style: Style) -> String {
     let types = &schema.types;
     let is_resolved = matches!(style, Style::Resolved | Style::ResolvedNormalized);
     let is_normalized = matches!(style, Style::Normalized | Style::ResolvedNormalized);
-    let is_known = types.iter().map(|found| found.named.as_ref().is_some_and(|named| named.is_imported && !is_resolved));
+    let is_known =
+        types.iter().map(|found| found.named.as_ref().is_some_and(|named| named.is_imported && !is_resolved));
     let mut printer = Printer { types, is_normalized, is_known: is_known.collect() };
     let mut out = String::new();
     push_json(&mut out, &printer.any_type(schema.root, "", 0));

@@ -123,7 +123,11 @@ impl Comparer<'_> {
                 for (writer, at) in written.iter().zip(assigned.iter().flatten()) {
                     self.require(Step::Index(name, *at), self.terms(readers[*at], *writer))?;
                 }
-                return self.compare_new_alternatives(reader, &assigned.into_iter().flatten().collect(), &written);
+                return self.compare_new_alternatives(
+                    reader,
+                    &assigned.into_iter().flatten().collect(),
+                    &written,
+                );
             }
         }
         let containing = readers.iter().enumerate().map(|(at, term)| (Step::Index(name, at), *term, whole));
@@ -179,7 +183,12 @@ impl Comparer<'_> {
 
     /// Rejects a new alternative of `oneOf` that includes one of the writer's, or is included in it, because a value must
     /// not match two. Only a report can do so: while deciding, a pair that holds may yet turn out not to.
-    fn compare_new_alternatives(&mut self, reader: Term, taken: &HashSet<usize>, written: &[Term]) -> Checked {
+    fn compare_new_alternatives(
+        &mut self,
+        reader: Term,
+        taken: &HashSet<usize>,
+        written: &[Term],
+    ) -> Checked {
         if !matches!(reader, Term::OneOf(_)) || !self.is_reporting() || self.policy == Policy::Lenient {
             return Ok(());
         }

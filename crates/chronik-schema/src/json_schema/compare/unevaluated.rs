@@ -64,11 +64,14 @@ impl<'a> Evaluation<'a> {
             Children::Properties => {
                 selections.extend(node.properties.iter().map(|(name, id)| (Selection::Name(name), *id)));
                 let patterns = node.pattern_properties.iter();
-                selections.extend(patterns.map(|(pattern, id)| (Selection::Pattern(graph.patterns.text(*pattern)), *id)));
+                selections.extend(
+                    patterns.map(|(pattern, id)| (Selection::Pattern(graph.patterns.text(*pattern)), *id)),
+                );
                 node.additional_properties
             }
             Children::Items => {
-                selections.extend(node.prefix_items.iter().enumerate().map(|(at, id)| (Selection::Index(at), *id)));
+                selections
+                    .extend(node.prefix_items.iter().enumerate().map(|(at, id)| (Selection::Index(at), *id)));
                 selections.extend(node.contains.map(|contains| (Selection::Contains, contains.schema)));
                 node.items
             }
@@ -76,9 +79,14 @@ impl<'a> Evaluation<'a> {
         selections.extend(rest.or(unevaluated).map(|id| (Selection::Rest, id)));
         let alternatives = node.any_of.iter().chain(&node.one_of).map(|id| (Branch::Alternative, *id, *id));
         let conditions = node.condition.into_iter().flat_map(|it| {
-            [(Branch::If, it.test, it.test), (Branch::Then, it.test, it.then), (Branch::Else, it.test, it.otherwise)]
+            [
+                (Branch::If, it.test, it.test),
+                (Branch::Then, it.test, it.then),
+                (Branch::Else, it.test, it.otherwise),
+            ]
         });
-        let dependents = node.dependent_schemas.iter().map(|(name, id)| (Branch::Dependent(name), Id::ANYTHING, *id));
+        let dependents =
+            node.dependent_schemas.iter().map(|(name, id)| (Branch::Dependent(name), Id::ANYTHING, *id));
         let mut count = 0;
         for (branch, test, id) in alternatives.chain(conditions).chain(dependents) {
             self.branches.entry(branch).or_default().push((test, id));
@@ -93,7 +101,12 @@ impl<'a> Evaluation<'a> {
 }
 
 impl<'a> Comparer<'a> {
-    pub(super) fn compare_unevaluated(&mut self, children: Children, reader: &'a Node, writer: &'a Node) -> Checked {
+    pub(super) fn compare_unevaluated(
+        &mut self,
+        children: Children,
+        reader: &'a Node,
+        writer: &'a Node,
+    ) -> Checked {
         let Some(read) = children.unevaluated(reader) else { return Ok(()) };
         let (keyword, kind) = match children {
             Children::Properties => ("unevaluatedProperties", "UNEVALUATED_PROPERTIES_NARROWED"),
@@ -147,7 +160,8 @@ impl<'a> Comparer<'a> {
             if seen.insert((read, written)) {
                 let (read, written) = (&self.reader()[read], &self.writer()[written]);
                 let read = self.evaluation(self.reader(), read, children, children.unevaluated(read))?;
-                let written = self.evaluation(self.writer(), written, children, children.unevaluated(written))?;
+                let written =
+                    self.evaluation(self.writer(), written, children, children.unevaluated(written))?;
                 lost = self.find_unread_in(unevaluated, [&always, &read], &written, &mut pending)?;
             }
         }
@@ -170,7 +184,8 @@ impl<'a> Comparer<'a> {
             for written in schemas {
                 let mut is_read = false;
                 for read in readers.iter().filter_map(|it| it.selections.get(selection)).flatten() {
-                    is_read = *selection != Selection::Contains || self.holds(self.schemas(*read, *written))?;
+                    is_read =
+                        *selection != Selection::Contains || self.holds(self.schemas(*read, *written))?;
                     if is_read {
                         break;
                     }
@@ -185,7 +200,11 @@ impl<'a> Comparer<'a> {
                 let mut counterpart = Id::ANYTHING;
                 if let Some((test, read)) = readers[1].branches.get(branch).and_then(|all| all.get(at)) {
                     let is_else = *branch == Branch::Else;
-                    let pair = if is_else { self.reversed(*test, *written_test) } else { self.schemas(*test, *written_test) };
+                    let pair = if is_else {
+                        self.reversed(*test, *written_test)
+                    } else {
+                        self.schemas(*test, *written_test)
+                    };
                     if self.holds(pair)? {
                         counterpart = *read;
                     }
@@ -210,7 +229,9 @@ impl<'a> Comparer<'a> {
             self.budget.spend(1)?;
             if seen.insert(ptr::from_ref(node)) {
                 self.budget.spend(node.steps + evaluation.add(graph, node, children, unevaluated))?;
-                pending.extend(node.all_of.iter().rev().map(|id| (&graph[*id], children.unevaluated(&graph[*id]))));
+                pending.extend(
+                    node.all_of.iter().rev().map(|id| (&graph[*id], children.unevaluated(&graph[*id]))),
+                );
             }
         }
         Ok(evaluation)

@@ -168,10 +168,14 @@ fn no_keyword_of_any_draft_can_be_tightened_wherever_it_stands() {
     // The rules report differences in the first two places, and only decide in the last.
     let places = [("@", "@"), ("'properties':{'p':{@}}", "{'p':@}"), ("'anyOf':[Z,{@}]", "@")];
     for &(first, last, old, new, value) in KEYWORDS {
-        for (draft, (place, holder)) in drafts[first..=last].iter().flat_map(|it| places.map(|place| (it, place))) {
+        for (draft, (place, holder)) in
+            drafts[first..=last].iter().flat_map(|it| places.map(|place| (it, place)))
+        {
             let [wide, narrow] = [old, new].map(|keywords| {
                 let keywords = place.replace('@', keywords);
-                parse(&expand(&format!("{{'$schema':'{draft}','$defs':{{'number':N,'integer':I}},{keywords}}}")))
+                parse(&expand(&format!(
+                    "{{'$schema':'{draft}','$defs':{{'number':N,'integer':I}},{keywords}}}"
+                )))
             });
             let (value, case) = (expand(&holder.replace('@', value)), format!("{new} in {place} of {draft}"));
             assert!(validate(&wide, &value).is_ok() && validate(&narrow, &value).is_err(), "{case}");
