@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use chronik_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use chronik_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde::Serialize;
@@ -111,6 +111,33 @@ pub fn describe_configs(
     names: Option<&[&str]>,
     deadline: Deadline,
 ) -> Result<Vec<Result<Vec<Config>, String>>, AdminError> {
+    let described = fetch_configs(client, resources, names, deadline)?.into_iter().map(|result| {
+        match to_error(result.error_code) {
+            None => Ok(result.configs.into_iter().map(Config::read).collect()),
+            Some(_) => Err(reason(result.error_code, result.error_message.as_deref())),
+        }
+    });
+    Ok(described.collect())
+}
+
+/// Returns all configs of one resource.
+pub fn configs_of(client: &Client, resource: Resource, deadline: Deadline) -> Result<Vec<Config>, AdminError> {
+    let operation = format!("cannot describe the configs of {}", resource.display_name());
+    let Some(result) = fetch_configs(client, &[resource], None, deadline)?.pop() else {
+        return Err(AdminError::Rejected { operation, reason: "the cluster has returned none".to_owned() });
+    };
+    match to_error(result.error_code) {
+        None => Ok(result.configs.into_iter().map(Config::read).collect()),
+        Some(_) => Err(AdminError::rejected(operation, result.error_code, result.error_message.as_deref())),
+    }
+}
+
+fn fetch_configs(
+    client: &Client,
+    resources: &[Resource],
+    names: Option<&[&str]>,
+    deadline: Deadline,
+) -> Result<Vec<DescribeConfigsResult>, AdminError> {
     let described = |resource: &Resource| {
         let (resource_type, resource_name) = resource.to_wire();
         let keys = names.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
@@ -134,11 +161,7 @@ pub fn describe_configs(
         results
             .sort_by_cached_key(|it| positions.get(&(it.resource_type, it.resource_name.clone())).copied());
     }
-    let described = results.into_iter().map(|result| match to_error(result.error_code) {
-        None => Ok(result.configs.into_iter().map(Config::read).collect()),
-        Some(_) => Err(reason(result.error_code, result.error_message.as_deref())),
-    });
-    Ok(described.collect())
+    Ok(results)
 }
 
 impl Config {

@@ -26,7 +26,7 @@ pub enum AdminError {
         /// The cause.
         reason: String,
     },
-    /// The user lacks a permission on the cluster.
+    /// The user lacks a permission.
     #[error("{operation}: {reason}")]
     NotPermitted {
         /// The failed operation and its object.
@@ -50,7 +50,21 @@ pub enum AdminError {
 impl AdminError {
     /// Builds the error for a rejected request, including the broker's message if there is one.
     pub fn rejected(operation: impl Into<String>, code: i16, message: Option<&str>) -> Self {
-        Self::Rejected { operation: operation.into(), reason: reason(code, message) }
+        Self::of_code(operation.into(), code, reason(code, message))
+    }
+
+    /// Like [`Self::rejected`], with a complete reason.
+    pub(crate) fn of_code(operation: String, code: i16, reason: String) -> Self {
+        if ErrorCode::from_code(code).is_some_and(ErrorCode::is_denial) {
+            Self::NotPermitted { operation, reason }
+        } else {
+            Self::Rejected { operation, reason }
+        }
+    }
+
+    /// Returns whether the cluster has refused the request, which therefore has had no effect.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Rejected { .. } | Self::NotPermitted { .. })
     }
 
     /// Builds the error for a topic that does not exist.

@@ -70,7 +70,7 @@ pub use changes::{
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
 pub use configs::{
-    Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, describe_configs, review_configs,
+    Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, configs_of, describe_configs, review_configs,
 };
 pub use consumer::{GroupMember, Heartbeat};
 pub use counts::{Boundaries, Count, RecordCounts};
@@ -91,7 +91,7 @@ pub use links::{
 pub use nodes::{MemberNode, QuorumRole, lost_rack, member_nodes, remove_node};
 pub use offsets::{OffsetAndTimestamp, OffsetSpec, Offsets, missing_offset_error, offsets_at};
 pub use overview::{NodeState, NodeSummary, Overview};
-pub use permissions::topic_operations;
+pub use permissions::{require_visible_group, topic_operations};
 pub use position::{Position, Resolved, Selection};
 pub use probe::{Operations, cluster_operations};
 pub use reassignments::{

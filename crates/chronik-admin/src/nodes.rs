@@ -145,7 +145,7 @@ pub fn remove_node(
     // Detect Kafka with an invalid value: Kafka accepts any value for an unknown config, and would then do nothing.
     let invalid = (LEAVING.to_owned(), Some("no node".to_owned()));
     match alter_configs(client, &Resource::AllNodes, &[invalid], true, deadline) {
-        Err(AdminError::Rejected { .. }) => {}
+        Err(error) if error.is_refusal() => {}
         Err(error) => return Err(error),
         Ok(()) => {
             return Err(AdminError::Invalid(format!(
@@ -163,7 +163,7 @@ pub fn remove_node(
     let validate_only = validate_only || space_shortage.is_some();
     match (alter_configs(client, &Resource::AllNodes, &[change], validate_only, deadline), space_shortage) {
         (Ok(()), Some(shortage)) => Err(AdminError::Invalid(shortage)),
-        (Err(AdminError::Rejected { reason, .. }), shortage) => Err(AdminError::Rejected {
+        (Err(AdminError::Rejected { reason, .. } | AdminError::NotPermitted { reason, .. }), shortage) => Err(AdminError::Rejected {
             operation: format!("cannot remove node {node}"),
             reason: reason + &shortage.map(|shortage| format!("; {shortage}")).unwrap_or_default(),
         }),

@@ -54,6 +54,18 @@ pub(crate) fn require_on_topics<'a>(
     })
 }
 
+/// Fails if the user may not describe a group, whether or not it exists. Lists only omit such a group.
+pub fn require_visible_group(client: &Client, group: &str, deadline: Deadline) -> Result<(), AdminError> {
+    // Every broker authorizes the request before it checks that it is the coordinator.
+    let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
+    let (described, denied) = (client.any(&request, deadline), ErrorCode::GroupAuthorizationFailed.code());
+    if described.is_ok_and(|response| response.groups.iter().any(|it| it.error_code == denied)) {
+        let message = format!("it requires DESCRIBE on group {group}");
+        return Err(AdminError::rejected(format!("cannot describe {group}"), denied, Some(&message)));
+    }
+    Ok(())
+}
+
 /// Fails if the user lacks one of the permissions on a group.
 pub(crate) fn require_on_group(
     client: &Client,

@@ -157,6 +157,11 @@ impl ClientError {
         }
     }
 
+    /// Returns whether the protocol cannot express the request, as if a name is too long.
+    pub fn is_unencodable(&self) -> bool {
+        matches!(self, Self::Protocol { source, .. } if matches!(**source, FrameError::Encode { .. }))
+    }
+
     /// Returns whether no broker responded, as opposed to rejecting the request or sending an invalid response.
     pub fn is_silence(&self) -> bool {
         match self {

@@ -33,7 +33,7 @@ pub(crate) fn handle(collector: &Arc<Collector>, list: AccessList, query: &Query
         Err(AdminError::NoAuthorizer { .. }) => ConsoleResponse::json(
             &json!({ "acls": [], "count": 0, "found_count": 0, "skip": 0, "has_authorizer": false }),
         ),
-        Err(error) => ConsoleResponse::failure(&error, 502),
+        Err(error) => ConsoleResponse::failure(&error, 409),
     }
 }
 

@@ -7,7 +7,7 @@ use chronik_admin::{
     delete_group, describe_group,
 };
 use chronik_client::{Client, Deadline};
-use chronik_types::{ErrorCode, TimestampMs};
+use chronik_types::TimestampMs;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -146,22 +146,10 @@ impl Deletion {
         deadline: Deadline,
     ) -> Result<String, AdminError> {
         confirm(group, &self.name)?;
-        let missing = match describe_group(client, group, deadline) {
-            Ok(described) => {
-                let removal =
-                    Removal::plan(client, &described, GroupChange::Delete, self.remove_members, deadline);
-                removal.map_err(in_form_terms)?.apply(client, deadline)?;
-                None
-            }
-            // The coordinator reports whether the group is missing or denied.
-            Err(missing @ AdminError::Invalid(_)) => Some(missing),
-            Err(error) => return Err(error),
-        };
-        delete_group(client, group, deadline).map_err(|error| {
-            let is_not_found =
-                matches!(&error, AdminError::Rejected { reason, .. } if reason == ErrorCode::GroupIdNotFound.name());
-            missing.filter(|_| is_not_found).unwrap_or(error)
-        })?;
+        let described = describe_group(client, group, deadline)?;
+        let removal = Removal::plan(client, &described, GroupChange::Delete, self.remove_members, deadline);
+        removal.map_err(in_form_terms)?.apply(client, deadline)?;
+        delete_group(client, group, deadline)?;
         Ok(format!("Deleted group {group}."))
     }
 }

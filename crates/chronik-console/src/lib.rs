@@ -14,6 +14,7 @@ mod changes;
 mod collector;
 mod cursor;
 mod decoding;
+mod denials;
 mod display;
 #[cfg(test)]
 mod fake_registry;
@@ -230,10 +231,10 @@ impl Console {
             Route::Record => records::show(collector, found, query),
             Route::Download(part) => records::download_part(collector, found, query, part),
             Route::Decoded(part) => records::download_decoded(collector, found, query, part),
-            Route::Page(page) => collector
-                .view(Interest::of(page, name))
-                .map(|view| pages::handle(&view, page, name, query))
-                .map_err(unavailable),
+            Route::Page(page) => collector.view(Interest::of(page, name)).map_err(unavailable).map(|view| {
+                let response = pages::handle(&view, page, name, query);
+                (response.status == 404).then(|| denials::denial(collector, page, name)).flatten().unwrap_or(response)
+            }),
             Route::TopicConfigs => Ok(pages::configs(collector, Resource::Topic(name.to_owned()))),
             Route::NodeConfigs => match name.parse() {
                 Ok(id) => Ok(pages::configs(collector, Resource::Node(id))),

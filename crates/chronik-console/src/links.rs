@@ -35,7 +35,7 @@ pub(crate) fn handle(collector: &Arc<Collector>) -> ConsoleResponse {
         Ok(links) => links.into_iter().map(shorten).collect(),
         // The cluster does not support links.
         Err(AdminError::Invalid(_)) => Vec::new(),
-        Err(error) => return ConsoleResponse::failure(&error, 502),
+        Err(error) => return ConsoleResponse::failure(&error, 409),
     };
     ConsoleResponse::json(&json!({ "links": links }))
 }

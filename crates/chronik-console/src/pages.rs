@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use chronik_admin::{
-    Count, Group, GroupDetail, Overview, Resource, TopicSummary, counted, describe_configs, iso_time,
+    AdminError, Count, Group, GroupDetail, Overview, Resource, TopicSummary, configs_of, counted, iso_time,
     replica_bytes, summarize_topics,
 };
-use chronik_client::Deadline;
+use chronik_client::{ClientError, Deadline};
 use chronik_types::TopicPartition;
 use serde_json::{Value, json};
 
@@ -169,19 +169,16 @@ fn insert_present(object: &mut Value, name: &str, value: Option<Value>) {
 
 /// Fetches the configs of a topic or node on demand, since the view does not include them.
 pub(crate) fn configs(collector: &Arc<Collector>, resource: Resource) -> ConsoleResponse {
-    let name = resource.display_name();
-    let described = collector.client().and_then(|client| {
-        let resources = [resource];
-        let described = describe_configs(&client, &resources, None, Deadline::after(CONFIGS_TIMEOUT));
-        described.map_err(|error| format!("Cannot describe the configs of {name}: {error}."))
-    });
-    match described.map(|topics| topics.into_iter().next()) {
-        Ok(Some(Ok(configs))) => ConsoleResponse::json(&json!({ "configs": configs })),
-        Ok(Some(Err(reason))) => {
-            ConsoleResponse::error(404, &format!("Cannot describe the configs of {name}: {reason}."))
+    let client = match collector.client() {
+        Ok(client) => client,
+        Err(reason) => return ConsoleResponse::error(503, &reason),
+    };
+    match configs_of(&client, resource, Deadline::after(CONFIGS_TIMEOUT)) {
+        Ok(configs) => ConsoleResponse::json(&json!({ "configs": configs })),
+        Err(AdminError::Client(ClientError::NodeAway(id))) => {
+            ConsoleResponse::error(404, &format!("Node {id} is offline or does not exist."))
         }
-        Ok(None) => ConsoleResponse::error(404, &format!("The cluster returned no configs of {name}.")),
-        Err(reason) => ConsoleResponse::error(503, &reason),
+        Err(error) => ConsoleResponse::failure(&error, 404),
     }
 }
 

@@ -19,9 +19,10 @@ use crate::collector::Collector;
 use crate::cursor::{self, Cursor};
 use crate::decoding::TopicDecoder;
 use crate::display::{DETAIL_BYTES_MAX, DisplayRecord};
+use crate::denials::denial;
 use crate::query::Query;
 use crate::response::ConsoleResponse;
-use crate::route::RouteMatch;
+use crate::route::{Page, RouteMatch};
 use crate::schedule::Interest;
 
 /// The timeout for looking up a topic's start and end offsets.
@@ -54,14 +55,7 @@ fn unavailable(reason: &str) -> ConsoleResponse {
 }
 
 fn failed(error: &AdminError) -> ConsoleResponse {
-    let status = match error {
-        AdminError::Client(_) | AdminError::Unavailable { .. } => 503,
-        AdminError::Rejected { .. } | AdminError::NotPermitted { .. } | AdminError::NoAuthorizer { .. } => {
-            502
-        }
-        AdminError::Invalid(_) => 404,
-    };
-    ConsoleResponse::error(status, &format!("{error}."))
+    ConsoleResponse::failure(error, if matches!(error, AdminError::Invalid(_)) { 404 } else { 409 })
 }
 
 /// Returns a page of records. `from` is `newest`, `start`, an offset, a time or `group:NAME`. `cursor` continues from a
@@ -252,7 +246,9 @@ fn begin(
         let groups = &view.snapshot.groups.groups;
         let commits = groups.iter().find(|other| other.id == group).and_then(|group| group.commits.as_ref());
         let commits = commits.ok_or_else(|| {
-            bad_request(format!("The committed offsets of group {group} are not available."))
+            denial(collector, Page::Group, group).unwrap_or_else(|| {
+                bad_request(format!("The committed offsets of group {group} are not available."))
+            })
         })?;
         let committed = |partition: &i32| commits.get(&TopicPartition::new(topic, *partition)).copied();
         // Without a commit, the position depends on the consumer's `auto.offset.reset`, so show all records.
@@ -372,6 +368,9 @@ pub(crate) fn read_one(
 ) -> Result<Option<Record>, AdminError> {
     let layout = Layout::fetch(client, [topic], Deadline::after(OFFSETS_TIMEOUT))?;
     let id = TopicPartition::new(topic, partition);
+    if layout.partition(&id).is_none() {
+        return Err(AdminError::Invalid(format!("{topic} has no partition {partition}")));
+    }
     let deadline = Deadline::after(OFFSETS_TIMEOUT);
     let ends = offsets_at(client, &layout, [id.clone()], isolation.end(), deadline)?;
     let starts = offsets_at(client, &layout, [id.clone()], OffsetSpec::Start, deadline)?;

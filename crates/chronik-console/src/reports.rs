@@ -39,6 +39,10 @@ impl Reports<'_> {
     /// Returns events. `own` selects only this node's events, oldest first. `about` selects those that mention a name.
     /// `summary` leaves out the details.
     pub(crate) fn events(&self, query: &Query) -> Result<ConsoleResponse, String> {
+        let own_limit = match query.number("limit") {
+            Ok(limit) => limit.unwrap_or(usize::MAX),
+            Err(reason) => return Ok(ConsoleResponse::error(400, &reason)),
+        };
         let limited = self.restricted_user(Operations::may_describe_events);
         let view = limited.map(|(_, collector)| collector.view(Interest::Nodes)).transpose()?;
         let (is_own, about) = (query.get("own").is_some(), query.get("about"));
@@ -71,7 +75,7 @@ impl Reports<'_> {
         }
         all.events.sort();
         all.events.dedup();
-        let limit = if is_own { query.number("limit")?.unwrap_or(usize::MAX) } else { EVENTS_MAX };
+        let limit = if is_own { own_limit } else { EVENTS_MAX };
         all.events.drain(..all.events.len().saturating_sub(limit));
         if !is_own {
             all.events.reverse();

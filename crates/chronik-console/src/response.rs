@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use chronik_admin::AdminError;
+use chronik_client::ClientError;
 use serde::Serialize;
 use serde_json::json;
 
@@ -19,8 +20,8 @@ pub struct ConsoleResponse {
 }
 
 impl ConsoleResponse {
-    /// The status of a change that has failed after a part of it was applied.
-    pub const PARTLY_APPLIED: u16 = 502;
+    /// The status of a change that has failed after a part of it was applied. After a 5xx, a proxy could repeat it.
+    pub const PARTLY_APPLIED: u16 = 424;
 
     /// Builds a 200 response with a JSON body.
     pub fn json(value: &impl Serialize) -> Self {
@@ -39,15 +40,17 @@ impl ConsoleResponse {
         Self::error(404, "Page not found.")
     }
 
-    /// Builds the response to a failed operation. `rejected` is the status if the cluster rejected it for another
-    /// reason than a missing permission on the cluster.
+    /// Builds the response to a failed operation. `rejected` is the status if the request itself is the cause, other
+    /// than by a denial. It must be below 500, because a proxy takes those for a failure of the node.
     pub(crate) fn failure(error: &AdminError, rejected: u16) -> Self {
         let status = match error {
+            AdminError::Client(ClientError::Unsupported { .. })
+            | AdminError::Rejected { .. }
+            | AdminError::NoAuthorizer { .. }
+            | AdminError::Invalid(_) => rejected,
+            AdminError::Client(error) if error.is_unencodable() => 400,
             AdminError::Client(_) | AdminError::Unavailable { .. } => 503,
             AdminError::NotPermitted { .. } => 403,
-            AdminError::Rejected { .. } | AdminError::NoAuthorizer { .. } | AdminError::Invalid(_) => {
-                rejected
-            }
         };
         Self::error(status, &format!("{error}."))
     }

@@ -34,7 +34,7 @@ pub(crate) fn handle(
         Ok(found) => found,
         // The cluster does not support tables.
         Err(AdminError::Invalid(reason)) => IcebergTables { tables: Vec::new(), missing: vec![reason] },
-        Err(error) => return ConsoleResponse::failure(&error, 502),
+        Err(error) => return ConsoleResponse::failure(&error, 409),
     };
     ConsoleResponse::json(&page(found, is_secured, query))
 }

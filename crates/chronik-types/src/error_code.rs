@@ -191,6 +191,18 @@ impl ErrorCode {
     pub const fn is_none(self) -> bool {
         matches!(self, Self::None)
     }
+
+    /// Whether an ACL has denied the request.
+    pub const fn is_denial(self) -> bool {
+        matches!(
+            self,
+            Self::TopicAuthorizationFailed
+                | Self::GroupAuthorizationFailed
+                | Self::TransactionalIdAuthorizationFailed
+                | Self::ClusterAuthorizationFailed
+                | Self::DelegationTokenAuthorizationFailed
+        )
+    }
 }
 
 impl fmt::Display for ErrorCode {

@@ -149,10 +149,8 @@ pub fn delete_topics(client: &Client, names: &[String], deadline: Deadline) -> R
         responses.iter().filter_map(|response| response.name.as_deref()).collect::<Vec<_>>().join(", ")
     };
     let others = if deleted.is_empty() { String::new() } else { format!("; deleted {}", names(&deleted)) };
-    Err(AdminError::Rejected {
-        operation: format!("cannot delete {}", names(&failed)),
-        reason: reason(first.error_code, first.error_message.as_deref()) + &others,
-    })
+    let reason = reason(first.error_code, first.error_message.as_deref()) + &others;
+    Err(AdminError::of_code(format!("cannot delete {}", names(&failed)), first.error_code, reason))
 }
 
 /// Deletes the records before the given offset in each partition.

@@ -13,6 +13,7 @@ use crate::counts::{Boundaries, RecordCounts};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, Offsets, offsets_at};
+use crate::permissions::require_visible_group;
 
 /// A group's state from its coordinator, combined with offsets from the partition leaders.
 #[derive(Clone, Debug, Serialize)]
@@ -112,6 +113,7 @@ pub fn describe_groups(
         });
     }
     if let Some(id) = unknown {
+        require_visible_group(client, id, deadline)?;
         return Err(no_group(id));
     }
     let mut groups = listed.groups;

@@ -59,7 +59,7 @@ fn failed(operation: impl Into<String>) -> impl FnOnce(RegistryError) -> Console
     move |error| match error {
         RegistryError::Missing => ConsoleResponse::json(&json!({ "has_registry": false })),
         RegistryError::Unavailable(_) | RegistryError::Rejected { .. } | RegistryError::Invalid(_) => {
-            let status = if error.is_not_found() { 404 } else { 502 };
+            let status = if error.is_not_found() { 404 } else { 409 };
             ConsoleResponse::failure(&error.during(operation), status)
         }
     }

@@ -112,6 +112,8 @@ impl IncompleteReplay {
         };
         if cause.is_unavailable() {
             AdminError::Unavailable { operation, reason }
+        } else if matches!(cause, AdminError::NotPermitted { .. }) {
+            AdminError::NotPermitted { operation, reason }
         } else {
             AdminError::Rejected { operation, reason }
         }

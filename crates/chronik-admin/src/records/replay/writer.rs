@@ -67,7 +67,7 @@ impl Writer {
             result
         });
         // Without a response, a batch may have been written.
-        let is_uncertain = result.as_ref().is_err_and(|error| !matches!(error, AdminError::Rejected { .. }));
+        let is_uncertain = result.as_ref().is_err_and(|error| !error.is_refusal());
         self.progress.advance(&std::mem::take(&mut self.pending), written, is_uncertain);
         result
     }

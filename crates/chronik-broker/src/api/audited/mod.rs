@@ -29,14 +29,6 @@ pub(crate) use table::AUDITED;
 const HIDDEN: &str = "[hidden]";
 /// The maximum number of partitions in one entry of `resources`.
 const PARTITIONS_MAX: usize = 256;
-/// These errors already have the event of a denial, whose repeats are counted.
-const DENIALS: [ErrorCode; 5] = [
-    ErrorCode::TopicAuthorizationFailed,
-    ErrorCode::GroupAuthorizationFailed,
-    ErrorCode::TransactionalIdAuthorizationFailed,
-    ErrorCode::ClusterAuthorizationFailed,
-    ErrorCode::DelegationTokenAuthorizationFailed,
-];
 
 /// Lists the resources of a request, given its response.
 type Describe = Box<dyn FnOnce(&dyn Any, &mut Changes<'_>) + Send>;
@@ -162,7 +154,8 @@ impl Changes<'_> {
     fn add(&mut self, kind: &str, name: &str, code: Option<i16>, data: Value) {
         let code = code.filter(|code| *code != 0).unwrap_or(self.error);
         let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
-        if !DENIALS.contains(&error) {
+        // A denial has its own event, whose repeats are counted.
+        if !error.is_denial() {
             let empty = || self.group.as_deref().map(Resources::in_group).unwrap_or_default();
             self.by_status.entry(error.into()).or_insert_with(empty).push(kind, name, data);
         }
