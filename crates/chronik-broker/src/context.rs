@@ -91,8 +91,10 @@ pub(crate) struct RequestContext {
     pub(crate) counters: Arc<ThreadRequestCounters>,
     /// Logs the events of an administrative request.
     pub(crate) audit: Option<OnResponse>,
-    /// Whether the console fetches only to count records, which no user sees.
+    /// Whether a fetch only counts records, which no user sees.
     pub(crate) is_sampling: bool,
+    /// Whether that is so because the response leaves them out.
+    pub(crate) wants_outlines: bool,
     responder: Responder,
 }
 
@@ -118,6 +120,7 @@ impl RequestContext {
             counters,
             audit: None,
             is_sampling: false,
+            wants_outlines: false,
             responder,
         }
     }

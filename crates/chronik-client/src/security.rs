@@ -118,6 +118,11 @@ impl Security {
         Self { tls: Some(Tls { config: node_keys }), console_user: Some(console_user), ..Self::default() }
     }
 
+    /// Whether these are the settings of a node's console.
+    pub fn is_of_visitor(&self) -> bool {
+        self.console_user.is_some()
+    }
+
     /// Sets the bearer token for the HTTP ports of secured nodes.
     #[must_use]
     pub fn with_http_token(self, token: Option<&str>) -> Self {

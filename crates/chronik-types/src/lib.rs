@@ -20,5 +20,8 @@ pub use limit::{Limit, LimitKind, LimitReached, Usage};
 pub use time::{MonotonicMs, Now, TimestampMs};
 pub use topic::{DiskId, TOPIC_NAME_BYTES_MAX, TopicId, TopicNameError, TopicPartition, validate_topic_name};
 
-/// The rack id of fetches that only count records. From a node's console, they are no data access in the audit log.
+/// The rack id with which a node's console counts records. From there, a fetch is no data access in the audit log.
 pub const COUNTING_RACK: &str = "chronik-count";
+/// The rack id with which other clients count records. A node with an audit log then returns no key, value or header, and
+/// so has no data access to log.
+pub const OUTLINE_RACK: &str = "chronik-outline";

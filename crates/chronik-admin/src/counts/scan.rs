@@ -8,7 +8,7 @@ use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{DescribeProducersRequest, FetchRequest};
 use chronik_protocol::records::{Batch, BatchError, BatchIter, RECORDS_INFLATED_BYTES_MAX, RecordIter};
-use chronik_types::{Offset, TopicPartition};
+use chronik_types::{COUNTING_RACK, OUTLINE_RACK, Offset, TopicPartition};
 
 use super::{Examined, Kind, Part};
 use crate::changes::group_offsets::by_topic;
@@ -180,6 +180,10 @@ impl Scanner<'_> {
                 }
                 if before < part.next {
                     idle_rounds = 0;
+                    // Outlines are smaller than the batches that the leader has read for them.
+                    if part.is_open() {
+                        budget = budget.saturating_sub(size.saturating_sub(size_of_records(&data)));
+                    }
                 }
             }
         }
@@ -191,6 +195,7 @@ impl Scanner<'_> {
 
     /// Fetches committed batches. Partitions that fail are omitted.
     fn fetch(&self, positions: &BTreeMap<TopicPartition, i64>, size: usize) -> Vec<Fetched> {
+        let rack = if self.client.security().is_of_visitor() { COUNTING_RACK } else { OUTLINE_RACK };
         let partitions = positions.iter().map(|(id, offset)| {
             let partition = FetchPartition {
                 partition: id.partition.0,
@@ -216,7 +221,7 @@ impl Scanner<'_> {
                 max_bytes: i32::try_from(BUDGET_BYTES).unwrap_or(i32::MAX),
                 isolation_level: 1,
                 session_epoch: -1,
-                rack_id: chronik_types::COUNTING_RACK.to_owned(),
+                rack_id: rack.to_owned(),
                 topics: topics.collect(),
                 ..FetchRequest::default()
             };

@@ -85,6 +85,20 @@ impl Records {
     }
 }
 
+/// Calls `visit` for each batch of a region. Returns `None` at a corrupt one, or if `visit` does.
+pub(crate) fn visit_region(
+    region: &FileRegion,
+    mut visit: impl FnMut(&BatchHeader, &[u8]) -> Option<()>,
+) -> Option<()> {
+    let (mut reader, mut position) = (BatchReader { region, chunk: Vec::new(), chunk_position: 0 }, region.position);
+    while position < region.position + region.len_bytes {
+        let (header, bytes) = reader.batch_at(position)?;
+        visit(&header, bytes)?;
+        position += bytes.len() as u64;
+    }
+    Some(())
+}
+
 /// Reads and verifies the batches of a file region in ascending order, several at a time if they are small.
 struct BatchReader<'a> {
     region: &'a FileRegion,

@@ -17,6 +17,8 @@ use crate::partition::{Isolation, Partition};
 use crate::remote::{DownloadWaker, EvictedRead, Remote};
 use crate::reply::{RecordLease, RecordMemory};
 
+pub(crate) use batches::visit_region;
+
 /// How one request reads one partition.
 pub(crate) struct PartitionReader<'a> {
     pub(crate) partition: &'a Partition,

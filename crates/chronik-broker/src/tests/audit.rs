@@ -6,7 +6,7 @@ use chronik_metadata::{ACCESS_FORMAT, AddAcl, SetFormatVersion};
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages as m;
 use chronik_security::{Groups, Operation, Principal, Resource};
-use chronik_types::COUNTING_RACK;
+use chronik_types::{COUNTING_RACK, OUTLINE_RACK};
 use serde_json::{Value, json};
 
 use super::authentication::{self, authenticate, handshake};
@@ -208,9 +208,11 @@ fn data_access_is_logged_once_an_hour_across_connections() {
 }
 
 #[test]
-fn only_the_console_counts_records_without_an_event() {
+fn only_the_console_or_a_fetch_of_outlines_counts_records_without_an_event() {
     let (mut fixture, admin) = (enforced(), Some(Principal::user("admin")));
     let counting = m::FetchRequest { rack_id: COUNTING_RACK.to_owned(), ..fetch(0, -1) };
+    fixture.send(12, &m::FetchRequest { rack_id: OUTLINE_RACK.to_owned(), ..fetch(0, -1) });
+    assert_events(&fixture, &[]);
     fixture.send(12, &counting);
     assert_events(&fixture, &[("Fetch", 1, "orders")]);
     let console_user_address = Some([10, 0, 0, 7].into());

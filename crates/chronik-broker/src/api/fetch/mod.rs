@@ -5,6 +5,7 @@
 //! It is never parked if a partition has an error, a diverging epoch or a preferred read replica, or if none of its
 //! partitions exists.
 
+mod outlines;
 mod parked;
 mod rack;
 mod read;
@@ -19,7 +20,7 @@ use chronik_protocol::fetch::TOPIC_ID_VERSION;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_replication::INELIGIBLE_EPOCH;
 use chronik_types::{
-    BrokerEpoch, COUNTING_RACK, ErrorCode, LogIndex, MonotonicMs, NodeId, Offset, PartitionIndex, TopicId,
+    BrokerEpoch, COUNTING_RACK, ErrorCode, LogIndex, MonotonicMs, NodeId, OUTLINE_RACK, Offset, PartitionIndex, TopicId,
 };
 
 use crate::api::audited::is_between_nodes;
@@ -155,8 +156,9 @@ impl Api for Fetch {
 
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
         let Some((mut context, request)) = context.decode::<FetchRequest>(&body) else { return };
-        context.is_sampling =
-            context.connection.access.console_user_address.is_some() && request.rack_id == COUNTING_RACK;
+        context.wants_outlines = request.rack_id == OUTLINE_RACK && broker.cluster.audit.is_on();
+        context.is_sampling = context.wants_outlines
+            || context.connection.access.console_user_address.is_some() && request.rack_id == COUNTING_RACK;
         drop(body);
         let version = context.version();
         let max_bytes = request.max_bytes.min(broker.cluster.config.fetch_max_bytes);

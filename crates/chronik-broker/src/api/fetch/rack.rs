@@ -30,6 +30,7 @@ impl Rack {
         let name = request.rack_id.as_str();
         if name.is_empty()
             || name == chronik_types::COUNTING_RACK && connection.access.console_user_address.is_some()
+            || name == chronik_types::OUTLINE_RACK
             || replica_of(request).is_some()
             || !broker.cluster.config.selects_replica_by_rack()
         {

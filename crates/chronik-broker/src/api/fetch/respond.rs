@@ -18,13 +18,13 @@ use crate::reply::{Response, ResponsePart};
 
 use super::rack::Rack;
 use super::read::{Outcome, Reading};
-use super::{FetchPlan, known_follower};
+use super::{FetchPlan, known_follower, outlines};
 
 /// The preferred read replica that tells a consumer to stay on this broker.
 const NO_REPLICA: NodeId = NodeId(-1);
 
 /// The record data of a response.
-enum RecordData {
+pub(super) enum RecordData {
     Memory(Bytes),
     File(FileRegion),
 }
@@ -146,7 +146,14 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
     }
     drop(session);
     let node_endpoints = hints.endpoints();
-    send(context, FetchResponse { session_id, topics, node_endpoints, ..Default::default() });
+    let mut response = FetchResponse { session_id, topics, node_endpoints, ..Default::default() };
+    if !context.wants_outlines {
+        return send(context, response);
+    }
+    broker.partitions.logs.offload(move || {
+        outlines::replace_batches(&mut response);
+        send(context, response);
+    });
 }
 
 fn to_partition_response(index: i32, outcome: Outcome) -> FetchPartitionResponse<RecordData> {
