@@ -214,8 +214,17 @@ pub(crate) enum Event<'a> {
         activity: Activity,
         status: Status<'a>,
         resources: &'a Resources,
-        /// Whether repeats are only counted, because ordinary clients send the request continually.
+        /// Whether repeats are only counted, because a client may send the request continually.
         is_counted: bool,
+    },
+    /// A commit from outside its group: a reset, or the progress of a consumer with manually assigned partitions.
+    Commit {
+        actor: Actor<'a>,
+        /// Tells the client's connections apart.
+        port: u16,
+        api: &'a str,
+        status: Status<'a>,
+        resources: &'a Resources,
     },
 }
 
@@ -233,7 +242,7 @@ impl Event<'_> {
                     &format!("{user} at {host} {verdict} {operation} on {kind} '{name}' ({api_key} request)"),
                 );
             }
-            Self::Access { .. } | Self::Change { .. } => {}
+            Self::Access { .. } | Self::Change { .. } | Self::Commit { .. } => {}
         }
     }
 
@@ -262,6 +271,9 @@ impl Event<'_> {
             Self::Access { actor, api_key, topic, .. } => format!("{} {api_key} {topic}", who(actor)),
             Self::Change { actor, api, status, resources, is_counted: true, .. } => {
                 format!("{} {api} {status:?} {:?}", who(actor), resources.names)
+            }
+            Self::Commit { actor, port, api, status, resources } => {
+                format!("{} {port} {api} {status:?} {:?}", who(actor), resources.names)
             }
             Self::Change { is_counted: false, .. } => return None,
         })
@@ -292,6 +304,9 @@ impl Event<'_> {
             }
             Self::Change { actor, api, activity, status, resources, .. } => {
                 resources.attach(request(actor, api, activity, status))
+            }
+            Self::Commit { actor, api, status, resources, .. } => {
+                resources.attach(request(actor, api, Activity::Update, status))
             }
         }
     }

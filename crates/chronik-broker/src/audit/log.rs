@@ -64,7 +64,7 @@ impl State {
     fn end_periods(&mut self, now: Now, until: MonotonicMs) {
         while self.accesses.pop(until).is_some() {}
         while let Some(Period { count, objects, .. }) = self.repeats.pop(until) {
-            for object in objects {
+            for object in objects.into_iter().filter(|_| 0 < count) {
                 self.push(now, &extend(&object, &format!("\"count\":{count}")), count, QUEUED_BYTES_MAX / 2);
             }
         }
@@ -107,22 +107,30 @@ impl AuditLog {
             let is_repeat = if is_access {
                 state.accesses.count(key, &[], now.monotonic.plus_ms(ACCESS_MS))
             } else {
-                !matches!(event, Event::Change { .. }) && state.repeats.count_if_rendered(key)
+                !matches!(event, Event::Change { .. } | Event::Commit { .. }) && state.repeats.count_if_rendered(key)
             };
             if is_repeat {
                 return;
             }
         }
         let (objects, ends_at) = (event.render(groups), now.monotonic.plus_ms(REPEAT_MS));
-        if !is_access && key.is_some_and(|key| self.state.lock().repeats.count(&key, &objects, ends_at)) {
+        let is_repeat = |key: String| {
+            if let Event::Commit { resources, .. } = event {
+                self.state.lock().repeats.count_commit(&key, &objects, resources.offsets(), ends_at)
+            } else {
+                self.state.lock().repeats.count(&key, &objects, ends_at)
+            }
+        };
+        if !is_access && key.is_some_and(is_repeat) {
             return;
         }
         let bytes_max = match event {
-            Event::Change { status: Status::Success, .. } => QUEUED_BYTES_MAX,
-            Event::Change { status: Status::Unknown(_), .. } => QUEUED_BYTES_MAX / 4 * 3,
-            Event::Change { .. } | Event::Login(_) | Event::Denial { .. } | Event::Access { .. } => {
-                QUEUED_BYTES_MAX / 2
-            }
+            Event::Change { status, .. } | Event::Commit { status, .. } => match status {
+                Status::Success => QUEUED_BYTES_MAX,
+                Status::Unknown(_) => QUEUED_BYTES_MAX / 4 * 3,
+                Status::Failure(_) => QUEUED_BYTES_MAX / 2,
+            },
+            Event::Login(_) | Event::Denial { .. } | Event::Access { .. } => QUEUED_BYTES_MAX / 2,
         };
         for object in objects {
             self.state.lock().push(now, &object, 1, bytes_max);

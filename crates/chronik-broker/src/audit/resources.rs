@@ -1,6 +1,6 @@
 //! Renders clients' text as JSON that stays on one line of a bounded size (AUDIT-2).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -16,6 +16,8 @@ const LIST_BYTES_MAX: usize = 32 << 10;
 pub(crate) struct Resources {
     /// The resources and their partitions, without other data.
     pub(super) names: BTreeSet<String>,
+    /// The offsets in their data, by resource and partition.
+    offsets: BTreeMap<String, BTreeMap<i64, i64>>,
     /// The group whose offsets change. Every line begins with it.
     group: Option<String>,
     rendered: Vec<String>,
@@ -38,6 +40,11 @@ impl Resources {
     pub(crate) fn push(&mut self, kind: &str, name: &str, data: Value) {
         let resource = to_json(json!({ "type": kind.to_ascii_lowercase(), "name": name }));
         let partitions = data["partitions"].as_array().into_iter().flatten();
+        let offset = |it: &Value| it["partition"].as_i64().zip(it["offset"].as_i64());
+        let mut offsets = partitions.clone().filter_map(offset).peekable();
+        if offsets.peek().is_some() {
+            self.offsets.entry(resource.clone()).or_default().extend(offsets);
+        }
         let partitions: BTreeSet<_> = partitions.filter_map(|it| it["partition"].as_i64()).collect();
         self.names.insert(format!("{resource}{partitions:?}"));
         if data.is_null() {
@@ -45,6 +52,11 @@ impl Resources {
         } else {
             self.push_parts(&resource, truncate(data));
         }
+    }
+
+    /// The offsets of all partitions. Equal `names` give the same order.
+    pub(super) fn offsets(&self) -> Vec<i64> {
+        self.offsets.values().flat_map(BTreeMap::values).copied().collect()
     }
 
     /// Halves the largest member of `data` until the parts fit.

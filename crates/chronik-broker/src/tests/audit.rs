@@ -471,11 +471,11 @@ fn request_with_only_probes_has_no_event() {
 }
 
 #[test]
-fn commits_of_different_partitions_are_not_repeats() {
+fn commits_of_different_partitions_or_offsets_are_not_repeats() {
     let (fixture, mut request) = (enforced(), m::OffsetCommitRequest::default());
     request.topics.resize_with(1, Default::default);
     request.topics[0].partitions.resize_with(1, Default::default);
-    for (index, offset, event_count) in [(0, 5, 1), (1, 5, 1), (2, 5, 1), (1, 6, 0)] {
+    for (index, offset, event_count) in [(0, 5, 1), (1, 5, 1), (2, 5, 1), (1, 5, 0), (1, 6, 1)] {
         let partition = &mut request.topics[0].partitions[0];
         (partition.partition_index, partition.committed_offset) = (index, offset);
         fixture.send(8, &request);

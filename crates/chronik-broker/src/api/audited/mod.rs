@@ -58,9 +58,13 @@ pub(super) fn begin(broker: &Broker, context: &RequestContext, request: &dyn Any
     }
     let audited = AUDITED.iter().find(|it| it.key == context.api_key().key())?;
     let describe = (audited.begin)(request)?;
+    // The console is no consumer, so each of its commits is a reset.
+    let may_be_consumer = matches!(context.api_key(), ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit)
+        && context.connection.access.console_user_address.is_none();
+    let consumer_port = may_be_consumer.then(|| context.connection.peer.port());
     Some(OnResponse::new(
         &broker.cluster.audit.detached,
-        hook(broker, context.requester(), audited.activity, describe),
+        hook(broker, context.requester(), audited.activity, consumer_port, describe),
     ))
 }
 
@@ -71,7 +75,7 @@ pub(super) fn begin_step<M: Message + 'static>(
     request: &M,
 ) -> Option<OnResponse> {
     let audited = AUDITED.iter().find(|it| it.key == M::API_KEY).filter(|_| broker.cluster.audit.is_on())?;
-    Some(OnResponse::attached(hook(broker, requester.clone(), audited.activity, (audited.begin)(request)?)))
+    Some(OnResponse::attached(hook(broker, requester.clone(), audited.activity, None, (audited.begin)(request)?)))
 }
 
 /// Audits an `InitProducerId`. It has an event only if the returned cell gets the producer id of an ongoing transaction.
@@ -96,12 +100,12 @@ pub(super) fn begin_abort(
             changes.add("transactional_id", &id, Some(error.code()), data);
         }
     });
-    context.audit = Some(OnResponse::attached(hook(broker, context.requester(), Activity::Update, describe)));
+    context.audit = Some(OnResponse::attached(hook(broker, context.requester(), Activity::Update, None, describe)));
     Some(ongoing)
 }
 
-fn hook(broker: &Broker, requester: Requester, activity: Activity, describe: Describe) -> ResponseHook {
-    let api_key = requester.api_key;
+fn hook(broker: &Broker, requester: Requester, activity: Activity, consumer_port: Option<u16>, describe: Describe) -> ResponseHook {
+    let api = requester.api_key.name();
     let (cluster, image) = (Arc::downgrade(&broker.cluster), broker.cluster.metadata.image());
     Box::new(move |response| {
         let Some(cluster) = cluster.upgrade() else { return };
@@ -117,13 +121,11 @@ fn hook(broker: &Broker, requester: Requester, activity: Activity, describe: Des
         };
         describe(if failure.is_some() { &() } else { response }, &mut changes);
         for (&status, resources) in &changes.by_status {
-            cluster.report(&Event::Change {
-                actor: requester.actor(),
-                api: api_key.name(),
-                activity: changes.activity,
-                status: failure.map_or(status, |error| Status::Failure(error.name())),
-                resources,
-                is_counted: matches!(api_key, ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit),
+            let (actor, activity) = (requester.actor(), changes.activity);
+            let status = failure.map_or(status, |error| Status::Failure(error.name()));
+            cluster.report(&match consumer_port {
+                Some(port) => Event::Commit { actor, port, api, status, resources },
+                None => Event::Change { actor, api, activity, status, resources, is_counted: false },
             });
         }
     })
