@@ -4,7 +4,7 @@ use bytes::Bytes;
 use chronik_admin::AdminError;
 use chronik_client::ClientError;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// An HTTP response, independent of any HTTP library.
 #[derive(Clone, Debug)]
@@ -17,6 +17,8 @@ pub struct ConsoleResponse {
     pub file_name: Option<String>,
     /// The body.
     pub body: Bytes,
+    /// For the audit log: each topic that has received records, with their position or number.
+    pub written: Vec<(String, Value)>,
 }
 
 impl ConsoleResponse {
@@ -56,7 +58,11 @@ impl ConsoleResponse {
     }
 
     pub(crate) fn of(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Self {
-        Self { status, content_type, file_name: None, body: body.into() }
+        Self { status, content_type, file_name: None, body: body.into(), written: Vec::new() }
+    }
+
+    pub(crate) fn with_written(self, written: impl IntoIterator<Item = (String, Value)>) -> Self {
+        Self { written: written.into_iter().collect(), ..self }
     }
 
     /// Formats the body as a server-sent event. Compact JSON has no line breaks, so one `data:` line is enough.

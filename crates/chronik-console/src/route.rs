@@ -144,7 +144,7 @@ const ROUTES: &[(&str, &str, Route)] = &[
     ("POST", "quotas", Route::Change(Change::Access(AccessChange::SetQuotas))),
 ];
 
-/// What a route does with the cluster's data.
+/// What a route does with the cluster's data. It decides the route's audit event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// It reads metadata or schemas.
@@ -230,6 +230,11 @@ impl RouteMatch {
     /// What the route does.
     pub fn effect(&self) -> Effect {
         self.route.effect()
+    }
+
+    /// Whether an event stream can send the route's data.
+    pub fn is_watchable(&self) -> bool {
+        matches!(self.route, Route::Page(_))
     }
 
     /// The type and the name of the object in the path, such as a topic.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::Groups;
 
+const ANONYMOUS: &str = "ANONYMOUS";
 /// The encoding of the built-in administrator.
 const BUILT_IN: &str = "BuiltIn";
 /// The start of the encoding of any other user.
@@ -100,7 +101,12 @@ impl Principal {
 
     /// The principal of unauthenticated clients: `User:ANONYMOUS`.
     pub fn anonymous() -> Self {
-        Self::user("ANONYMOUS")
+        Self::user(ANONYMOUS)
+    }
+
+    /// Whether this is [`Self::anonymous`].
+    pub fn is_anonymous(&self) -> bool {
+        *self.name == *ANONYMOUS && *self.kind == *Self::USER && self.groups.is_empty()
     }
 
     /// Parses the format of ACLs and `super.users`: `User:alice`. The name may contain colons.

@@ -8,6 +8,7 @@ use chronik_protocol::messages::{
 };
 use chronik_registry::{Request, Response};
 use chronik_types::ErrorCode;
+use serde_json::Value;
 
 use crate::api::audited::is_between_nodes;
 use crate::api::entry::{Api, Operation, RequiredAcl, Resource};
@@ -61,15 +62,13 @@ impl Api for SchemaRegistry {
                 let outcome =
                     Response { status: response.status.unsigned_abs(), body: response.body.clone() };
                 broker.registry.audit(&client, &operation, &outcome, true);
+                let (actor, route) = ((&client.principal, client.address), operation.route());
+                let path = target.split('?').next().unwrap_or_default();
                 // The event of the denial names only the claimed caller.
                 if outcome.status == 403 {
-                    let path = target.split('?').next().unwrap_or_default();
-                    broker.cluster.report_route(
-                        (&client.principal, client.address),
-                        operation.route(),
-                        path,
-                        403,
-                    );
+                    broker.cluster.report_route(actor, route, 403, vec![("path", path, Value::Null)]);
+                } else if outcome.status < 400 && operation.changed_resource().is_none() {
+                    broker.cluster.report_read(actor, route, &[("path", path)]);
                 }
             }
             context.reply(&response);

@@ -86,6 +86,8 @@ impl Api for ReadSetAside {
         let Ok(position) = u64::try_from(request.position) else {
             return Self::reject(context, request, (ErrorCode::InvalidRequest, "The position is negative."));
         };
+        let resources = [("topic", request.topic.as_str())];
+        broker.cluster.report_read(context.requester().actor(), context.api_key().name(), &resources);
         let logs = Arc::clone(&broker.partitions.logs);
         broker.partitions.logs.offload(move || {
             match logs.read_set_aside(&file, position) {

@@ -137,7 +137,7 @@ pub(crate) enum Activity {
 }
 
 impl Activity {
-    fn of(operation: Operation) -> Self {
+    pub(crate) fn of(operation: Operation) -> Self {
         let known = [
             (Operation::Create, Self::Create),
             (Operation::Write, Self::Create),
@@ -200,12 +200,13 @@ pub(crate) enum Event<'a> {
         /// `None` in audit-only mode. The request then proceeds, and has its usual event.
         error: Option<ErrorCode>,
     },
-    /// A read or write of a topic's records.
+    /// A read of records or of an HTTP route, or a write of records. Clients repeat these continually.
     Access {
         actor: Actor<'a>,
-        api_key: ApiKey,
-        operation: Operation,
-        topic: &'a str,
+        api: &'a str,
+        activity: Activity,
+        /// The type and the name of each.
+        resources: &'a [(&'a str, &'a str)],
     },
     /// An administrative request. [`super::Requester`] logs the text once the change is applied, also after a timeout.
     Change {
@@ -268,7 +269,10 @@ impl Event<'_> {
             Self::Denial { actor, api_key, route, operation, resource, error } => {
                 format!("{} {} {api_key} {route:?} {operation:?} {resource:?}", error?.name(), who(actor))
             }
-            Self::Access { actor, api_key, topic, .. } => format!("{} {api_key} {topic}", who(actor)),
+            Self::Access { actor, api, resources, .. } => {
+                let names = resources.iter().map(|(_, name)| sanitize(name, TEXT_BYTES_MAX));
+                format!("{} {api} {:?}", who(actor), names.collect::<Vec<_>>())
+            }
             Self::Change { actor, api, status, resources, is_counted: true, .. } => {
                 format!("{} {api} {status:?} {:?}", who(actor), resources.names)
             }
@@ -298,9 +302,12 @@ impl Event<'_> {
                 event["status_detail"] = format!("{} is denied", operation.name()).into();
                 Resources::one(resource.resource_type.name(), resource.name, Value::Null).attach(event)
             }
-            Self::Access { actor, api_key, operation, topic } => {
-                let event = request(actor, api_key.name(), Activity::of(operation), Status::Success);
-                Resources::one("topic", topic, Value::Null).attach(event)
+            Self::Access { actor, api, activity, resources: named } => {
+                let mut resources = Resources::default();
+                for (kind, name) in named {
+                    resources.push(kind, name, Value::Null);
+                }
+                resources.attach(request(actor, api, activity, Status::Success))
             }
             Self::Change { actor, api, activity, status, resources, .. } => {
                 resources.attach(request(actor, api, activity, status))

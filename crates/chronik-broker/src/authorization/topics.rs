@@ -11,7 +11,7 @@ use chronik_security::{Operation, Resource};
 use chronik_types::TopicId;
 
 use super::{AccessControl, Permissions};
-use crate::audit::{Event, REPEAT_MS};
+use crate::audit::{Activity, Event, REPEAT_MS};
 use crate::connection::{AuthorizedTopics, Connection};
 use crate::context::RequestContext;
 
@@ -25,7 +25,7 @@ pub(crate) struct TopicPermissions<'a> {
     connection: Arc<Connection>,
     api_key: ApiKey,
     operation: Operation,
-    /// `None` if everything is allowed.
+    /// `None` if everything is allowed, and nothing is logged.
     cached: Option<Arc<AuthorizedTopics>>,
     /// Created on the first cache miss.
     permissions: OnceCell<Permissions<'a>>,
@@ -43,8 +43,11 @@ impl<'a> TopicPermissions<'a> {
         operation: Operation,
     ) -> Self {
         let (connection, api_key, now) = (&context.connection, context.api_key(), context.now.monotonic);
-        let cached = (!access_control.is_off() && connection.access.node.is_none()).then(|| {
-            let acls_changed_at = access_control.cluster.metadata.image().acls_changed_at();
+        let cluster = &access_control.cluster;
+        let is_checked =
+            !access_control.is_off() || cluster.audit.is_on() && cluster.logs_accesses_of(&connection.principal());
+        let cached = (is_checked && connection.access.node.is_none()).then(|| {
+            let acls_changed_at = cluster.metadata.image().acls_changed_at();
             let principal = connection.principal();
             let cached = connection.authorized_topics().filter(|cached| {
                 cached.acls_changed_at == acls_changed_at
@@ -53,7 +56,7 @@ impl<'a> TopicPermissions<'a> {
             });
             cached.unwrap_or_else(|| {
                 let mut empty = AuthorizedTopics::new(acls_changed_at, principal);
-                if access_control.cluster.audit.is_on() {
+                if cluster.audit.is_on() {
                     empty.expires_at = now.plus_ms(REPEAT_MS);
                 }
                 Arc::new(empty)
@@ -96,9 +99,9 @@ impl<'a> TopicPermissions<'a> {
         let Some(cached) = self.cached.as_ref().filter(|_| cluster.audit.is_on()) else { return true };
         let event = Event::Access {
             actor: (&cached.principal, self.connection.peer.ip()),
-            api_key: *api_key,
-            operation: *operation,
-            topic: &topic.name,
+            api: api_key.name(),
+            activity: Activity::of(*operation),
+            resources: &[("topic", &*topic.name)],
         };
         if self.is_access && self.audited.borrow_mut().insert(topic.id) {
             cluster.report(&event);

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::Cluster;
 use crate::audit::{Activity, AuditLog, Event, Login, LoginOutcome, Requester, Resources, Status};
+use crate::config::Authorization;
 use crate::connection::{Connection, ConnectionId};
 
 impl Cluster {
@@ -44,23 +45,46 @@ impl Cluster {
         }
     }
 
-    /// Logs an HTTP request for which no other event names the client. `api` is the method and the route, and `code` is
-    /// the HTTP status.
-    pub fn report_route(&self, actor: (&Principal, IpAddr), api: &str, path: &str, code: u16) {
-        let text = code.to_string();
+    /// Whether a user's reads are events. Those of a cluster without security would name no one.
+    pub(crate) fn logs_accesses_of(&self, user: &Principal) -> bool {
+        self.audit.is_on() && (self.config.security.authorization != Authorization::Off || !user.is_anonymous())
+    }
+
+    /// Logs a read that has succeeded, once an hour. `api` is Kafka's API, or an HTTP method and route. Each resource has its
+    /// type and its name.
+    pub fn report_read(&self, actor: (&Principal, IpAddr), api: &str, resources: &[(&str, &str)]) {
+        if self.logs_accesses_of(actor.0) {
+            self.report(&Event::Access { actor, api, activity: Activity::Read, resources });
+        }
+    }
+
+    /// Logs an HTTP request for a change, or a refused one for a read. `api` is the method and the route, and `code` is
+    /// the HTTP status. Each resource has its type, its name, and an object or null as its data.
+    pub fn report_route(
+        &self,
+        actor: (&Principal, IpAddr),
+        api: &str,
+        code: u16,
+        named: Vec<(&str, &str, Value)>,
+    ) {
+        let (text, mut resources) = (code.to_string(), Resources::default());
         let status = match code {
             ..400 => Status::Success,
             500.. => Status::Unknown(&text),
             _ => Status::Failure(&text),
         };
+        for (kind, name, data) in named {
+            resources.push(kind, name, data);
+        }
         let is_read = api.starts_with("GET") || api.starts_with("HEAD");
         self.report(&Event::Change {
             actor,
             api,
             activity: if is_read { Activity::Read } else { Activity::Update },
             status,
-            resources: &Resources::one("path", path, Value::Null),
-            is_counted: matches!(status, Status::Failure(_)),
+            resources: &resources,
+            // Pages poll, and an anonymous client must not fill the queue.
+            is_counted: matches!(status, Status::Failure(_)) && (is_read || actor.0.is_anonymous()),
         });
     }
 

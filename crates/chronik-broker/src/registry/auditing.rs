@@ -1,8 +1,9 @@
-//! The audit events of the registry's changes. The node that has received the request logs them.
+//! The audit events of the registry's reads and changes. The node that has received the request logs them.
 
 use chronik_registry::{Operation, Response};
 use serde_json::{Value, json};
 
+use super::requests::Call;
 use super::{Registry, RegistryCaller};
 use crate::audit::{Activity, Event, Resources, Status};
 
@@ -23,6 +24,19 @@ const SHOWN: [&str; 12] = [
 ];
 
 impl Registry {
+    /// Logs a request that has succeeded without a write.
+    pub(super) fn audit_unchanged(&self, Call { request, operation, caller, .. }: &Call, response: &Response) {
+        if 400 <= response.status || !self.cluster.audit.is_on() || operation.name() == "info" {
+            return;
+        }
+        // Producers register known schemas all the time, which only looks them up.
+        if operation.changed_resource().is_some() && request.method != "POST" {
+            return self.audit(caller, operation, response, true);
+        }
+        let path = request.target.split('?').next().unwrap_or_default();
+        self.cluster.report_read((&caller.principal, caller.address), operation.route(), &[("path", path)]);
+    }
+
     /// Logs an operation if it is a change. `was_attempted` is whether it may have reached the writer.
     pub(crate) fn audit(
         &self,

@@ -104,7 +104,10 @@ impl Registry {
             call.operation.respond_at_once(environment)
         });
         match (found, counted) {
-            (Some(response), _) | (None, Err(response)) => respond(route, response),
+            (Some(response), _) | (None, Err(response)) => {
+                self.audit_unchanged(&call, &response);
+                respond(route, response);
+            }
             (None, Ok(counted)) => self.executor.spawn(async move {
                 let call = Arc::new(call);
                 let result = Box::pin(registry.run(&call)).await;
@@ -138,17 +141,20 @@ impl Registry {
 
     /// Runs a request on current contents, and then on the writer if it changes them. An error is a refusal before that.
     async fn run(self: &Arc<Self>, call: &Arc<Call>) -> Result<Response, Response> {
+        let unchanged = |response: Response| {
+            self.audit_unchanged(call, &response);
+            response
+        };
         if let Some(response) = self.respond_locally(call, self.follower.is_current()).await {
-            return Ok(response);
+            return Ok(unchanged(response));
         }
         let snapshot = match self.current(call.deadline).await {
             Ok(snapshot) => snapshot,
-            Err(cause) => return self.respond_locally(call, false).await.ok_or_else(|| cause.into()),
+            Err(cause) => return self.respond_locally(call, false).await.map(unchanged).ok_or_else(|| cause.into()),
         };
         let obstacle = self.locate(&self.cluster.metadata.image()).write_obstacle();
         match self.execute(call, snapshot.state, obstacle.map_or(Writer::Remote, Writer::ReadOnly)).await? {
-            // Producers register known schemas all the time, which changes nothing.
-            Outcome::Respond(response) if response.status < 400 => Ok(response),
+            Outcome::Respond(response) if response.status < 400 => Ok(unchanged(response)),
             Outcome::Respond(refusal) => Err(refusal),
             Outcome::NeedsWriter | Outcome::Write { .. } => {
                 let response = self.change(call).await.unwrap_or_else(|response| response);

@@ -236,6 +236,16 @@ fn without_authorization_only_the_automatic_creation_is_logged() {
 }
 
 #[test]
+fn without_authorization_an_authenticated_user_has_its_data_accesses_logged() {
+    let mut fixture = audited(Fixture::new());
+    fixture.send(9, &produce(1));
+    take(&fixture);
+    connect_as(&mut fixture, "al");
+    fixture.send(12, &fetch(0, -1));
+    assert_events(&fixture, &[("Fetch", 1, "orders")]);
+}
+
+#[test]
 fn secrets_in_configs_and_links_are_hidden() {
     use m::alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let fixture = enforced();
@@ -301,7 +311,7 @@ fn flood_of_failed_logins_leaves_room_for_changes() {
 }
 
 #[test]
-fn registry_changes_have_their_route_and_a_known_schema_has_no_event() {
+fn registry_changes_have_their_route_and_a_known_schema_is_a_read() {
     let settings = chronik_config::Settings { schema_registry_port: Some(0), ..Default::default() };
     let config = BrokerConfig { settings: settings.into(), ..BrokerConfig::default() };
     let fixture = audited(Fixture::with_config(config));
@@ -309,8 +319,9 @@ fn registry_changes_have_their_route_and_a_known_schema_has_no_event() {
     let schema = r#"{"schema":"\"int\""}"#;
     for (line, body, wanted) in [
         ("POST /subjects/s/versions", schema, Some(("POST /subjects/{subject}/versions", 1, "s"))),
+        ("POST /subjects/s/versions", schema, Some(("POST /subjects/{subject}/versions", 1, "/subjects/s/versions"))),
         ("POST /subjects/s/versions", schema, None),
-        ("POST /subjects/s", schema, None),
+        ("POST /subjects/s", schema, Some(("POST /subjects/{subject}", 1, "/subjects/s"))),
         ("PUT /config", r#"{"compatibility":"NONE"}"#, Some(("PUT /config", 1, "."))),
         ("DELETE /subjects/t", "", Some(("DELETE /subjects/{subject}", 2, "t"))),
         ("POST /chronik/release", "", Some(("POST /chronik/release", 1, "_schemas"))),

@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use chronik_admin::RemoteReport;
-use chronik_console::{Console, ConsoleResponse, Effect, RouteMatch};
+use chronik_console::{Console, ConsoleResponse};
 use chronik_security::PlainLogin;
 use hyper::header::{CONTENT_TYPE, HeaderValue, ORIGIN, SET_COOKIE};
 use hyper::http::request::Parts;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::console::{self, NO_CONSOLE, respond};
 use super::key::Key;
-use super::login::{Session, audit_route};
+use super::login::{Session, audit_reply, audit_route, audit_stream};
 use super::response::respond_json;
 use super::routes::{Routes, get};
 use super::site::Site;
@@ -111,21 +111,14 @@ impl Api {
         let requester = format!("{} at {}", user.as_deref().unwrap_or("An anonymous user"), caller.address);
         let body = read_body(&request, body, CHANGE_BYTES_MAX).await.map_err(refuse)?;
         let (site, path) = (Arc::clone(&self.site), request.uri.path().to_owned());
-        // The broker's events have the user's name and address only if the console acts as the user.
-        let acts_as_user = user.is_some() && site.transports.console_keys.is_some();
-        let is_dry_run = RouteMatch::find("POST", &path)
-            .is_some_and(|found| matches!(found.effect(), Effect::Describe | Effect::ReadRecords));
-        let audit = move |status| {
-            if !acts_as_user && !is_dry_run {
-                audit_route(&site, &request, caller, status);
-            }
-        };
+        let audit = move |reply: &ConsoleResponse| audit_reply(&site, &request, caller, reply);
         Ok(console::change(console, requester, path, body, audit).await)
     }
 }
 
-async fn read(State(api): State<Api>, request: Parts) -> Response {
-    console::handle(&api.console(&request), &request.uri).await
+async fn read(State(api): State<Api>, Extension(caller): Extension<Caller>, request: Parts) -> Response {
+    let (console, uri) = (api.console(&request), request.uri.clone());
+    console::handle(&console, &uri, move |reply| audit_reply(&api.site, &request, caller, reply)).await
 }
 
 async fn change(
@@ -138,11 +131,13 @@ async fn change(
 }
 
 /// Opens an event stream, as in `live?want=overview`.
-async fn watch(State(api): State<Api>, request: Parts) -> Response {
+async fn watch(State(api): State<Api>, Extension(caller): Extension<Caller>, request: Parts) -> Response {
     let want = request.uri.query().unwrap_or_default().strip_prefix("want=").unwrap_or("overview");
     let login = api.site.logins.clone().zip(request.extensions.get::<Session>().cloned());
     let is_allowed = move || login.as_ref().is_none_or(|(logins, session)| logins.is_valid(session));
-    console::watch(api.console(&request), Console::decode(want), is_allowed)
+    let want = Console::decode(want);
+    audit_stream(&api.site, &request, caller, &want);
+    console::watch(api.console(&request), want, is_allowed)
 }
 
 async fn describe_session(

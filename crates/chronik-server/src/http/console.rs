@@ -71,11 +71,11 @@ pub(super) async fn change(
     requester: String,
     path: String,
     body: Bytes,
-    on_status: impl FnOnce(u16) + Send + 'static,
+    on_reply: impl FnOnce(&ConsoleResponse) + Send + 'static,
 ) -> Response {
     let changing = move || {
         let reply = console.change(&path, &body);
-        on_status(reply.status);
+        on_reply(&reply);
         let outcome = String::from_utf8_lossy(&reply.body);
         // INFO lines become events, which an unauthorized user must not be able to push out of the event list.
         if matches!(reply.status, 200 | ConsoleResponse::PARTLY_APPLIED) {
@@ -94,11 +94,19 @@ pub(super) async fn change(
     }
 }
 
-/// Handles a read request on a blocking thread.
-pub(super) async fn handle(console: &Arc<Console>, uri: &Uri) -> Response {
+/// Handles a read request on a blocking thread. `on_reply` is called even if the client has left.
+pub(super) async fn handle(
+    console: &Arc<Console>,
+    uri: &Uri,
+    on_reply: impl FnOnce(&ConsoleResponse) + Send + 'static,
+) -> Response {
     let (console, path) = (Arc::clone(console), uri.path().to_owned());
     let query = uri.query().unwrap_or_default().to_owned();
-    let answering = move || console.handle(Request { path: &path, query: &query });
+    let answering = move || {
+        let reply = console.handle(Request { path: &path, query: &query });
+        on_reply(&reply);
+        reply
+    };
     match tokio::task::spawn_blocking(answering).await {
         Ok(reply) => respond(reply),
         Err(error) => {

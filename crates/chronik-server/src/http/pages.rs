@@ -38,7 +38,7 @@ async fn index(
     match &site.console {
         // Callers other than browsers get the list of paths.
         _ if !accepts_pages => respond(StatusCode::OK, TEXT, LIST.to_owned()),
-        Some(console) => console::handle(console, &uri).await,
+        Some(console) => console::handle(console, &uri, |_| ()).await,
         None => respond(StatusCode::OK, TEXT, format!("{LIST}\n{NO_CONSOLE}\n")),
     }
 }
@@ -46,7 +46,7 @@ async fn index(
 /// Handles the paths without a route.
 pub(super) async fn file(State(site): State<Arc<Site>>, uri: Uri) -> Response {
     match &site.console {
-        Some(console) => console::handle(console, &uri).await,
+        Some(console) => console::handle(console, &uri, |_| ()).await,
         None => respond(StatusCode::NOT_FOUND, TEXT, NOT_FOUND.to_owned()),
     }
 }

@@ -127,6 +127,7 @@ impl SignOn {
 "#
         );
         respond(ConsoleResponse {
+            written: Vec::new(),
             status: *status,
             content_type: "text/html; charset=utf-8",
             file_name: None,

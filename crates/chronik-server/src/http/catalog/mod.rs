@@ -2,6 +2,7 @@
 
 mod failure;
 mod oauth;
+mod route;
 mod tables;
 mod tokens;
 
@@ -21,11 +22,12 @@ use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use self::failure::Failure;
+use self::route::Route;
 use self::tables::{NAMESPACE, Tables};
 use self::tokens::Tokens;
 use super::anonymous::by_scheme;
@@ -144,14 +146,24 @@ impl Catalog {
             return self.grant(client, header, &form_urlencoded::parse(&form).collect()).await;
         }
         let requester = Requester::new(self.principal(client, request).await?, client.caller.address);
+        let (route, raw_path) = (Route::of(&path), request.uri.path());
+        let api = format!("{} {}", request.method, route.map_or(raw_path, |route| route.template()));
+        let (cluster, tables) = (&node.broker.cluster, Tables { node, requester });
+        let actor = (tables.requester.principal(), client.caller.address);
         if !matches!(request.method, Method::GET | Method::HEAD) {
+            cluster.report_route(actor, &api, 405, vec![("path", raw_path, Value::Null)]);
             return Err(Failure::new(
                 405,
                 "This catalog is read-only. To create a table, set iceberg.mode on a topic; to add rows, produce to the \
                  topic; to remove it, run `chronik table drop`.",
             ));
         }
-        self.read(&Tables { node, requester }, request, &path).await
+        let unknown = "The catalog has no such route. Its URI ends with /iceberg, and /iceberg/v1/config lists its routes.";
+        let (response, loaded) = self.read(&tables, request, route.ok_or_else(|| Failure::new(404, unknown))?).await?;
+        // Clients spell a table's path in several ways.
+        let resource = loaded.as_deref().map_or(("path", raw_path), |topic| ("topic", topic));
+        cluster.report_read(actor, &api, &[resource]);
+        Ok(response)
     }
 
     async fn principal(&self, client: &Client, request: &Parts) -> Result<Principal, Rejection> {
@@ -175,37 +187,35 @@ impl Catalog {
         }
     }
 
-    async fn read(&self, tables: &Tables<'_>, request: &Parts, path: &[&str]) -> Result<Response, Failure> {
+    /// Returns the response, and the topic whose table it has.
+    async fn read(&self, tables: &Tables<'_>, request: &Parts, route: Route<'_>) -> Result<(Response, Option<String>), Failure> {
         let query: Parameters<'_> =
             form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes()).collect();
         let is_head = request.method == Method::HEAD;
-        let exists = || respond(StatusCode::NO_CONTENT, JSON, String::new());
-        let body = match *path {
+        let exists = || (respond(StatusCode::NO_CONTENT, JSON, String::new()), None);
+        let body = match route {
             // There is one warehouse, under any name.
-            ["v1", "config"] => json!({ "defaults": {}, "overrides": {}, "endpoints": ENDPOINTS }),
-            ["v1", "namespaces"] => match query.get("parent").map_or("", |it| &**it) {
+            Route::Config => json!({ "defaults": {}, "overrides": {}, "endpoints": ENDPOINTS }),
+            Route::Namespaces => match query.get("parent").map_or("", |it| &**it) {
                 "" => json!({ "namespaces": [[NAMESPACE]] }),
                 NAMESPACE => json!({ "namespaces": [] }),
                 other => return Err(tables::no_namespace(other)),
             },
-            ["v1", "namespaces", NAMESPACE] if is_head => return Ok(exists()),
-            ["v1", "namespaces", NAMESPACE] => json!({ "namespace": [NAMESPACE], "properties": {} }),
-            ["v1", "namespaces", NAMESPACE, "tables"] => tables.list(&query)?,
-            ["v1", "namespaces", other] | ["v1", "namespaces", other, "tables"] => {
+            Route::Namespace(NAMESPACE) if is_head => return Ok(exists()),
+            Route::Namespace(NAMESPACE) => json!({ "namespace": [NAMESPACE], "properties": {} }),
+            Route::Tables(NAMESPACE) => tables.list(&query)?,
+            Route::Namespace(other) | Route::Tables(other) => {
                 return Err(tables::no_namespace(other));
             }
-            ["v1", "namespaces", namespace, "tables", name] => {
-                let id = tables.find(namespace, name)?;
+            Route::Table(namespace, name) => {
+                let (id, topic) = tables.find(namespace, name)?;
                 if is_head {
                     return Ok(exists());
                 }
-                return Ok(respond(StatusCode::OK, JSON, tables.load(id, name, &self.loads).await?));
-            }
-            _ => {
-                let message = "The catalog has no such route. Its URI ends with /iceberg, and /iceberg/v1/config lists its routes.";
-                return Err(Failure::new(404, message));
+                let table = tables.load(id, name, &self.loads).await?;
+                return Ok((respond(StatusCode::OK, JSON, table), Some(topic)));
             }
         };
-        Ok(respond_json(StatusCode::OK, &body))
+        Ok((respond_json(StatusCode::OK, &body), None))
     }
 }

@@ -20,7 +20,7 @@ use crate::node_sources::NodeSources;
 pub(super) const NAMESPACE: &str = "kafka";
 /// Separates the levels of a namespace.
 const SEPARATOR: char = '\u{1f}';
-/// Names a load in the audit log.
+/// Names a denied load in the audit log.
 const LOAD_ROUTE: &str = "GET /iceberg/v1/namespaces/{namespace}/tables/{table}";
 /// It leaves time to respond within the HTTP port's timeout.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,28 +60,30 @@ impl Tables<'_> {
         self.node.broker.may_list_table(&self.requester, topic)
     }
 
-    /// The id of a table. The response to a client without READ does not depend on whether it exists.
-    pub(super) fn find(&self, namespace: &str, name: &str) -> Result<TopicId, Failure> {
+    /// The id of a table, and its topic. The response to a client without READ does not depend on whether it exists.
+    pub(super) fn find(&self, namespace: &str, name: &str) -> Result<(TopicId, String), Failure> {
+        let image = self.node.metadata.image();
+        let table_of = |topic: &str| Some(image.table_of(image.topic(topic)?.id)?.id);
+        let is_allowed = |topic: &str| self.node.broker.authorize_table(&self.requester, topic, LOAD_ROUTE);
         let topic = match namespace.split_once(SEPARATOR) {
             // Clients split `kafka.a.b` at every dot. Java also tries this path for a metadata table, such as
-            // `kafka.a.snapshots`, and continues only after a 404.
+            // `kafka.a.snapshots`, and continues only after a 404. So a denial is logged only if the table exists.
             Some((NAMESPACE, levels)) => {
-                Some(format!("{levels}.{name}").replace(SEPARATOR, ".")).filter(|it| self.is_readable(it))
+                Some(format!("{levels}.{name}").replace(SEPARATOR, "."))
+                    .filter(|it| self.is_readable(it) || table_of(it).is_some() && is_allowed(it))
             }
             _ => (namespace == NAMESPACE).then(|| name.to_owned()),
         };
         let topic =
             topic.filter(|it| validate_topic_name(it).is_ok()).ok_or_else(|| no_table(namespace, name))?;
-        if !self.node.broker.authorize_table(&self.requester, &topic, LOAD_ROUTE) {
+        if !is_allowed(&topic) {
             let user = self.requester.principal();
             return Err(Failure::new(
                 403,
                 format!("Cannot load the table: {user} needs READ on the topic '{topic}'."),
             ));
         }
-        let image = self.node.metadata.image();
-        let table = image.topic(&topic).and_then(|topic| image.table_of(topic.id));
-        table.map(|table| table.id).ok_or_else(|| no_table(namespace, name))
+        table_of(&topic).map(|id| (id, topic)).ok_or_else(|| no_table(namespace, name))
     }
 
     /// The JSON of the response, with the newest metadata file as it is stored.

@@ -29,7 +29,7 @@ use super::shared_state::{Changes, SharedState};
 use super::transport::Caller;
 use crate::config::CONSOLE_LISTENER;
 pub(super) use credentials::Credentials;
-pub(super) use events::{audit, audit_route};
+pub(super) use events::{audit, audit_reply, audit_route, audit_stream};
 pub(super) use passwords::{LoginError, Passwords, Verified};
 pub(super) use provider::{Attempt, Provider, SignOnError};
 use sessions::{AGE_MS_MAX, StoredSession, entry_name, password_user};
