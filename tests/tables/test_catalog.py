@@ -200,6 +200,24 @@ def test_denial_is_audited_and_does_not_reveal_a_table(secured: TableSite) -> No
     await_line(node, r'(?m)^(?=.*"class_uid":6003)(?=.*/iceberg/v1/)(?=.*secret\.one).*curious')
 
 
+def test_every_route_has_an_event_and_only_a_load_names_the_topic(secured: TableSite) -> None:
+    node, login = secured.node(1), new_user(secured, "analyst")
+    routes = [it.replace("/v1/{prefix}", "/v1") for it in call(node, "config", ADMIN)[1]["endpoints"]]
+    for route in routes * 2:
+        method, path = route.format(namespace="kafka", table="granted").split()
+        assert call(node, f"/iceberg{path}", login, method)[0] in (200, 204), route
+    assert call(node, "namespaces/kafka%1Fsecret/tables/one", login)[0] == 404
+    assert call(node, f"{TABLES}/granted", login, "DELETE")[0] == 405
+    await_line(node, r'(?m)^(?=.*"DELETE /iceberg/).*analyst')
+    events = [json.loads(it) for it in node.log_path.read_text().splitlines() if '"class_uid":6003' in it]
+    events = [it for it in events if it["actor"]["user"]["name"] == "analyst"]
+    load = "GET /iceberg/v1/namespaces/{namespace}/tables/{table}"
+    expected = [(it.replace(" ", " /iceberg"), 1) for it in routes] + [(load, 2), (load.replace("GET", "DELETE"), 2)]
+    assert [(it["api"]["operation"], it["status_id"]) for it in events] == expected
+    topics = [(it["api"]["operation"], it["resources"][0]) for it in events if it["resources"][0]["type"] == "topic"]
+    assert topics == [(load, {"type": "topic", "name": name}) for name in ("granted", "secret.one")]
+
+
 def test_token_works_on_every_node_until_the_password_changes(secured: TableSite) -> None:
     login = new_user(secured, "leaver")
     first, second, third = secured.cluster.nodes

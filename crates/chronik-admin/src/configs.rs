@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use chronik_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
+use chronik_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde::Serialize;
@@ -111,17 +113,22 @@ pub fn describe_configs(
     names: Option<&[&str]>,
     deadline: Deadline,
 ) -> Result<Vec<Result<Vec<Config>, String>>, AdminError> {
-    let described = fetch_configs(client, resources, names, deadline)?.into_iter().map(|result| {
-        match to_error(result.error_code) {
-            None => Ok(result.configs.into_iter().map(Config::read).collect()),
-            Some(_) => Err(reason(result.error_code, result.error_message.as_deref())),
-        }
-    });
+    let described =
+        fetch_configs(client, resources, names, deadline)?.into_iter().map(|result| {
+            match to_error(result.error_code) {
+                None => Ok(result.configs.into_iter().map(Config::read).collect()),
+                Some(_) => Err(reason(result.error_code, result.error_message.as_deref())),
+            }
+        });
     Ok(described.collect())
 }
 
 /// Returns all configs of one resource.
-pub fn configs_of(client: &Client, resource: Resource, deadline: Deadline) -> Result<Vec<Config>, AdminError> {
+pub fn configs_of(
+    client: &Client,
+    resource: Resource,
+    deadline: Deadline,
+) -> Result<Vec<Config>, AdminError> {
     let operation = format!("cannot describe the configs of {}", resource.display_name());
     let Some(result) = fetch_configs(client, &[resource], None, deadline)?.pop() else {
         return Err(AdminError::Rejected { operation, reason: "the cluster has returned none".to_owned() });

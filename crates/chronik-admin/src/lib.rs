@@ -70,7 +70,8 @@ pub use changes::{
 pub use checks::{Finding, Level, Subject, check, check_without};
 pub use clients::{ClientConnection, ClientSummary, Clients, NodeClients, clients, summarize_clients};
 pub use configs::{
-    Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, configs_of, describe_configs, review_configs,
+    Config, ConfigReview, Resource, Source, THROTTLE_RATES, alter_configs, configs_of, describe_configs,
+    review_configs,
 };
 pub use consumer::{GroupMember, Heartbeat};
 pub use counts::{Boundaries, Count, RecordCounts};

@@ -163,10 +163,12 @@ pub fn remove_node(
     let validate_only = validate_only || space_shortage.is_some();
     match (alter_configs(client, &Resource::AllNodes, &[change], validate_only, deadline), space_shortage) {
         (Ok(()), Some(shortage)) => Err(AdminError::Invalid(shortage)),
-        (Err(AdminError::Rejected { reason, .. } | AdminError::NotPermitted { reason, .. }), shortage) => Err(AdminError::Rejected {
-            operation: format!("cannot remove node {node}"),
-            reason: reason + &shortage.map(|shortage| format!("; {shortage}")).unwrap_or_default(),
-        }),
+        (Err(AdminError::Rejected { reason, .. } | AdminError::NotPermitted { reason, .. }), shortage) => {
+            Err(AdminError::Rejected {
+                operation: format!("cannot remove node {node}"),
+                reason: reason + &shortage.map(|shortage| format!("; {shortage}")).unwrap_or_default(),
+            })
+        }
         (outcome, _) => outcome,
     }
 }

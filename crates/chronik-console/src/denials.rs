@@ -21,5 +21,7 @@ pub(crate) fn denial(collector: &Arc<Collector>, page: Page, name: &str) -> Opti
     } else {
         Layout::fetch(&client, [name], deadline).err()
     };
-    error.filter(|it| matches!(it, AdminError::NotPermitted { .. })).map(|it| ConsoleResponse::failure(&it, 403))
+    error
+        .filter(|it| matches!(it, AdminError::NotPermitted { .. }))
+        .map(|it| ConsoleResponse::failure(&it, 403))
 }

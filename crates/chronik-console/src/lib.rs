@@ -233,7 +233,10 @@ impl Console {
             Route::Decoded(part) => records::download_decoded(collector, found, query, part),
             Route::Page(page) => collector.view(Interest::of(page, name)).map_err(unavailable).map(|view| {
                 let response = pages::handle(&view, page, name, query);
-                (response.status == 404).then(|| denials::denial(collector, page, name)).flatten().unwrap_or(response)
+                (response.status == 404)
+                    .then(|| denials::denial(collector, page, name))
+                    .flatten()
+                    .unwrap_or(response)
             }),
             Route::TopicConfigs => Ok(pages::configs(collector, Resource::Topic(name.to_owned()))),
             Route::NodeConfigs => match name.parse() {

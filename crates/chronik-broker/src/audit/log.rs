@@ -1,6 +1,7 @@
 //! The queue of audit events. Requests add to it without waiting for the disk (AUDIT-3), and one thread drains it.
 
 use std::collections::VecDeque;
+use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use chronik_types::{MonotonicMs, NodeId, Now};
@@ -28,6 +29,10 @@ const STOP: u32 = 4;
 #[derive(Debug)]
 pub struct AuditLog {
     node: NodeId,
+    /// The name of the node's machine.
+    pub host_name: OnceLock<String>,
+    /// A new node learns it when it joins.
+    pub cluster_id: OnceLock<String>,
     state: Mutex<State>,
     wake: SyncSender<()>,
 }
@@ -76,7 +81,16 @@ impl AuditLog {
     pub fn start(node: NodeId, now: Now) -> (Self, Receiver<()>) {
         let ((wake, woken), mut state) = (sync_channel(1), State::default());
         state.push(now, &lifecycle(START).to_string(), 1, usize::MAX);
-        (Self { node, state: Mutex::new(state), wake }, woken)
+        (
+            Self {
+                node,
+                host_name: OnceLock::new(),
+                cluster_id: OnceLock::new(),
+                state: Mutex::new(state),
+                wake,
+            },
+            woken,
+        )
     }
 
     /// Queues the pending counts of repeats, and the stop event.
@@ -107,7 +121,8 @@ impl AuditLog {
             let is_repeat = if is_access {
                 state.accesses.count(key, &[], now.monotonic.plus_ms(ACCESS_MS))
             } else {
-                !matches!(event, Event::Change { .. } | Event::Commit { .. }) && state.repeats.count_if_rendered(key)
+                !matches!(event, Event::Change { .. } | Event::Commit { .. })
+                    && state.repeats.count_if_rendered(key)
             };
             if is_repeat {
                 return;
@@ -142,10 +157,16 @@ impl AuditLog {
     /// the queue is empty. Call it at least once a second, from one thread.
     pub fn drain(&self, now: Now, write: &mut dyn FnMut(&str) -> bool) -> bool {
         let mut write = |event: &str| {
-            let metadata = json!({
+            let mut metadata = json!({
                 "version": "1.8.0", "sequence": self.counts().0 + 1, "log_provider": format!("node {}", self.node),
                 "product": product(),
             });
+            if let Some(id) = self.cluster_id.get() {
+                metadata["tenant_uid"] = id.as_str().into();
+            }
+            if let Some(name) = self.host_name.get() {
+                metadata["reporter"]["hostname"] = name.as_str().into();
+            }
             let is_written = write(&(extend(event, &format!("\"metadata\":{metadata}")) + "\n"));
             self.state.lock().written_count += u64::from(is_written);
             is_written

@@ -87,7 +87,8 @@ impl Repeats {
             return None;
         }
         let (key, period) = self.periods.remove_entry(&self.oldest_first.pop_front()?)?;
-        self.size_bytes -= ENTRY_BYTES + key.len() + text_bytes(&period.objects) + size_of_val(&period.offsets[..]);
+        self.size_bytes -=
+            ENTRY_BYTES + key.len() + text_bytes(&period.objects) + size_of_val(&period.offsets[..]);
         Some(period)
     }
 }

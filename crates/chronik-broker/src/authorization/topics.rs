@@ -44,8 +44,8 @@ impl<'a> TopicPermissions<'a> {
     ) -> Self {
         let (connection, api_key, now) = (&context.connection, context.api_key(), context.now.monotonic);
         let cluster = &access_control.cluster;
-        let is_checked =
-            !access_control.is_off() || cluster.audit.is_on() && cluster.logs_accesses_of(&connection.principal());
+        let is_checked = !access_control.is_off()
+            || cluster.audit.is_on() && cluster.logs_accesses_of(&connection.principal());
         let cached = (is_checked && connection.access.node.is_none()).then(|| {
             let acls_changed_at = cluster.metadata.image().acls_changed_at();
             let principal = connection.principal();

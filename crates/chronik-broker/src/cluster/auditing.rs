@@ -47,7 +47,8 @@ impl Cluster {
 
     /// Whether a user's reads are events. Those of a cluster without security would name no one.
     pub(crate) fn logs_accesses_of(&self, user: &Principal) -> bool {
-        self.audit.is_on() && (self.config.security.authorization != Authorization::Off || !user.is_anonymous())
+        self.audit.is_on()
+            && (self.config.security.authorization != Authorization::Off || !user.is_anonymous())
     }
 
     /// Logs a read that has succeeded, once an hour. `api` is Kafka's API, or an HTTP method and route. Each resource has its

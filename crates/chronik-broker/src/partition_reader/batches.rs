@@ -90,7 +90,8 @@ pub(crate) fn visit_region(
     region: &FileRegion,
     mut visit: impl FnMut(&BatchHeader, &[u8]) -> Option<()>,
 ) -> Option<()> {
-    let (mut reader, mut position) = (BatchReader { region, chunk: Vec::new(), chunk_position: 0 }, region.position);
+    let (mut reader, mut position) =
+        (BatchReader { region, chunk: Vec::new(), chunk_position: 0 }, region.position);
     while position < region.position + region.len_bytes {
         let (header, bytes) = reader.batch_at(position)?;
         visit(&header, bytes)?;

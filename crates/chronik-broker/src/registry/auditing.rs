@@ -25,7 +25,11 @@ const SHOWN: [&str; 12] = [
 
 impl Registry {
     /// Logs a request that has succeeded without a write.
-    pub(super) fn audit_unchanged(&self, Call { request, operation, caller, .. }: &Call, response: &Response) {
+    pub(super) fn audit_unchanged(
+        &self,
+        Call { request, operation, caller, .. }: &Call,
+        response: &Response,
+    ) {
         if 400 <= response.status || !self.cluster.audit.is_on() || operation.name() == "info" {
             return;
         }

@@ -150,7 +150,9 @@ impl Registry {
         }
         let snapshot = match self.current(call.deadline).await {
             Ok(snapshot) => snapshot,
-            Err(cause) => return self.respond_locally(call, false).await.map(unchanged).ok_or_else(|| cause.into()),
+            Err(cause) => {
+                return self.respond_locally(call, false).await.map(unchanged).ok_or_else(|| cause.into());
+            }
         };
         let obstacle = self.locate(&self.cluster.metadata.image()).write_obstacle();
         match self.execute(call, snapshot.state, obstacle.map_or(Writer::Remote, Writer::ReadOnly)).await? {

@@ -319,7 +319,11 @@ fn registry_changes_have_their_route_and_a_known_schema_is_a_read() {
     let schema = r#"{"schema":"\"int\""}"#;
     for (line, body, wanted) in [
         ("POST /subjects/s/versions", schema, Some(("POST /subjects/{subject}/versions", 1, "s"))),
-        ("POST /subjects/s/versions", schema, Some(("POST /subjects/{subject}/versions", 1, "/subjects/s/versions"))),
+        (
+            "POST /subjects/s/versions",
+            schema,
+            Some(("POST /subjects/{subject}/versions", 1, "/subjects/s/versions")),
+        ),
         ("POST /subjects/s/versions", schema, None),
         ("POST /subjects/s", schema, Some(("POST /subjects/{subject}", 1, "/subjects/s"))),
         ("PUT /config", r#"{"compatibility":"NONE"}"#, Some(("PUT /config", 1, "."))),

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use chronik_metadata::MetadataLog as _;
 use chronik_net::{Clock, Limits, blocking};
 use chronik_types::log_event::PROGRESS;
 use tokio::runtime::Runtime;
@@ -73,10 +74,12 @@ impl Setup {
     ) -> Result<(Arc<Telemetry>, Option<AuditWriter>), Box<dyn Error>> {
         let (clock, certificates) = (self.clock, ports.listeners.certificates());
         let telemetry = Telemetry::new(clock, config.network_threads());
+        let weak = Arc::downgrade(&telemetry);
+        let cluster_id = move || Some(weak.upgrade()?.node()?.metadata.image().cluster_id()?.to_owned());
         let audit = config
             .audit_log
             .as_deref()
-            .map(|path| AuditWriter::start(path, config.node_id, clock))
+            .map(|path| AuditWriter::start(path, config.node_id, clock, cluster_id))
             .transpose()?;
         if let Some(audit) = &audit {
             telemetry.set_audit_log(Arc::clone(&audit.log));

@@ -14,6 +14,7 @@ use chronik_net::Clock;
 use chronik_types::NodeId;
 
 use crate::logging::try_write_to;
+use crate::os::platform::host_name;
 
 /// The value of `audit.log` for standard output.
 const STDOUT: &str = "stdout";
@@ -23,6 +24,8 @@ const NOT_FILES: [&str; 6] = ["stderr", "off", "on", "true", "false", "none"];
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum time between syncs. With the poll interval, an event is synced within a second.
 const SYNC_GAP_MS: u64 = 750;
+/// How long after the start events wait for the id of the cluster.
+const CLUSTER_ID_WAIT_MS: u64 = 10_000;
 /// How long the exiting process waits for the output.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -36,8 +39,13 @@ pub(crate) struct AuditWriter {
 }
 
 impl AuditWriter {
-    /// Opens the output, and writes the start event.
-    pub(crate) fn start(path: &Path, node: NodeId, clock: Clock) -> Result<Self, String> {
+    /// Opens the output, and writes the start event. `cluster_id` is polled until it has a value.
+    pub(crate) fn start(
+        path: &Path,
+        node: NodeId,
+        clock: Clock,
+        cluster_id: impl Fn() -> Option<String> + Send + 'static,
+    ) -> Result<Self, String> {
         if NOT_FILES.iter().any(|word| path.as_os_str().eq_ignore_ascii_case(word)) {
             return Err(format!(
                 "audit.log (CHRONIK_AUDIT_LOG) is '{}', and should be a file's path or {STDOUT}; to disable the audit \
@@ -54,10 +62,13 @@ impl AuditWriter {
             )
         })?;
         let ((log, woken), (running, ended)) = (AuditLog::start(node, clock.now()), channel());
+        if let Some(name) = host_name() {
+            log.host_name.get_or_init(|| name);
+        }
         let writer = Self { log: Arc::new(log), clock, is_stopping: Arc::default(), ended };
         let (log, is_stopping) = (Arc::clone(&writer.log), Arc::clone(&writer.is_stopping));
         let spawned = std::thread::Builder::new().name("audit".to_owned()).spawn(move || {
-            output.run(&log, clock, &woken, &is_stopping);
+            output.run(&log, clock, &woken, &is_stopping, &cluster_id);
             drop(running);
         });
         spawned.map(|_| writer).map_err(|error| format!("cannot start the audit log's thread: {error}"))
@@ -88,13 +99,29 @@ struct Output {
 }
 
 impl Output {
-    fn run(&mut self, log: &AuditLog, clock: Clock, woken: &Receiver<()>, is_stopping: &AtomicBool) {
+    fn run(
+        &mut self,
+        log: &AuditLog,
+        clock: Clock,
+        woken: &Receiver<()>,
+        is_stopping: &AtomicBool,
+        cluster_id: &dyn Fn() -> Option<String>,
+    ) {
+        let started_at = clock.monotonic();
         let (warnings, mut synced_at) = (RecentLines::default(), clock.monotonic());
         loop {
             let (is_last, now) = (is_stopping.load(Ordering::Acquire), clock.now());
             if !self.is_at_path() {
                 self.sync(log);
                 self.error = self.open().err().or(self.error.take());
+            }
+            if log.cluster_id.get().is_none() {
+                if let Some(id) = cluster_id() {
+                    log.cluster_id.get_or_init(|| id);
+                } else if !is_last && now.monotonic.since_ms(started_at) < CLUSTER_ID_WAIT_MS {
+                    woken.recv_timeout(POLL_INTERVAL).unwrap_or(());
+                    continue;
+                }
             }
             let is_empty = log.drain(now, &mut |line| self.append(line));
             if is_last && is_empty || SYNC_GAP_MS <= now.monotonic.since_ms(synced_at) {
@@ -193,7 +220,7 @@ mod tests {
     use super::*;
 
     fn start(path: &Path) -> AuditWriter {
-        AuditWriter::start(path, NodeId(1), Clock::start()).unwrap()
+        AuditWriter::start(path, NodeId(1), Clock::start(), || Some(String::new())).unwrap()
     }
 
     fn fail_login(writer: &AuditWriter, user: &str) {
@@ -261,8 +288,11 @@ mod tests {
     #[test]
     fn missing_directory_fails_the_start() {
         let directory = tempfile::tempdir().unwrap();
-        let error =
-            AuditWriter::start(&directory.path().join("a/b"), NodeId(1), Clock::start()).err().unwrap();
+        let error = AuditWriter::start(&directory.path().join("a/b"), NodeId(1), Clock::start(), || {
+            Some(String::new())
+        })
+        .err()
+        .unwrap();
         assert!(error.contains("a/b: No such file") && error.contains("audit.log"), "{error}");
     }
 
@@ -273,7 +303,10 @@ mod tests {
             ["stdout", "STDOUT", "-", "/dev/stdout"].into_iter().all(is_stdout) && !is_stdout("./stdout")
         );
         for word in ["stderr", "OFF", "on", "True", "false", "none"] {
-            let error = AuditWriter::start(Path::new(word), NodeId(1), Clock::start()).err().unwrap();
+            let error =
+                AuditWriter::start(Path::new(word), NodeId(1), Clock::start(), || Some(String::new()))
+                    .err()
+                    .unwrap();
             assert!(error.contains("leave it unset") && !Path::new(word).exists(), "{error}");
         }
     }

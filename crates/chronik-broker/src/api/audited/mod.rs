@@ -75,7 +75,13 @@ pub(super) fn begin_step<M: Message + 'static>(
     request: &M,
 ) -> Option<OnResponse> {
     let audited = AUDITED.iter().find(|it| it.key == M::API_KEY).filter(|_| broker.cluster.audit.is_on())?;
-    Some(OnResponse::attached(hook(broker, requester.clone(), audited.activity, None, (audited.begin)(request)?)))
+    Some(OnResponse::attached(hook(
+        broker,
+        requester.clone(),
+        audited.activity,
+        None,
+        (audited.begin)(request)?,
+    )))
 }
 
 /// Audits an `InitProducerId`. It has an event only if the returned cell gets the producer id of an ongoing transaction.
@@ -100,11 +106,18 @@ pub(super) fn begin_abort(
             changes.add("transactional_id", &id, Some(error.code()), data);
         }
     });
-    context.audit = Some(OnResponse::attached(hook(broker, context.requester(), Activity::Update, None, describe)));
+    context.audit =
+        Some(OnResponse::attached(hook(broker, context.requester(), Activity::Update, None, describe)));
     Some(ongoing)
 }
 
-fn hook(broker: &Broker, requester: Requester, activity: Activity, consumer_port: Option<u16>, describe: Describe) -> ResponseHook {
+fn hook(
+    broker: &Broker,
+    requester: Requester,
+    activity: Activity,
+    consumer_port: Option<u16>,
+    describe: Describe,
+) -> ResponseHook {
     let api = requester.api_key.name();
     let (cluster, image) = (Arc::downgrade(&broker.cluster), broker.cluster.metadata.image());
     Box::new(move |response| {

@@ -20,7 +20,8 @@ use chronik_protocol::fetch::TOPIC_ID_VERSION;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
 use chronik_replication::INELIGIBLE_EPOCH;
 use chronik_types::{
-    BrokerEpoch, COUNTING_RACK, ErrorCode, LogIndex, MonotonicMs, NodeId, OUTLINE_RACK, Offset, PartitionIndex, TopicId,
+    BrokerEpoch, COUNTING_RACK, ErrorCode, LogIndex, MonotonicMs, NodeId, OUTLINE_RACK, Offset,
+    PartitionIndex, TopicId,
 };
 
 use crate::api::audited::is_between_nodes;

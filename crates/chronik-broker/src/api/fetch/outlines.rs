@@ -27,9 +27,8 @@ pub(super) fn replace_batches(response: &mut FetchResponse<RecordData>) {
             Some(())
         };
         let is_intact = std::mem::take(&mut partition.records).iter().all(|data| match data {
-            RecordData::Memory(bytes) => {
-                BatchIter::new(bytes).all(|batch| batch.ok().and_then(|it| add(&it.header, it.bytes)).is_some())
-            }
+            RecordData::Memory(bytes) => BatchIter::new(bytes)
+                .all(|batch| batch.ok().and_then(|it| add(&it.header, it.bytes)).is_some()),
             RecordData::File(region) => visit_region(region, &mut add).is_some(),
         });
         left_bytes = left_bytes.saturating_sub(outlines.len());
@@ -74,7 +73,9 @@ mod tests {
         for offsets in [&[0, 1, 2][..], &[0, 2]] {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             for offset in offsets {
-                builder.append_at(Offset(*offset), TimestampMs(1), Some(b"secret"), Some(b"secret"), &[]).unwrap();
+                builder
+                    .append_at(Offset(*offset), TimestampMs(1), Some(b"secret"), Some(b"secret"), &[])
+                    .unwrap();
             }
             let batch = builder.finish().unwrap();
             let header = BatchHeader::parse(&batch).unwrap();

@@ -159,7 +159,8 @@ impl Catalog {
             ));
         }
         let unknown = "The catalog has no such route. Its URI ends with /iceberg, and /iceberg/v1/config lists its routes.";
-        let (response, loaded) = self.read(&tables, request, route.ok_or_else(|| Failure::new(404, unknown))?).await?;
+        let (response, loaded) =
+            self.read(&tables, request, route.ok_or_else(|| Failure::new(404, unknown))?).await?;
         // Clients spell a table's path in several ways.
         let resource = loaded.as_deref().map_or(("path", raw_path), |topic| ("topic", topic));
         cluster.report_read(actor, &api, &[resource]);
@@ -188,7 +189,12 @@ impl Catalog {
     }
 
     /// Returns the response, and the topic whose table it has.
-    async fn read(&self, tables: &Tables<'_>, request: &Parts, route: Route<'_>) -> Result<(Response, Option<String>), Failure> {
+    async fn read(
+        &self,
+        tables: &Tables<'_>,
+        request: &Parts,
+        route: Route<'_>,
+    ) -> Result<(Response, Option<String>), Failure> {
         let query: Parameters<'_> =
             form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes()).collect();
         let is_head = request.method == Method::HEAD;

@@ -68,10 +68,8 @@ impl Tables<'_> {
         let topic = match namespace.split_once(SEPARATOR) {
             // Clients split `kafka.a.b` at every dot. Java also tries this path for a metadata table, such as
             // `kafka.a.snapshots`, and continues only after a 404. So a denial is logged only if the table exists.
-            Some((NAMESPACE, levels)) => {
-                Some(format!("{levels}.{name}").replace(SEPARATOR, "."))
-                    .filter(|it| self.is_readable(it) || table_of(it).is_some() && is_allowed(it))
-            }
+            Some((NAMESPACE, levels)) => Some(format!("{levels}.{name}").replace(SEPARATOR, "."))
+                .filter(|it| self.is_readable(it) || table_of(it).is_some() && is_allowed(it)),
             _ => (namespace == NAMESPACE).then(|| name.to_owned()),
         };
         let topic =

@@ -65,9 +65,10 @@ fn report(site: &Site, request: &Parts, caller: Caller, path: &str, reply: &Cons
     let is_change = matches!(effect, Effect::WriteRecords | Effect::Change);
     // If the console acts as the user, the broker's event of a read or change already names the user and the object.
     let acts_as_user = session.is_some() && site.transports.console_keys.is_some();
-    let object = found.as_ref().and_then(RouteMatch::object).filter(|_| {
-        effect != Effect::Describe && (!acts_as_user || is_change && reply.status != 200)
-    });
+    let object = found
+        .as_ref()
+        .and_then(RouteMatch::object)
+        .filter(|_| effect != Effect::Describe && (!acts_as_user || is_change && reply.status != 200));
     if is_change || matches!(reply.status, 401 | 403 | 405) {
         let object = object.filter(|_| reply.written.is_empty());
         let named = [("path", path)].into_iter().chain(object).map(|(kind, name)| (kind, name, Value::Null));
