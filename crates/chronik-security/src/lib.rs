@@ -35,7 +35,7 @@ pub use groups::Groups;
 pub use initial_user::InitialUser;
 pub use jaas::{JaasEntry, JaasError, JaasFile};
 pub use mechanism::{Mechanism, UnknownMechanism};
-pub use principal::Principal;
+pub use principal::{Account, Principal};
 pub use quota::{QuotaEntity, QuotaName};
 pub use quota_meter::{BURST_MS, CONNECTION_RATE, QuotaKind, QuotaMeter, matching_entities};
 pub use sasl::{AuthenticationFailure, PlainLogin};

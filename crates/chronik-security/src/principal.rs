@@ -1,6 +1,8 @@
 //! The authenticated identity of a client.
 
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use crate::Groups;
@@ -22,6 +24,44 @@ pub struct Principal {
     name: Arc<str>,
     is_built_in: bool,
     groups: Groups,
+    account: Uncompared,
+}
+
+/// The identity provider's account behind a user name. Unlike the name, it never changes or passes to another person.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Account {
+    /// The token's `iss`.
+    pub issuer: Option<String>,
+    /// The token's `sub`.
+    pub subject: String,
+}
+
+/// An account that is no part of its principal's comparison, because ACLs and quotas apply to the name.
+#[derive(Clone, Debug, Default)]
+struct Uncompared(Option<Arc<Account>>);
+
+impl PartialEq for Uncompared {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Uncompared {}
+
+impl PartialOrd for Uncompared {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Uncompared {
+    fn cmp(&self, _: &Self) -> Ordering {
+        Ordering::Equal
+    }
+}
+
+impl Hash for Uncompared {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 impl Principal {
@@ -32,7 +72,13 @@ impl Principal {
 
     /// Creates a `User` principal.
     pub fn user(name: impl Into<Arc<str>>) -> Self {
-        Self { kind: Self::USER.into(), name: name.into(), is_built_in: false, groups: Groups::default() }
+        Self {
+            kind: Self::USER.into(),
+            name: name.into(),
+            is_built_in: false,
+            groups: Groups::default(),
+            account: Uncompared::default(),
+        }
     }
 
     /// The built-in administrator: a client that has authenticated with the node's admin password.
@@ -60,6 +106,17 @@ impl Principal {
     /// The groups of the user's session.
     pub fn groups(&self) -> &Groups {
         &self.groups
+    }
+
+    /// This user as the holder of an identity provider's account.
+    #[must_use]
+    pub fn with_account(self, account: Option<Account>) -> Self {
+        Self { account: Uncompared(account.map(Arc::new)), ..self }
+    }
+
+    /// The account, if the user has presented a token with a subject. [`Self::encode`] omits it.
+    pub fn account(&self) -> Option<&Account> {
+        self.account.0.as_deref()
     }
 
     /// Encodes a user and the groups for another node, as in `Member:5:alice8:payments`. Each name has its length, and
@@ -115,7 +172,7 @@ impl Principal {
         if kind.is_empty() || name.is_empty() {
             return None;
         }
-        Some(Self { kind: kind.into(), name: name.into(), is_built_in: false, groups: Groups::default() })
+        Some(Self { kind: kind.into(), ..Self::user(name) })
     }
 
     /// The principal type, such as `User`.
