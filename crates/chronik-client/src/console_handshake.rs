@@ -27,9 +27,14 @@ impl Visitor {
     /// Encodes the user identification with its length prefix. Returns `None` if the name is too long.
     pub(crate) fn encode(&self) -> Option<Vec<u8>> {
         // Release 4 reads only the short form. The users that it cannot express exist only after finalization.
-        let short = Some(self.principal.to_string())
-            .filter(|it| Principal::decode(it).as_ref() == Some(&self.principal));
-        let text = format!("{TAG}{} {}", self.address, short.unwrap_or_else(|| self.principal.encode()));
+        let short = Some(self.principal.to_string()).filter(|it| {
+            self.principal.account().is_none() && Principal::decode(it).as_ref() == Some(&self.principal)
+        });
+        let text = format!(
+            "{TAG}{} {}",
+            self.address,
+            short.unwrap_or_else(|| self.principal.encode_with_account())
+        );
         Some([&u16::try_from(text.len()).ok()?.to_be_bytes(), text.as_bytes()].concat())
     }
 

@@ -12,6 +12,10 @@ const ANONYMOUS: &str = "ANONYMOUS";
 const BUILT_IN: &str = "BuiltIn";
 /// The start of the encoding of any other user.
 const MEMBER: &str = "Member:";
+/// Precedes the length of a part of an account.
+const ACCOUNT_MARK: char = '+';
+/// Begins its text. Release 5 reads such a part as a group, which no ACL then names.
+const ACCOUNT_PREFIX: char = '\0';
 
 /// A principal type and name, as in `User:alice`, and the groups of the user's session. Comparison is case-sensitive and
 /// covers all three, so that nothing that is cached for a principal survives a change of its groups.
@@ -129,7 +133,15 @@ impl Principal {
         names.fold(MEMBER.to_owned(), |text, name| text + &name.len().to_string() + ":" + name)
     }
 
-    /// Reverses [`Self::encode`]. It also reads the `User:alice` of release 4; see [`Self::vouched_by_node`].
+    /// Like [`Self::encode`], followed by the account's subject and issuer, for the audit log of the other node.
+    pub fn encode_with_account(&self) -> String {
+        let parts = self.account().into_iter().flat_map(|it| std::iter::once(&it.subject).chain(&it.issuer));
+        parts.fold(self.encode(), |text, part| {
+            format!("{text}{ACCOUNT_MARK}{}:{ACCOUNT_PREFIX}{part}", ACCOUNT_PREFIX.len_utf8() + part.len())
+        })
+    }
+
+    /// Reverses both encodings. It also reads the `User:alice` of release 4; see [`Self::vouched_by_node`].
     pub fn decode(text: &str) -> Option<Self> {
         if text == BUILT_IN {
             return Some(Self::built_in_admin());
@@ -138,15 +150,20 @@ impl Principal {
         if let Some(name) = text.strip_prefix("User:") {
             return Some(Self::user(name).vouched_by_node());
         }
-        let (mut rest, mut names) = (text.strip_prefix(MEMBER)?, Vec::new());
+        let (mut rest, mut names, mut parts) = (text.strip_prefix(MEMBER)?, Vec::new(), Vec::new());
         while !rest.is_empty() {
             let (length, after) = rest.split_once(':')?;
             let (name, after) = after.split_at_checked(length.parse().ok()?)?;
-            names.push(name);
+            if length.starts_with(ACCOUNT_MARK) {
+                parts.push(name.strip_prefix(ACCOUNT_PREFIX)?.to_owned());
+            } else {
+                names.push(name);
+            }
             rest = after;
         }
-        let mut names = names.into_iter();
-        Some(Self::user(names.next()?).with_groups(Groups::new(names)))
+        let (mut names, mut parts) = (names.into_iter(), parts.into_iter());
+        let account = parts.next().map(|subject| Account { subject, issuer: parts.next() });
+        Some(Self::user(names.next()?).with_groups(Groups::new(names)).with_account(account))
     }
 
     /// Interprets a principal that a cluster node or its console has sent as text, in which `User:admin` stands for
@@ -209,11 +226,17 @@ mod tests {
 
     #[test]
     fn no_name_forges_a_group_or_the_administrator_in_the_encoding() {
-        let names = ["admin", "User:admin", BUILT_IN, "a3:ops", "Group:ops", "a,b c\n", "ü", ""];
+        let names = ["admin", "User:admin", BUILT_IN, "a3:ops", "Group:ops", "a,b c\n", "ü", "", "\0a"];
         for name in names {
             for groups in [Groups::default(), Groups::new(names)] {
                 let principal = Principal::user(name).with_groups(groups);
-                assert_eq!(Principal::decode(&principal.encode()), Some(principal));
+                for account in
+                    [None, Some(Account { subject: name.to_owned(), issuer: Some("+1:\0".to_owned()) })]
+                {
+                    let text = principal.clone().with_account(account.clone()).encode_with_account();
+                    let decoded = Principal::decode(&text).unwrap();
+                    assert_eq!((&decoded, decoded.account()), (&principal, account.as_ref()));
+                }
             }
         }
         let admin = Principal::built_in_admin();

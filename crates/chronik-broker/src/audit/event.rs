@@ -16,6 +16,8 @@ const CLAIMED_CHARS_MAX: usize = 64;
 
 const AUTHENTICATION: u32 = 3002;
 const API_ACTIVITY: u32 = 6003;
+/// The `type_id` of an administrator.
+const ADMIN_USER: u32 = 2;
 /// The id of a value that OCSF does not list.
 pub(super) const OTHER: u32 = 99;
 
@@ -250,7 +252,7 @@ impl Event<'_> {
     /// The text that an event shares with its repeats; `None` if each one is written.
     pub(super) fn repeat_key(&self) -> Option<String> {
         let who = |(principal, address): Actor<'_>| {
-            format!("{:?} {} {address}", principal.name(), principal.is_built_in())
+            format!("{:?} {} {:?} {address}", principal.name(), principal.is_built_in(), principal.account())
         };
         Some(match *self {
             Self::Login(Login { service, protocol, peer, outcome }) => {
@@ -329,6 +331,16 @@ pub(super) fn header(class: u32, activity: u32) -> Value {
 
 fn user(principal: &Principal, groups: NamedGroups<'_>) -> Value {
     let (mut user, groups) = (json!({ "name": principal.name() }), groups(principal));
+    if principal.is_built_in() {
+        (user["type_id"], user["type"]) = (ADMIN_USER.into(), "Admin".into());
+    }
+    if let Some(account) = principal.account() {
+        user["uid"] = account.subject.as_str().into();
+        if let Some(issuer) = &account.issuer {
+            // The console knows its issuer only without a final slash.
+            user["domain"] = issuer.trim_end_matches('/').into();
+        }
+    }
     if !groups.is_empty() {
         user["groups"] = groups.iter().map(|name| json!({ "name": name })).collect();
     }

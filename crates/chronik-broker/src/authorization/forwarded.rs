@@ -24,7 +24,7 @@ impl AccessControl {
     /// Describes a client for another node.
     pub(crate) fn encode_caller(&self, principal: &Principal, host: IpAddr) -> String {
         if ACCESS_FORMAT <= self.cluster.metadata.image().format_version() {
-            return format!("{} {}", host.to_canonical(), principal.encode());
+            return format!("{} {}", host.to_canonical(), principal.encode_with_account());
         }
         let user = principal.without_groups();
         encode_for_release_4(&user, host, self.cluster.authorizer.is_super_user(&user))

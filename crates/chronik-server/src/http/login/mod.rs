@@ -8,6 +8,7 @@ mod provider;
 pub(super) mod sasl;
 mod sessions;
 mod source;
+mod subject;
 mod views;
 
 use std::net::IpAddr;
@@ -19,7 +20,7 @@ use chronik_console::{Console, ConsoleResponse};
 use chronik_metadata::{ACCESS_FORMAT, FINALIZE_ADVICE, MetadataImage};
 use chronik_net::Clock;
 use chronik_net::tls::NodeKeys;
-use chronik_security::{Acl, PlainLogin, Principal, acl_host_matches};
+use chronik_security::{Account, Acl, PlainLogin, Principal, acl_host_matches};
 use chronik_types::MonotonicMs;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -182,7 +183,8 @@ impl Logins {
         provider: &Provider,
         principal: Principal,
     ) -> Result<Key, LoginError> {
-        let key = Key::generate().ok_or(LoginError::Failed)?;
+        let subject = principal.account().map(|account| account.subject.as_str());
+        let key = subject::append(Key::generate().ok_or(LoginError::Failed)?, subject);
         self.report(caller, Method::SingleSignOn, LoginOutcome::LoggedIn(&principal));
         self.store(&key, caller, Method::SingleSignOn, principal, provider.prove(&key)).await;
         Ok(key)
@@ -222,9 +224,15 @@ impl Logins {
         Ok(valid.max_by_key(|(_, stored)| stored.began_at).map(|(key, stored)| Session {
             key: key.clone(),
             remaining_ms: self.remaining_ms(&stored),
-            visitor: Visitor { principal: stored.principal, address: caller.address },
+            visitor: Visitor { principal: self.with_account(stored.principal, key), address: caller.address },
             request_proof: None,
         }))
+    }
+
+    /// Adds the account that the key of a stored session names.
+    fn with_account(&self, principal: Principal, key: &Key) -> Principal {
+        let issuer = self.provider.as_ref().map(|provider| provider.settings.issuer.clone());
+        principal.with_account(subject::of(key).map(|subject| Account { issuer, subject }))
     }
 
     /// The console of a session's user.
@@ -247,10 +255,11 @@ impl Logins {
     pub(super) async fn log_out(&self, keys: &[Key], caller: Caller) -> Result<(), ConsoleResponse> {
         let now = self.clock.now().wall.get();
         let mut changes = Changes::new();
-        for name in keys.iter().map(entry_name) {
+        for (key, name) in keys.iter().map(|key| (key, entry_name(key))) {
             let Some(text) = self.state.get(&name) else { continue };
             if let Some(StoredSession { principal, address, method, .. }) = StoredSession::decode(&text, now)
             {
+                let principal = self.with_account(principal, key);
                 self.report(caller, method, LoginOutcome::LoggedOut(&principal));
                 self.views.lock().remove(&Visitor { principal, address });
             }

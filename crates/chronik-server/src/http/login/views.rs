@@ -32,7 +32,9 @@ impl Views {
     }
 
     pub(super) fn remove(&mut self, visitor: &Visitor) -> Option<Arc<Console>> {
-        let index = self.0.iter().position(|(other, ..)| other == visitor)?;
+        let index = self.0.iter().position(|(other, ..)| {
+            other == visitor && other.principal.account() == visitor.principal.account()
+        })?;
         Some(self.0.remove(index).1)
     }
 }
