@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::text_file;
 
 /// The prefixes of all properties that can have an effect.
-const USED_PREFIXES: [&str; 15] = [
+const USED_PREFIXES: [&str; 16] = [
     "auto.offset.reset",
     "basic.auth.",
     "bearer.auth.",
@@ -21,6 +21,7 @@ const USED_PREFIXES: [&str; 15] = [
     "group.id",
     "isolation.level",
     "metadata.broker.list",
+    "partitioner",
     "sasl.",
     "schema.registry.",
     "security.",
@@ -48,6 +49,8 @@ pub(crate) struct ClientConfig {
 pub(crate) struct RecordDefaults {
     /// `compression.type`.
     pub(crate) compression: Option<String>,
+    /// `partitioner.class`, or librdkafka's `partitioner`.
+    pub(crate) partitioner: Option<String>,
     /// `group.id`.
     pub(crate) group: Option<String>,
     /// `auto.offset.reset`, in lower case.
@@ -98,6 +101,7 @@ impl ClientConfig {
             has_controllers: get("bootstrap.controllers").is_some(),
             defaults: RecordDefaults {
                 compression: get("compression.type").or_else(|| get("compression.codec")),
+                partitioner: get("partitioner.class").or_else(|| get("partitioner")),
                 group: get("group.id"),
                 isolation: get("isolation.level"),
                 offset_reset: get("auto.offset.reset").map(|value| value.to_ascii_lowercase()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::schemas::Decoder;
-use chronik_admin::{AdminError, Filter, OffsetRanges, Position, Replay, ReplayOptions, counted};
+use chronik_admin::{AdminError, Filter, OffsetRanges, Position, Replay, ReplayOptions, WriteTool, counted};
 use chronik_client::{Client, Deadline};
 use chronik_types::TimestampMs;
 use serde::Deserialize;
@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::changes::parse_body;
 use crate::collector::Collector;
 use crate::response::ConsoleResponse;
+use crate::write::parse_partitioner;
 
 /// The timeout for one request to the cluster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,6 +32,9 @@ struct Wanted {
     offsets: Option<String>,
     #[serde(default)]
     keep_error_headers: bool,
+    #[serde(default)]
+    by_key: bool,
+    partitioner: Option<String>,
 }
 
 impl Wanted {
@@ -54,6 +58,9 @@ impl Wanted {
             filter: filter.map_err(|sentence| sentence.trim_end_matches('.').to_owned())?,
             target: given(self.to.as_deref()).map(ToOwned::to_owned),
             keeps_error_headers: self.keep_error_headers,
+            by_key: self.by_key,
+            partitioner: parse_partitioner(self.partitioner.as_deref())?,
+            tool: WriteTool::Console,
         })
     }
 }
@@ -85,7 +92,7 @@ pub(crate) fn handle(
         return Err(AdminError::Invalid(format!("nothing to replay: 0 of {scanned} in {queue} match{hint}")));
     }
     if is_dry_run {
-        return Ok(ConsoleResponse::json(&json!({ "plan": plan })));
+        return Ok(ConsoleResponse::json(&json!({ "plan": plan, "warnings": plan.warnings })));
     }
     if let Err(incomplete) =
         replay.run(&plan, &now, &mut within(RUN_TIME_MAX, "the console's time limit has passed"))
@@ -95,7 +102,10 @@ pub(crate) fn handle(
         if progress.written_count + progress.repeat_count == 0 {
             return Err(error);
         }
-        let body = json!({ "error": format!("{error}."), "written_count": progress.written_count, "rest": progress.rest });
+        let body = json!({
+            "error": format!("{error}."), "written_count": progress.written_count, "rest": progress.rest,
+            "warnings": plan.warnings
+        });
         return Ok(ConsoleResponse::of(
             ConsoleResponse::PARTLY_APPLIED,
             "application/json",
@@ -104,7 +114,7 @@ pub(crate) fn handle(
     }
     let topics: Vec<&str> = plan.targets.iter().map(|target| target.topic.as_str()).collect();
     let done = format!("Replayed {} to {}.", counted(plan.record_count(), "dead letter"), topics.join(", "));
-    Ok(ConsoleResponse::json(&json!({ "done": done, "plan": plan })))
+    Ok(ConsoleResponse::json(&json!({ "done": done, "plan": plan, "warnings": plan.warnings })))
 }
 
 /// Returns a function that fails with `reason` once the time has passed.

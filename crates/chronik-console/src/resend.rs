@@ -13,7 +13,7 @@ const ID_BYTES: usize = 5;
 const GUID_BYTES: usize = 17;
 
 /// A part of a record that is copied from the original.
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kept {
     Key,

@@ -1,13 +1,15 @@
 //! Writes records, for users who have the console key or have logged in.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::schemas::Part;
-use chronik_admin::{AdminError, Isolation, NewRecord, Producer, TimestampCheck};
+use chronik_admin::{AdminError, Isolation, NewRecord, PartitionSource, Partitioner, Producer, TimestampCheck, WriteCheck, WriteTool, dead_letter_partition};
 use chronik_client::{Client, Deadline};
 use serde::Deserialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use crate::changes::parse_body;
 use crate::collector::Collector;
@@ -32,6 +34,25 @@ struct Draft {
     #[serde(default)]
     encode_value: bool,
     original: Option<Original>,
+    partitioner: Option<String>,
+}
+
+impl Draft {
+    /// Parses a record that has the member `partitioner` among its own.
+    fn of_record(body: &[u8]) -> Result<Self, AdminError> {
+        let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(body).unwrap_or_default();
+        let Some(partitioner) = members.remove("partitioner") else {
+            return Ok(Self { record: parse_body(body)?, ..Self::default() });
+        };
+        let record = parse_body(&serde_json::to_vec(&members).unwrap_or_default())?;
+        Ok(Self { record, partitioner: parse_body(partitioner.get().as_bytes())?, ..Self::default() })
+    }
+}
+
+/// Parses the member `partitioner` of a request. A form sends an empty field as empty text.
+pub(crate) fn parse_partitioner(name: Option<&str>) -> Result<Option<Partitioner>, String> {
+    let parse = |name: &str| name.parse().map_err(|expected| format!("invalid partitioner '{name}'; {expected}"));
+    name.filter(|name| !name.is_empty()).map(parse).transpose()
 }
 
 /// The stored record that a draft is an edited copy of.
@@ -53,9 +74,7 @@ pub(crate) fn handle(collector: &Arc<Collector>, route: Write, topic: &str, body
     };
     let write_draft = |draft| write(collector, &client, topic, draft);
     let result = match route {
-        Write::Record => {
-            parse_body(body).and_then(|record| write_draft(Draft { record, ..Draft::default() }))
-        }
+        Write::Record => Draft::of_record(body).and_then(write_draft),
         Write::Encoded => parse_body(body).and_then(write_draft),
         Write::Replay => replay::handle(collector, &client, topic, body, false),
         Write::ReplayPlan => replay::handle(collector, &client, topic, body, true),
@@ -69,9 +88,13 @@ fn write(
     topic: &str,
     draft: Draft,
 ) -> Result<ConsoleResponse, AdminError> {
-    let Draft { mut record, encode_key, encode_value, original } = draft;
+    let Draft { mut record, encode_key, encode_value, original, partitioner } = draft;
+    let partitioner = parse_partitioner(partitioner.as_deref()).map_err(AdminError::Invalid)?;
     let (now, deadline) = (collector.host().now(), Deadline::after(WRITE_TIMEOUT));
-    let mut producer = Producer::new(client.clone(), topic, now.get().unsigned_abs(), deadline)?;
+    let mut producer = Producer::new(client.clone(), topic, now.get().unsigned_abs(), deadline)?.with_partitioner(partitioner.unwrap_or_default());
+    let registry = Some(collector.registry(client));
+    let mut check = WriteCheck::new(client.clone(), registry, topic, WriteTool::Console, partitioner, deadline)?;
+    let target = topic;
     let encoded = encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value));
     let destination = original.as_ref().map(|_| format!(" in {topic}")).unwrap_or_default();
     // The user has described the topic or read the original, and so may see its subjects, also in an external registry.
@@ -82,6 +105,9 @@ fn write(
                     "nothing was written: {topic}-{partition}:{offset} no longer exists"
                 ))
             })?;
+        if record.partition.is_none() && partitioner.is_none() && keep.contains(&Kept::Key) {
+            record.partition = dead_letter_partition(&stored, target);
+        }
         resend::keep(&mut record, &stored, &keep);
         for part in encoded {
             let subject = TopicDecoder::with(collector, client, &topic, |decoder| decoder.subject(part));
@@ -96,13 +122,15 @@ fn write(
     }
     let remedy = "to use the current time, omit the record's time";
     let warning = TimestampCheck::new(client.clone(), topic).warning(record.timestamp, now, remedy, deadline);
+    let mut warnings = check.warnings(&record, PartitionSource::User);
+    warnings.extend(warning.clone());
     producer.add(record)?;
-    producer.send(now, deadline)?;
+    producer.send(now, Deadline::after(WRITE_TIMEOUT))?;
     let position = producer
         .sent()
         .first()
         .map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
     let warning = warning.map(|warning| format!(" Warning: {warning}.")).unwrap_or_default();
     let done = format!("Wrote the record to {}{destination}.{warning}", position.unwrap_or_default());
-    Ok(ConsoleResponse::json(&json!({ "done": done })))
+    Ok(ConsoleResponse::json(&json!({ "done": done, "warnings": warnings })))
 }

@@ -45,6 +45,17 @@ fn origin_header(letter: &Record) -> Option<&RecordHeader> {
     letter.headers.iter().rfind(|(name, _)| ORIGIN_HEADERS.iter().any(|known| **name == *known.as_bytes()))
 }
 
+/// Returns the partition that a dead letter's record came from, if it came from `topic`.
+pub fn dead_letter_partition(letter: &Record, topic: &str) -> Option<i32> {
+    dead_letter_origin(letter).filter(|origin| *origin == topic)?;
+    let prefix = origin_header(letter)?.0.strip_suffix(b"topic")?;
+    let is_partition = |name: &[u8]| name.strip_prefix(prefix).is_some_and(|rest| rest == b"partition");
+    let value = letter.headers.iter().rfind(|(name, _)| is_partition(name))?.1.as_deref()?;
+    let decimal = str::from_utf8(value).ok().and_then(|text| text.parse::<i32>().ok());
+    // Spring writes four big-endian bytes.
+    decimal.or_else(|| value.try_into().ok().map(i32::from_be_bytes)).filter(|partition| *partition >= 0)
+}
+
 pub(super) fn is_error_header((name, _): &RecordHeader) -> bool {
     ERROR_PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
 }

@@ -7,23 +7,27 @@ mod display;
 mod filter;
 mod isolation;
 mod json;
+mod partitioner;
 mod producer;
 mod reader;
 mod replay;
 mod retention;
+mod sample;
 mod tail;
 mod topic_rules;
+mod write_check;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_types::TimestampMs;
 
-pub use dead_letter::dead_letter_origin;
+pub use dead_letter::{dead_letter_origin, dead_letter_partition};
 pub(crate) use decode::{Aborted, copy as copy_record};
 pub use display::{hex, is_binary, schema_id};
 pub use filter::Filter;
 pub use isolation::{HeldBack, Isolation};
+pub use partitioner::Partitioner;
 pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};
 pub use reader::{Range, Reader};
 pub use replay::{
@@ -31,6 +35,7 @@ pub use replay::{
 };
 pub use retention::TimestampCheck;
 pub use tail::last_records;
+pub use write_check::{PartitionSource, WriteCheck, WriteTool};
 
 /// A record header. Names may repeat.
 pub type RecordHeader = (Bytes, Option<Bytes>);

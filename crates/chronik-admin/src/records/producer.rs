@@ -1,18 +1,18 @@
-//! An idempotent, batching producer that partitions keys as the Java producer does.
+//! An idempotent, batching producer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_client::{Client, Deadline, partition_of_key};
+use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use chronik_protocol::messages::produce_response::PartitionProduceResponse;
 use chronik_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use chronik_protocol::records::{BatchBuilder, BatchOptions, BuildError, Compression, Header};
 use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 
-use super::RecordHeader;
+use super::{Partitioner, RecordHeader};
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
 use crate::text::counted;
@@ -79,6 +79,7 @@ pub struct Producer {
     /// Selects the partition for records without a key. It advances with each send.
     round_robin: usize,
     compression: Compression,
+    partitioner: Partitioner,
 }
 
 impl Producer {
@@ -117,6 +118,7 @@ impl Producer {
             sent: Vec::new(),
             round_robin: usize::try_from(seed % 65_536).unwrap_or(0),
             compression: Compression::None,
+            partitioner: Partitioner::default(),
         })
     }
 
@@ -124,6 +126,12 @@ impl Producer {
     #[must_use]
     pub fn with_compression(self, compression: Compression) -> Self {
         Self { compression, ..self }
+    }
+
+    /// Sets the partitioner for the records that have a key and no partition.
+    #[must_use]
+    pub fn with_partitioner(self, partitioner: Partitioner) -> Self {
+        Self { partitioner, ..self }
     }
 
     /// Buffers a record. Returns true if the buffer is full and the caller should [send](Self::send).
@@ -137,20 +145,17 @@ impl Producer {
     /// Returns the partition that a record gets if it is added now.
     pub(super) fn partition_of(&self, record: &NewRecord) -> Result<i32, AdminError> {
         let count = self.layout.topics.get(&self.topic).map_or(0, |topic| topic.partitions.len());
-        match (record.partition, &record.key) {
-            (Some(partition), _) if usize::try_from(partition).is_ok_and(|partition| partition < count) => {
+        match record.partition.or_else(|| self.partitioner.partition(record.key.as_deref(), count)) {
+            Some(partition) if usize::try_from(partition).is_ok_and(|partition| partition < count) => {
                 Ok(partition)
             }
-            (Some(partition), _) => Err(AdminError::Invalid(format!(
+            Some(partition) => Err(AdminError::Invalid(format!(
                 "partition {partition} does not exist: {} has {}; choose one that exists, or partition by key \
                  (--by-key)",
                 self.topic,
                 counted(count, "partition")
             ))),
-            (None, Some(key)) => {
-                Ok(partition_of_key(key, i32::try_from(count).unwrap_or(i32::MAX)).unwrap_or(0))
-            }
-            (None, None) => Ok(i32::try_from(self.round_robin % count.max(1)).unwrap_or(0)),
+            None => Ok(i32::try_from(self.round_robin % count.max(1)).unwrap_or(0)),
         }
     }
 

@@ -193,6 +193,11 @@ impl Decoder {
         }
     }
 
+    /// The registry that has the schemas.
+    pub(crate) const fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
     /// Why the registry could not be used, if the latest attempt has failed. It may be [`RegistryError::Missing`].
     pub fn outage(&self) -> Option<&RegistryError> {
         self.outage.as_ref().map(|(error, _)| error)

@@ -39,6 +39,7 @@ pub(crate) mod node_describe;
 pub(crate) mod node_list;
 pub(crate) mod node_remove;
 pub(crate) mod node_standing;
+mod partitioning;
 mod password;
 mod position;
 pub(crate) mod produce;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Read as _};
 
 use bytes::Bytes;
-use chronik_admin::{NewRecord, Producer, RecordHeader, RecordMetadata, TimestampCheck, counted};
+use chronik_admin::{NewRecord, PartitionSource, Producer, RecordHeader, RecordMetadata, TimestampCheck, WriteCheck, WriteTool, counted};
 use chronik_protocol::records::Compression;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -12,11 +12,12 @@ use serde::Serialize;
 
 use super::console_properties::key_separator;
 use super::lines::{LINE_BYTES_MAX, Lines};
+use super::partitioning::Partitioning;
 use super::produce_schema::{Encoders, SchemaOptions};
 use crate::clock::now;
 use crate::completion::topics;
 use crate::error::{CliError, Exit};
-use crate::output::{Progress, note};
+use crate::output::{Progress, note, warn};
 use crate::session::Session;
 
 const NEW_TIMESTAMPS: &str = "to write the records with the current time, add --new-timestamps";
@@ -29,11 +30,11 @@ const NEW_TIMESTAMPS: &str = "to write the records with the current time, add --
      json', and keys, headers, timestamps and partitions are preserved. A timestamp older than the topic's retention gets a \
      warning, because the record can be deleted at once. A key or value that is not a \
      string is written as its JSON text.\n\nWith --value-schema or --key-schema, the input is JSON as 'consume' prints it, so a string needs \
-     its quotes. A line that does not match the schema, or has an unknown field, stops the command.\n\nExamples:\n  chronik produce \
+     its quotes. A line that does not match the schema, or has an unknown field, stops the command.\n\nThe command warns if \
+     the topic's subjects or latest records show another encoding or partitioner.\n\nExamples:\n  chronik produce \
      orders '{\"order\": 1}' -k c-419 -H trace=7f3a91\n  chronik consume orders -n 5 --format json | chronik \
      produce refunds --format json --by-key"
 )]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(crate) struct Arguments {
     /// Write to this topic.
     #[arg(value_name = "TOPIC", add = ArgValueCompleter::new(topics))]
@@ -56,12 +57,11 @@ pub(crate) struct Arguments {
     /// Write the entire file, including line endings, as one record; - is standard input.
     #[arg(long, value_name = "FILE", conflicts_with = "null")]
     file: Option<String>,
-    /// Write to this partition. [default: by key, as in the Java producer]
-    #[arg(short, long, value_name = "N")]
+    /// Write to this partition. [default: by key]
+    #[arg(short, long, value_name = "N", conflicts_with_all = ["by_key", "partitioner"])]
     partition: Option<i32>,
-    /// Partition by key, even if a JSON record specifies a partition.
-    #[arg(long, conflicts_with = "partition")]
-    by_key: bool,
+    #[command(flatten)]
+    partitioning: Partitioning,
     /// Use the current time, even if a JSON record specifies a time.
     #[arg(long)]
     new_timestamps: bool,
@@ -140,12 +140,19 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             "--key-schema requires keys; use -k KEY, -K SEPARATOR or --format json".to_owned(),
         ));
     }
-    let client = session.connect()?;
-    let timestamps = TimestampCheck::new(client.clone(), &arguments.topic);
+    let timestamps = TimestampCheck::new(session.connect()?, &arguments.topic);
     let seed = now().0.unsigned_abs();
-    let producer = Producer::new(client, &arguments.topic, seed, session.deadline());
+    let (topic, partitioner) = (&arguments.topic, arguments.partitioning.partitioner(session));
+    // Invalid settings of a registry matter only if a schema is requested.
+    let registry = session.registry().ok();
+    let (producer, check) = session.execute(|client, deadline| {
+        let producer = Producer::new(client.clone(), topic, seed, deadline)?;
+        Ok((producer, WriteCheck::new(client.clone(), registry, topic, WriteTool::Produce, partitioner, deadline)?))
+    })?;
     let mut writer = Writer {
-        producer: producer.map_err(|error| session.failure(error))?.with_compression(compression),
+        producer: producer.with_compression(compression).with_partitioner(partitioner.unwrap_or_default()),
+        check,
+        partition_source: if arguments.partition.is_some() { PartitionSource::User } else { PartitionSource::Copy },
         timestamps,
         sent: BTreeMap::new(),
         progress: Progress::new(None, !io::stdin().is_terminal()),
@@ -165,7 +172,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
 }
 
 fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> Result<(), CliError> {
-    let encoders = Encoders::new(session, &arguments.topic, &arguments.schemas)?;
+    let mut encoders = Encoders::new(session, &arguments.topic, &arguments.schemas)?;
     let only = match (&arguments.value, &arguments.file) {
         (Some(value), _) => Some(Some(Bytes::from(value.clone()))),
         (None, Some(path)) => Some(Some(read_file(path)?)),
@@ -187,17 +194,10 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
         note("enter one record per line; press Ctrl-D to finish");
     }
     let mut lines = Lines::new(io::stdin().lock(), arguments.verbatim);
-    let mut ignores_decoded = session.is_json() && !arguments.schemas.encodes_values();
     // Send buffered records before blocking on more input.
     while let Some(line) = lines.next(|| writer.send(session))? {
         let is_blank = line.trim_ascii().is_empty();
         let number = lines.number();
-        if ignores_decoded && memchr::memmem::find(&line, br#""value_decoded":"#).is_some() {
-            note(
-                "writing the stored bytes; to write value_decoded, for example after editing it, add --value-schema",
-            );
-            ignores_decoded = false;
-        }
         let parsed = if session.is_json() {
             parse_json(&line, number).and_then(|record| encoders.encode(record, Some(&line), number))
         } else {
@@ -216,7 +216,7 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
 /// Applies the options for headers, partitions and timestamps to a record.
 fn apply_options(arguments: &Arguments, mut record: NewRecord) -> NewRecord {
     record.headers.extend(arguments.headers.iter().map(|header| parse_header(header)));
-    record.partition = if arguments.by_key { None } else { arguments.partition.or(record.partition) };
+    record.partition = if arguments.partitioning.by_key { None } else { arguments.partition.or(record.partition) };
     record.timestamp = record.timestamp.filter(|_| !arguments.new_timestamps);
     record
 }
@@ -273,6 +273,8 @@ fn read_file(path: &str) -> Result<Bytes, CliError> {
 /// A producer that counts the records it has written.
 struct Writer {
     producer: Producer,
+    check: WriteCheck,
+    partition_source: PartitionSource,
     timestamps: TimestampCheck,
     /// The first offset and the record count for each partition.
     sent: BTreeMap<i32, (i64, usize)>,
@@ -287,6 +289,7 @@ impl Writer {
         {
             note(&format!("warning: {warning}"));
         }
+        warn(self.check.warnings(&record, self.partition_source));
         let is_full = self.producer.add(record).map_err(|error| session.failure(error))?;
         if is_full { self.send(session) } else { Ok(()) }
     }

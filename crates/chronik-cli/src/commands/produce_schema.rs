@@ -40,10 +40,6 @@ impl SchemaOptions {
     pub(super) const fn encodes_keys(&self) -> bool {
         self.key_schema.is_some()
     }
-
-    pub(super) const fn encodes_values(&self) -> bool {
-        self.value_schema.is_some()
-    }
 }
 
 struct Encoder {
@@ -59,7 +55,11 @@ struct Encoder {
 }
 
 /// Encodes the parts that have a schema.
-pub(super) struct Encoders(Vec<Encoder>);
+pub(super) struct Encoders {
+    encoders: Vec<Encoder>,
+    /// The other parts, until a record has shown that their decoded text is ignored.
+    unencoded: Vec<Part>,
+}
 
 /// The members that `consume --format json` adds.
 #[derive(Default, Deserialize)]
@@ -172,12 +172,15 @@ impl Encoder {
 
 impl Encoders {
     pub(super) fn new(session: &mut Session, topic: &str, options: &SchemaOptions) -> Result<Self, CliError> {
-        let mut encoders = Vec::new();
+        let (mut encoders, mut unencoded) = (Vec::new(), Vec::new());
         for (part, choice, message) in [
             (Part::Key, &options.key_schema, &options.key_message),
             (Part::Value, &options.value_schema, &options.message),
         ] {
-            let Some(choice) = choice else { continue };
+            let Some(choice) = choice else {
+                unencoded.push(part);
+                continue;
+            };
             let mut decoder = session.decoder()?;
             let subject = decoder.subject(topic, part);
             let (id, schema) = resolve(session, &subject, choice)?;
@@ -191,20 +194,30 @@ impl Encoders {
             let (topic, origins) = (topic.to_owned(), RefCell::default());
             encoders.push(Encoder { part, id, schema, message, topic, decoder, origins });
         }
-        Ok(Self(encoders))
+        Ok(Self { encoders, unencoded })
     }
 
     /// Encodes the record of a line. Null stays null. `document` is the line, if it is a JSON record.
     pub(super) fn encode(
-        &self,
+        &mut self,
         mut record: NewRecord,
         document: Option<&[u8]>,
         line: usize,
     ) -> Result<NewRecord, CliError> {
-        let document = document.filter(|_| !self.0.is_empty());
+        self.unencoded.retain(|part| {
+            let (name, member) = (part.name(), if *part == Part::Key { r#""key_decoded":"# } else { r#""value_decoded":"# });
+            let is_ignored = document.is_some_and(|it| memchr::memmem::find(it, member.as_bytes()).is_some());
+            if is_ignored {
+                note(&format!(
+                    "writing the stored bytes; to write {name}_decoded, for example after editing it, add --{name}-schema"
+                ));
+            }
+            !is_ignored
+        });
+        let document = document.filter(|_| !self.encoders.is_empty());
         let decoded: DecodedMembers =
             document.and_then(|it| serde_json::from_slice(it).ok()).unwrap_or_default();
-        for encoder in &self.0 {
+        for encoder in &self.encoders {
             let Encoder { part, id, .. } = encoder;
             let (bytes, text, described, error) = match part {
                 Part::Key => (&mut record.key, &decoded.key_decoded, &decoded.key_schema, &decoded.key_error),

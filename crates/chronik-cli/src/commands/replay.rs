@@ -1,9 +1,10 @@
 //! `replay`: writes the records of dead letters to their topics again.
 
-use chronik_admin::{Filter, OffsetRanges, Replay, ReplayOptions, counted, with_separators};
+use chronik_admin::{Filter, OffsetRanges, Replay, ReplayOptions, WriteTool, counted, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
+use super::partitioning::Partitioning;
 use super::position::{self, Position};
 use crate::clock::now;
 use crate::completion::topics;
@@ -16,8 +17,9 @@ use crate::session::Session;
 /// Write the records of dead letters to the topics that they came from.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A letter's headers name its topic. Those of share groups, Kafka Connect, Kafka Streams and Spring are \
-     recognized. Records get the current time, and are partitioned by key as in the Java producer. The letters stay in the \
+    after_help = "A letter's headers name its topic and partition. Those of share groups, Kafka Connect, Kafka Streams and Spring are \
+     recognized. Records get the current time, and are partitioned by key only if they go to another topic, or if \
+     no header names their partition. The letters stay in the \
      queue, and every group of a target topic receives the records.\n\nThe command ends at the offsets of its plan. If it \
      fails or is interrupted, it prints the --offsets with which to continue.\n\nExamples:\n  chronik replay dlq.orders \
      --dry-run\n  chronik replay dlq.orders --from 2h --filter 'key = c-1' --to refunds --yes"
@@ -51,11 +53,13 @@ pub(crate) struct Arguments {
     #[arg(long)]
     keep_error_headers: bool,
     #[command(flatten)]
+    partitioning: Partitioning,
+    #[command(flatten)]
     confirmation: Confirmation,
 }
 
 impl Arguments {
-    fn options(&self) -> ReplayOptions {
+    fn options(&self, session: &Session) -> ReplayOptions {
         let filter = self.filter.clone().unwrap_or_default();
         ReplayOptions {
             queue: self.queue.clone(),
@@ -66,6 +70,9 @@ impl Arguments {
             filter: self.key.iter().fold(filter, |filter, key| filter.with_key(key)),
             target: self.to.clone(),
             keeps_error_headers: self.keep_error_headers,
+            by_key: self.partitioning.by_key,
+            partitioner: self.partitioning.partitioner(session),
+            tool: WriteTool::Replay,
         }
     }
 }
@@ -81,8 +88,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             "--from is after --until, which selects no letters; swap them".to_owned(),
         ));
     }
-    let mut replay =
-        Replay::new(session.connect()?, session.decoder()?, arguments.options(), session.timeout());
+    let options = arguments.options(session);
+    let partitioner = options.partitioner.unwrap_or_default();
+    let mut replay = Replay::new(session.connect()?, session.decoder()?, options, session.timeout());
     let mut progress = Progress::new(None, true);
     let planned = replay.plan(&mut || {
         progress.advance(1);
@@ -101,9 +109,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         arguments.filter.as_ref().and_then(Filter::hint).into_iter().for_each(note);
         return Confirmation::nothing_to_do(session);
     }
-    note(&format!(
-        "{selected} in {queue} are selected; their records get new timestamps, and are partitioned by key"
-    ));
+    let placement = match planned.by_key_count {
+        0 => "return to their partitions".to_owned(),
+        count if count == planned.record_count() => format!("are partitioned by key with {partitioner}"),
+        count => format!("return to their partitions, except for {} partitioned by key with {partitioner}", counted(count, "record")),
+    };
+    note(&format!("{selected} in {queue} are selected; their records get new timestamps, and {placement}"));
     warn(planned.warnings.iter().cloned());
     let mut table = Table::new(&["TO TOPIC", ">RECORDS", "OFFSETS IN THE QUEUE"]);
     for target in &planned.targets {

@@ -3,7 +3,8 @@
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _};
 
 use bytes::Bytes;
-use chronik_admin::{NewRecord, Producer};
+use chronik_admin::schemas::Registry;
+use chronik_admin::{NewRecord, PartitionSource, Partitioner, Producer, WriteCheck, WriteTool};
 use chronik_protocol::records::Compression;
 use chronik_types::ErrorCode;
 use memchr::memmem;
@@ -14,6 +15,7 @@ use super::error::{ToolError, check, fail};
 use super::flags::Flags;
 use super::record_options::RecordOptions;
 use crate::clock::now;
+use crate::output::warn;
 
 const FLAGS: &str = "bootstrap-server|broker-list= topic= command-config|producer.config= \
                      command-property|producer-property= reader-property|property= reader-config= \
@@ -40,7 +42,7 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let compression = check_properties(&flags, &properties)?;
     let cluster = Cluster::with_properties(&properties)?;
     let mut input = BufReader::with_capacity(256 << 10, io::stdin());
-    let mut producer = None;
+    let mut opened = None;
     for number in 1_u64.. {
         if io::stdin().is_terminal() {
             call.out.raw(b">")?;
@@ -48,11 +50,12 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
         }
         let Some(line) = read_line(&mut input)? else { break };
         // As in Kafka, empty input does not create the topic.
-        let producer = match &mut producer {
-            Some(producer) => producer,
-            None => producer.insert(open(&cluster, topic)?.with_compression(compression)),
+        let (producer, write_check) = match &mut opened {
+            Some(opened) => opened,
+            None => opened.insert(open(&cluster, topic, compression)?),
         };
         let record = format.parse(line, number);
+        warn(record.iter().flat_map(|record| write_check.warnings(record, PartitionSource::User)));
         let is_full = record.as_ref().map_or(Ok(true), |record| producer.add(record.clone()))?;
         // Send before blocking on more input, and before failing on an invalid line.
         if is_full || !input.buffer().contains(&b'\n') {
@@ -81,15 +84,19 @@ pub(super) fn check_properties(
     }
 }
 
-/// Opens a producer once the topic exists. The broker creates it, if it is configured to.
-pub(super) fn open(cluster: &Cluster, topic: &str) -> Result<Producer, ToolError> {
+/// Opens a producer and its check once the topic exists. The broker creates it, if it is configured to.
+pub(super) fn open(cluster: &Cluster, topic: &str, compression: Compression) -> Result<(Producer, WriteCheck), ToolError> {
     let deadline = cluster.deadline();
     loop {
         let response = cluster.client.metadata(&topic_request(topic, true), deadline)?;
         let code = response.topics.first().map_or(0, |topic| topic.error_code);
         if !ErrorCode::from_code(code).is_some_and(ErrorCode::is_retriable) {
             check(code, None)?;
-            return Ok(Producer::new(cluster.client.clone(), topic, now().0.unsigned_abs(), deadline)?);
+            let client = cluster.client.clone();
+            let producer = Producer::new(client.clone(), topic, now().0.unsigned_abs(), deadline)?;
+            let (registry, partitioner) = (Some(Registry::of_cluster(&client)), Some(Partitioner::Murmur2));
+            let write_check = WriteCheck::new(client, registry, topic, WriteTool::Script, partitioner, deadline)?;
+            return Ok((producer.with_compression(compression), write_check));
         }
         if !deadline.pause(RETRY_BACKOFF) {
             return fail(format!(

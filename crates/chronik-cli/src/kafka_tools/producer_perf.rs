@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use chronik_admin::NewRecord;
+use chronik_admin::{NewRecord, PartitionSource};
 use chronik_client::Deadline;
 
 use super::connect::{self, Cluster};
@@ -14,6 +14,7 @@ use super::error::{ToolError, fail};
 use super::flags::Flags;
 use super::{Call, console_producer};
 use crate::clock::now;
+use crate::output::warn;
 use crate::text_file;
 
 const FLAGS: &str = "bootstrap-server= command-config|producer.config= command-property|producer-props=+ topic= \
@@ -39,7 +40,9 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let properties = connect::properties(call, &flags)?;
     let compression = console_producer::check_properties(&flags, &properties)?;
     let cluster = Cluster::with_properties(&properties)?;
-    let mut producer = console_producer::open(&cluster, topic)?.with_compression(compression);
+    let (mut producer, mut check) = console_producer::open(&cluster, topic, compression)?;
+    // Only the first record is checked, before the measurement begins.
+    warn(check.warnings(&NewRecord { value: Some(payloads(0)), ..NewRecord::default() }, PartitionSource::User));
     let (mut total, mut window) = (Statistics::new(), Statistics::new());
     let due = |index: usize| Duration::try_from_secs_f64(index as f64 / rate).unwrap_or_default();
     while total.records < count {

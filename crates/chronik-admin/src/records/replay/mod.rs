@@ -1,4 +1,4 @@
-//! Replays dead letters: writes their records again, with new timestamps and partitioned by key.
+//! Replays dead letters: writes their records again, with new timestamps, to the partitions that they came from.
 //!
 //! The plan reads all selected letters and checks each against its target. The run reads them again, so memory use does
 //! not depend on their number. It reads only the offsets of the plan, and therefore not the letters of records that fail
@@ -9,16 +9,16 @@ mod originals;
 mod target;
 mod writer;
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
-use super::dead_letter::{ShareLetter, dead_letter_origin, is_error_header};
-use super::{Filter, HeldBack, Isolation, NewRecord, Producer, Range, Reader, Record};
+use super::dead_letter::{ShareLetter, dead_letter_origin, dead_letter_partition, is_error_header};
+use super::{Filter, HeldBack, Isolation, NewRecord, PartitionSource, Partitioner, Producer, Range, Reader, Record, WriteCheck, WriteTool};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::position::{Position, Selection};
@@ -49,6 +49,12 @@ pub struct ReplayOptions {
     pub target: Option<String>,
     /// Whether the records get the headers that describe their failure.
     pub keeps_error_headers: bool,
+    /// Whether all records are partitioned by key, even if their letters name a partition of the target.
+    pub by_key: bool,
+    /// The partitioner, if the user has chosen one.
+    pub partitioner: Option<Partitioner>,
+    /// The tool that replays.
+    pub tool: WriteTool,
 }
 
 /// The letters that a replay will write.
@@ -60,7 +66,9 @@ pub struct ReplayPlan {
     pub offsets: OffsetRanges,
     /// The number of letters that were read, including those that the filter excludes.
     pub scanned_count: usize,
-    /// The unavailable partitions of the targets, to which no letter goes.
+    /// The number of records that are partitioned by key. The others return to their partitions.
+    pub by_key_count: usize,
+    /// How the records may differ from those of the targets' producers, and which partitions are unavailable.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -132,13 +140,17 @@ pub struct Replay {
     timeout: Duration,
     originals: Originals,
     targets: BTreeMap<String, Target>,
+    checks: BTreeMap<String, WriteCheck>,
+    /// The targets that lack a partition which a letter names.
+    shrunk: BTreeSet<String>,
 }
 
 impl Replay {
     /// Creates a replay. `decoder` gives the filter its text, and `timeout` applies to each request.
     pub fn new(client: Client, decoder: Decoder, options: ReplayOptions, timeout: Duration) -> Self {
         let originals = Originals::new(client.clone(), timeout);
-        Self { client, decoder, options, timeout, originals, targets: BTreeMap::new() }
+        let (targets, checks, shrunk) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        Self { client, decoder, options, timeout, originals, targets, checks, shrunk }
     }
 
     /// Reads the letters, and fails if one cannot be replayed. `proceed` is called for each, and may stop the plan.
@@ -151,24 +163,17 @@ impl Replay {
             }
             self.target(&topic)?;
         }
-        let mut reader = self.select()?;
+        let (mut reader, partitioner) = (self.select()?, self.options.partitioner.unwrap_or_default());
         let (mut plan, mut targets) = (ReplayPlan::default(), BTreeMap::new());
         while let Some(letter) = reader.next(self.timeout)? {
             proceed().map_err(AdminError::Invalid)?;
             plan.scanned_count += 1;
             let Some((topic, record)) = self.convert(&letter)? else { continue };
-            // A target that the user has named is open already.
-            let target = self.target(&topic).map_err(|error| {
-                if matches!(error, AdminError::Invalid(_) | AdminError::Rejected { .. }) {
-                    refusal(&letter, &format!("{error}. Replay this letter to another topic (--to)"))
-                } else {
-                    error
-                }
-            })?;
+            let target = self.target(&topic)?;
             target
                 .check(&record)
                 .map_err(|cause| refusal(&letter, &format!("{topic} {cause}; change the topic's config")))?;
-            if let Some(cause) = target.outage(&record) {
+            if let Some(cause) = target.outage(&record, partitioner) {
                 return Err(AdminError::Unavailable {
                     operation: format!(
                         "cannot replay {}-{}:{}",
@@ -177,6 +182,8 @@ impl Replay {
                     reason: format!("{cause}; run 'chronik status' for details"),
                 });
             }
+            plan.warnings.extend(self.check(&topic)?.warnings(&record, PartitionSource::Letter));
+            plan.by_key_count += usize::from(record.partition.is_none());
             let planned = targets.entry(topic.clone()).or_insert_with(|| PlannedReplay {
                 topic,
                 record_count: 0,
@@ -191,7 +198,10 @@ impl Replay {
         }
         plan.targets = targets.into_values().collect();
         let outages = self.targets.values().flat_map(|target| target.unavailable.values());
-        plan.warnings = outages.map(|cause| format!("{cause}, but no selected letter goes there")).collect();
+        plan.warnings.extend(outages.map(|cause| format!("{cause}, but no selected letter goes there")));
+        plan.warnings.extend(self.shrunk.iter().map(|topic| {
+            format!("letters name partitions that {topic} does not have, so their records are partitioned by key")
+        }));
         Ok(plan)
     }
 
@@ -228,6 +238,7 @@ impl Replay {
         let deadline = || Deadline::after(timeout);
         for (topic, target) in &self.targets {
             let producer = Producer::new(self.client.clone(), topic, now().0.unsigned_abs(), deadline())?;
+            let producer = producer.with_partitioner(self.options.partitioner.unwrap_or_default());
             writer.producers.insert(topic.clone(), producer.with_compression(target.compression));
         }
         // A record that is sent alone is rejected alone, so that the replay can continue exactly there.
@@ -301,6 +312,36 @@ impl Replay {
         })
     }
 
+    fn check(&mut self, topic: &str) -> Result<&mut WriteCheck, AdminError> {
+        Ok(match self.checks.entry(topic.to_owned()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let (client, registry) = (self.client.clone(), Some(self.decoder.registry().clone()));
+                let (tool, partitioner) = (self.options.tool, self.options.partitioner);
+                entry.insert(WriteCheck::new(client, registry, topic, tool, partitioner, Deadline::after(self.timeout))?)
+            }
+        })
+    }
+
+    /// Returns the partition of the target that a letter's record returns to, unless it is partitioned by key.
+    fn partition(&mut self, letter: &Record, topic: &str) -> Result<Option<i32>, AdminError> {
+        // A target that the user has named is open already.
+        let target = self.target(topic).map_err(|error| {
+            if matches!(error, AdminError::Invalid(_) | AdminError::Rejected { .. }) {
+                refusal(letter, &format!("{error}. Replay this letter to another topic (--to)"))
+            } else {
+                error
+            }
+        })?;
+        let count = target.partition_count;
+        let named = dead_letter_partition(letter, topic).filter(|_| !self.options.by_key);
+        let existing = named.filter(|index| usize::try_from(*index).is_ok_and(|index| index < count));
+        if existing != named {
+            self.shrunk.insert(topic.to_owned());
+        }
+        Ok(existing)
+    }
+
     /// Returns the target topic and the record of a letter, unless the filter excludes it.
     fn convert(&mut self, letter: &Record) -> Result<Option<(String, NewRecord)>, AdminError> {
         if !self.is_selected(letter)? {
@@ -337,6 +378,7 @@ impl Replay {
         if self.options.keeps_error_headers {
             record.headers.extend(errors);
         }
+        record.partition = self.partition(letter, &topic)?;
         Ok(Some((topic, record)))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::{Client, Deadline, partition_of_key};
+use chronik_client::{Client, Deadline};
 use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchOptions, Compression};
 use chronik_schema::Frame;
 use chronik_types::TimestampMs;
@@ -11,9 +11,9 @@ use crate::error::AdminError;
 use crate::layout::Partition;
 use crate::links::mirror_links;
 use crate::permissions::topic_operations;
-use crate::records::NewRecord;
 use crate::records::producer::{encode, target_layout};
 use crate::records::topic_rules::TopicRules;
+use crate::records::{NewRecord, Partitioner};
 use crate::schemas::Part;
 
 /// A topic that a replay writes to.
@@ -23,7 +23,7 @@ pub(super) struct Target {
     rules: Option<TopicRules>,
     /// A record that its producer has compressed may fit only in that form.
     pub(super) compression: Compression,
-    partition_count: i32,
+    pub(super) partition_count: usize,
     /// The partitions that accept no records now, and why.
     pub(super) unavailable: BTreeMap<i32, String>,
 }
@@ -44,7 +44,7 @@ impl Target {
         Self {
             rules,
             compression: Compression::None,
-            partition_count: i32::try_from(partitions.len()).unwrap_or(i32::MAX),
+            partition_count: partitions.len(),
             unavailable: unavailable.collect(),
         }
     }
@@ -81,10 +81,10 @@ impl Target {
         self.rules.as_ref().is_none_or(|rules| !rules.validated.is_empty())
     }
 
-    /// Returns why the partition of a record is unavailable. A record without a key can go to any partition.
-    pub(super) fn outage(&self, record: &NewRecord) -> Option<&String> {
-        match &record.key {
-            Some(key) => self.unavailable.get(&partition_of_key(key, self.partition_count).unwrap_or(0)),
+    /// Returns why the partition of a record is unavailable. A record without a partition or a key can go to any.
+    pub(super) fn outage(&self, record: &NewRecord, partitioner: Partitioner) -> Option<&String> {
+        match record.partition.or_else(|| partitioner.partition(record.key.as_deref(), self.partition_count)) {
+            Some(partition) => self.unavailable.get(&partition),
             None => self.unavailable.values().next(),
         }
     }
@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn only_records_that_can_reach_an_unavailable_partition_have_an_outage() {
         let keyed = NewRecord { key: Some(Bytes::from_static(b"k")), ..record(b"v") };
-        let own = partition_of_key(b"k", 2).unwrap_or(0);
+        let partitioner = Partitioner::Crc32;
+        let own = partitioner.partition(keyed.key.as_deref(), 2).unwrap();
         let healthy =
             Partition { leader: Some(1), replicas: vec![1, 2], in_sync: vec![1, 2], ..Partition::default() };
         for broken in
@@ -161,8 +162,10 @@ mod tests {
                     Partition { index: 1 - index, ..healthy.clone() },
                 ];
                 let found = Target::new("t", target("min.insync.replicas", "3").rules, &partitions);
-                assert_eq!(found.outage(&keyed).is_some(), index == own);
-                assert!(found.outage(&record(b"v")).unwrap().starts_with(&format!("t-{index} has")));
+                assert_eq!(found.outage(&keyed, partitioner).is_some(), index == own);
+                let placed = NewRecord { partition: Some(1 - own), ..keyed.clone() };
+                assert_eq!(found.outage(&placed, partitioner).is_some(), index != own);
+                assert!(found.outage(&record(b"v"), partitioner).unwrap().starts_with(&format!("t-{index} has")));
             }
         }
     }
