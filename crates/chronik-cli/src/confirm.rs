@@ -55,7 +55,7 @@ impl Confirmation {
         plan: &Plan<R>,
         apply: impl FnOnce(&mut Session) -> Result<(), CliError>,
     ) -> Result<Exit, CliError> {
-        let target = (session.cluster_name()?, session.target.source().to_owned());
+        let target = (session.cluster_name()?, session.target.selector());
         self.confirm_for(session, &target, plan, apply)
     }
 
@@ -68,7 +68,7 @@ impl Confirmation {
         apply: impl FnOnce(&mut Session) -> Result<(), CliError>,
     ) -> Result<Exit, CliError> {
         let is_json = session.is_json();
-        note(&format!("changes for {cluster}, selected by {source}"));
+        session.announce(cluster, source);
         if !is_json {
             session.output.table(&plan.table)?;
             session.output.flush()?;

@@ -145,6 +145,22 @@ impl Target {
         self.bootstrap.origin.strip_suffix("; use -b to change it").unwrap_or(&self.bootstrap.origin)
     }
 
+    /// Names what has selected the cluster, including a profile whose addresses were replaced.
+    pub(crate) fn selector(&self) -> String {
+        let source = self.source();
+        match self.profile.as_ref().map(|name| format!("the profile '{name}'")) {
+            Some(profile) if profile != source => format!("{source}, with {profile}"),
+            Some(_) | None => source.to_owned(),
+        }
+    }
+
+    /// Returns whether the user may not know which cluster is selected. A script is assumed to know its variables.
+    pub(crate) fn is_indirect(&self, is_interactive: bool) -> bool {
+        self.profile.is_some()
+            || self.source == Source::Properties
+            || self.source == Source::Variable && is_interactive
+    }
+
     /// Applies the client properties from the flag, the profile or the environment, in that order, and then
     /// `overrides`. The profile comes before the environment, whose credentials may belong to another cluster.
     pub(crate) fn with_settings(
@@ -160,8 +176,11 @@ impl Target {
         let file = path.map_or_else(|| "--command-property".to_owned(), |path| path.display().to_string());
         let is_flag = named.is_some() || overrides.iter().any(|word| word.starts_with("bootstrap.servers="));
         let is_option = overrides.iter().any(|word| word.starts_with(EXTERNAL_URL));
-        let origin =
-            if is_option { "--schema-registry".to_owned() } else { format!("{EXTERNAL_URL} in {file}") };
+        let origin = match &self.profile {
+            _ if is_option => "--schema-registry".to_owned(),
+            Some(name) if is_chosen && named.is_none() => format!("{EXTERNAL_URL} in {file} of the profile '{name}'"),
+            Some(_) | None => format!("{EXTERNAL_URL} in {file}"),
+        };
         let property = config.properties.get(EXTERNAL_URL).map(|url| (url.trim(), origin));
         let inherited = variable(variables, REGISTRY_VARIABLE).map(|url| (url, REGISTRY_VARIABLE.to_owned()));
         let url = if is_chosen || is_option { property.or(inherited) } else { inherited.or(property) };

@@ -50,12 +50,24 @@ impl Session {
 
     /// Names the registry that a change is about to affect, and what has selected it.
     pub(crate) fn registry_name(&mut self) -> Result<(String, String), CliError> {
-        Ok(match (self.external_registry()?, &self.target.registry) {
-            (Some(external), Some(named)) => {
-                (format!("schema registry at {}", external.urls()), named.origin.clone())
-            }
-            _ => (self.cluster_name()?, self.target.source().to_owned()),
-        })
+        match self.external_name()? {
+            Some(named) => Ok(named),
+            None => Ok((self.cluster_name()?, self.target.selector())),
+        }
+    }
+
+    /// Like [`Self::announce_change`], for a change of the selected registry.
+    pub(crate) fn announce_registry_change(&mut self) -> Result<(), CliError> {
+        let Some((name, selector)) = self.external_name()? else { return self.announce_change() };
+        if self.is_indirect() {
+            self.announce(&name, &selector);
+        }
+        Ok(())
+    }
+
+    fn external_name(&self) -> Result<Option<(String, String)>, CliError> {
+        let named = self.external_registry()?.zip(self.target.registry.as_ref());
+        Ok(named.map(|(external, it)| (format!("schema registry at {}", external.urls()), it.origin.clone())))
     }
 }
 

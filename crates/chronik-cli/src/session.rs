@@ -1,5 +1,6 @@
 //! The state that all commands share: the client, the timeout and the output.
 
+use std::io::{self, IsTerminal as _};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use chronik_client::{Bootstrap, CONNECT_MAX, Client, ClientError, Deadline};
 use crate::ConsoleServer;
 use crate::arguments::Format;
 use crate::error::{CliError, Exit};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::profile::Target;
 
 /// The refresh interval of `--watch`.
@@ -25,6 +26,8 @@ pub(crate) struct Session {
     pub(crate) console_server: ConsoleServer,
     timeout: Duration,
     client: Option<Client>,
+    /// The last line that has named the target of changes.
+    announcement: String,
 }
 
 impl Session {
@@ -35,7 +38,7 @@ impl Session {
         timeout: Duration,
         console_server: ConsoleServer,
     ) -> Self {
-        Self { output, format, target, console_server, timeout, client: None }
+        Self { output, format, target, console_server, timeout, client: None, announcement: String::new() }
     }
 
     /// Returns whether the output format is JSON.
@@ -66,11 +69,6 @@ impl Session {
     /// Names the cluster that a change is about to affect: `cluster ID at HOST:PORT`. Fails if the `bootstrap.servers`
     /// of `--command-config` lost to a variable and belong to another cluster.
     pub(crate) fn cluster_name(&mut self) -> Result<String, CliError> {
-        let identify = |client: &Client, deadline| {
-            let id = Layout::fetch(client, [""; 0], deadline)?.cluster_id;
-            let name = format!("cluster {} at {}", id.as_deref().unwrap_or("without an id"), client.entry());
-            Ok((id, name))
-        };
         let (id, name) = self.execute(identify)?;
         let Some(addresses) = self.target.overridden.clone() else { return Ok(name) };
         let deadline = self.deadline().at_most(CONNECT_MAX);
@@ -83,6 +81,36 @@ impl Session {
             ))),
             Ok(_) | Err(_) => Ok(name),
         }
+    }
+
+    /// Names what a change affects, and what has selected it, on standard error. A repetition is omitted.
+    pub(crate) fn announce(&mut self, name: &str, selector: &str) {
+        let line = format!("changes for {name}, selected by {selector}");
+        if line != self.announcement {
+            note(&line);
+            self.announcement = line;
+        }
+    }
+
+    /// Announces the cluster before a plan, and returns its [name](Self::cluster_name).
+    pub(crate) fn announce_plan(&mut self) -> Result<String, CliError> {
+        let name = self.cluster_name()?;
+        self.announce(&name, &self.target.selector());
+        Ok(name)
+    }
+
+    /// Announces the cluster before a change that has no plan, unless the user must know which it is.
+    pub(crate) fn announce_change(&mut self) -> Result<(), CliError> {
+        if self.is_indirect() {
+            let (_, name) = self.execute(identify)?;
+            self.announce(&name, &self.target.selector());
+        }
+        Ok(())
+    }
+
+    /// Returns whether a change without a plan is announced.
+    pub(crate) fn is_indirect(&self) -> bool {
+        self.target.is_indirect(io::stderr().is_terminal())
     }
 
     /// Returns a connected client, for commands that manage their own deadlines.
@@ -154,4 +182,11 @@ impl Session {
             Deadline::after(Duration::MAX).pause(WATCH_INTERVAL);
         }
     }
+}
+
+/// Returns the cluster's id, and its name for messages.
+fn identify(client: &Client, deadline: Deadline) -> Result<(Option<String>, String), AdminError> {
+    let id = Layout::fetch(client, [""; 0], deadline)?.cluster_id;
+    let name = format!("cluster {} at {}", id.as_deref().unwrap_or("without an id"), client.entry());
+    Ok((id, name))
 }

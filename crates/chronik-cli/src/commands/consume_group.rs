@@ -41,6 +41,7 @@ pub(super) fn run(
                 ))
             })?,
     };
+    session.announce_change()?;
     let client = session.connect()?;
     session.execute(|client, deadline| Layout::fetch(client, &arguments.topics, deadline))?;
     let interrupt = Interrupt::install()?;

@@ -33,6 +33,7 @@ impl Immediate {
         table: &Table,
         apply: impl FnOnce(&mut Session) -> Result<(), CliError>,
     ) -> Result<Exit, CliError> {
+        session.announce_change()?;
         if !self.dry_run {
             apply(session)?;
         }

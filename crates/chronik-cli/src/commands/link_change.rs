@@ -39,8 +39,7 @@ pub(super) fn run(
     change: &LinkChange,
     confirmation: Confirmation,
 ) -> Result<Exit, CliError> {
-    let cluster = session.cluster_name()?;
-    note(&format!("changes for {cluster}, selected by {}", session.target.source()));
+    let cluster = session.announce_plan()?;
     let is_deletion = matches!(change, LinkChange::Delete | LinkChange::Resume { truncates: true, .. });
     let deletes = if is_deletion { vec![name.to_owned()] } else { Vec::new() };
     // A plan takes a round trip to the source, which would lengthen the pause of a promotion.

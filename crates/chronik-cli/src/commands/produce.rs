@@ -140,6 +140,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
             "--key-schema requires keys; use -k KEY, -K SEPARATOR or --format json".to_owned(),
         ));
     }
+    session.announce_change()?;
     let timestamps = TimestampCheck::new(session.connect()?, &arguments.topic);
     let seed = now().0.unsigned_abs();
     let (topic, partitioner) = (&arguments.topic, arguments.partitioning.partitioner(session));

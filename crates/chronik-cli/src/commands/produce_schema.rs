@@ -257,6 +257,7 @@ fn resolve(session: &mut Session, subject: &str, choice: &str) -> Result<(i32, S
         id
     } else {
         let definition = read_schema(choice, None)?;
+        session.announce_registry_change()?;
         let operation =
             format!("cannot register {choice} as {} in subject {subject}", definition.format.name());
         let registered = session

@@ -117,6 +117,7 @@ fn set(session: &mut Session, arguments: &SetArguments) -> Result<Exit, CliError
     let wanted = parse_changes(arguments, &entity).map_err(CliError::Usage)?;
     let plan = plan(&entity, &current(session, &entity)?, &wanted);
     let dry_run = arguments.immediate.dry_run;
+    session.announce_change()?;
     session.execute(|client, deadline| alter_quotas(client, &entity, &wanted, dry_run, deadline))?;
     arguments.immediate.apply(session, &plan.changes, &plan.table, |_| Ok(()))
 }

@@ -36,6 +36,7 @@ struct FlushOutput<'a> {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     let flush = RemoteOperation::Flush(i64::try_from(arguments.wait.as_millis()).unwrap_or(i64::MAX));
+    session.announce_change()?;
     session.execute(|client, deadline| flush.check_support(client, deadline))?;
     let limit = arguments
         .wait

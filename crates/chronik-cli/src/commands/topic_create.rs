@@ -59,6 +59,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let partitions = count(&mut configs, "partitions", arguments.partitions).map_err(CliError::Usage)?;
     let replicas = count(&mut configs, "replicas", arguments.replicas).map_err(CliError::Usage)?;
     let dry_run = arguments.dry_run;
+    session.announce_change()?;
     let results = session.execute(|client, deadline| {
         create_each_topic(client, &names, partitions, replicas, &configs, dry_run, deadline)
     })?;

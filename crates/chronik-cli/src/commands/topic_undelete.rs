@@ -112,6 +112,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         ));
     }
     let name = arguments.new_name.as_deref().unwrap_or(old_name);
+    session.announce_change()?;
     session
         .execute(|client, deadline| undelete_topic(client, &summary, name, arguments.dry_run, deadline))?;
     for warning in &summary.warnings {

@@ -33,7 +33,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let (from, to) = (before.data_format, before.data_format_max);
     let mut is_applied = !before.is_finalized() && !arguments.confirmation.dry_run;
     if is_applied {
-        let cluster = session.cluster_name()?;
+        let cluster = session.announce_plan()?;
         note(&format!("{cluster} moves from data format {from} to {to}, and then cannot be rolled back"));
         is_applied = !io::stdin().is_terminal() || arguments.confirmation.confirm(session, &cluster, &[])?;
     }

@@ -81,7 +81,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         note(text);
     }
     if plan.changes().next().is_some() {
-        note(&format!("changes for {cluster}, selected by {}", session.target.source()));
+        session.announce(&cluster, &session.target.selector());
     }
     // The output follows the changes, so that a closed pipe neither interrupts them nor hides a failure.
     let result = if arguments.immediate.dry_run { Ok(()) } else { plan.apply(&client, timeout) };

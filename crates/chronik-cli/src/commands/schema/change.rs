@@ -92,6 +92,7 @@ pub(super) fn create(session: &mut Session, candidate: &Candidate) -> Result<Exi
     let format = definition.format.name();
     let operation = format!("cannot register {} as {format} in subject {subject}", candidate.file);
     let schema = schemas::Candidate { subject, definition: &definition, normalize: *normalize };
+    session.announce_registry_change()?;
     let (registered, is_new) =
         session.call_registry(&operation, |registry, deadline| schema.register(registry, deadline))?;
     let (id, version, warnings) = (registered.id, registered.version, &registered.warnings);

@@ -164,6 +164,7 @@ pub(super) fn config(session: &mut Session, arguments: &Config) -> Result<Exit, 
         ));
     }
     if arguments.reset || !changes.is_empty() {
+        session.announce_registry_change()?;
         session.call_registry(&format!("cannot change the config of {scope}"), |registry, deadline| {
             if arguments.reset {
                 registry.delete_config(subject, deadline)
@@ -203,6 +204,9 @@ pub(super) fn config(session: &mut Session, arguments: &Config) -> Result<Exit, 
 
 pub(super) fn mode(session: &mut Session, arguments: &Mode) -> Result<Exit, CliError> {
     let (subject, scope) = (arguments.subject.as_deref(), scope_name(arguments.subject.as_deref()));
+    if arguments.set.is_some() || arguments.reset {
+        session.announce_registry_change()?;
+    }
     session.call_registry(&format!("cannot change the mode of {scope}"), |registry, deadline| {
         match (&arguments.set, subject.filter(|_| arguments.reset)) {
             (Some(mode), _) => registry.set_mode(subject, &constant(mode), arguments.force, deadline),
