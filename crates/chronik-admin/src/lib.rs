@@ -117,7 +117,7 @@ pub use tables::{
     IcebergTable, IcebergTables, TableChange, TableGap, TableOperation, catalog_query, catalog_url,
     find_tables, list_tables, topics_with_tables,
 };
-pub use text::{counted, format_span, shell_quote, similar_name, with_separators};
+pub use text::{counted, format_span, parse_integer, shell_quote, similar_name, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};
 pub use topics::{PartitionDetail, TopicDetail, TopicSummary, add_tiers, describe_topics, summarize_topics};
 pub use transactions::{

@@ -10,7 +10,7 @@ use crate::groups::describe_group;
 use crate::layout::Layout;
 use crate::offsets::{OffsetSpec, missing_offset_error, offsets_at};
 use crate::records::Isolation;
-use crate::text::counted;
+use crate::text::{counted, parse_integer};
 use crate::time::{iso_time, parse_timestamp};
 
 /// A position in a partition, as a user enters it.
@@ -37,7 +37,7 @@ impl Position {
             "end" | "latest" => return Ok(Self::End),
             _ => {}
         }
-        if let Ok(number) = text.parse::<i64>() {
+        if let Some(number) = parse_integer::<i64>(text) {
             return Ok(if text.starts_with(['+', '-']) { Self::Shift(number) } else { Self::Offset(number) });
         }
         let expected = if text.starts_with('@') {

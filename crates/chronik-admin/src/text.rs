@@ -1,4 +1,6 @@
-//! Formats numbers, counts and names for messages.
+//! Formats numbers, counts and names for messages, and parses such numbers.
+
+use std::str::FromStr;
 
 /// Formats a number with thousands separators.
 pub fn with_separators(number: u64) -> String {
@@ -11,6 +13,14 @@ pub fn with_separators(number: u64) -> String {
         text.push(digit);
     }
     text
+}
+
+/// Parses an integer, which may have a sign and the separators of [`with_separators`].
+pub fn parse_integer<N: FromStr>(text: &str) -> Option<N> {
+    let (digits, plain) = (text.trim_start_matches(['+', '-']), text.replace(',', ""));
+    // A list such as `1,2` is not a number.
+    let is_grouped = || digits.replace(',', "").parse().is_ok_and(|number| with_separators(number) == digits);
+    plain.parse().ok().filter(|_| plain == text || is_grouped())
 }
 
 /// Formats a count with its noun: `1 record`, `2 records`.
@@ -86,8 +96,10 @@ mod tests {
         for (number, wanted) in
             [(0, "0"), (999, "999"), (1000, "1,000"), (66_528, "66,528"), (1_234_567, "1,234,567")]
         {
-            assert_eq!(with_separators(number), wanted);
+            assert_eq!((with_separators(number).as_str(), parse_integer(wanted)), (wanted, Some(number)));
         }
+        assert_eq!(["-1,234", "+1,234", "1234"].map(parse_integer::<i64>), [Some(-1_234), Some(1_234), Some(1_234)]);
+        assert_eq!(["1,2", "0,100", ",100", "1,000,", "1234,567", ""].map(parse_integer::<i64>), [None; 6]);
         assert_eq!(counted(1_usize, "record"), "1 record");
         assert_eq!(counted(2_000_usize, "record"), "2,000 records");
     }

@@ -2,9 +2,10 @@
 #![expect(clippy::doc_markdown, reason = "these doc comments are help text, printed verbatim")]
 
 use std::ffi::OsString;
+use std::str::FromStr;
 use std::time::Duration;
 
-use chronik_admin::parse_duration;
+use chronik_admin::{parse_duration, parse_integer};
 use clap::error::ErrorKind;
 use clap::{Args, ColorChoice, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
@@ -211,6 +212,14 @@ pub(crate) enum ClusterCommand {
 /// Parses a duration argument.
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
     parse_duration(text).ok_or_else(|| "expected a duration such as 30s, 5m or 2h".to_owned())
+}
+
+/// Parses an offset or a count, also with the separators that the commands print.
+pub(crate) fn integer<N: FromStr>(text: &str) -> Result<N, String>
+where
+    N::Err: ToString,
+{
+    parse_integer(text).map_or_else(|| text.parse().map_err(|error: N::Err| error.to_string()), Ok)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_admin::parse_duration;
+use chronik_admin::{parse_duration, parse_integer};
 
 use crate::output::note;
 
@@ -30,7 +30,7 @@ pub(crate) fn take_count<N: TryFrom<u32>>(
 ) -> Result<Option<N>, String> {
     let Some(index) = changes.iter().position(|change| change.0 == name) else { return Ok(None) };
     let count =
-        changes.remove(index).1.and_then(|count| count.parse::<u32>().ok()).filter(|count| *count > 0);
+        changes.remove(index).1.and_then(|count| parse_integer::<u32>(&count)).filter(|count| *count > 0);
     count
         .and_then(|count| N::try_from(count).ok())
         .map(Some)
@@ -64,6 +64,8 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
         }
         Some(_) | None => None,
     };
+    let is_quantity = matches!(name.rsplit('.').next(), Some("ms" | "bytes" | "messages")) && value.contains(',');
+    let number = number.or_else(|| parse_integer::<i64>(value).filter(|_| is_quantity).map(|it| it.to_string()));
     Ok((name.to_owned(), Some(number.unwrap_or_else(|| value.to_owned()))))
 }
 
@@ -93,10 +95,11 @@ pub(crate) fn format_value(name: &str, value: &str) -> String {
     unit.unwrap_or_else(|| value.to_owned())
 }
 
-/// Parses a size such as `10GB` or `512 MiB`.
+/// Parses a size such as `10GB`, `512 MiB` or `5.9 MB`.
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
     let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic() || char == ' ');
-    let factor = match text.get(digits.len()..)?.trim() {
+    let factor: u64 = match text.get(digits.len()..)?.trim() {
+        "B" => 1,
         "kB" | "KB" => 1_000,
         "MB" => 1_000_000,
         "GB" => 1_000_000_000,
@@ -107,7 +110,10 @@ pub(crate) fn parse_size(text: &str) -> Option<u64> {
         "TiB" => 1 << 40,
         _ => return None,
     };
-    digits.parse::<u64>().ok()?.checked_mul(factor)
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, "0"));
+    let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    let fraction = fraction.parse::<u64>().ok()?.checked_mul(factor)? / scale;
+    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(fraction)
 }
 
 #[cfg(test)]
@@ -121,6 +127,8 @@ mod tests {
         };
         check("retention=30d", "retention.ms", Some("2592000000"));
         check("retention=10GB", "retention.bytes", Some("10000000000"));
+        check("retention=5.9 MB", "retention.bytes", Some("5900000"));
+        check("retention.ms=1,500", "retention.ms", Some("1500"));
         check("retention.ms=-1", "retention.ms", Some("-1"));
         check("segment.bytes=64MiB", "segment.bytes", Some("67108864"));
         check("leader.replication.throttled.rate=1MB", "leader.replication.throttled.rate", Some("1000000"));

@@ -257,7 +257,7 @@ fn begin(
             .map(|(partition, start)| (*partition, committed(partition).unwrap_or(*start)))
             .collect());
     }
-    if let Ok(offset) = from.parse::<i64>() {
+    if let Some(offset) = chronik_admin::parse_integer::<i64>(from) {
         // As in the CLI, -N counts back from the end, and +N forward from the start.
         let bases = if offset < 0 { ends } else { starts };
         let position =

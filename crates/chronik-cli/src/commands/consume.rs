@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
     #[arg(value_name = "TOPIC", required_unless_present = "next", add = ArgValueCompleter::new(topics))]
     pub(super) topics: Vec<String>,
     /// Print N records: the latest, or the first from the start position. [default: the latest 10]
-    #[arg(short = 'n', long, aliases = ["max-messages", "num"], value_name = "N")]
+    #[arg(short = 'n', long, aliases = ["max-messages", "num"], value_name = "N", value_parser = crate::arguments::integer::<usize>)]
     pub(super) count: Option<usize>,
     /// Keep printing new records as they arrive.
     #[arg(short = 'F', long)]

@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// Show this many of the latest events.
-    #[arg(short = 'n', long, default_value = "30", value_name = "COUNT")]
+    #[arg(short = 'n', long, default_value = "30", value_name = "COUNT", value_parser = crate::arguments::integer::<usize>)]
     count: usize,
     /// Also show each partition's changes, as a topic's name and --format json always do.
     #[arg(long)]

@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     members: bool,
     /// Exit with code 10 if a group's lag, with its deleted unread offsets, exceeds N or is unknown.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = crate::arguments::integer::<u64>)]
     max_lag: Option<u64>,
     /// Refresh every 2 s.
     #[arg(short, long)]

@@ -73,13 +73,13 @@ struct ResetTarget {
     #[arg(long, hide = true)]
     to_current: bool,
     /// Reset to this offset.
-    #[arg(long, hide = true, value_name = "OFFSET")]
+    #[arg(long, hide = true, value_name = "OFFSET", value_parser = crate::arguments::integer::<i64>)]
     to_offset: Option<i64>,
     /// Reset to this time, or to this long ago.
     #[arg(long, hide = true, alias = "by-duration", value_name = "TIME", value_parser = time)]
     to_datetime: Option<Position>,
     /// Shift the committed offsets.
-    #[arg(long, hide = true, value_name = "N", allow_negative_numbers = true)]
+    #[arg(long, hide = true, value_name = "N", allow_negative_numbers = true, value_parser = crate::arguments::integer::<i64>)]
     shift_by: Option<i64>,
 }
 

@@ -119,7 +119,7 @@ fn regex(text: &str) -> Result<String, String> {
 
 fn rate(text: &str) -> Result<u64, String> {
     let size = text.strip_suffix("/s").unwrap_or(text);
-    let bytes = size.strip_suffix('B').unwrap_or(size).parse().ok().or_else(|| parse_size(size));
+    let bytes = size.parse().ok().or_else(|| parse_size(size));
     bytes.ok_or_else(|| "expected a size such as 50MB or 512KiB, or 0 for no limit".to_owned())
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
     #[arg(required = true, value_name = "TOPIC|SETTING=VALUE", add = ArgValueCompleter::new(topics))]
     words: Vec<String>,
     /// Set the number of partitions, like partitions=N.
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, value_name = "N", value_parser = crate::arguments::integer::<i32>)]
     partitions: Option<i32>,
     /// Set the replication factor, like replicas=N.
     #[arg(short, long, alias = "replication-factor", value_name = "N")]

@@ -21,7 +21,7 @@ pub(crate) struct Arguments {
     #[arg(required = true, value_name = "TOPIC|SETTING=VALUE", add = ArgValueCompleter::new(topics))]
     words: Vec<String>,
     /// Set the number of partitions. [default: the cluster default]
-    #[arg(short, long, value_name = "N", allow_negative_numbers = true)]
+    #[arg(short, long, value_name = "N", allow_negative_numbers = true, value_parser = crate::arguments::integer::<i32>)]
     partitions: Option<i32>,
     /// Set the replication factor. [default: the cluster default]
     #[arg(short, long, alias = "replication-factor", value_name = "N", allow_negative_numbers = true)]

@@ -108,7 +108,7 @@ pub(crate) struct AbortArguments {
     #[arg(short, long, value_name = "N", required_unless_present = "id")]
     partition: Option<i32>,
     /// Select the transaction that starts at this offset.
-    #[arg(long, value_name = "OFFSET", required_unless_present_any = ["id", "producer_id"])]
+    #[arg(long, value_name = "OFFSET", required_unless_present_any = ["id", "producer_id"], value_parser = crate::arguments::integer::<i64>)]
     start_offset: Option<i64>,
     /// Select the transaction of this producer.
     #[arg(long, value_name = "ID")]
