@@ -16,6 +16,7 @@ mod invocation;
 mod kafka_flags;
 mod kafka_tools;
 mod local_node;
+mod offsets_file;
 mod output;
 mod profile;
 mod profiles;

@@ -135,14 +135,50 @@ impl ResetPlan {
         scope: ResetScope<'_>,
         deadline: Deadline,
     ) -> Result<Self, PlanError> {
-        let mut notes: Vec<String> = target.removal.note().into_iter().collect();
-        let (mut layout, mut positions) = (Layout::default(), Positions::new());
-        for (topics, partitions) in scope.selections(&target)? {
-            let selection = Selection { topics: &topics, partitions: &partitions, group: None };
-            let selected = selection.layout(client, deadline)?;
-            positions.extend(scope.to.resolve(client, &selected, &selection.ids(&selected)?, deadline)?);
-            layout.topics.extend(selected.topics);
+        let (layout, positions) = scope.resolve(client, &target, deadline)?;
+        Self::of_positions(client, target, scope.to, &layout, positions, deadline)
+    }
+
+    /// Plans a reset to an offset for each partition. `topics` and `partitions` select among them, as in
+    /// [`ResetScope`].
+    pub fn to_offsets(
+        client: &Client,
+        target: OffsetTarget,
+        offsets: &BTreeMap<TopicPartition, i64>,
+        (topics, partitions): (&[String], &[i32]),
+        deadline: Deadline,
+    ) -> Result<Self, PlanError> {
+        let refuse = |problem: String| Err(PlanError::Usage(format!("nothing was changed: {problem}")));
+        let mut all: Vec<String> = offsets.keys().map(|id| id.topic.to_string()).collect();
+        all.dedup();
+        let is_selective = !topics.is_empty() || !partitions.is_empty();
+        let scope = ResetScope { to: Position::Start, topics: if topics.is_empty() { &all } else { topics }, partitions };
+        let (layout, mut positions) = scope.resolve(client, &target, deadline)?;
+        if !is_selective && let Some(id) = offsets.keys().find(|id| !positions.contains_key(*id)) {
+            return refuse(format!("{id} does not exist; remove its offset"));
         }
+        positions.retain(|id, found| offsets.get(id).map(|offset| found.wanted = *offset).is_some());
+        if positions.is_empty() {
+            return refuse("no offset is given for the selected partitions; select others".to_owned());
+        }
+        if let Some((id, found)) = positions.iter().find(|(_, found)| found.wanted > found.end) {
+            return refuse(format!(
+                "offset {} is past the end of {id}, which is offset {}; use a smaller offset",
+                found.wanted, found.end
+            ));
+        }
+        Self::of_positions(client, target, scope.to, &layout, positions, deadline)
+    }
+
+    fn of_positions(
+        client: &Client,
+        target: OffsetTarget,
+        to: Position,
+        layout: &Layout,
+        mut positions: Positions,
+        deadline: Deadline,
+    ) -> Result<Self, PlanError> {
+        let mut notes: Vec<String> = target.removal.note().into_iter().collect();
         target.check_topics(client, layout.topics.keys().map(|name| &**name), deadline)?;
         if target.group.is_none() {
             notes.push(format!("group {} does not exist, and will be created", target.name));
@@ -155,7 +191,7 @@ impl ResetPlan {
         let commits: BTreeMap<TopicPartition, i64> = partitions
             .filter_map(|it| Some((TopicPartition::new(&*it.topic, it.partition), it.committed?)))
             .collect();
-        notes.extend(adjust(scope.to, &mut positions, &target.name, &commits)?);
+        notes.extend(adjust(to, &mut positions, &target.name, &commits)?);
 
         // The existing offsets between the old position and the new one.
         let passed = |id: &TopicPartition, found: &Resolved| {
@@ -168,11 +204,11 @@ impl ResetPlan {
                 boundaries.add(id, from, until, found.end);
             }
         }
-        let counts = RecordCounts::default().update(client, &layout, boundaries, deadline);
+        let counts = RecordCounts::default().update(client, layout, boundaries, deadline);
         let changes = positions.iter().map(|(id, found)| {
             let (committed, becomes) = (commits.get(id).copied(), found.clamped());
             let count = passed(id, found).map(|(from, until)| counts.between(id, from, until));
-            let is_forward = matches!(scope.to, Position::Shift(1..)) && becomes < found.end;
+            let is_forward = matches!(to, Position::Shift(1..)) && becomes < found.end;
             if is_forward && count.is_some_and(|count| count.records == 0) {
                 notes.push(format!(
                     "the shift passes no record of {id}, only markers or removed offsets; use a larger one"
@@ -209,6 +245,17 @@ impl ResetPlan {
 type Selected = (Vec<String>, Vec<i32>);
 
 impl ResetScope<'_> {
+    fn resolve(&self, client: &Client, target: &OffsetTarget, deadline: Deadline) -> Result<(Layout, Positions), PlanError> {
+        let (mut layout, mut positions) = (Layout::default(), Positions::new());
+        for (topics, partitions) in self.selections(target)? {
+            let selection = Selection { topics: &topics, partitions: &partitions, group: None };
+            let selected = selection.layout(client, deadline)?;
+            positions.extend(self.to.resolve(client, &selected, &selection.ids(&selected)?, deadline)?);
+            layout.topics.extend(selected.topics);
+        }
+        Ok((layout, positions))
+    }
+
     fn selections(&self, target: &OffsetTarget) -> Result<Vec<Selected>, PlanError> {
         if self.topics.is_empty() {
             let group = target.group.as_ref().ok_or_else(|| no_group(&target.name))?;

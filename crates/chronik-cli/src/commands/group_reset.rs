@@ -2,6 +2,7 @@
 
 use chronik_admin::{OffsetTarget, PlanError, ResetPlan, ResetScope, with_separators};
 use chronik_client::{Client, Deadline};
+use chronik_types::TopicPartition;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
@@ -10,6 +11,7 @@ use super::position::Position;
 use crate::completion::{groups, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
+use crate::offsets_file::{self, OffsetsFile};
 use crate::output::{Table, dash, note};
 use crate::session::Session;
 
@@ -18,7 +20,9 @@ use crate::session::Session;
 #[command(
     after_help = "The group must have no members, unless you remove them. An offset past the end of a partition is rejected. +N and -N \
      move the committed offsets, at most to the end or the start. Write milliseconds since 1970 as \
-     @1797888600000.\n\nA share group gets new start offsets, and loses the acknowledgements and delivery counts in \
+     @1797888600000.\n\n--export and --from-file use the CSV of kafka-consumer-groups.sh: lines of TOPIC,PARTITION,OFFSET, or of \
+     GROUP,TOPIC,PARTITION,OFFSET. Without a position, --export prints the current offsets. It changes nothing without \
+     --yes.\n\nA share group gets new start offsets, and loses the acknowledgements and delivery counts in \
      these partitions. A streams group is reset in its source topics by default, and keeps its state stores.\n\nExamples:\n  chronik group reset billing --to 2h --dry-run\n  \
      chronik group reset billing --to start --topic orders -p 5 --yes\n  \
      chronik group reset billing --to +1 --topic orders -p 5 --remove-members --yes"
@@ -41,6 +45,9 @@ pub(crate) struct Arguments {
     /// Create a share group instead of a consumer group if the group does not exist.
     #[arg(long)]
     share: bool,
+    /// Print the new offsets as CSV instead of the plan.
+    #[arg(long)]
+    export: bool,
     #[command(flatten)]
     members: MemberOption,
     #[command(flatten)]
@@ -57,12 +64,17 @@ pub(super) struct MemberOption {
 
 /// `--to`, or one of its equivalents in `kafka-consumer-groups.sh`.
 #[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
+#[group(multiple = false)]
 struct ResetTarget {
     /// Reset to 'start', 'end', an offset or a time, or shift by +N or -N.
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     #[arg(value_parser = super::position::parse)]
+    #[arg(required_unless_present_any = ["export", "from_file", "to_earliest", "to_latest", "to_current", "to_offset",
+          "to_datetime", "shift_by"])]
     to: Option<Position>,
+    /// Reset to the offsets in this CSV file.
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<String>,
     /// Reset to the start.
     #[arg(long, hide = true)]
     to_earliest: bool,
@@ -92,7 +104,7 @@ impl ResetTarget {
             self.to_offset.map(Position::Offset),
             self.shift_by.map(Position::Shift),
         ];
-        // The only other choice is `--to-current`.
+        // `--to-current`, and `--export` alone, keep the offsets.
         choices.into_iter().flatten().next().unwrap_or(Position::Shift(0))
     }
 }
@@ -104,15 +116,31 @@ fn time(text: &str) -> Result<Position, String> {
 }
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
-    let to = arguments.target.position();
+    if arguments.export && session.is_json() {
+        return Err(CliError::Usage("--export prints CSV, and cannot be combined with --format json".to_owned()));
+    }
+    let (group, to) = (&arguments.group, arguments.target.position());
+    let file = arguments.target.from_file.as_deref().map(OffsetsFile::read).transpose()?;
+    let offsets = file.as_ref().map(|file| {
+        file.offsets(group).ok_or_else(|| {
+            CliError::Usage(format!("nothing was changed: the file has no offsets for group {group}; check its first column"))
+        })
+    });
+    let offsets = offsets.transpose()?;
     if let Some(time) = to.as_iso_time() {
         note(&format!("to {time}"));
     }
     let scope = ResetScope { to, topics: &arguments.topics, partitions: &arguments.partitions };
-    let target = find_target(session, &arguments.group, arguments.share, &arguments.members)?;
-    let reset = prepare(session, |client, deadline| ResetPlan::new(client, target, scope, deadline))?;
+    let target = find_target(session, group, arguments.share, &arguments.members)?;
+    let reset = prepare(session, |client, deadline| match offsets {
+        Some(offsets) => ResetPlan::to_offsets(client, target, offsets, (scope.topics, scope.partitions), deadline),
+        None => ResetPlan::new(client, target, scope, deadline),
+    })?;
     for text in &reset.notes {
         note(text);
+    }
+    if arguments.export {
+        return export(session, &reset, arguments.confirmation);
     }
     let mut table = Table::new(&["TOPIC", ">PARTITION", offset_header(reset.target.is_share), ">NEW", ""]);
     let number = |offset: i64| with_separators(u64::try_from(offset).unwrap_or(0));
@@ -129,6 +157,21 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         session.execute(|client, deadline| reset.apply(client, deadline))
     })
+}
+
+/// Prints the new offsets as CSV. As in Kafka, it applies them only on request, and never prompts.
+fn export(session: &mut Session, reset: &ResetPlan, confirmation: Confirmation) -> Result<Exit, CliError> {
+    session.announce_plan()?;
+    if confirmation.is_given(session, &[]) {
+        session.execute(|client, deadline| reset.apply(client, deadline))?;
+    } else if !confirmation.dry_run && reset.changes.iter().any(|it| it.committed != Some(it.becomes)) {
+        note("nothing was changed; to apply these offsets, add --yes");
+    }
+    for change in &reset.changes {
+        let id = TopicPartition::new(change.topic.as_str(), change.partition);
+        session.output.raw(offsets_file::line(None, &id, change.becomes).as_bytes())?;
+    }
+    Ok(Exit::Success)
 }
 
 /// Checks that a group's offsets can be set.

@@ -23,7 +23,7 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
         return delete_offsets(call, &flags);
     }
     if action != "reset-offsets" {
-        flags.reject_with(action, &["topic", "all-topics"])?;
+        flags.reject_with(action, &["topic", "all-topics", "from-file", "export"])?;
     }
     if flags.has("verbose") && !(action == "describe" && (flags.has("members") || flags.has("state"))) {
         return Err(ToolError::Unsupported(
@@ -91,7 +91,7 @@ fn print_list(call: &mut Call, flags: &Flags, groups: &[Group]) {
 }
 
 fn delete_offsets(call: &mut Call, flags: &Flags) -> Result<(), ToolError> {
-    flags.reject_with("delete-offsets", &["dry-run", "all-topics"])?;
+    flags.reject_with("delete-offsets", &["dry-run", "all-topics", "from-file", "export"])?;
     if !flags.has("topic") {
         return fail("--delete-offsets requires --topic");
     }

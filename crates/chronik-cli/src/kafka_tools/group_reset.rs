@@ -14,13 +14,17 @@ use super::error::{ToolError, fail};
 use super::flags::Flags;
 use super::print::row;
 use crate::clock::now;
+use crate::offsets_file::{self, OffsetsFile};
 use crate::output::note;
 
 pub(super) const FLAGS: &str =
-    "topic= all-topics execute dry-run to-earliest to-latest to-current to-offset= to-datetime= shift-by=";
+    "topic= all-topics execute dry-run to-earliest to-latest to-current to-offset= to-datetime= shift-by= \
+     from-file= export";
 /// The flags that choose the new offsets.
 pub(super) const TARGETS: [&str; 6] =
     ["to-earliest", "to-latest", "to-current", "to-offset", "to-datetime", "shift-by"];
+
+type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Resets each group, which need not exist yet.
 pub(super) fn run<'a>(
@@ -29,8 +33,7 @@ pub(super) fn run<'a>(
     flags: &Flags,
     groups: impl Iterator<Item = (&'a str, Option<&'a Group>)>,
 ) -> Result<(), ToolError> {
-    let target = target(flags)?;
-    let mut rows = vec![row(&[&"GROUP", &"TOPIC", &"PARTITION", &"NEW-OFFSET"])];
+    let (target, mut resets) = (Target::new(flags)?, Vec::new());
     for (id, group) in groups {
         if let Some(Group { state, .. }) = group.filter(|group| group.is_active()) {
             let text = format!(
@@ -42,28 +45,82 @@ pub(super) fn run<'a>(
         let Some(commits) = group.map_or(Some(BTreeMap::new()), |group| group.commits.clone()) else {
             return fail(format!("cannot fetch the offsets of group {id}"));
         };
-        let offsets =
-            new_offsets(cluster, flags, target, partitions(cluster, flags, commits.keys())?, &commits)?;
+        let Some(offsets) = target.offsets(cluster, flags, id, commits.keys(), &commits)? else {
+            print_error(call, &format!("No reset plan for group {id} found"));
+            continue;
+        };
         if flags.has("execute") && !offsets.is_empty() {
             commit_offsets(&cluster.client, id, &offsets, cluster.deadline())?;
         }
-        rows.extend(offsets.iter().map(|(it, offset)| row(&[&id, &it.topic, &it.partition.0, offset])));
+        resets.push((id, offsets));
     }
+    print(call, flags, &resets)
+}
+
+/// Prints the new offsets of groups as a table, or with `--export` as CSV.
+pub(super) fn print(call: &mut Call, flags: &Flags, resets: &[(&str, Offsets)]) -> Result<(), ToolError> {
+    let entries = resets.iter().flat_map(|(group, offsets)| offsets.iter().map(move |(id, offset)| (*group, id, *offset)));
+    if flags.has("export") {
+        let has_groups = flags.all("group").len() != 1;
+        let lines: String = entries.map(|(group, id, offset)| offsets_file::line(has_groups.then_some(group), id, offset)).collect();
+        call.out.raw((lines + "\n").as_bytes())?;
+        return Ok(());
+    }
+    let mut rows = vec![row(&[&"GROUP", &"TOPIC", &"PARTITION", &"NEW-OFFSET"])];
+    rows.extend(entries.map(|(group, id, offset)| row(&[&group, &id.topic, &id.partition.0, &offset])));
     call.out.line("");
     call.out.table(&[15, 15, 10], " ", &rows);
     Ok(())
 }
 
-/// Checks the flags of a reset, and returns its target.
-pub(super) fn target(flags: &Flags) -> Result<&'static str, ToolError> {
-    let target = flags.action(&TARGETS)?;
-    flags.action(&["topic", "all-topics"])?;
-    if flags.has("execute") {
-        flags.reject_with("execute", &["dry-run"])?;
-    } else if !flags.has("dry-run") {
-        note("WARN: No action will be performed as the --execute option is missing.");
+/// What chooses the new offsets.
+pub(super) enum Target {
+    /// One of [`TARGETS`].
+    Flag(&'static str),
+    File(OffsetsFile),
+}
+
+impl Target {
+    /// Checks the flags of a reset.
+    pub(super) fn new(flags: &Flags) -> Result<Self, ToolError> {
+        let target = if let Some(path) = flags.one("from-file")? {
+            flags.reject_with("from-file", &TARGETS)?;
+            let file = OffsetsFile::read(path)?;
+            if !file.has_groups() && flags.all("group").len() != 1 {
+                return fail(format!("{path} names no groups; select one with --group"));
+            }
+            Self::File(file)
+        } else {
+            let flag = flags.action(&TARGETS)?;
+            flags.action(&["topic", "all-topics"])?;
+            Self::Flag(flag)
+        };
+        if flags.has("execute") {
+            flags.reject_with("execute", &["dry-run"])?;
+        } else if !flags.has("dry-run") {
+            note("WARN: No action will be performed as the --execute option is missing.");
+        }
+        Ok(target)
     }
-    Ok(target)
+
+    /// Returns the new offsets of a group that has the partitions `all`, or `None` if the file does not list it.
+    pub(super) fn offsets<'a>(
+        &self,
+        cluster: &Cluster,
+        flags: &Flags,
+        group: &str,
+        all: impl Iterator<Item = &'a TopicPartition>,
+        commits: &Offsets,
+    ) -> Result<Option<Offsets>, ToolError> {
+        match self {
+            Self::Flag(flag) => new_offsets(cluster, flags, flag, partitions(cluster, flags, all)?, commits).map(Some),
+            // As in Kafka, `--topic` does not restrict the file, and its offsets are limited to those that exist.
+            Self::File(file) => file
+                .offsets(group)
+                .map(|listed| new_offsets(cluster, flags, "to-current", listed.keys().cloned().collect(), listed))
+                .transpose(),
+        }
+    }
 }
 
 /// Returns the partitions of `--topic`, or `all` for `--all-topics`.

@@ -19,7 +19,7 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let flags = Flags::parse(call, &[connect::FLAGS, group_selection::FLAGS, group_reset::FLAGS, own])?;
     let action = flags.action(&["list", "describe", "delete", "reset-offsets", "delete-offsets"])?;
     if action != "reset-offsets" {
-        flags.reject_with(action, &["dry-run", "all-topics"])?;
+        flags.reject_with(action, &["dry-run", "all-topics", "from-file", "export"])?;
     }
     if action == "delete" {
         flags.reject_with(action, &["topic"])?;
@@ -120,22 +120,19 @@ fn describe_offsets(
 }
 
 fn reset(call: &mut Call, cluster: &Cluster, flags: &Flags, group: Option<&Group>) -> Result<(), ToolError> {
-    let (id, target) = (flags.required("group")?, group_reset::target(flags)?);
+    let (id, target) = (flags.required("group")?, group_reset::Target::new(flags)?);
     if group.is_some_and(Group::is_active) {
         return fail(format!("Share group '{id}' is not empty."));
     }
-    let current = share_start_offsets(&cluster.client, id, cluster.deadline())?;
-    let ids = group_reset::partitions(cluster, flags, current.keys())?;
-    let current = current.into_iter().filter_map(|(id, offset)| Some((id, offset?))).collect();
-    let offsets = group_reset::new_offsets(cluster, flags, target, ids, &current)?;
+    let all = share_start_offsets(&cluster.client, id, cluster.deadline())?;
+    let current = all.iter().filter_map(|(id, offset)| Some((id.clone(), (*offset)?))).collect();
+    let Some(offsets) = target.offsets(cluster, flags, id, all.keys(), &current)? else {
+        return fail(format!("No reset plan for group {id} found"));
+    };
     if flags.has("execute") && !offsets.is_empty() {
         reset_share_offsets(&cluster.client, id, &offsets, cluster.deadline())?;
     }
-    let mut rows = header("GROUP,TOPIC,PARTITION,NEW-OFFSET");
-    rows.extend(offsets.iter().map(|(it, offset)| row(&[&id, &it.topic, &it.partition.0, offset])));
-    call.out.line("");
-    call.out.table(&[15, 15, 10], " ", &rows);
-    Ok(())
+    group_reset::print(call, flags, &[(id, offsets)])
 }
 
 fn delete_offsets(call: &mut Call, cluster: &Cluster, flags: &Flags) -> Result<(), ToolError> {
