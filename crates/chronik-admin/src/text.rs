@@ -98,7 +98,10 @@ mod tests {
         {
             assert_eq!((with_separators(number).as_str(), parse_integer(wanted)), (wanted, Some(number)));
         }
-        assert_eq!(["-1,234", "+1,234", "1234"].map(parse_integer::<i64>), [Some(-1_234), Some(1_234), Some(1_234)]);
+        assert_eq!(
+            ["-1,234", "+1,234", "1234"].map(parse_integer::<i64>),
+            [Some(-1_234), Some(1_234), Some(1_234)]
+        );
         assert_eq!(["1,2", "0,100", ",100", "1,000,", "1234,567", ""].map(parse_integer::<i64>), [None; 6]);
         assert_eq!(counted(1_usize, "record"), "1 record");
         assert_eq!(counted(2_000_usize, "record"), "2,000 records");

@@ -30,7 +30,8 @@ pub(crate) struct OffsetsFile(BTreeMap<Option<String>, BTreeMap<TopicPartition, 
 
 impl OffsetsFile {
     pub(crate) fn read(path: &str) -> Result<Self, CliError> {
-        let text = text_file::read(Path::new(path)).map_err(|source| CliError::File { path: path.to_owned(), source })?;
+        let text = text_file::read(Path::new(path))
+            .map_err(|source| CliError::File { path: path.to_owned(), source })?;
         Self::parse(&text).map_err(|cause| CliError::Usage(format!("nothing was changed: {path}, {cause}")))
     }
 
@@ -38,12 +39,22 @@ impl OffsetsFile {
         let mut file = Self(BTreeMap::new());
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
             // An offset with a separator must not turn a line's topic into a group.
-            let is_like_first = |group: &Option<String>| file.0.keys().next().is_none_or(|first| first.is_some() == group.is_some());
+            let is_like_first = |group: &Option<String>| {
+                file.0.keys().next().is_none_or(|first| first.is_some() == group.is_some())
+            };
             let (group, id, offset) = entry(line).filter(|(group, ..)| is_like_first(group)).ok_or_else(|| {
                 format!("line {number}: expected TOPIC,PARTITION,OFFSET in all lines, or GROUP,TOPIC,PARTITION,OFFSET in all lines")
             })?;
-            if file.0.entry(group).or_default().insert(id.clone(), offset).is_some_and(|earlier| earlier != offset) {
-                return Err(format!("line {number}: {id} has another offset in an earlier line; remove one of them"));
+            if file
+                .0
+                .entry(group)
+                .or_default()
+                .insert(id.clone(), offset)
+                .is_some_and(|earlier| earlier != offset)
+            {
+                return Err(format!(
+                    "line {number}: {id} has another offset in an earlier line; remove one of them"
+                ));
             }
         }
         Ok(file)
@@ -67,7 +78,8 @@ fn entry(line: &str) -> Option<(Option<String>, TopicPartition, i64)> {
         char == ',' && !is_quoted
     });
     let fields: Vec<String> = fields.map(unquote).collect::<Option<_>>()?;
-    let (group, [topic, partition, offset]) = fields.split_last_chunk::<3>().filter(|(front, _)| front.len() < 2)?;
+    let (group, [topic, partition, offset]) =
+        fields.split_last_chunk::<3>().filter(|(front, _)| front.len() < 2)?;
     let id = TopicPartition::new(topic.as_str(), parse_integer::<i32>(partition)?);
     Some((group.first().cloned(), id, parse_integer::<i64>(offset)?))
 }

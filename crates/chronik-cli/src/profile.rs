@@ -178,7 +178,9 @@ impl Target {
         let is_option = overrides.iter().any(|word| word.starts_with(EXTERNAL_URL));
         let origin = match &self.profile {
             _ if is_option => "--schema-registry".to_owned(),
-            Some(name) if is_chosen && named.is_none() => format!("{EXTERNAL_URL} in {file} of the profile '{name}'"),
+            Some(name) if is_chosen && named.is_none() => {
+                format!("{EXTERNAL_URL} in {file} of the profile '{name}'")
+            }
             Some(_) | None => format!("{EXTERNAL_URL} in {file}"),
         };
         let property = config.properties.get(EXTERNAL_URL).map(|url| (url.trim(), origin));

@@ -64,8 +64,10 @@ pub(crate) fn parse(text: &str) -> Result<Change, String> {
         }
         Some(_) | None => None,
     };
-    let is_quantity = matches!(name.rsplit('.').next(), Some("ms" | "bytes" | "messages")) && value.contains(',');
-    let number = number.or_else(|| parse_integer::<i64>(value).filter(|_| is_quantity).map(|it| it.to_string()));
+    let is_quantity =
+        matches!(name.rsplit('.').next(), Some("ms" | "bytes" | "messages")) && value.contains(',');
+    let number =
+        number.or_else(|| parse_integer::<i64>(value).filter(|_| is_quantity).map(|it| it.to_string()));
     Ok((name.to_owned(), Some(number.unwrap_or_else(|| value.to_owned()))))
 }
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_admin::schemas::Part;
-use chronik_admin::{AdminError, Isolation, NewRecord, PartitionSource, Partitioner, Producer, TimestampCheck, WriteCheck, WriteTool, dead_letter_partition};
+use chronik_admin::{
+    AdminError, Isolation, NewRecord, PartitionSource, Partitioner, Producer, TimestampCheck, WriteCheck,
+    WriteTool, dead_letter_partition,
+};
 use chronik_client::{Client, Deadline};
 use serde::Deserialize;
 use serde_json::json;
@@ -51,7 +54,8 @@ impl Draft {
 
 /// Parses the member `partitioner` of a request. A form sends an empty field as empty text.
 pub(crate) fn parse_partitioner(name: Option<&str>) -> Result<Option<Partitioner>, String> {
-    let parse = |name: &str| name.parse().map_err(|expected| format!("invalid partitioner '{name}'; {expected}"));
+    let parse =
+        |name: &str| name.parse().map_err(|expected| format!("invalid partitioner '{name}'; {expected}"));
     name.filter(|name| !name.is_empty()).map(parse).transpose()
 }
 
@@ -91,9 +95,11 @@ fn write(
     let Draft { mut record, encode_key, encode_value, original, partitioner } = draft;
     let partitioner = parse_partitioner(partitioner.as_deref()).map_err(AdminError::Invalid)?;
     let (now, deadline) = (collector.host().now(), Deadline::after(WRITE_TIMEOUT));
-    let mut producer = Producer::new(client.clone(), topic, now.get().unsigned_abs(), deadline)?.with_partitioner(partitioner.unwrap_or_default());
+    let mut producer = Producer::new(client.clone(), topic, now.get().unsigned_abs(), deadline)?
+        .with_partitioner(partitioner.unwrap_or_default());
     let registry = Some(collector.registry(client));
-    let mut check = WriteCheck::new(client.clone(), registry, topic, WriteTool::Console, partitioner, deadline)?;
+    let mut check =
+        WriteCheck::new(client.clone(), registry, topic, WriteTool::Console, partitioner, deadline)?;
     let target = topic;
     let encoded = encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value));
     let destination = original.as_ref().map(|_| format!(" in {topic}")).unwrap_or_default();

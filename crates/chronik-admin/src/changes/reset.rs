@@ -152,7 +152,11 @@ impl ResetPlan {
         let mut all: Vec<String> = offsets.keys().map(|id| id.topic.to_string()).collect();
         all.dedup();
         let is_selective = !topics.is_empty() || !partitions.is_empty();
-        let scope = ResetScope { to: Position::Start, topics: if topics.is_empty() { &all } else { topics }, partitions };
+        let scope = ResetScope {
+            to: Position::Start,
+            topics: if topics.is_empty() { &all } else { topics },
+            partitions,
+        };
         let (layout, mut positions) = scope.resolve(client, &target, deadline)?;
         if !is_selective && let Some(id) = offsets.keys().find(|id| !positions.contains_key(*id)) {
             return refuse(format!("{id} does not exist; remove its offset"));
@@ -245,7 +249,12 @@ impl ResetPlan {
 type Selected = (Vec<String>, Vec<i32>);
 
 impl ResetScope<'_> {
-    fn resolve(&self, client: &Client, target: &OffsetTarget, deadline: Deadline) -> Result<(Layout, Positions), PlanError> {
+    fn resolve(
+        &self,
+        client: &Client,
+        target: &OffsetTarget,
+        deadline: Deadline,
+    ) -> Result<(Layout, Positions), PlanError> {
         let (mut layout, mut positions) = (Layout::default(), Positions::new());
         for (topics, partitions) in self.selections(target)? {
             let selection = Selection { topics: &topics, partitions: &partitions, group: None };

@@ -122,8 +122,15 @@ impl WriteCheck {
         let layout = target_layout(&client, topic, deadline)?;
         let operations = topic_operations(&client, [topic], deadline).remove(topic).unwrap_or_default();
         let (topic, partition_count) = (topic.to_owned(), layout.ids().count());
-        let evidence =
-            Evidence { client, registry, topic, layout, partition_count, operations, sample: OnceCell::new() };
+        let evidence = Evidence {
+            client,
+            registry,
+            topic,
+            layout,
+            partition_count,
+            operations,
+            sample: OnceCell::new(),
+        };
         let encodings = [Part::Key, Part::Value].map(|part| EncodingCheck {
             part,
             latest: OnceCell::new(),

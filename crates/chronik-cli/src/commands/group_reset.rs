@@ -117,13 +117,17 @@ fn time(text: &str) -> Result<Position, String> {
 
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, CliError> {
     if arguments.export && session.is_json() {
-        return Err(CliError::Usage("--export prints CSV, and cannot be combined with --format json".to_owned()));
+        return Err(CliError::Usage(
+            "--export prints CSV, and cannot be combined with --format json".to_owned(),
+        ));
     }
     let (group, to) = (&arguments.group, arguments.target.position());
     let file = arguments.target.from_file.as_deref().map(OffsetsFile::read).transpose()?;
     let offsets = file.as_ref().map(|file| {
         file.offsets(group).ok_or_else(|| {
-            CliError::Usage(format!("nothing was changed: the file has no offsets for group {group}; check its first column"))
+            CliError::Usage(format!(
+                "nothing was changed: the file has no offsets for group {group}; check its first column"
+            ))
         })
     });
     let offsets = offsets.transpose()?;
@@ -133,7 +137,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let scope = ResetScope { to, topics: &arguments.topics, partitions: &arguments.partitions };
     let target = find_target(session, group, arguments.share, &arguments.members)?;
     let reset = prepare(session, |client, deadline| match offsets {
-        Some(offsets) => ResetPlan::to_offsets(client, target, offsets, (scope.topics, scope.partitions), deadline),
+        Some(offsets) => {
+            ResetPlan::to_offsets(client, target, offsets, (scope.topics, scope.partitions), deadline)
+        }
         None => ResetPlan::new(client, target, scope, deadline),
     })?;
     for text in &reset.notes {

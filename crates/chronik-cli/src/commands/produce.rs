@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Read as _};
 
 use bytes::Bytes;
-use chronik_admin::{NewRecord, PartitionSource, Producer, RecordHeader, RecordMetadata, TimestampCheck, WriteCheck, WriteTool, counted};
+use chronik_admin::{
+    NewRecord, PartitionSource, Producer, RecordHeader, RecordMetadata, TimestampCheck, WriteCheck,
+    WriteTool, counted,
+};
 use chronik_protocol::records::Compression;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
@@ -148,12 +151,19 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let registry = session.registry().ok();
     let (producer, check) = session.execute(|client, deadline| {
         let producer = Producer::new(client.clone(), topic, seed, deadline)?;
-        Ok((producer, WriteCheck::new(client.clone(), registry, topic, WriteTool::Produce, partitioner, deadline)?))
+        Ok((
+            producer,
+            WriteCheck::new(client.clone(), registry, topic, WriteTool::Produce, partitioner, deadline)?,
+        ))
     })?;
     let mut writer = Writer {
         producer: producer.with_compression(compression).with_partitioner(partitioner.unwrap_or_default()),
         check,
-        partition_source: if arguments.partition.is_some() { PartitionSource::User } else { PartitionSource::Copy },
+        partition_source: if arguments.partition.is_some() {
+            PartitionSource::User
+        } else {
+            PartitionSource::Copy
+        },
         timestamps,
         sent: BTreeMap::new(),
         progress: Progress::new(None, !io::stdin().is_terminal()),
@@ -217,7 +227,8 @@ fn write(session: &mut Session, arguments: &Arguments, writer: &mut Writer) -> R
 /// Applies the options for headers, partitions and timestamps to a record.
 fn apply_options(arguments: &Arguments, mut record: NewRecord) -> NewRecord {
     record.headers.extend(arguments.headers.iter().map(|header| parse_header(header)));
-    record.partition = if arguments.partitioning.by_key { None } else { arguments.partition.or(record.partition) };
+    record.partition =
+        if arguments.partitioning.by_key { None } else { arguments.partition.or(record.partition) };
     record.timestamp = record.timestamp.filter(|_| !arguments.new_timestamps);
     record
 }

@@ -112,7 +112,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let placement = match planned.by_key_count {
         0 => "return to their partitions".to_owned(),
         count if count == planned.record_count() => format!("are partitioned by key with {partitioner}"),
-        count => format!("return to their partitions, except for {} partitioned by key with {partitioner}", counted(count, "record")),
+        count => format!(
+            "return to their partitions, except for {} partitioned by key with {partitioner}",
+            counted(count, "record")
+        ),
     };
     note(&format!("{selected} in {queue} are selected; their records get new timestamps, and {placement}"));
     warn(planned.warnings.iter().cloned());

@@ -85,7 +85,11 @@ pub(super) fn check_properties(
 }
 
 /// Opens a producer and its check once the topic exists. The broker creates it, if it is configured to.
-pub(super) fn open(cluster: &Cluster, topic: &str, compression: Compression) -> Result<(Producer, WriteCheck), ToolError> {
+pub(super) fn open(
+    cluster: &Cluster,
+    topic: &str,
+    compression: Compression,
+) -> Result<(Producer, WriteCheck), ToolError> {
     let deadline = cluster.deadline();
     loop {
         let response = cluster.client.metadata(&topic_request(topic, true), deadline)?;
@@ -95,7 +99,8 @@ pub(super) fn open(cluster: &Cluster, topic: &str, compression: Compression) -> 
             let client = cluster.client.clone();
             let producer = Producer::new(client.clone(), topic, now().0.unsigned_abs(), deadline)?;
             let (registry, partitioner) = (Some(Registry::of_cluster(&client)), Some(Partitioner::Murmur2));
-            let write_check = WriteCheck::new(client, registry, topic, WriteTool::Script, partitioner, deadline)?;
+            let write_check =
+                WriteCheck::new(client, registry, topic, WriteTool::Script, partitioner, deadline)?;
             return Ok((producer.with_compression(compression), write_check));
         }
         if !deadline.pause(RETRY_BACKOFF) {

@@ -17,8 +17,7 @@ use crate::clock::now;
 use crate::offsets_file::{self, OffsetsFile};
 use crate::output::note;
 
-pub(super) const FLAGS: &str =
-    "topic= all-topics execute dry-run to-earliest to-latest to-current to-offset= to-datetime= shift-by= \
+pub(super) const FLAGS: &str = "topic= all-topics execute dry-run to-earliest to-latest to-current to-offset= to-datetime= shift-by= \
      from-file= export";
 /// The flags that choose the new offsets.
 pub(super) const TARGETS: [&str; 6] =
@@ -59,10 +58,14 @@ pub(super) fn run<'a>(
 
 /// Prints the new offsets of groups as a table, or with `--export` as CSV.
 pub(super) fn print(call: &mut Call, flags: &Flags, resets: &[(&str, Offsets)]) -> Result<(), ToolError> {
-    let entries = resets.iter().flat_map(|(group, offsets)| offsets.iter().map(move |(id, offset)| (*group, id, *offset)));
+    let entries = resets
+        .iter()
+        .flat_map(|(group, offsets)| offsets.iter().map(move |(id, offset)| (*group, id, *offset)));
     if flags.has("export") {
         let has_groups = flags.all("group").len() != 1;
-        let lines: String = entries.map(|(group, id, offset)| offsets_file::line(has_groups.then_some(group), id, offset)).collect();
+        let lines: String = entries
+            .map(|(group, id, offset)| offsets_file::line(has_groups.then_some(group), id, offset))
+            .collect();
         call.out.raw((lines + "\n").as_bytes())?;
         return Ok(());
     }
@@ -113,11 +116,15 @@ impl Target {
         commits: &Offsets,
     ) -> Result<Option<Offsets>, ToolError> {
         match self {
-            Self::Flag(flag) => new_offsets(cluster, flags, flag, partitions(cluster, flags, all)?, commits).map(Some),
+            Self::Flag(flag) => {
+                new_offsets(cluster, flags, flag, partitions(cluster, flags, all)?, commits).map(Some)
+            }
             // As in Kafka, `--topic` does not restrict the file, and its offsets are limited to those that exist.
             Self::File(file) => file
                 .offsets(group)
-                .map(|listed| new_offsets(cluster, flags, "to-current", listed.keys().cloned().collect(), listed))
+                .map(|listed| {
+                    new_offsets(cluster, flags, "to-current", listed.keys().cloned().collect(), listed)
+                })
                 .transpose(),
         }
     }

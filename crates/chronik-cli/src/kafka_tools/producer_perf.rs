@@ -42,7 +42,10 @@ pub(super) fn run(call: &mut Call) -> Result<(), ToolError> {
     let cluster = Cluster::with_properties(&properties)?;
     let (mut producer, mut check) = console_producer::open(&cluster, topic, compression)?;
     // Only the first record is checked, before the measurement begins.
-    warn(check.warnings(&NewRecord { value: Some(payloads(0)), ..NewRecord::default() }, PartitionSource::User));
+    warn(
+        check
+            .warnings(&NewRecord { value: Some(payloads(0)), ..NewRecord::default() }, PartitionSource::User),
+    );
     let (mut total, mut window) = (Statistics::new(), Statistics::new());
     let due = |index: usize| Duration::try_from_secs_f64(index as f64 / rate).unwrap_or_default();
     while total.records < count {

@@ -18,7 +18,10 @@ use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
 use super::dead_letter::{ShareLetter, dead_letter_origin, dead_letter_partition, is_error_header};
-use super::{Filter, HeldBack, Isolation, NewRecord, PartitionSource, Partitioner, Producer, Range, Reader, Record, WriteCheck, WriteTool};
+use super::{
+    Filter, HeldBack, Isolation, NewRecord, PartitionSource, Partitioner, Producer, Range, Reader, Record,
+    WriteCheck, WriteTool,
+};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::position::{Position, Selection};
@@ -200,7 +203,9 @@ impl Replay {
         let outages = self.targets.values().flat_map(|target| target.unavailable.values());
         plan.warnings.extend(outages.map(|cause| format!("{cause}, but no selected letter goes there")));
         plan.warnings.extend(self.shrunk.iter().map(|topic| {
-            format!("letters name partitions that {topic} does not have, so their records are partitioned by key")
+            format!(
+                "letters name partitions that {topic} does not have, so their records are partitioned by key"
+            )
         }));
         Ok(plan)
     }
@@ -318,7 +323,14 @@ impl Replay {
             Entry::Vacant(entry) => {
                 let (client, registry) = (self.client.clone(), Some(self.decoder.registry().clone()));
                 let (tool, partitioner) = (self.options.tool, self.options.partitioner);
-                entry.insert(WriteCheck::new(client, registry, topic, tool, partitioner, Deadline::after(self.timeout))?)
+                entry.insert(WriteCheck::new(
+                    client,
+                    registry,
+                    topic,
+                    tool,
+                    partitioner,
+                    Deadline::after(self.timeout),
+                )?)
             }
         })
     }

@@ -42,12 +42,14 @@ impl FromStr for OffsetRanges {
         let read = |entry: &String| {
             let (partition, offsets) = entry.trim().split_once(':')?;
             let (first, last) = offsets.split_once('-').unwrap_or((offsets, offsets));
-            let range = Range { from: parse_integer(first)?, until: parse_integer::<i64>(last)?.checked_add(1)? };
+            let range =
+                Range { from: parse_integer(first)?, until: parse_integer::<i64>(last)?.checked_add(1)? };
             Some((partition.parse::<i32>().ok()?, range)).filter(|_| range.from < range.until)
         };
         // A comma begins an entry only before a partition. Otherwise it separates thousands.
         let pieces: Vec<&str> = text.split(',').collect();
-        let entries: Vec<String> = pieces.chunk_by(|_, next| !next.contains(':')).map(|it| it.join(",")).collect();
+        let entries: Vec<String> =
+            pieces.chunk_by(|_, next| !next.contains(':')).map(|it| it.join(",")).collect();
         let ranges: Option<BTreeMap<i32, Range>> = entries.iter().map(read).collect();
         ranges.filter(|ranges| ranges.len() == entries.len()).map(Self).ok_or_else(|| {
             "expected PARTITION:FIRST-LAST or PARTITION:OFFSET, once for each partition, as in 0:15-20,3:7".to_owned()

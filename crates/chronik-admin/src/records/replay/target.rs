@@ -83,7 +83,8 @@ impl Target {
 
     /// Returns why the partition of a record is unavailable. A record without a partition or a key can go to any.
     pub(super) fn outage(&self, record: &NewRecord, partitioner: Partitioner) -> Option<&String> {
-        match record.partition.or_else(|| partitioner.partition(record.key.as_deref(), self.partition_count)) {
+        match record.partition.or_else(|| partitioner.partition(record.key.as_deref(), self.partition_count))
+        {
             Some(partition) => self.unavailable.get(&partition),
             None => self.unavailable.values().next(),
         }
@@ -165,7 +166,9 @@ mod tests {
                 assert_eq!(found.outage(&keyed, partitioner).is_some(), index == own);
                 let placed = NewRecord { partition: Some(1 - own), ..keyed.clone() };
                 assert_eq!(found.outage(&placed, partitioner).is_some(), index != own);
-                assert!(found.outage(&record(b"v"), partitioner).unwrap().starts_with(&format!("t-{index} has")));
+                assert!(
+                    found.outage(&record(b"v"), partitioner).unwrap().starts_with(&format!("t-{index} has"))
+                );
             }
         }
     }
