@@ -168,6 +168,7 @@ impl Replay {
         }
         let (mut reader, partitioner) = (self.select()?, self.options.partitioner.unwrap_or_default());
         let (mut plan, mut targets) = (ReplayPlan::default(), BTreeMap::new());
+        let mut copy_count = 0_usize;
         while let Some(letter) = reader.next(self.timeout)? {
             proceed().map_err(AdminError::Invalid)?;
             plan.scanned_count += 1;
@@ -186,6 +187,7 @@ impl Replay {
                 });
             }
             plan.warnings.extend(self.check(&topic)?.warnings(&record, PartitionSource::Letter));
+            copy_count += usize::from(ShareLetter::of(&letter).is_some_and(|it| self.originals.is_missing(it)));
             plan.by_key_count += usize::from(record.partition.is_none());
             let planned = targets.entry(topic.clone()).or_insert_with(|| PlannedReplay {
                 topic,
@@ -207,6 +209,13 @@ impl Replay {
                 "letters name partitions that {topic} does not have, so their records are partitioned by key"
             )
         }));
+        if copy_count > 0 {
+            plan.warnings.push(format!(
+                "the headers of {} are lost: the originals were deleted or may not be read, and a share group's letter \
+                 has only the key and the value",
+                counted(copy_count, "record")
+            ));
+        }
         Ok(plan)
     }
 
