@@ -63,7 +63,7 @@ fn exchange(
     let url = format!("{scheme}://{address}{path}");
     let header = authorization.map(|value| ("Authorization", value));
     let failed = |error| client_error(error, address, deadline);
-    let mut response = http_transport::get(stream, &url, header, deadline).map_err(failed)?;
+    let mut response = http_transport::get(stream.into(), &url, header, deadline).map_err(failed)?;
     let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(failed)?;
     let date = response.headers().get("date").and_then(|date| date.to_str().ok());
     Ok(HttpAnswer {

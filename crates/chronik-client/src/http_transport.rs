@@ -1,10 +1,10 @@
-//! Runs `ureq` over a [`Stream`] that this crate has opened.
+//! Runs `ureq` over an [`HttpStream`] that this crate has opened.
 //!
-//! `ureq` implements HTTP. Name resolution, TLS and the deadline stay here, because `ureq` cannot use a
+//! `ureq` implements HTTP. Name resolution, proxies, TLS and the deadline stay here, because `ureq` cannot use a
 //! prepared `rustls` configuration (node keys) or send the console's handshake. Each connection carries one
-//! request. Proxy variables are ignored and redirects are not followed.
+//! request. Redirects are not followed.
 
-use std::io::{self, Read as _, Write as _};
+use std::io;
 use std::sync::Mutex;
 
 use ureq::config::Config;
@@ -16,12 +16,12 @@ use ureq::unversioned::transport::{
 use ureq::{Agent, Body, Error};
 
 use crate::deadline::Deadline;
-use crate::stream::Stream;
+use crate::http_stream::HttpStream;
 
 /// Sends `GET url` over `stream` and returns the response, regardless of its status. `deadline` also limits reading
 /// the body.
 pub(crate) fn get(
-    stream: Stream,
+    stream: HttpStream,
     url: &str,
     header: Option<(&str, &str)>,
     deadline: Deadline,
@@ -34,7 +34,7 @@ pub(crate) fn get(
 }
 
 /// An agent for one request over `stream`.
-pub(crate) fn agent(stream: Stream, deadline: Deadline) -> Agent {
+pub(crate) fn agent(stream: HttpStream, deadline: Deadline) -> Agent {
     let config = Config::builder().proxy(None).max_redirects(0).http_status_as_error(false).build();
     let buffers = LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size());
     let connector = OpenConnector(Mutex::new(Some(StreamTransport { stream, buffers, deadline })));
@@ -65,16 +65,9 @@ impl Connector for OpenConnector {
 
 #[derive(Debug)]
 struct StreamTransport {
-    stream: Stream,
+    stream: HttpStream,
     buffers: LazyBuffers,
     deadline: Deadline,
-}
-
-impl StreamTransport {
-    /// Limits the next read or write to the time left until the deadline.
-    fn apply_deadline(&self) -> io::Result<()> {
-        self.stream.set_timeout(self.deadline.remaining().ok_or(io::ErrorKind::TimedOut)?)
-    }
 }
 
 impl Transport for StreamTransport {
@@ -83,15 +76,12 @@ impl Transport for StreamTransport {
     }
 
     fn transmit_output(&mut self, amount: usize, _: NextTimeout) -> Result<(), Error> {
-        self.apply_deadline()?;
-        self.stream.write_all(&self.buffers.output()[..amount])?;
-        Ok(self.stream.flush()?)
+        Ok(self.stream.send(&self.buffers.output()[..amount], self.deadline)?)
     }
 
     fn await_input(&mut self, _: NextTimeout) -> Result<bool, Error> {
         loop {
-            self.apply_deadline()?;
-            match self.stream.read(self.buffers.input_append_buf()) {
+            match self.stream.receive(self.buffers.input_append_buf(), self.deadline) {
                 Ok(amount) => {
                     self.buffers.input_appended(amount);
                     return Ok(amount > 0);

@@ -10,11 +10,10 @@ use ureq::http::Uri;
 
 use crate::address::Address;
 use crate::deadline::Deadline;
-use crate::dial::dial;
 use crate::error::ClientError;
+use crate::http_stream::HttpStream;
 use crate::http_transport;
 use crate::security::SecurityError;
-use crate::stream::Stream;
 use crate::tls::Tls;
 
 /// The maximum number of redirects that are followed.
@@ -85,12 +84,8 @@ pub fn fetch_document<'a>(
 ) -> Result<Vec<u8>, FetchError> {
     let (mut url, mut address) = parse(url).ok_or_else(|| FetchError::Url(url.to_owned()))?;
     for _ in 0..=REDIRECTS_MAX {
-        let stream = if is_https(&url) {
-            let tls = Tls::from_settings(tls, &chronik_tls::Source::file, true)?;
-            Stream::encrypted(dial(&address, deadline)?, &address, &tls)?
-        } else {
-            Stream::Plain(dial(&address, deadline)?)
-        };
+        let tls = is_https(&url).then(|| Tls::from_settings(tls, &chronik_tls::Source::file, true));
+        let stream = HttpStream::open(&address, tls.transpose()?.as_ref(), deadline)?;
         match fetch(stream, &url.to_string(), deadline)? {
             Fetched::Document(bytes) => return Ok(bytes),
             Fetched::Redirect(location) => (url, address) = redirect_target(&url, &location)?,
@@ -126,7 +121,7 @@ enum Fetched {
 }
 
 /// Requests `url` over `stream`.
-fn fetch(stream: Stream, url: &str, deadline: Deadline) -> Result<Fetched, FetchError> {
+fn fetch(stream: HttpStream, url: &str, deadline: Deadline) -> Result<Fetched, FetchError> {
     let failed = |error: ureq::Error| {
         if matches!(error, ureq::Error::BodyExceedsLimit(_)) {
             FetchError::TooLong

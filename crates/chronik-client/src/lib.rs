@@ -13,6 +13,7 @@ mod deadline;
 mod dial;
 mod error;
 mod http;
+mod http_stream;
 mod http_transport;
 mod https;
 mod kerberos;
@@ -22,6 +23,7 @@ mod partitioner;
 mod properties;
 mod protocol_probe;
 mod providers;
+mod proxy;
 mod request;
 mod rest;
 mod sasl;
@@ -49,6 +51,7 @@ pub use providers::{
     ConfigProviders, FileReader, ProviderError, VariableLookup, is_provider_setting, is_secret_setting,
     resolve_placeholders,
 };
+pub use proxy::ProxyVariables;
 pub use request::Ask;
 pub use rest::{RestError, RestServer};
 pub use security::{Security, SecurityError};

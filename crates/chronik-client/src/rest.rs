@@ -10,12 +10,10 @@ use ureq::http::Request;
 
 use crate::address::Address;
 use crate::deadline::Deadline;
-use crate::dial::dial;
-use crate::error::ClientError;
+use crate::http_stream::HttpStream;
 use crate::http_transport;
 use crate::https::{is_https, parse};
 use crate::security::SecurityError;
-use crate::stream::Stream;
 use crate::tls::Tls;
 
 /// The maximum response size.
@@ -73,13 +71,8 @@ impl RestServer {
         (content_type, body): (&str, &[u8]),
         deadline: Deadline,
     ) -> Result<(u16, Vec<u8>), RestError> {
-        let unsent = |error: ClientError| RestError::Unsent(error.cause());
-        let socket = dial(&self.address, deadline).map_err(unsent)?;
-        let stream = match &self.tls {
-            Some(tls) => Stream::encrypted(socket, &self.address, tls)
-                .map_err(|error| RestError::Unsent(error.to_string()))?,
-            None => Stream::Plain(socket),
-        };
+        let stream = HttpStream::open(&self.address, self.tls.as_ref(), deadline)
+            .map_err(|error| RestError::Unsent(error.cause()))?;
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{target}", self.url))

@@ -66,11 +66,14 @@ impl Stream {
 
     /// Wraps a socket in TLS. The handshake runs with the first request.
     pub(crate) fn encrypted(socket: TcpStream, address: &Address, tls: &Tls) -> io::Result<Self> {
+        Ok(Self::Encrypted(Box::new(StreamOwned::new(Self::session(address, tls)?, socket))))
+    }
+
+    /// Creates a TLS session with a server.
+    pub(crate) fn session(address: &Address, tls: &Tls) -> io::Result<ClientConnection> {
         let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidInput, error);
         let name = ServerName::try_from(address.host.clone()).map_err(|error| invalid(error.to_string()))?;
-        let session = ClientConnection::new(Arc::clone(&tls.config), name);
-        let session = session.map_err(|error| invalid(error.to_string()))?;
-        Ok(Self::Encrypted(Box::new(StreamOwned::new(session, socket))))
+        ClientConnection::new(Arc::clone(&tls.config), name).map_err(|error| invalid(error.to_string()))
     }
 
     pub(crate) fn socket(&self) -> &TcpStream {

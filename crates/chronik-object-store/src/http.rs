@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use chronik_client::ProxyVariables;
 use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::{Certificate, ClientOptions};
 
@@ -10,10 +11,6 @@ use crate::location::Provider;
 use crate::settings::read_text;
 use crate::variables::Variables;
 
-/// The hosts that no proxy can reach: this machine, and the services that give it credentials.
-const LOCAL_HOSTS: &str = "localhost,127.0.0.0/8,::1,169.254.0.0/16,metadata.google.internal";
-/// Matches every host.
-const ALL_HOSTS: &str = "*,0.0.0.0/0,::/0";
 /// How many idle connections are kept. Each has a buffer of up to 400 KiB.
 const IDLE_CONNECTIONS_MAX: usize = 16;
 /// How long an idle connection is kept. S3 closes it after about 20 s.
@@ -80,17 +77,14 @@ pub(crate) fn options(
         .with_allow_http(is_plain || provider == Provider::Google)
         .with_pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
         .with_pool_idle_timeout(IDLE_TIMEOUT);
-    let for_scheme = if is_plain { ["http_proxy", "HTTP_PROXY"] } else { ["https_proxy", "HTTPS_PROXY"] };
-    let proxy = variables.first(&for_scheme).or_else(|| variables.first(&["all_proxy", "ALL_PROXY"]));
+    let proxy = ProxyVariables::read(!is_plain, &|name| variables.get(name).map(str::to_owned));
     if variables.of(provider).any(|(name, _)| name.ends_with("_PROXY_URL")) {
-        options = options.with_proxy_excludes(LOCAL_HOSTS);
+        options = options.with_proxy_excludes(ProxyVariables::LOCAL_HOSTS);
     } else if let Some(endpoint) = endpoint.filter(|endpoint| endpoint.is_loopback) {
         // The library ignores the proxy variables only if it is given a proxy. This one applies to no host.
-        options = options.with_proxy_url(&endpoint.url).with_proxy_excludes(ALL_HOSTS);
-    } else if let Some((_, proxy)) = proxy {
-        let excluded = variables.first(&["no_proxy", "NO_PROXY"]).map_or("", |(_, hosts)| hosts);
-        let excluded = if excluded == "*" { ALL_HOSTS } else { excluded };
-        options = options.with_proxy_url(proxy).with_proxy_excludes(format!("{LOCAL_HOSTS},{excluded}"));
+        options = options.with_proxy_url(&endpoint.url).with_proxy_excludes(ProxyVariables::ALL_HOSTS);
+    } else if let Some(proxy) = proxy {
+        options = options.with_proxy_url(proxy.url).with_proxy_excludes(proxy.excluded);
     }
     if let Some(path) = variables.get("AWS_CA_BUNDLE").filter(|_| provider == Provider::S3 && !is_plain) {
         let pem =

@@ -6,8 +6,7 @@ use ureq::http::Request;
 
 use crate::address::Address;
 use crate::deadline::Deadline;
-use crate::dial::dial;
-use crate::stream::Stream;
+use crate::http_stream::HttpStream;
 use crate::tls::Tls;
 use crate::{http_transport, https};
 
@@ -42,11 +41,7 @@ impl OAuthRequest<'_> {
         tls: Option<&Tls>,
         deadline: Deadline,
     ) -> Result<(u16, Vec<u8>), String> {
-        let socket = dial(address, deadline).map_err(|error| error.cause())?;
-        let stream = match tls {
-            Some(tls) => Stream::encrypted(socket, address, tls).map_err(|error| error.to_string())?,
-            None => Stream::Plain(socket),
-        };
+        let stream = HttpStream::open(address, tls, deadline).map_err(|error| error.cause())?;
         let agent = http_transport::agent(stream, deadline);
         let mut request =
             Request::get(self.url).header("Accept", "application/json").header("Connection", "close");
