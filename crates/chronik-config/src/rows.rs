@@ -185,6 +185,10 @@ settings! {
         /// and the host in `advertise`. Without TLS the console rejects all other names, so that a web page cannot read
         /// it through a user's browser (DNS rebinding).
         "http.hosts" http_hosts: Option<String> = "";
+        /// The IP addresses or networks of reverse proxies, such as `10.0.0.0/24`. For their requests to the console, the
+        /// catalog and the schema registry, ACLs, audit events and login delays use the address in `X-Forwarded-For`.
+        /// List only hosts that append their client's address to that header.
+        "http.trusted.proxies" http_trusted_proxies: Vec<String> = "", allowed AllowedValues::TextList;
         /// The access level of the web console. `read` shows everything, `metadata` hides record keys, values and
         /// headers, and `off` disables the console. `write` also allows changes to topics and groups: subject to ACLs
         /// if users authenticate, and otherwise through the link with a key in the startup message. If unset, it is
@@ -903,6 +907,13 @@ settings! {
         /// The token claim that holds the user's groups, or a path such as `$.realm_access.roles`. ACLs and
         /// `super.users` name a group as `Group:NAME`. The console uses the value without a listener prefix.
         "sasl.oauthbearer.groups.claim.name" sasl_oauthbearer_groups_claim_name: Option<String> = "";
+        /// The values that a token's claims must have on every port, separated by semicolons, as in
+        /// `hd=example.com;groups=ops;groups=dev`. Each claim, or path, needs one of its values. With a listener prefix,
+        /// an empty value exempts that listener.
+        "sasl.oauthbearer.required.claims" sasl_oauthbearer_required_claims: Option<String> = "";
+        /// Whether a user name is accepted although the token marks it as unverified, as `email_verified=false` does for
+        /// the claim `email`.
+        "sasl.oauthbearer.allow.unverified.user" sasl_oauthbearer_allow_unverified_user: Option<bool> = "", shown "false with single sign-on, otherwise true with a warning";
         /// The issuer URL of an OIDC provider. Setting it enables single sign-on, and makes `console` default to `read`.
         "console.oidc.issuer.url" console_oidc_issuer_url: Option<String> = "";
         /// The console's client id at the provider.
@@ -918,6 +929,8 @@ settings! {
         "console.oidc.scopes" console_oidc_scopes: Vec<String> = "openid,profile,email";
         /// The claim that holds the user name. If unset, `sasl.oauthbearer.sub.claim.name` applies.
         "console.oidc.user.claim" console_oidc_user_claim: Option<String> = "";
+        /// The claims that single sign-on requires in addition to `sasl.oauthbearer.required.claims`, in the same form.
+        "console.oidc.required.claims" console_oidc_required_claims: Option<String> = "";
         /// How long a session lasts until the provider is asked again, in milliseconds.
         "console.oidc.session.ms" console_oidc_session_ms: u64 = "3600000" in 1_000..=43_200_000;
         /// The users who may log in to the console with a password: `all`, or `admin` for only the built-in user.
