@@ -12,7 +12,7 @@ use crate::checks::{
     Finding, Level, REMOTE_CHECK, check_cluster_ids, is_rebalance_stalled, run_http_checks,
     run_protocol_checks, run_sample_checks,
 };
-use crate::checks::{acls, configs, links, schemas, tables};
+use crate::checks::{acls, configs, identity, links, schemas, tables};
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::events::{Event, events};
@@ -37,7 +37,7 @@ const REBALANCE_POLL: Duration = Duration::from_secs(1);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of all checks, as used in findings.
-pub const CHECKS: [&str; 22] = [
+pub const CHECKS: [&str; 23] = [
     "reach",
     "advertised",
     "quorum",
@@ -55,6 +55,7 @@ pub const CHECKS: [&str; 22] = [
     tables::CHECK,
     configs::CHECK,
     acls::CHECK,
+    identity::CHECK,
     "limits",
     "clocks",
     "data",
@@ -188,12 +189,13 @@ pub fn doctor(
     });
     // These checks are mentioned only if they apply to the cluster and the user, or are named.
     let is_named = !only.is_empty();
-    let optional: [(&str, OptionalCheck<'_>); 5] = [
+    let optional: [(&str, OptionalCheck<'_>); 6] = [
         (links::CHECK, &|deadline| links::check(client, snapshot.operations, is_named, deadline)),
         (schemas::CHECK, &|deadline| schemas::check(client, is_named, deadline)),
         (tables::CHECK, &|deadline| tables::check(client, snapshot.operations, is_named, deadline)),
         (configs::CHECK, &|deadline| configs::check(client, snapshot.operations, is_named, deadline)),
         (acls::CHECK, &|deadline| acls::check(client, &snapshot, is_named, deadline)),
+        (identity::CHECK, &|deadline| identity::check(client, snapshot.operations, is_named, deadline)),
     ];
     let mut inapplicable: Vec<&str> = Vec::new();
     for (name, run) in optional.into_iter().filter(|(name, _)| is_wanted(name)) {

@@ -12,6 +12,13 @@ const CLIENT_SECRET: &str = "console.oidc.client.secret";
 const ISSUER_URL: &str = "console.oidc.issuer.url";
 const SUPER_USERS: &str = "super.users";
 const USER_CLAIM: &str = "sasl.oauthbearer.sub.claim.name";
+/// Further settings that decide who is admitted, and under which address.
+const OTHERS: [&str; 4] = [
+    "console.password.login",
+    "http.trusted.proxies",
+    "sasl.oauthbearer.allow.unverified.user",
+    "sasl.oauthbearer.required.claims",
+];
 
 /// Part of the `configs` check.
 pub(super) fn check(settings: &BrokerSettings) -> Vec<Finding> {
@@ -79,7 +86,7 @@ fn compared(config: &Config) -> Option<(&str, String)> {
         _ if name.ends_with(GROUPS_CLAIM)
             || name.starts_with("console.oidc.")
             || name == USER_CLAIM
-            || name == "console.password.login" =>
+            || OTHERS.contains(&name) =>
         {
             Some((name, format!("'{}'", value?)))
         }

@@ -15,6 +15,7 @@ mod disks;
 mod exposed;
 mod groups;
 mod host;
+pub(crate) mod identity;
 pub(crate) mod links;
 mod loss;
 mod nodes;

@@ -19,7 +19,7 @@ use crate::session::Session;
 )]
 pub(crate) struct Arguments {
     /// Run only these checks: reach, advertised, quorum, nodes, partitions, versions, disks, remote, loss, retention,
-    /// groups, balance, links, schemas, tables, configs, acls, limits, clocks, data, exposed, build.
+    /// groups, balance, links, schemas, tables, configs, acls, identity, limits, clocks, data, exposed, build.
     #[arg(value_name = "CHECK", value_parser = PossibleValuesParser::new(CHECKS), hide_possible_values = true)]
     checks: Vec<String>,
     /// Exit with code 10 on warnings (!) too; notes (i) never affect the exit code.
