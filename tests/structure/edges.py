@@ -43,7 +43,7 @@ COMPOSITION = {"assembly", "broker", "quorum_lease"}
 BROKER_TOP = "node"
 SERVER = [
     ["os", "http_client", "node_sources", "resolver", "text"],
-    ["data_dir", "memory"],
+    ["claim_warnings", "data_dir", "memory"],
     ["config"],
     ["client_limits", "health", "logging", "quorum", "remote_storage"],
     ["import", "metrics", "threads"],

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
-use chronik_security::{Mechanism, Principal};
+use chronik_security::{Mechanism, Principal, TokenError};
 use chronik_types::{MonotonicMs, NodeId};
 use parking_lot::{Mutex, RwLock};
 
@@ -220,9 +220,9 @@ impl Connection {
         self.expects_token.store(is_bare, Ordering::Release);
     }
 
-    /// Whether the client's last token was valid except for its groups claim.
-    pub fn has_invalid_groups(&self) -> bool {
-        self.sasl.lock().has_invalid_groups
+    /// Why the client's last token was rejected.
+    pub fn token_error(&self) -> Option<TokenError> {
+        self.sasl.lock().token_error.clone()
     }
 
     /// Calls `access` with the SASL state locked.

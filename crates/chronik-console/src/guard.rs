@@ -65,9 +65,14 @@ impl OriginGuard {
             || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
             || self.names.contains(&name);
         if !is_known {
+            let through_proxy = if from.forwarded_host.is_some() {
+                " A proxy should send the browser's host name in Host; in nginx: proxy_set_header Host $http_host."
+            } else {
+                ""
+            };
             return Some(format!(
                 "The host name '{name}' is not allowed on this port. Use an IP address, or add the name to \
-                 CHRONIK_HTTP_HOSTS."
+                 CHRONIK_HTTP_HOSTS.{through_proxy}"
             ));
         }
         // Prefer `Sec-Fetch-Site`, because a proxy may have rewritten `Host`.

@@ -42,4 +42,7 @@ pub use sasl::{AuthenticationFailure, PlainLogin};
 pub use scram::{ClientFirst, ITERATIONS_MAX, ITERATIONS_MIN, ScramServer, base36_string, keyed_hash};
 pub use scram_client::{ScramClient, ScramProof};
 pub use secret::Secret;
-pub use tokens::{Claims, GroupsClaim, StrimziRules, TokenError, TokenKeys, TokenRules, UserClaim};
+pub use tokens::{
+    Claims, GroupsClaim, Identity, RequiredClaims, StrimziRules, TokenError, TokenKeys, TokenRules,
+    USER_BYTES_MAX, UnverifiedNames, UserClaim, unverified_claims,
+};

@@ -3,6 +3,7 @@
 //! It loads the configuration, starts the listeners (`chronik-net`) and background threads, connects to the other
 //! nodes, and shuts down gracefully. Request handling is in the crates below it, which do not use tokio.
 
+mod claim_warnings;
 mod client_limits;
 pub mod config;
 pub mod data_dir;

@@ -466,7 +466,8 @@ impl Environment {
                 tracing::warn!("Listener {}: {warning}", listener.shown);
             }
             if let Some(tokens) = listener.tokens {
-                broker.set_token_check(listener.name, start_token_keys(tokens)?);
+                let check = start_token_keys(tokens, &listener.shown, &self.telemetry.claim_warnings)?;
+                broker.set_token_check(listener.name, check);
             }
         }
         Ok(())

@@ -291,10 +291,11 @@ impl Authenticator {
         let checked: TokenChecked = Box::new(move |outcome| {
             let outcome = outcome.and_then(|(principal, ends_at)| {
                 if claimed.is_some_and(|user| user != principal.name()) {
-                    return Err(AuthenticationFailure::new(
-                        "the authorization id does not match the token's principal",
-                    )
-                    .into());
+                    return Err(TokenError::Claims {
+                        user: Some(principal.name().to_owned()),
+                        cause: "the authorization id does not match the token's principal".to_owned(),
+                        is_about_groups: false,
+                    });
                 }
                 Ok((principal, ends_at))
             });
@@ -308,8 +309,7 @@ impl Authenticator {
         attempt: &Attempt,
         outcome: Result<(Principal, TimestampMs), TokenError>,
     ) -> AuthOutcome {
-        let has_invalid_groups = matches!(outcome, Err(TokenError::Groups(_)));
-        attempt.connection.with_sasl_state(|sasl| sasl.has_invalid_groups = has_invalid_groups);
+        attempt.connection.with_sasl_state(|sasl| sasl.token_error = outcome.as_ref().err().cloned());
         match outcome {
             Ok((principal, ends_at)) => {
                 if !principal.groups().is_empty()
@@ -327,7 +327,7 @@ impl Authenticator {
                 self.reject(attempt, None, failure)
             }
             Err(failure) => {
-                self.record_failure(attempt, None, failure);
+                self.record_failure(attempt, failure.user(), &failure);
                 AuthOutcome::Challenge(TOKEN_REJECTED.to_vec())
             }
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_security::{DelegationToken, Mechanism, Principal, ScramServer};
+use chronik_security::{DelegationToken, Mechanism, Principal, ScramServer, TokenError};
 use chronik_types::MonotonicMs;
 
 /// The minimum time between two authentications on one connection, in milliseconds, as in Kafka.
@@ -76,8 +76,8 @@ pub(crate) struct SaslState {
     pub(crate) session: Option<Session>,
     /// The user whose password is being checked, or the owner and the requester of such a delegation token.
     pub(crate) claimed_users: Vec<String>,
-    /// Whether the last token was valid except for its groups claim.
-    pub(crate) has_invalid_groups: bool,
+    /// Why the last token was rejected.
+    pub(crate) token_error: Option<TokenError>,
 }
 
 impl SaslState {

@@ -108,12 +108,13 @@ fn forwarding_keeps_the_largest_claim_and_tells_admin_from_the_built_in_user() {
 }
 
 #[test]
-fn connection_distinguishes_an_invalid_groups_claim_from_other_failures() {
-    for (error, expected) in [(TokenError::Groups(String::new()), true), (TokenError::UnknownKey, false)] {
-        let fixture = broker(ACCESS_FORMAT);
+fn connection_keeps_the_cause_of_a_rejected_token() {
+    let about_groups = TokenError::Claims { user: None, cause: String::new(), is_about_groups: true };
+    for error in [about_groups, TokenError::UnknownKey] {
+        let (fixture, expected) = (broker(ACCESS_FORMAT), Some(error.clone()));
         fixture.broker.set_token_check(None, Arc::new(move |_, _, checked| checked(Err(error.clone()))));
         assert_eq!(handshake(&fixture, 1, "OAUTHBEARER"), ErrorCode::None);
         authenticate(&fixture, b"n,,\x01auth=Bearer a\x01\x01");
-        assert_eq!(fixture.connection.has_invalid_groups(), expected);
+        assert_eq!(fixture.connection.token_error(), expected);
     }
 }

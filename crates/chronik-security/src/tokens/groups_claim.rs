@@ -5,75 +5,70 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::{Claims, TokenError};
+use super::Claims;
+use super::claim_path::{ClaimPath, items};
 use crate::Groups;
 
-/// The maximum size of the claim as JSON. The groups must fit into the client id of a forwarded request.
+/// The maximum size of the groups as JSON strings. They must fit into the client id of a forwarded request.
 const CLAIM_BYTES_MAX: usize = 16 * 1_024;
+const TOO_LONG: &str = "is longer than 16 KiB; filter the groups at the identity provider";
+const WRONG_TYPE: &str =
+    "is neither a string nor a list of strings; check sasl.oauthbearer.groups.claim.name";
 
 /// `sasl.oauthbearer.groups.claim.name`: the claim that holds the groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupsClaim {
-    text: String,
-    /// The names that lead to the claim through nested objects.
-    path: Vec<String>,
-}
+pub struct GroupsClaim(ClaimPath);
 
 impl GroupsClaim {
     /// Parses a claim's name, which may contain dots, or a path such as `$.realm_access.roles` or `$['a.b'].roles`.
     pub fn parse(text: &str) -> Option<Self> {
-        let text = text.trim();
-        let (mut rest, mut path) = text.strip_prefix('$').map_or(("", vec![text]), |rest| (rest, Vec::new()));
-        while !rest.is_empty() {
-            let (name, after) =
-                if let Some(quoted) = rest.strip_prefix('.').unwrap_or(rest).strip_prefix("['") {
-                    quoted.split_once("']")?
-                } else {
-                    let plain = rest.strip_prefix('.')?;
-                    plain.split_at(plain.find(['.', '[', ']', '*', ' ', '\'', '"']).unwrap_or(plain.len()))
-                };
-            path.push(name);
-            rest = after;
-        }
-        let is_valid = !path.is_empty() && !path.contains(&"") && !text.starts_with(['[', '.']);
-        is_valid.then(|| Self { text: text.to_owned(), path: path.into_iter().map(str::to_owned).collect() })
+        ClaimPath::parse(text).map(Self)
     }
 
-    /// Returns the groups, or `None` if the claim is absent or null.
-    pub fn read(&self, claims: &Claims) -> Result<Option<Groups>, TokenError> {
-        let error = |problem: &str| TokenError::Groups(format!("the groups claim '{self}' {problem}"));
-        let wrong_type =
-            || error("is neither a string nor a list of strings; check sasl.oauthbearer.groups.claim.name");
-        let Some((first, nested)) = self.path.split_first() else { return Ok(None) };
+    /// Returns the groups of all sources, or `None` if the claim is absent or null in each. An error names the claim, and
+    /// has nothing from a token.
+    pub(super) fn read(&self, sources: &[&Claims]) -> Result<Option<Groups>, String> {
+        let error = |problem: &str| format!("the groups claim '{self}' {problem}");
+        let mut lists = Vec::new();
+        for claims in sources {
+            lists.extend(self.names(claims).map_err(error)?);
+        }
+        let groups = Groups::new(lists.iter().flatten().copied());
+        if CLAIM_BYTES_MAX < groups.names().map(|name| name.len() + 2).sum::<usize>() {
+            return Err(error(TOO_LONG));
+        }
+        Ok((!lists.is_empty()).then_some(groups))
+    }
+
+    fn names<'a>(&self, claims: &'a Claims) -> Result<Option<Vec<&'a str>>, &'static str> {
+        let first = &self.0.first;
         // Entra ID marks omitted groups in either way, depending on the flow.
         if claims.get("_claim_names").is_some_and(|links| links.get(first).is_some())
             || first == "groups" && claims.contains_key("hasgroups") && !claims.contains_key(first)
         {
-            return Err(error(
+            return Err(
                 "is replaced by a link, because the user has too many groups; filter the groups at the identity provider",
-            ));
+            );
         }
-        let mut value = claims.get(first).unwrap_or(&Value::Null);
-        for name in nested {
-            if !value.is_null() {
-                value = value.as_object().ok_or_else(wrong_type)?.get(name).unwrap_or(&Value::Null);
-            }
-        }
+        let value = self.0.find(claims).ok_or(WRONG_TYPE)?;
         if value.is_null() {
-            return Ok(None);
+            Ok(None)
+        } else if CLAIM_BYTES_MAX < value.to_string().len() {
+            Err(TOO_LONG)
+        } else if value.is_array() && items(value).iter().any(Value::is_object) {
+            Err(
+                "is neither a string nor a list of strings, but has objects; make the identity provider send a list of \
+                 the groups' names",
+            )
+        } else {
+            items(value).iter().map(Value::as_str).collect::<Option<_>>().map(Some).ok_or(WRONG_TYPE)
         }
-        if CLAIM_BYTES_MAX < value.to_string().len() {
-            return Err(error("is longer than 16 KiB; filter the groups at the identity provider"));
-        }
-        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        let names: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
-        Ok(Some(Groups::new(names.ok_or_else(wrong_type)?)))
     }
 }
 
 impl fmt::Display for GroupsClaim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        self.0.fmt(f)
     }
 }
 
@@ -83,8 +78,8 @@ mod tests {
 
     use super::*;
 
-    fn read(claim: &str, claims: &Value) -> Result<Option<String>, TokenError> {
-        let groups = GroupsClaim::parse(claim).unwrap().read(claims.as_object().unwrap())?;
+    fn read(claim: &str, claims: &Value) -> Result<Option<String>, String> {
+        let groups = GroupsClaim::parse(claim).unwrap().read(&[claims.as_object().unwrap()])?;
         Ok(groups.map(|groups| groups.names().collect::<Vec<_>>().join("|")))
     }
 
@@ -111,12 +106,13 @@ mod tests {
             ("groups", json!({ "groups": 7 }), "neither"),
             ("groups", json!({ "groups": ["a", null] }), "neither"),
             ("groups", json!({ "groups": { "a": "b" } }), "neither"),
+            ("groups", json!({ "groups": [{ "name": "a" }] }), "has objects"),
             ("$.a.b", json!({ "a": [{ "b": "c" }] }), "neither"),
             ("groups", json!({ "groups": "a".repeat(CLAIM_BYTES_MAX) }), "16 KiB"),
             ("$.groups", json!({ "_claim_names": { "groups": "src1" } }), "filter"),
             ("groups", json!({ "hasgroups": true }), "filter"),
         ] {
-            let error = read(claim, &claims).unwrap_err().to_string();
+            let error = read(claim, &claims).unwrap_err();
             assert!(error.contains(&format!("'{claim}'")) && error.contains(cause), "{error}");
         }
         assert_eq!(read("roles", &json!({ "_claim_names": { "groups": "src1" } })), Ok(None));

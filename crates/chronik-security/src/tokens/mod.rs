@@ -3,8 +3,11 @@
 //! The key determines the allowed signature algorithms, never the token. A token must have an expected audience if any
 //! are configured. It must also expire, because tokens cannot be revoked.
 
+mod claim_path;
 mod groups_claim;
+mod identity;
 mod key;
+mod required_claims;
 mod strimzi;
 
 use std::fmt;
@@ -15,10 +18,10 @@ use chronik_types::TimestampMs;
 use serde_json::{Map, Value};
 
 pub use self::groups_claim::GroupsClaim;
+pub use self::identity::{Identity, USER_BYTES_MAX, UnverifiedNames};
 use self::key::Key;
+pub use self::required_claims::RequiredClaims;
 pub use self::strimzi::{StrimziRules, UserClaim};
-use crate::groups::Groups;
-use crate::principal::Principal;
 use crate::sasl::AuthenticationFailure;
 
 /// The claims of a token, by name.
@@ -34,8 +37,14 @@ pub struct TokenRules {
     pub issuer: Option<String>,
     /// `sasl.oauthbearer.sub.claim.name`: the claim that holds the user name.
     pub subject_claim: String,
+    /// The setting that an error about `subject_claim` names.
+    pub subject_setting: &'static str,
+    /// What happens to a user name that the provider has not verified.
+    pub unverified_names: UnverifiedNames,
     /// The claim that holds the user's groups.
     pub groups_claim: Option<GroupsClaim>,
+    /// The values that claims must have.
+    pub required_claims: RequiredClaims,
     /// `sasl.oauthbearer.clock.skew.seconds`: the allowed clock skew, in milliseconds.
     pub skew_ms: i64,
     /// Set if Strimzi's validator is configured. Its rules replace `subject_claim`.
@@ -48,23 +57,13 @@ impl Default for TokenRules {
             audiences: Vec::new(),
             issuer: None,
             subject_claim: "sub".to_owned(),
+            subject_setting: "sasl.oauthbearer.sub.claim.name",
+            unverified_names: UnverifiedNames::default(),
             groups_claim: None,
+            required_claims: RequiredClaims::default(),
             skew_ms: 30_000,
             strimzi: None,
         }
-    }
-}
-
-impl TokenRules {
-    /// The user in `subject_claim`, if that is a string with a name.
-    pub fn user(&self, claims: &Claims) -> Option<Principal> {
-        let name = claims.get(&self.subject_claim)?.as_str()?.trim();
-        (!name.is_empty()).then(|| Principal::user(name))
-    }
-
-    /// The user's groups, or `None` if a groups claim is configured but absent.
-    pub fn groups(&self, claims: &Claims) -> Result<Option<Groups>, TokenError> {
-        self.groups_claim.as_ref().map_or(Ok(Some(Groups::default())), |claim| claim.read(claims))
     }
 }
 
@@ -73,10 +72,24 @@ impl TokenRules {
 pub enum TokenError {
     /// The token's key is not in the known key set. The issuer may have published newer keys.
     UnknownKey,
-    /// The groups claim cannot be used. The text names the claim, and has nothing from the token.
-    Groups(String),
-    /// Any other validation failure.
+    /// The signature is valid, but a claim is not.
+    Claims {
+        /// The token's user, or else its subject.
+        user: Option<String>,
+        /// It has nothing from the token.
+        cause: String,
+        /// Whether the token is valid up to its groups claim.
+        is_about_groups: bool,
+    },
+    /// The signature is invalid or cannot be verified.
     Invalid(AuthenticationFailure),
+}
+
+impl TokenError {
+    /// The user whom the issuer has named. An unverified token names none.
+    pub fn user(&self) -> Option<&str> {
+        if let Self::Claims { user, .. } = self { user.as_deref() } else { None }
+    }
 }
 
 impl From<AuthenticationFailure> for TokenError {
@@ -91,7 +104,7 @@ impl fmt::Display for TokenError {
             Self::UnknownKey => {
                 f.write_str("the token is not signed with a key in the issuer's key set (kid)")
             }
-            Self::Groups(text) => f.write_str(text),
+            Self::Claims { cause, .. } => f.write_str(cause),
             Self::Invalid(failure) => failure.fmt(f),
         }
     }
@@ -112,19 +125,15 @@ impl TokenKeys {
         (!keys.is_empty()).then_some(Self { keys })
     }
 
-    /// Validates a token, and returns its principal and expiry time.
+    /// Validates a token, and returns its user and expiry time.
     pub fn check(
         &self,
         token: &str,
         rules: &TokenRules,
         now: TimestampMs,
-    ) -> Result<(Principal, TimestampMs), TokenError> {
+    ) -> Result<(Identity, TimestampMs), TokenError> {
         let (claims, expires_at) = self.valid_claims(token, rules, now)?;
-        let user = match &rules.strimzi {
-            Some(strimzi) => strimzi.principal(&claims).map_err(invalid)?,
-            None => rules.user(&claims).ok_or_else(|| invalid("the token has no valid subject claim"))?,
-        };
-        Ok((user.with_groups(rules.groups(&claims)?.unwrap_or_default()), expires_at))
+        Ok((rules.identify(&[&claims])?, expires_at))
     }
 
     /// Validates a token's signature, times, issuer and audience, and returns its claims and expiry time.
@@ -135,6 +144,7 @@ impl TokenKeys {
         now: TimestampMs,
     ) -> Result<(Claims, TimestampMs), TokenError> {
         let claims = self.verified_claims(token)?;
+        let invalid = |cause: &str| rules.rejection(&[&claims], cause);
         let time = |name: &str| claims.get(name).and_then(Value::as_f64).and_then(millis);
         let expires_at = time("exp").ok_or_else(|| invalid("the token has no valid expiry time (exp)"))?;
         if rules.strimzi.is_none() && time("iat").is_none() {
@@ -157,19 +167,20 @@ impl TokenKeys {
         if !rules.audiences.is_empty() && !has_audience(claims.get("aud"), &rules.audiences) {
             return Err(invalid("the token has a wrong audience (aud)"));
         }
+        if rules.strimzi.as_ref().is_some_and(|strimzi| !strimzi.accepts_type(&claims)) {
+            return Err(invalid(
+                "the token's type (typ) is not Bearer, as oauth.check.access.token.type requires",
+            ));
+        }
         Ok((claims, TimestampMs(expires_at)))
     }
 
     /// Verifies a token's signature, and returns its claims.
-    fn verified_claims(&self, token: &str) -> Result<Claims, TokenError> {
+    pub fn verified_claims(&self, token: &str) -> Result<Claims, TokenError> {
         let malformed = AuthenticationFailure::new("the token is not a valid JWT");
-        let object = |part: &str| {
-            let json = BASE64.decode(part).map_err(|_| malformed)?;
-            serde_json::from_slice::<Map<String, Value>>(&json).map_err(|_| malformed)
-        };
         let (message, signature) = token.rsplit_once('.').ok_or(malformed)?;
         let (header, claims) = message.split_once('.').ok_or(malformed)?;
-        let header = object(header)?;
+        let header = decode(header).ok_or(malformed)?;
         let algorithm = header.get("alg").and_then(Value::as_str).ok_or(malformed)?;
         if signature.is_empty() || algorithm.starts_with("HS") {
             return Err(invalid("the token is not signed with a private key"));
@@ -182,13 +193,23 @@ impl TokenKeys {
         let mut named = self.keys.iter().filter(|key| id.is_none() || key.id.as_deref() == id).peekable();
         let is_key_known = id.is_some() && named.peek().is_some();
         if named.any(|key| key.verifies(algorithm, message.as_bytes(), signature)) {
-            Ok(object(claims)?)
+            Ok(decode(claims).ok_or(malformed)?)
         } else if is_key_known {
             Err(invalid("the token's signature is invalid"))
         } else {
             Err(TokenError::UnknownKey)
         }
     }
+}
+
+/// The claims of a JWT whose signature is not verified. They must grant nothing.
+pub fn unverified_claims(token: &str) -> Option<Claims> {
+    decode(token.split('.').nth(1)?)
+}
+
+/// Decodes the header or the claims of a JWT.
+fn decode(part: &str) -> Option<Claims> {
+    serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
 }
 
 fn invalid(reason: &'static str) -> TokenError {
@@ -226,6 +247,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::{Groups, Principal};
 
     struct Issuer(EcdsaKeyPair);
 
@@ -269,11 +291,11 @@ mod tests {
         let claims =
             json!({ "sub": "svc", "iss": "idp", "aud": ["x", "kafka"], "exp": 1_000_060, "iat": 1_000_000 });
         let token = issuer.sign(&header, &claims);
-        let expected = (Principal::user("svc"), TimestampMs(1_000_060_000));
-        assert_eq!(issuer.keys().check(&token, &rules(), NOW), Ok(expected));
-        assert!(Issuer::new().keys().check(&token, &rules(), NOW).is_err(), "signed with a different key");
+        let (identity, expiry) = issuer.keys().check(&token, &rules(), NOW).unwrap();
+        assert_eq!((identity.principal, expiry), (Principal::user("svc"), TimestampMs(1_000_060_000)));
+        assert_eq!(Issuer::new().keys().check(&token, &rules(), NOW).unwrap_err().user(), None);
         let late = TimestampMs(1_000_090_000);
-        assert!(issuer.keys().check(&token, &rules(), late).is_err());
+        assert_eq!(issuer.keys().check(&token, &rules(), late).unwrap_err().user(), Some("svc"));
     }
 
     #[test]
@@ -283,7 +305,7 @@ mod tests {
         let token = issuer.sign(&json!({ "alg": "ES256" }), &claims);
         let groups = |claim: &str| {
             let rules = TokenRules { groups_claim: GroupsClaim::parse(claim), ..TokenRules::default() };
-            issuer.keys().check(&token, &rules, NOW).ok().map(|(user, _)| user.groups().clone())
+            issuer.keys().check(&token, &rules, NOW).ok().map(|(user, _)| user.principal.groups().clone())
         };
         assert_eq!(
             ["groups", "", "exp"].map(groups),
@@ -297,7 +319,7 @@ mod tests {
         let header = json!({ "alg": "ES256", "kid": "one" });
         let good = json!({ "sub": "svc", "iss": "idp", "aud": "kafka", "exp": 1_000_060, "iat": 1_000_000 });
         let check = |header: &Value, claims: &Value| {
-            issuer.keys().check(&issuer.sign(header, claims), &rules(), NOW).map(|(principal, _)| principal)
+            issuer.keys().check(&issuer.sign(header, claims), &rules(), NOW).map(|(user, _)| user.principal)
         };
         assert_eq!(check(&header, &good), Ok(Principal::user("svc")));
         for (name, value) in [

@@ -2,8 +2,6 @@
 
 use serde_json::{Map, Value};
 
-use crate::Principal;
-
 /// A claim that holds the user name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserClaim {
@@ -39,7 +37,7 @@ impl UserClaim {
         path.iter().all(|name| !name.is_empty()).then(|| Self { path, is_path, prefix: prefix.to_owned() })
     }
 
-    fn user(&self, claims: &Map<String, Value>) -> Option<String> {
+    fn user(&self, claims: &Map<String, Value>) -> Option<(&str, String)> {
         let (first, nested) = self.path.split_first()?;
         let value = nested.iter().try_fold(claims.get(first)?, |value, name| value.get(name))?;
         let name = match value {
@@ -48,7 +46,8 @@ impl UserClaim {
             Value::Number(number) => number.to_string(),
             Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => return None,
         };
-        (!name.is_empty()).then(|| format!("{}{name}", self.prefix))
+        (!name.is_empty())
+            .then(|| (nested.last().unwrap_or(first).as_str(), format!("{}{name}", self.prefix)))
     }
 }
 
@@ -62,13 +61,15 @@ pub struct StrimziRules {
 }
 
 impl StrimziRules {
-    pub(super) fn principal(&self, claims: &Map<String, Value>) -> Result<Principal, &'static str> {
+    /// Whether a token declares the required type, if there is one.
+    pub(super) fn accepts_type(&self, claims: &Map<String, Value>) -> bool {
         let declared = claims.get("typ").or_else(|| claims.get("token_type")).and_then(Value::as_str);
-        if self.checks_type && declared != Some("Bearer") {
-            return Err("the token's type (typ) is not Bearer, as oauth.check.access.token.type requires");
-        }
-        let user = self.user_claims.iter().find_map(|claim| claim.user(claims));
-        user.map(Principal::user).ok_or("the token has no claim with the user name (oauth.username.claim)")
+        !self.checks_type || declared == Some("Bearer")
+    }
+
+    /// The claim that has the user name, and that name.
+    pub(super) fn user(&self, claims: &Map<String, Value>) -> Option<(&str, String)> {
+        self.user_claims.iter().find_map(|claim| claim.user(claims))
     }
 }
 
@@ -85,7 +86,8 @@ mod tests {
             claims.iter().filter_map(|(claim, prefix)| UserClaim::parse(claim, prefix)).collect();
         let rules = StrimziRules { user_claims, checks_type: true };
         let user = |claims: Value| {
-            rules.principal(claims.as_object().expect("an object")).map(|it| it.to_string()).ok()
+            let claims = claims.as_object().expect("an object");
+            rules.user(claims).filter(|_| rules.accepts_type(claims)).map(|(_, name)| format!("User:{name}"))
         };
         assert_eq!(
             user(json!({"typ": "Bearer", "user": {"name.x": "al"}, "client_id": "c"})).as_deref(),

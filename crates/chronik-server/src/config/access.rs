@@ -1,18 +1,23 @@
-//! Validates the settings of groups and of the console's single sign-on.
+//! Validates the settings of groups, required claims, trusted proxies and the console's single sign-on.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 
 use chronik_broker::config::{Authorization, BrokerConfigEntry, ConfigType, PasswordLogin};
 use chronik_client::is_document_url;
-use chronik_security::{GroupsClaim, Mechanism, Principal, Secret, TokenRules, UserClaim};
+use chronik_metadata::Roles;
+use chronik_security::{
+    Groups, GroupsClaim, Mechanism, Network, Principal, RequiredClaims, Secret, TokenRules, UnverifiedNames,
+    UserClaim,
+};
 use hyper::Uri;
 
 use super::byte_order_mark::stripped;
 use super::described::static_entry;
 use super::secured::read_secret;
 use super::security::{LISTENER_PREFIX, ListenerView};
-use super::{Config, ConfigError, SettingSource, is_loopback};
+use super::{Config, ConfigError, ConsoleAccess, SettingSource, is_loopback};
 
 /// The route to which the provider returns a browser.
 pub(crate) const OIDC_CALLBACK: &str = "/api/v1/oidc/callback";
@@ -20,18 +25,21 @@ pub(crate) const OIDC_CALLBACK: &str = "/api/v1/oidc/callback";
 pub(crate) const PROVIDER_CA: &str = "sasl.oauthbearer.jwks.ca";
 
 pub(super) const GROUPS_CLAIM: &str = "sasl.oauthbearer.groups.claim.name";
+const REQUIRED_CLAIMS: &str = "sasl.oauthbearer.required.claims";
+const CONSOLE_REQUIRED_CLAIMS: &str = "console.oidc.required.claims";
 const ISSUER_URL: &str = "console.oidc.issuer.url";
 const CLIENT_ID: &str = "console.oidc.client.id";
 const CLIENT_SECRET: &str = "console.oidc.client.secret";
 const REDIRECT_URL: &str = "console.oidc.redirect.url";
 /// The settings of single sign-on that have no default. Setting any of them requires a complete set.
-const OIDC_SETTINGS: [&str; 6] = [
+const OIDC_SETTINGS: [&str; 7] = [
     ISSUER_URL,
     CLIENT_ID,
     CLIENT_SECRET,
     "console.oidc.client.secret.file",
     REDIRECT_URL,
     "console.oidc.user.claim",
+    CONSOLE_REQUIRED_CLAIMS,
 ];
 
 /// The settings of single sign-on.
@@ -69,18 +77,67 @@ fn parse_claim((text, written): (&str, SettingSource)) -> Result<GroupsClaim, Co
         written,
         value: text.to_owned(),
         form: "a claim's name such as groups, or a path such as $.realm_access.roles".to_owned(),
+        detail: text.contains("[*]").then(|| {
+            "a path cannot select from a list; make the identity provider send a list of the groups' names".to_owned()
+        }),
+    })
+}
+
+fn parse_required((text, written): (&str, SettingSource)) -> Result<RequiredClaims, ConfigError> {
+    RequiredClaims::parse(text).ok_or_else(|| ConfigError::Value {
+        written,
+        value: text.to_owned(),
+        form: "a list of CLAIM=VALUE, such as hd=example.com;groups=ops".to_owned(),
         detail: None,
     })
 }
 
 impl ListenerView<'_> {
-    /// The claim from which this listener reads a token's groups.
-    pub(super) fn groups_claim(&self) -> Result<Option<GroupsClaim>, ConfigError> {
-        self.mechanism_text(Mechanism::OAuthBearer, GROUPS_CLAIM).map(parse_claim).transpose()
+    /// The node's rules for all tokens, with the values that this listener overrides.
+    pub(super) fn token_rules(&self) -> Result<TokenRules, ConfigError> {
+        let mechanism = Mechanism::OAuthBearer;
+        let is_exempt = ["", "oauthbearer."].iter().any(|prefix| {
+            let name = format!("{LISTENER_PREFIX}{}.{prefix}{REQUIRED_CLAIMS}", self.name);
+            self.config.values.is_listener_setting_empty(&name)
+        });
+        let required = self.mechanism_text(mechanism, REQUIRED_CLAIMS).filter(|_| !is_exempt);
+        let is_allowed = self.mechanism_value(mechanism, "sasl.oauthbearer.allow.unverified.user")?;
+        Ok(TokenRules {
+            groups_claim: self.mechanism_text(mechanism, GROUPS_CLAIM).map(parse_claim).transpose()?,
+            required_claims: required.map(parse_required).transpose()?.unwrap_or_default(),
+            unverified_names: self.config.unverified_names(is_allowed),
+            skew_ms: self.token_skew_ms()?,
+            ..TokenRules::default()
+        })
     }
 }
 
 impl Config {
+    /// The rules for all tokens, from the settings without a listener prefix.
+    fn token_rules(&self) -> Result<TokenRules, ConfigError> {
+        Ok(TokenRules {
+            groups_claim: self.groups_claim()?,
+            required_claims: self
+                .required_claims(REQUIRED_CLAIMS, self.sasl_oauthbearer_required_claims.as_deref())?,
+            unverified_names: self.unverified_names(self.sasl_oauthbearer_allow_unverified_user),
+            skew_ms: i64::from(self.sasl_oauthbearer_clock_skew_seconds) * 1_000,
+            ..TokenRules::default()
+        })
+    }
+
+    fn required_claims(&self, name: &str, text: Option<&str>) -> Result<RequiredClaims, ConfigError> {
+        parse_required((text.unwrap_or_default(), self.values.written(name)))
+    }
+
+    /// Kafka accepts unverified names, so clients keep working unless the console would reject the same person.
+    fn unverified_names(&self, is_allowed: Option<bool>) -> UnverifiedNames {
+        match is_allowed {
+            Some(true) => UnverifiedNames::Accept,
+            None if self.console_oidc_issuer_url.is_none() => UnverifiedNames::Warn,
+            Some(false) | None => UnverifiedNames::Reject,
+        }
+    }
+
     /// The groups claim without a listener prefix.
     fn groups_claim(&self) -> Result<Option<GroupsClaim>, ConfigError> {
         self.sasl_oauthbearer_groups_claim_name
@@ -94,7 +151,9 @@ impl Config {
         &mut self,
         read: impl FnMut(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<(), ConfigError> {
-        self.groups_claim()?;
+        self.token_rules()?;
+        self.check_trusted_proxies()?;
+        self.warn_of_unmatched_settings()?;
         let Some(OidcSettings { rules: console, .. }) = self.oidc_settings(read)? else { return Ok(()) };
         let (security, claim) = (self.security_config(), &console.subject_claim);
         if security.authorization == Authorization::AuditOnly {
@@ -110,6 +169,12 @@ impl Config {
                     "listener {name} reads groups from tokens, but single sign-on does not, so the console would \
                      ignore their DENY ACLs; also set {GROUPS_CLAIM} without a listener prefix"
                 )));
+            }
+            if !rules.required_claims.is_empty() && console.required_claims.is_empty() {
+                self.values.warn(format!(
+                    "Listener {name} requires claims, but single sign-on does not, so the console admits users whom \
+                     the listener rejects; set {CONSOLE_REQUIRED_CLAIMS}"
+                ));
             }
             let is_same = rules.strimzi.as_ref().map_or(rules.subject_claim == *claim, |strimzi| {
                 strimzi.user_claims.first() == UserClaim::parse(claim, "").as_ref()
@@ -128,6 +193,66 @@ impl Config {
                      console; remove the entry, or reserve the name at the provider"
                 ));
             }
+        }
+        Ok(())
+    }
+
+    fn check_trusted_proxies(&self) -> Result<(), ConfigError> {
+        let is_wrong = |host: &&String| host.parse::<IpAddr>().is_err() && Network::parse(host).is_err();
+        self.http_trusted_proxies.iter().find(is_wrong).map_or(Ok(()), |host| {
+            Err(ConfigError::Value {
+                written: self.values.written("http.trusted.proxies"),
+                value: host.clone(),
+                form: "a list of IP addresses and networks, such as 10.0.0.7,10.1.0.0/16".to_owned(),
+                detail: None,
+            })
+        })
+    }
+
+    /// Warns of settings that can match no user and no request.
+    fn warn_of_unmatched_settings(&mut self) -> Result<(), ConfigError> {
+        // Controllers often share the brokers' settings, and decide for the users that brokers forward.
+        if self.roles() == Roles::Controller {
+            return Ok(());
+        }
+        let rules: Vec<_> =
+            self.all_listener_settings()?.into_iter().filter_map(|it| Some(it.tokens?.rules)).collect();
+        let has_sign_on = self.console_oidc_issuer_url.is_some();
+        let mut warnings = Vec::new();
+        if rules.is_empty() && !has_sign_on {
+            let unused = [GROUPS_CLAIM, REQUIRED_CLAIMS].into_iter().filter(|name| self.values.is_set(name));
+            warnings.extend(unused.map(|name| {
+                format!(
+                    "{name} has no effect, because this node accepts no tokens; set \
+                     sasl.oauthbearer.jwks.endpoint.url or {ISSUER_URL}"
+                )
+            }));
+        }
+        let reads_groups = rules.iter().any(|it| it.groups_claim.is_some())
+            || has_sign_on && self.sasl_oauthbearer_groups_claim_name.is_some();
+        for user in &self.security_config().super_users {
+            let remedy = match user.to_string().strip_prefix(Groups::PREFIX) {
+                Some(_) if !reads_groups => {
+                    format!("this node reads no groups from tokens; set {GROUPS_CLAIM}")
+                }
+                Some("*") => "name each group".to_owned(),
+                None if user.kind() != Principal::USER => "write User:NAME or Group:NAME".to_owned(),
+                Some(_) | None => continue,
+            };
+            warnings.push(format!("super.users has {user}, which matches no user: {remedy}"));
+        }
+        if has_sign_on && self.console == Some(ConsoleAccess::Off) {
+            warnings.push(format!("{ISSUER_URL} has no effect, because console is off; remove one of them"));
+        }
+        let hosts = self.http_hosts.iter().flat_map(|names| names.split(',')).map(str::trim);
+        let is_wrong = |host: &&str| {
+            host.contains([':', '/', '*', ' ']) && host.trim_matches(['[', ']']).parse::<IpAddr>().is_err()
+        };
+        warnings.extend(hosts.filter(is_wrong).map(|host| {
+            format!("http.hosts has '{host}', which matches no request; list whole host names, without scheme or port")
+        }));
+        for warning in warnings {
+            self.values.warn(warning);
         }
         Ok(())
     }
@@ -161,6 +286,9 @@ impl Config {
         let issuer = required(ISSUER_URL, self.console_oidc_issuer_url.clone())?;
         let client_id = required(CLIENT_ID, self.console_oidc_client_id.clone())?;
         let redirect_url = required(REDIRECT_URL, self.console_oidc_redirect_url.clone())?;
+        let general = self.token_rules()?;
+        let own_claims =
+            self.required_claims(CONSOLE_REQUIRED_CLAIMS, self.console_oidc_required_claims.as_deref())?;
         self.oidc_url(ISSUER_URL, &issuer, "")?;
         let redirect = self.oidc_url(REDIRECT_URL, &redirect_url, OIDC_CALLBACK)?;
         if self.security_config().authorization == Authorization::Off {
@@ -186,9 +314,9 @@ impl Config {
             rules: TokenRules {
                 audiences: vec![client_id.clone()],
                 subject_claim: user_claim.clone(),
-                groups_claim: self.groups_claim()?,
-                skew_ms: i64::from(self.sasl_oauthbearer_clock_skew_seconds) * 1_000,
-                ..TokenRules::default()
+                subject_setting: "console.oidc.user.claim and console.oidc.scopes",
+                required_claims: general.required_claims.and(own_claims),
+                ..general
             },
             client_id,
             session_ms: self.console_oidc_session_ms,
@@ -203,7 +331,14 @@ impl Config {
             written: self.values.written(name),
             value: if text.contains('@') { "***" } else { text }.to_owned(),
             form: format!("a URL of the form https://HOST[/PATH]{ending}, without credentials or a query"),
-            detail: text.starts_with("http://").then(|| "http:// is allowed only on loopback".to_owned()),
+            detail: if text.contains("?appid=") {
+                Some(
+                    "an application's own signing key is not supported; remove that key in Entra ID"
+                        .to_owned(),
+                )
+            } else {
+                text.starts_with("http://").then(|| "http:// is allowed only on loopback".to_owned())
+            },
         })
     }
 

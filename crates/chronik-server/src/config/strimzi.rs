@@ -151,10 +151,8 @@ impl ListenerView<'_> {
         let rules = TokenRules {
             issuer: options.checked("valid.issuer.uri", ("check.issuer", true))?,
             audiences: options.checked("client.id", ("check.audience", false))?.into_iter().collect(),
-            groups_claim: self.groups_claim()?,
-            skew_ms: self.token_skew_ms()?,
             strimzi: Some(strimzi),
-            ..TokenRules::default()
+            ..self.token_rules()?
         };
         if !options.flag("access.token.is.jwt", true)? {
             return Err(options.error("Chronik accepts only signed tokens; remove oauth.access.token.is.jwt"));

@@ -94,9 +94,7 @@ impl ListenerView<'_> {
             issuer: text("expected.issuer"),
             subject_claim: text("sub.claim.name")
                 .unwrap_or_else(|| config.sasl_oauthbearer_sub_claim_name.clone()),
-            groups_claim: self.groups_claim()?,
-            skew_ms: self.token_skew_ms()?,
-            strimzi: None,
+            ..self.token_rules()?
         };
         for (claim, is_missing) in
             [("audience", rules.audiences.is_empty()), ("issuer", rules.issuer.is_none())]

@@ -10,7 +10,7 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use chronik_broker::{Login, LoginOutcome};
-use chronik_console::{Console, ConsoleResponse};
+use chronik_console::{Console, ConsoleResponse, Origin};
 use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
@@ -82,7 +82,7 @@ pub(super) async fn admit(
     // compares its state with a cookie instead.
     let is_callback = is_for_login && request.uri.path() == OIDC_CALLBACK;
     let is_guarded = is_api && !is_callback || site.guards_all_routes && public.is_none();
-    if is_guarded && let Some(rejection) = site.guard.rejection(console::origin(&request, caller)) {
+    if is_guarded && let Some(rejection) = site.guard.rejection(origin(&request, caller)) {
         if request.method == Method::POST {
             audit_route(&site, &request, caller, 403);
         }
@@ -99,6 +99,14 @@ pub(super) async fn admit(
         }
     }
     next.run(Request::from_parts(request, body)).await
+}
+
+/// A portal may link to the start of a login (OIDC Core, section 4). Its page learns nothing, because the browser leaves it.
+fn origin(request: &Parts, caller: Caller) -> Origin<'_> {
+    let origin = console::origin(request, caller);
+    let is_link = request.uri.path() == single_sign_on::LOGIN
+        && request.headers.get("sec-fetch-dest").is_some_and(|destination| destination == "document");
+    if is_link { Origin { origin: None, fetch_site: None, ..origin } } else { origin }
 }
 
 /// A request without credentials is no attempt to log in.

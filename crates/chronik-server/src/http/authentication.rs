@@ -11,7 +11,7 @@ use axum::response::Response;
 use chronik_broker::{Connection, Login, LoginOutcome};
 use chronik_console::{Origin, OriginGuard};
 use chronik_net::Clock;
-use chronik_security::{PlainLogin, Principal};
+use chronik_security::{PlainLogin, Principal, TokenError};
 use chronik_types::MonotonicMs;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT_LANGUAGE, HeaderValue, USER_AGENT, WWW_AUTHENTICATE};
@@ -103,6 +103,11 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(caller: Caller, accepted: Accepted) -> Self {
         Self { caller, accepted, previous: Mutex::default(), certificate_used: Once::new() }
+    }
+
+    /// The state for another client of the proxy on this connection.
+    pub(super) fn for_caller(&self, caller: Caller) -> Self {
+        Self::new(caller, self.accepted.clone())
     }
 
     /// Applies the console's guard to browsers. Other clients may use any host name, such as that of a Kubernetes service.
@@ -340,23 +345,26 @@ impl Authentication {
     async fn check_token(&self, client: &Client, token: &str) -> Result<Grant, Rejection> {
         let node = self.state.serving_node().ok_or(LoginError::NotServing)?;
         let mut rejection = Rejection::WrongToken;
+        let mut signed: Option<TokenError> = None;
         for listener in &client.accepted.token_listeners {
             let (presented, from) = (Presented::Token(token), client.caller.address);
             match sasl::check(&node.broker, &self.clock, listener.clone(), presented, from).await {
                 Ok(Ok(session)) => return Ok(Grant::Token { session, checked_at: self.clock.monotonic() }),
-                Ok(Err(sasl::Invalid::Credentials)) => {}
                 // Another listener could accept the token without its groups, and so miss a DENY.
-                Ok(Err(sasl::Invalid::GroupsClaim)) => break,
+                Ok(Err(sasl::Invalid(error @ Some(TokenError::Claims { is_about_groups: true, .. })))) => {
+                    signed = error;
+                    break;
+                }
+                Ok(Err(sasl::Invalid(error))) => signed = signed.or(error.filter(|it| it.user().is_some())),
                 Err(sasl::CheckFailed) if self.reads_groups => return Err(Rejection::KeysUnavailable),
                 Err(sasl::CheckFailed) => rejection = Rejection::KeysUnavailable,
             }
         }
         if rejection == Rejection::WrongToken {
-            self.audit(
-                client,
-                Login::BEARER,
-                LoginOutcome::Failed { user: None, cause: "the token is invalid or has expired" },
-            );
+            let cause = signed.as_ref().map(ToString::to_string);
+            let cause = cause.as_deref().unwrap_or("the token is invalid or has expired");
+            let user = signed.as_ref().and_then(TokenError::user);
+            self.audit(client, Login::BEARER, LoginOutcome::Failed { user, cause });
         }
         Err(rejection)
     }

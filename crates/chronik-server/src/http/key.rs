@@ -5,7 +5,7 @@
 use chronik_admin::hex;
 use chronik_security::{Secret, keyed_hash};
 use hyper::HeaderMap;
-use hyper::header::COOKIE;
+use hyper::header::{COOKIE, HeaderValue};
 
 use super::transport::Caller;
 
@@ -79,14 +79,16 @@ impl Key {
     }
 }
 
-/// The cookies whose names have this prefix, as the rest of the name and the value.
+/// The cookies whose names have this prefix, as the rest of the name and the value. Those of the domain's other
+/// sites are in the same header, and may have any bytes.
 pub(super) fn cookies<'a>(
     headers: &'a HeaderMap,
     prefix: &'a str,
 ) -> impl Iterator<Item = (&'a str, &'a str)> {
-    let lists = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+    let lists = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes);
     lists
-        .flat_map(|list| list.split(';'))
+        .flat_map(|list| list.split(|byte| *byte == b';'))
+        .filter_map(|cookie| str::from_utf8(cookie).ok().filter(|text| text.is_ascii()))
         .filter_map(move |it| it.trim().strip_prefix(prefix)?.split_once('='))
 }
 
@@ -107,6 +109,7 @@ mod tests {
         assert_eq!(Key::in_query(&key.query()[1..]).as_ref(), Some(&key));
         let at = |port, is_encrypted| Caller {
             address: [127, 0, 0, 1].into(),
+            peer: [127, 0, 0, 1].into(),
             port,
             is_encrypted,
             is_node: false,

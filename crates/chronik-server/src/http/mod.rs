@@ -16,6 +16,7 @@ mod catalog;
 mod cluster;
 mod connections;
 mod console;
+mod identity;
 mod key;
 mod login;
 mod monitoring;
@@ -29,6 +30,7 @@ mod shared_state;
 mod single_sign_on;
 mod site;
 mod transport;
+mod trusted_proxies;
 mod write_keys;
 
 use std::convert::Infallible;
@@ -64,8 +66,9 @@ pub(crate) use registry::RegistryPort;
 pub use site::{Site, serve_console};
 pub use transport::console_keys;
 
-/// The maximum size of the request line and headers.
-pub const HEADER_BYTES_MAX: usize = 16 * 1024;
+/// The maximum size of the request line and headers, on all HTTP ports. A token with the largest groups claim has about
+/// 24 KiB, and browsers also send the cookies of the domain's other sites.
+pub const HEADER_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of headers.
 pub const HEADERS_MAX: usize = 64;
 /// The timeout for a request's headers and, separately, for the first byte and the TLS handshake.
@@ -228,9 +231,10 @@ async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, router: 
     let shared = Arc::clone(&permits);
     let client = site.catalog.as_ref().map(|catalog| catalog.client(&stream, caller));
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
+        let caller = site.transports.proxies.caller(caller, request.headers());
         request.extensions_mut().insert(caller);
         if let Some(client) = &client {
-            request.extensions_mut().insert(Arc::clone(client));
+            request.extensions_mut().insert(Arc::new(client.for_caller(caller)));
         }
         if let Permit::Request(slot) = &*shared.held.lock() {
             slot.wait_for_broker();

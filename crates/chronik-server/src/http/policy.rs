@@ -62,7 +62,7 @@ pub(super) struct Policy {
 }
 
 /// The credentials that are valid on one connection.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Accepted {
     pub(super) anonymous: Anonymous,
     pub(super) passwords: bool,
@@ -128,9 +128,7 @@ impl Policy {
     /// The listeners to which the client of a connection can connect too.
     pub(super) fn reachable(&self, stream: &Stream, caller: Caller) -> impl Iterator<Item = &ListenerPolicy> {
         let local = stream.socket().local_addr().ok().map(|address| address.ip().to_canonical());
-        self.listeners
-            .iter()
-            .filter(move |it| local.is_some_and(|local| it.is_reachable(caller.address, local)))
+        self.listeners.iter().filter(move |it| local.is_some_and(|local| it.is_reachable(caller.peer, local)))
     }
 
     /// The credentials that are valid on a connection.

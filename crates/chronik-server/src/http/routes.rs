@@ -9,7 +9,7 @@ use axum::routing::{MethodRouter, any};
 
 use super::response::method_not_allowed;
 use super::site::Site;
-use super::{access, api, catalog, monitoring, pages, single_sign_on};
+use super::{access, api, catalog, identity, monitoring, pages, single_sign_on};
 
 /// The routes of a feature. A [`Router`] cannot list its paths, which the test of [`access`] needs.
 pub(super) struct Routes(Vec<(&'static str, MethodRouter)>);
@@ -27,6 +27,7 @@ impl Routes {
     pub(super) fn of(site: &Arc<Site>) -> Self {
         let features = [
             site.telemetry.as_ref().map(monitoring::routes),
+            site.providers.as_ref().map(identity::routes),
             Some(api::routes(site)),
             Some(catalog::routes(site)),
             single_sign_on::routes(site),

@@ -115,8 +115,17 @@ impl SignOn {
     }
 
     /// Reports a failure, and shows its cause. The page never redirects by itself, so there can be no loop.
-    fn fail(&self, caller: Caller, SignOnError { status, cause }: &SignOnError, page: &str) -> Response {
-        self.logins.report(caller, Method::SingleSignOn, LoginOutcome::Failed { user: None, cause });
+    fn fail(
+        &self,
+        caller: Caller,
+        SignOnError { status, cause, user }: &SignOnError,
+        page: &str,
+    ) -> Response {
+        self.logins.report(
+            caller,
+            Method::SingleSignOn,
+            LoginOutcome::Failed { user: user.as_deref(), cause },
+        );
         let (cause, query, page) = (escaped(cause), encoded(page), escaped(page));
         let body = format!(
             r#"<!doctype html>

@@ -19,10 +19,12 @@ use chronik_types::text::decode_properties;
 use parking_lot::Mutex;
 
 use super::catalog::Catalog;
+use super::identity::Providers;
 use super::key::Key;
 use super::login::{Credentials, Logins, Provider, security_of};
 use super::shared_state::SharedState;
 use super::transport::Transports;
+use super::trusted_proxies::TrustedProxies;
 use super::write_keys;
 use crate::config::{Config, ConsoleAccess, ListenerSettings};
 use crate::health::Phase;
@@ -56,6 +58,8 @@ pub struct Site {
     pub(super) has_client_config: bool,
     /// The Iceberg catalog, which every broker serves.
     pub(super) catalog: Option<Catalog>,
+    /// The identity providers, which every broker can check.
+    pub(super) providers: Option<Arc<Providers>>,
     pub(super) transports: Transports,
 }
 
@@ -73,7 +77,13 @@ impl Site {
         let Some(console_listener) = with_login.filter(|_| !config.is_clustered()).or(kafka.first()) else {
             // A controller-only node has no listener for a console to use.
             let guards_all_routes = config.http_port.is_none();
-            return Ok(Self { telemetry: Some(Arc::clone(telemetry)), guards_all_routes, ..Self::default() });
+            let transports = Transports { proxies: TrustedProxies::of(config), ..Transports::default() };
+            return Ok(Self {
+                telemetry: Some(Arc::clone(telemetry)),
+                guards_all_routes,
+                transports,
+                ..Self::default()
+            });
         };
         let keys = console_listener.security.console_keys.clone();
         let listening = kafka.iter().filter(|socket| socket.name == console_listener.name);
@@ -123,7 +133,7 @@ impl Site {
         };
         let state = SharedState::new(telemetry);
         let catalog = Catalog::new(config, &listeners, kafka, &state)?;
-        let tls = listeners.into_iter().find_map(|listener| listener.tls);
+        let tls = listeners.iter().find_map(|listener| listener.tls.clone());
         let accepts_anonymous =
             with_login.is_none() && tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::Required);
         let shared = match &config.console_client_config {
@@ -153,9 +163,11 @@ impl Site {
                     keys.clone(),
                     config.console.is_some(),
                 )
-                .with_provider(oidc.map(Provider::new)),
+                .with_provider(oidc.map(|it| Provider::new(it).with_warnings(&telemetry.claim_warnings))),
             )
         });
+        let sign_on = logins.as_ref().and_then(|logins| logins.provider.clone());
+        let providers = Providers::new(sign_on, &listeners, &telemetry.claim_warnings);
         let key = (access == Some(Access::Write) && logins.is_none()).then(Key::generate).flatten();
         if config.is_clustered() {
             write_keys::announce(&state, config.node_id, key.as_ref());
@@ -176,8 +188,16 @@ impl Site {
             logins,
             has_client_config: config.console_client_config.is_some(),
             catalog: Some(catalog),
-            transports: Transports { tls, console_keys: keys },
+            providers: Some(Arc::new(providers)),
+            transports: Transports { tls, console_keys: keys, proxies: TrustedProxies::of(config) },
         })
+    }
+
+    /// Logs a warning later if single sign-on cannot work. It does not wait for the provider.
+    pub(crate) fn check_identity_provider(&self) {
+        if let Some(providers) = &self.providers {
+            providers.check_at_startup();
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use chronik_net::tls::{LiveTls, NodeAuthentication, NodeKeys, Stream, TlsStream,
 use tokio::net::TcpStream;
 
 use super::key::Key;
+use super::trusted_proxies::TrustedProxies;
 use crate::config::Config;
 
 /// The first byte of TLS.
@@ -20,12 +21,16 @@ pub(super) struct Transports {
     pub(super) tls: Option<Arc<LiveTls>>,
     /// The keys with which the cluster's consoles authenticate.
     pub(super) console_keys: Option<NodeKeys>,
+    pub(super) proxies: TrustedProxies,
 }
 
-/// The other end of a connection.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
+    /// The client, which may be behind a trusted proxy.
     pub(super) address: IpAddr,
+    /// The other end of the connection.
+    pub(super) peer: IpAddr,
     /// The local port.
     pub(super) port: u16,
     pub(super) is_encrypted: bool,
@@ -36,7 +41,7 @@ pub(super) struct Caller {
 impl Caller {
     /// Whether the network cannot reveal what the caller sends.
     pub(super) fn is_private(self) -> bool {
-        self.is_encrypted || self.address.is_loopback()
+        self.is_encrypted || self.peer.is_loopback()
     }
 }
 
@@ -57,7 +62,8 @@ impl Transports {
             _ => (Stream::Plain(socket), false),
         };
         let is_encrypted = matches!(stream, Stream::Tls(_));
-        Ok((stream, Caller { address: peer.ip().to_canonical(), port, is_encrypted, is_node }))
+        let peer = peer.ip().to_canonical();
+        Ok((stream, Caller { address: peer, peer, port, is_encrypted, is_node }))
     }
 }
 

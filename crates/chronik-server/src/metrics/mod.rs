@@ -46,6 +46,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::Registry;
 use tokio::runtime::RuntimeMetrics;
 
+use crate::claim_warnings::ClaimWarnings;
 use crate::health::Health;
 use crate::node_sources::NodeSources;
 
@@ -67,6 +68,8 @@ pub struct Telemetry {
     pub health: Arc<Health>,
     /// The counters of connections and requests.
     pub requests: Arc<RequestStats>,
+    /// What the tokens of the identity provider have revealed about the settings.
+    pub(crate) claim_warnings: Arc<ClaimWarnings>,
     clock: Clock,
     limits: SeriesLimits,
     host: OnceLock<(Host, Idle)>,
@@ -95,6 +98,7 @@ impl Telemetry {
         Arc::new(Self {
             health: Arc::default(),
             requests: Arc::new(RequestStats::new(network_thread_count)),
+            claim_warnings: Arc::default(),
             clock,
             limits,
             host: OnceLock::new(),

@@ -22,5 +22,5 @@ pub(crate) use kerberos::start_kerberos;
 pub use metadata::{MetadataThread, start_metadata};
 pub(crate) use passwords::start_passwords;
 pub(crate) use sync_pool::start_sync_pool;
-pub(crate) use token_keys::start_token_keys;
+pub(crate) use token_keys::{read_keys, start_token_keys};
 pub use worker::{BackgroundTask, OnFailure, OnPanic, Waker, Worker};

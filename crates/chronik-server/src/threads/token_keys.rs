@@ -16,6 +16,7 @@ use chronik_types::TimestampMs;
 use chronik_types::text::decode_unicode;
 use parking_lot::RwLock;
 
+use crate::claim_warnings::ClaimWarnings;
 use crate::config::{KeySource, TokenSettings};
 
 /// The minimum time between reloads for unknown keys, so that invented key ids cannot flood the endpoint.
@@ -27,7 +28,14 @@ const WAITING_MAX: usize = 1_024;
 /// The maximum length of a queued token.
 const TOKEN_BYTES_MAX: usize = 64 * 1_024;
 
-type SharedKeys = Arc<RwLock<Option<Arc<TokenKeys>>>>;
+/// What the validation of a listener's tokens needs.
+struct Validator {
+    keys: RwLock<Option<Arc<TokenKeys>>>,
+    rules: TokenRules,
+    /// The listener, as warnings name it.
+    service: String,
+    warnings: Arc<ClaimWarnings>,
+}
 
 /// A client whose token has not been validated yet.
 struct Waiter {
@@ -38,12 +46,15 @@ struct Waiter {
 
 impl Waiter {
     /// Validates the token, or returns the waiter if its key is unknown.
-    fn try_finish(self, keys: &SharedKeys, rules: &TokenRules) -> Option<Self> {
+    fn try_finish(self, Validator { keys, rules, service, warnings }: &Validator) -> Option<Self> {
         let known = keys.read().clone();
         match known.map(|keys| keys.check(&self.token, rules, self.now)) {
             None | Some(Err(TokenError::UnknownKey)) => Some(self),
             Some(outcome) => {
-                (self.checked)(outcome);
+                (self.checked)(outcome.map(|(identity, expires_at)| {
+                    warnings.observe(service, rules, &identity);
+                    (identity.principal, expires_at)
+                }));
                 None
             }
         }
@@ -51,21 +62,32 @@ impl Waiter {
 }
 
 /// Starts the thread that loads the keys, and returns the token validator. The thread ends with the validator.
-pub(crate) fn start_token_keys(settings: TokenSettings) -> io::Result<TokenCheck> {
+pub(crate) fn start_token_keys(
+    settings: TokenSettings,
+    listener: &str,
+    warnings: &Arc<ClaimWarnings>,
+) -> io::Result<TokenCheck> {
     let source = settings.source.clone();
-    start(settings, move || read_keys(&source))
+    start(settings, listener, warnings, move || read_keys(&source, Deadline::after(FETCH_MAX)))
 }
 
 fn start(
     settings: TokenSettings,
+    listener: &str,
+    warnings: &Arc<ClaimWarnings>,
     read: impl Fn() -> Result<TokenKeys, String> + Send + 'static,
 ) -> io::Result<TokenCheck> {
-    let (keys, rules) = (SharedKeys::default(), settings.rules.clone());
+    let validator = Arc::new(Validator {
+        keys: RwLock::default(),
+        rules: settings.rules.clone(),
+        service: format!("listener {listener}"),
+        warnings: Arc::clone(warnings),
+    });
     let (queue, queued) = sync_channel(WAITING_MAX);
-    let loader = Loader { settings, keys: Arc::clone(&keys), queued };
+    let loader = Loader { settings, validator: Arc::clone(&validator), queued };
     thread::Builder::new().name("token-keys".to_owned()).spawn(move || loader.run(read))?;
     Ok(Arc::new(move |token, now, checked| {
-        let Some(waiter) = Waiter { token: token.to_owned(), now, checked }.try_finish(&keys, &rules) else {
+        let Some(waiter) = Waiter { token: token.to_owned(), now, checked }.try_finish(&validator) else {
             return;
         };
         if TOKEN_BYTES_MAX < token.len() {
@@ -82,13 +104,13 @@ fn start(
 
 struct Loader {
     settings: TokenSettings,
-    keys: SharedKeys,
+    validator: Arc<Validator>,
     queued: Receiver<Waiter>,
 }
 
 impl Loader {
     fn run(&self, read: impl Fn() -> Result<TokenKeys, String>) {
-        let TokenSettings { source, rules, refresh, retry_min, retry_max } = &self.settings;
+        let TokenSettings { source, refresh, retry_min, retry_max, .. } = &self.settings;
         // Nothing is ever sent on this channel, so waiting on it is a sleep.
         let (_silent, nothing) = sync_channel::<()>(0);
         let (mut retry, mut waiters) = (None::<Duration>, Vec::new());
@@ -97,7 +119,7 @@ impl Loader {
             let failure = match read() {
                 Ok(keys) => {
                     tracing::debug!("Loaded the OAUTHBEARER signing keys from {}", source.url);
-                    *self.keys.write() = Some(Arc::new(keys));
+                    *self.validator.keys.write() = Some(Arc::new(keys));
                     retry = None;
                     TokenError::UnknownKey
                 }
@@ -117,7 +139,7 @@ impl Loader {
                     .into()
                 }
             };
-            for waiter in waiters.drain(..).filter_map(|waiter| waiter.try_finish(&self.keys, rules)) {
+            for waiter in waiters.drain(..).filter_map(|waiter| waiter.try_finish(&self.validator)) {
                 (waiter.checked)(Err(failure.clone()));
             }
             // A client that arrived during the reload may have a newer key still, so only the next reload rejects it.
@@ -137,18 +159,17 @@ impl Loader {
     /// Validates the queued tokens whose keys are known by now, and adds the others to `waiters`.
     fn take_queued(&self, waiters: &mut Vec<Waiter>) {
         let queued = self.queued.try_iter().take(WAITING_MAX);
-        waiters.extend(queued.filter_map(|waiter| waiter.try_finish(&self.keys, &self.settings.rules)));
+        waiters.extend(queued.filter_map(|waiter| waiter.try_finish(&self.validator)));
     }
 }
 
+/// Reads the keys, or returns the cause, which omits the path and the query of their URL.
 #[expect(clippy::disallowed_methods, reason = "the keys may be in a file")]
-fn read_keys(source: &KeySource) -> Result<TokenKeys, String> {
+pub(crate) fn read_keys(source: &KeySource, deadline: Deadline) -> Result<TokenKeys, String> {
     let tls = |names: &[&str]| names.iter().find_map(|name| Some(source.tls.get(*name)?.expose()));
     let bytes = match source.path() {
         Some(path) => std::fs::read(path).map_err(|error| error.to_string()),
-        None => {
-            fetch_document(&source.url, &tls, Deadline::after(FETCH_MAX)).map_err(|error| error.to_string())
-        }
+        None => fetch_document(&source.url, &tls, deadline).map_err(|error| error.to_string()),
     };
     let text = decode_unicode(&bytes?).map_err(|error| error.to_string())?;
     TokenKeys::parse(text.as_bytes())
@@ -194,7 +215,7 @@ mod tests {
                 reloading.send(()).unwrap_or_default();
                 keys.recv().map_err(|error| error.to_string())?
             };
-            Self { check: start(settings, read).unwrap(), published, reloads }
+            Self { check: start(settings, "A", &Arc::default(), read).unwrap(), published, reloads }
         }
 
         /// Waits for the next reload, and gives it this key, or a failure.

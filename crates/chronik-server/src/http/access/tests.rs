@@ -9,6 +9,7 @@ use chronik_net::Clock;
 use tower_service::Service as _;
 
 use super::*;
+use crate::http::identity::Providers;
 use crate::http::login::Credentials;
 use crate::http::routes::Routes;
 use crate::http::shared_state::SharedState;
@@ -36,6 +37,7 @@ fn secured_site(has_console: bool, has_logins: bool) -> Arc<Site> {
     Arc::new(Site {
         console: has_console.then(console).map(Arc::new),
         logins: has_logins.then(logins).map(Arc::new),
+        providers: Some(Arc::new(Providers::new(None, &[], &telemetry.claim_warnings))),
         telemetry: Some(telemetry),
         ..Site::default()
     })
@@ -43,8 +45,8 @@ fn secured_site(has_console: bool, has_logins: bool) -> Arc<Site> {
 
 /// Returns the status and the body of the response.
 async fn send(site: &Arc<Site>, method: &Method, path: &str, token: Option<&str>) -> (u16, String) {
-    let caller =
-        Caller { address: Ipv4Addr::LOCALHOST.into(), port: 9644, is_encrypted: false, is_node: false };
+    let peer = Ipv4Addr::LOCALHOST.into();
+    let caller = Caller { address: peer, peer, port: 9644, is_encrypted: false, is_node: false };
     let mut request = Request::builder().method(method).uri(path).extension(caller);
     if let Some(token) = token {
         request = request.header(AUTHORIZATION, format!("Bearer {token}"));

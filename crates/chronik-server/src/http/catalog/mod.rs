@@ -117,14 +117,14 @@ impl Catalog {
         })
     }
 
-    /// The extension that the requests of a connection need.
-    pub(super) fn client(&self, stream: &Stream, caller: Caller) -> Arc<Client> {
+    /// The state of a connection. Its requests need an `Arc` of it as an extension.
+    pub(super) fn client(&self, stream: &Stream, caller: Caller) -> Client {
         let mut accepted = self.policy.accepted(stream, caller);
         // This port may be open for monitoring alone.
         if self.policy.reachable(stream, caller).next().is_none() {
             accepted.anonymous = Anonymous::Never;
         }
-        Arc::new(Client::new(caller, accepted))
+        Client::new(caller, accepted)
     }
 
     async fn handle(&self, client: &Client, request: &Parts, body: Body) -> Result<Response, Failure> {

@@ -77,7 +77,9 @@ impl Tokens {
     pub(super) fn check(&self, client: &Client, token: &str) -> Result<Verified, Rejection> {
         self.authentication.check_encryption(client, Login::BEARER, None)?;
         let verified = self.verify(token, self.now_seconds());
-        let failed = LoginOutcome::Failed { user: None, cause: "the token is invalid or has expired" };
+        let expired = verified.is_none().then(|| self.verify(token, 0)).flatten();
+        let user = expired.as_ref().map(|it| it.principal.name());
+        let failed = LoginOutcome::Failed { user, cause: "the token is invalid or has expired" };
         let outcome = verified.as_ref().map_or(failed, |it| LoginOutcome::LoggedIn(&it.principal));
         self.authentication.audit(client, Login::BEARER, outcome);
         verified.ok_or(Rejection::Missing(

@@ -173,6 +173,7 @@ impl Logins {
         is_finalized().then_some(()).ok_or_else(|| SignOnError {
             status: 503,
             cause: format!("Single sign-on requires data format {ACCESS_FORMAT}. {FINALIZE_ADVICE}."),
+            user: None,
         })
     }
 
@@ -332,6 +333,7 @@ mod tests {
 
     const PROXY: Caller = Caller {
         address: IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7)),
+        peer: IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7)),
         port: 9644,
         is_encrypted: false,
         is_node: false,
@@ -353,8 +355,8 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let status = |address: &str, is_encrypted, allows_clear_text| {
             let logins = logins(allows_clear_text);
-            let caller =
-                Caller { address: address.parse().unwrap(), port: 9644, is_encrypted, is_node: false };
+            let peer = address.parse().unwrap();
+            let caller = Caller { address: peer, peer, is_encrypted, ..PROXY };
             let login = PlainLogin { user: "alice".to_owned(), password: "hers".into() };
             runtime.block_on(logins.log_in(caller, login, true)).unwrap_err().status
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chronik_broker::{Login, LoginOutcome};
 use chronik_client::Visitor;
 use chronik_net::Clock;
-use chronik_security::{PlainLogin, Principal};
+use chronik_security::{PlainLogin, Principal, USER_BYTES_MAX};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -19,8 +19,6 @@ use crate::http::transport::Caller;
 /// The maximum number of concurrent password checks. A wrong password takes
 /// `connection.failed.authentication.delay.ms`, so the default allows 40 guesses a second.
 const CHECKS_MAX: usize = 4;
-/// The maximum length of a user name.
-pub(super) const USER_BYTES_MAX: usize = 1_024;
 const CLEAR_TEXT: &str = "Login is disabled on this connection because the password would be sent unencrypted. Use https:// \
     (the node needs CHRONIK_TLS_CERT) or an SSH tunnel. On a trusted network, set CHRONIK_CONSOLE=read on the node.";
 

@@ -2,6 +2,8 @@
 //!
 //! Only discovery is cached. Each login fetches the provider's keys, so a rotated key works at once.
 
+mod claims;
+
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +13,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use chronik_client::{Deadline, OAuthRequest, fetch_document};
 use chronik_net::Clock;
-use chronik_security::{Claims, Principal, Secret, TokenError, TokenKeys, TokenRules};
+use chronik_security::{Claims, Principal, Secret, TokenError, TokenKeys};
 use form_urlencoded::Serializer;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::passwords::{LoginError, USER_BYTES_MAX};
+use super::passwords::LoginError;
+use crate::claim_warnings::{ClaimWarnings, Problem, WarningKind};
 use crate::config::{OIDC_CALLBACK, OidcSettings, PROVIDER_CA, private_url};
 use crate::http::key::Key;
 use crate::text::{encoded, one_line, redacted};
@@ -28,8 +31,8 @@ const REQUESTS_MAX: usize = 16;
 const WAITING_MAX: usize = 32;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const DISCOVERY_LIFETIME: Duration = Duration::from_mins(1);
-/// Providers often omit these from the granted scopes.
-const STANDARD_SCOPES: [&str; 4] = ["openid", "profile", "email", "offline_access"];
+/// How warnings name the console.
+const SERVICE: &str = "single sign-on";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for all requests of one login. It leaves time to store the session within the HTTP port's timeout.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(22);
@@ -42,12 +45,14 @@ pub(in crate::http) struct SignOnError {
     pub(in crate::http) status: u16,
     /// Sentences for the user and the log, without secrets.
     pub(in crate::http) cause: String,
+    /// The user whom the provider has named, if it has.
+    pub(in crate::http) user: Option<String>,
 }
 
 impl SignOnError {
     /// The callback or its token is not acceptable.
     pub(in crate::http) fn rejected(cause: impl Display) -> Self {
-        Self { status: 400, cause: format!("The login was rejected: {cause}.") }
+        Self { status: 400, cause: format!("The login was rejected: {cause}."), user: None }
     }
 
     /// The error with which the provider has returned the browser. Any client can send this text, so hiding the client
@@ -62,19 +67,19 @@ impl SignOnError {
     }
 
     fn unavailable(cause: impl Display) -> Self {
-        Self { status: 502, cause: format!("The identity provider has failed: {cause}.") }
+        Self { status: 502, cause: format!("The identity provider has failed: {cause}."), user: None }
     }
 }
 
 impl From<LoginError> for SignOnError {
     fn from(error: LoginError) -> Self {
-        Self { status: error.status(), cause: error.to_string() }
+        Self { status: error.status(), cause: error.to_string(), user: None }
     }
 }
 
 impl From<TokenError> for SignOnError {
     fn from(error: TokenError) -> Self {
-        Self::rejected(error)
+        Self { user: error.user().map(str::to_owned), ..Self::rejected(&error) }
     }
 }
 
@@ -104,6 +109,7 @@ pub(in crate::http) struct Provider {
     waiting: Semaphore,
     /// The last valid discovery document, and when it expires.
     discovered: Mutex<Option<(Arc<Claims>, Deadline)>>,
+    warnings: Arc<ClaimWarnings>,
 }
 
 impl Provider {
@@ -113,14 +119,38 @@ impl Provider {
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
             waiting: Semaphore::new(WAITING_MAX),
             discovered: Mutex::default(),
+            warnings: Arc::default(),
         }
+    }
+
+    /// Adds the provider's warnings to these.
+    pub(in crate::http) fn with_warnings(self, warnings: &Arc<ClaimWarnings>) -> Self {
+        Self { warnings: Arc::clone(warnings), ..self }
+    }
+
+    /// Fetches the public documents that a login needs, without the cache. Returns why a login would fail.
+    pub(in crate::http) fn check(&self, deadline: Deadline) -> Option<Problem> {
+        let checked = Exchange::fetch_discovery(self, deadline).and_then(|exchange| {
+            exchange.endpoint("authorization_endpoint")?;
+            exchange.endpoint("token_endpoint")?;
+            exchange.keys()
+        });
+        checked.err().map(|error| Problem {
+            sentence: format!("single sign-on is unavailable. {}", error.cause.trim_end_matches('.')),
+            advice: "sessions and passwords keep working; if the provider is reachable only through a proxy, set HTTPS_PROXY",
+        })
     }
 
     /// Ties a session to the settings that determine its user and groups, so that it ends when they change.
     pub(super) fn prove(&self, key: &Key) -> String {
         let OidcSettings { issuer, client_id, rules, .. } = &self.settings;
         let groups_claim = rules.groups_claim.as_ref().map(ToString::to_string).unwrap_or_default();
-        key.sign(&[issuer, client_id, &rules.subject_claim, &groups_claim].map(String::as_bytes))
+        let required = rules.required_claims.to_string();
+        let mut parts =
+            [issuer, client_id, &rules.subject_claim, &groups_claim].map(String::as_bytes).to_vec();
+        // Without required claims, earlier releases have the same proof.
+        parts.extend((!required.is_empty()).then_some(required.as_bytes()));
+        key.sign(&parts)
     }
 
     /// The URL of the provider's login page.
@@ -189,19 +219,39 @@ impl<'a> Exchange<'a> {
         if let Some(exchange) = Self::cached(provider, deadline) {
             return Ok(exchange);
         }
+        let exchange = Self::fetch_discovery(provider, deadline)?;
+        *provider.discovered.lock() =
+            Some((Arc::clone(&exchange.metadata), Deadline::after(DISCOVERY_LIFETIME)));
+        Ok(exchange)
+    }
+
+    fn fetch_discovery(provider: &'a Provider, deadline: Deadline) -> Result<Self, SignOnError> {
         let mut exchange = Self { provider, deadline, metadata: Arc::default() };
         let url = format!("{}/.well-known/openid-configuration", provider.settings.issuer);
         exchange.metadata = Arc::new(serde_json::from_slice(&exchange.fetch(&url)?).unwrap_or_default());
         let problem = match text(&exchange.metadata, "issuer") {
             Some(issuer) if issuer.trim_end_matches('/') == provider.settings.issuer => {
-                *provider.discovered.lock() =
-                    Some((Arc::clone(&exchange.metadata), Deadline::after(DISCOVERY_LIFETIME)));
+                exchange.warn_of_pairwise_subjects();
                 return Ok(exchange);
             }
             Some(other) => format!("names the issuer '{}'", provider.quote(other)),
             None => "is not a discovery document".to_owned(),
         };
         Err(SignOnError::unavailable(format!("{url} {problem}; check console.oidc.issuer.url")))
+    }
+
+    fn warn_of_pairwise_subjects(&self) {
+        let types = self.metadata.get("subject_types_supported").and_then(Value::as_array);
+        if self.provider.settings.rules.subject_claim == "sub"
+            && types.is_some_and(|types| *types == ["pairwise"])
+        {
+            self.provider.warnings.raise(WarningKind::PairwiseSubject, SERVICE, || Problem {
+                sentence: "users are named by the claim 'sub', which differs between applications (pairwise), so an ACL \
+                           for the console's user misses that person's Kafka clients"
+                    .to_owned(),
+                advice: "set sasl.oauthbearer.sub.claim.name to a claim that is equal for all, such as oid in Entra ID",
+            });
+        }
     }
 
     /// The URL of an endpoint. Only a provider on loopback may have one without TLS.
@@ -238,52 +288,8 @@ impl<'a> Exchange<'a> {
     }
 
     fn authenticate(&self, attempt: &Attempt, code: &str, clock: Clock) -> Result<Principal, SignOnError> {
-        let (tokens, rules) = (self.redeem(attempt, code)?, &self.provider.settings.rules);
-        let token = |name: &str| {
-            text(&tokens, name)
-                .ok_or_else(|| SignOnError::unavailable(format!("its token_endpoint returned no {name}")))
-        };
-        let claims = self.validate(token("id_token")?, attempt, clock)?;
-        let (mut user, mut groups) = (rules.user(&claims), rules.groups(&claims)?);
-        let mut is_unverified = has_unverified_email(&claims);
-        if (user.is_none() || groups.is_none()) && text(&self.metadata, "userinfo_endpoint").is_some() {
-            let info =
-                self.call("userinfo_endpoint", Some(&format!("Bearer {}", token("access_token")?)), None)?;
-            if text(&info, "sub") != text(&claims, "sub") {
-                return Err(SignOnError::rejected("UserInfo describes another user than the ID token (sub)"));
-            }
-            is_unverified |= has_unverified_email(&info);
-            user = user.or_else(|| rules.user(&info));
-            if groups.is_none() {
-                groups = rules.groups(&info)?;
-            }
-        }
-        // A user can remove a scope from the authorization URL, to escape the DENY ACLs of a group.
-        if groups.is_none()
-            && let Some(scope) = self.missing_scope(&tokens)
-        {
-            return Err(SignOnError::rejected(format!(
-                "the groups claim is absent, and the scope '{scope}' was not granted; grant it, or check console.oidc.scopes"
-            )));
-        }
-        let claim = &rules.subject_claim;
-        if claim == "email" && is_unverified {
-            return Err(SignOnError::rejected(
-                "the provider has not verified your email address (email_verified)",
-            ));
-        }
-        let user = user.filter(|user| user.name().len() <= USER_BYTES_MAX).ok_or_else(|| {
-            SignOnError::rejected(format!(
-                "the claim '{claim}' has no valid user name; check console.oidc.user.claim and console.oidc.scopes"
-            ))
-        })?;
-        Ok(user.with_groups(groups.unwrap_or_default()))
-    }
-
-    /// A configured scope that was not granted, if the token response lists the scopes.
-    fn missing_scope(&self, tokens: &Claims) -> Option<&str> {
-        let granted: Vec<&str> = text(tokens, "scope")?.split(' ').chain(STANDARD_SCOPES).collect();
-        self.provider.settings.scopes.split(' ').find(|scope| !granted.contains(scope))
+        let (tokens, keys) = (self.redeem(attempt, code)?, self.keys()?);
+        self.identify(&tokens, &keys, attempt, clock.now().wall)
     }
 
     fn redeem(&self, attempt: &Attempt, code: &str) -> Result<Claims, SignOnError> {
@@ -304,27 +310,12 @@ impl<'a> Exchange<'a> {
             form.append_pair("client_id", client_id)
                 .extend_pairs(secret.map(|secret| ("client_secret", secret)));
         }
-        self.call("token_endpoint", basic.as_deref(), Some(&form.finish()))
+        self.call("token_endpoint", basic.as_deref(), Some(&form.finish()), None)
     }
 
-    /// Validates an ID token, and returns its claims.
-    fn validate(&self, token: &str, attempt: &Attempt, clock: Clock) -> Result<Claims, SignOnError> {
-        let settings = &self.provider.settings;
+    fn keys(&self) -> Result<TokenKeys, SignOnError> {
         let keys = TokenKeys::parse(&self.fetch(self.endpoint("jwks_uri")?)?);
-        let keys =
-            keys.ok_or_else(|| SignOnError::unavailable("its jwks_uri has no supported signing key"))?;
-        let issuer = text(&self.metadata, "issuer").unwrap_or(&settings.issuer);
-        let rules = TokenRules { issuer: Some(issuer.to_owned()), ..settings.rules.clone() };
-        let (claims, _) = keys.valid_claims(token, &rules, clock.now().wall)?;
-        if text(&claims, "nonce") != Some(&attempt.nonce()) {
-            Err(SignOnError::rejected("the ID token belongs to another login (nonce)"))
-        } else if text(&claims, "azp").is_some_and(|party| party != settings.client_id) {
-            Err(SignOnError::rejected("the ID token was issued to another client (azp)"))
-        } else if text(&claims, "sub").is_none_or(str::is_empty) {
-            Err(SignOnError::rejected("the ID token has no subject (sub)"))
-        } else {
-            Ok(claims)
-        }
+        keys.ok_or_else(|| SignOnError::unavailable("its jwks_uri has no supported signing key"))
     }
 
     /// Fetches a public document.
@@ -339,12 +330,13 @@ impl<'a> Exchange<'a> {
         })
     }
 
-    /// Sends credentials to an endpoint, and returns its JSON object.
+    /// Sends credentials to an endpoint, and returns its JSON object. With `keys`, that may be signed.
     fn call(
         &self,
         name: &str,
         authorization: Option<&str>,
         form: Option<&str>,
+        keys: Option<&TokenKeys>,
     ) -> Result<Claims, SignOnError> {
         let url = self.endpoint(name)?;
         let (status, body) = OAuthRequest {
@@ -356,7 +348,8 @@ impl<'a> Exchange<'a> {
         }
         .send(self.provider.settings.ca_path.as_deref(), self.deadline.at_most(REQUEST_TIMEOUT))
         .map_err(|cause| SignOnError::unavailable(format!("cannot use its {name}: {cause}")))?;
-        let object: Claims = serde_json::from_slice(&body).map_err(|_| {
+        let signed = || keys?.verified_claims(str::from_utf8(&body).ok()?.trim()).ok();
+        let object: Claims = serde_json::from_slice(&body).ok().or_else(signed).ok_or_else(|| {
             SignOnError::unavailable(format!("its {name} returned HTTP {status} without a JSON object"))
         })?;
         if status == 200 {
@@ -380,11 +373,6 @@ impl<'a> Exchange<'a> {
 
 fn text<'a>(object: &'a Claims, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
-}
-
-/// Some providers send the flag as a string.
-fn has_unverified_email(claims: &Claims) -> bool {
-    claims.get("email_verified").is_some_and(|flag| flag.as_bool() == Some(false) || flag == "false")
 }
 
 #[cfg(test)]

@@ -9,17 +9,14 @@ use chronik_broker::{Access, Broker, Connection, ConnectionId, Reply};
 use chronik_net::Clock;
 use chronik_protocol::frame::{FRAME_LENGTH_BYTES, encode_request};
 use chronik_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use chronik_security::{Mechanism, PlainLogin};
+use chronik_security::{Mechanism, PlainLogin, TokenError};
 use tokio::sync::oneshot;
 
 /// The broker could not check the credentials, which may be right.
 pub(in crate::http) struct CheckFailed;
 
-/// Why the broker has rejected the credentials.
-pub(in crate::http) enum Invalid {
-    Credentials,
-    GroupsClaim,
-}
+/// The broker has rejected the credentials. For a token, this has the reason.
+pub(in crate::http) struct Invalid(pub(in crate::http) Option<TokenError>);
 
 /// What a client presents.
 #[derive(Clone, Copy)]
@@ -62,6 +59,6 @@ pub(in crate::http) async fn check(
     }
     broker.connection_closed(&connection);
     let is_authenticated = connection.is_authenticated(clock.monotonic());
-    let invalid = if connection.has_invalid_groups() { Invalid::GroupsClaim } else { Invalid::Credentials };
+    let invalid = Invalid(connection.token_error());
     if is_checked { Ok(is_authenticated.then_some(connection).ok_or(invalid)) } else { Err(CheckFailed) }
 }

@@ -24,6 +24,7 @@ use super::connections::Connections;
 use super::policy::{Anonymous, Policy};
 use super::site::origin_guard;
 use super::transport::Transports;
+use super::trusted_proxies::TrustedProxies;
 use crate::config::{Config, REGISTRY_LISTENER};
 use crate::health::Phase;
 use crate::metrics::{RegistryPortStats, Telemetry};
@@ -94,7 +95,7 @@ impl RegistryPort {
                 stats,
             ),
             router: api.into_router(),
-            transports: Transports { tls, console_keys: None },
+            transports: Transports { tls, console_keys: None, proxies: TrustedProxies::of(config) },
             policy,
             telemetry: Arc::clone(telemetry),
         };

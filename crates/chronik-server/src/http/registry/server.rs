@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -24,12 +25,10 @@ use crate::http::connections::{Connections, Slot};
 use crate::http::login::audit;
 use crate::http::policy::Policy;
 use crate::http::transport::Transports;
-use crate::http::{ACCEPT_PAUSE_MS, HEADERS_MAX, HttpPort};
+use crate::http::{ACCEPT_PAUSE_MS, HEADER_BYTES_MAX, HEADERS_MAX, HttpPort};
 use crate::metrics::Telemetry;
 use crate::threads::{OnPanic, Worker};
 
-/// The maximum size of the request line and headers. A token with the largest groups claim has about 24 KiB.
-const HEADER_BYTES_MAX: usize = 32 * 1024;
 /// How long requests in flight may take to complete at shutdown.
 const DRAIN_MS_MAX: u64 = 3_000;
 
@@ -122,8 +121,14 @@ impl Server {
             }
         })?;
         let client = Client::new(caller, self.policy.accepted(&stream, caller));
-        let (peer, router) = (Arc::new(Peer { client, slot: Arc::clone(slot) }), self.router.clone());
+        let (peer, router) =
+            (Mutex::new(Arc::new(Peer { client, slot: Arc::clone(slot) })), self.router.clone());
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
+            // A proxy sends the requests of several clients over one connection.
+            let (caller, mut peer) = (self.transports.proxies.caller(caller, request.headers()), peer.lock());
+            if caller.address != peer.client.caller.address {
+                *peer = Arc::new(Peer { client: peer.client.for_caller(caller), slot: Arc::clone(slot) });
+            }
             request.extensions_mut().insert(Arc::clone(&peer));
             router.clone().call(request)
         });

@@ -347,7 +347,8 @@ async fn credentials_need_tls_or_loopback_unless_the_operator_allows_clear_text(
         ("192.0.2.7", true, &[], true),
         ("::1", false, &[], true),
     ] {
-        let caller = Caller { address: address.parse().unwrap(), port: 8081, is_encrypted, is_node: false };
+        let peer = address.parse().unwrap();
+        let caller = Caller { address: peer, peer, port: 8081, is_encrypted, is_node: false };
         let accepted = Accepted {
             anonymous: Anonymous::OverTls,
             passwords: true,
