@@ -226,7 +226,7 @@ class Site:
             def is_written(node: Node = node) -> bool:
                 return any(it.user == marker for it in audit_events.read(node.audit_path))
 
-            with self.connect(person(marker), node.bootstrap):
+            with self.connect(person(marker) | {"email": marker}, node.bootstrap):
                 eventually("the last event is written", is_written)
         events = [event for node in self.nodes for event in audit_events.read(node.audit_path)]
         return sorted((it for it in events if not str(it.user).startswith("marker")), key=lambda it: it["time"])
