@@ -479,10 +479,12 @@ def test_group_offsets_are_copied_with_metadata_and_deleted(secured: Secured) ->
     expect("the offsets", (secured.commits(target), secured.commits(source)), ([(first, 1, 2, "note")], commits))
 
 
-def test_every_example_in_the_help_works(secured: Secured) -> None:
+def test_every_example_in_the_help_works(secured: Secured, is_kafka: bool) -> None:
     tool = secured.tool
     examples = re.findall(r"^\$ (.*)", tool.text("commands-docs"), re.M)
     lines = [line for line in examples if line.startswith(ADMIN_COMMANDS)]
+    # On Kafka, these commands fail because they cannot reach the connections.
+    lines = [line for line in lines if not (is_kafka and re.match("chronik user (sessions|revoke)", line))]
     expect("there are examples", len(lines) > 25, True)
     secured.commit("billing", secured.topic("orders"), secured.topic("refunds"))
     producer = secured.open_transaction("payments", "orders")
