@@ -68,6 +68,7 @@ def test_described_query_runs_also_after_the_topic_is_deleted(single: TableSite,
         described(single, table.name, state=state, location=table.location)
         facts, query = single.chronik("table", "describe", table.name).stdout.split("DuckDB:")
         assert table.location in facts and query.split()[0] == start
+        assert re.search(r"kafka_offset +long, required\n", facts) and re.search(r"kafka_headers +list<struct<", facts)
         assert readers.sql(Source(), query) == [{"count_star()": 3}]
         single.run("topic", "delete", table.name, "--if-exists", "--yes")
 
@@ -156,8 +157,10 @@ def test_queries_of_the_demo_and_of_the_manual_run(binary: Path, tmp_path: Path,
     ):
         assert process.stdout
         ready = json.loads(process.stdout.readline())
-        (query,) = re.findall(r"ATTACH.*\n.*;", (tmp_path / "message").read_text())
-        assert readers.sql(Source(), query) == [{"count_star()": 60}]
+        attach, total, grouped = re.findall(r"(?:ATTACH|SELECT).*;", (tmp_path / "message").read_text())
+        assert readers.sql(Source(), attach + total) == [{"count_star()": 60}]
+        counts = [(it["state"], it["orders"]) for it in readers.sql(Source(), attach + grouped)]
+        assert counts == [("PAID", 21), ("PLACED", 20), ("SHIPPED", 19)]
 
         tool.environment["CHRONIK_BOOTSTRAP"] = ready["bootstrap_servers"]
         url = ready["iceberg_catalog_url"]

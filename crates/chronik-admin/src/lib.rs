@@ -115,8 +115,8 @@ pub use share_member::{Acknowledgement, ShareMember};
 pub use snapshot::{Retention, Snapshot, TopicSettings};
 pub use standings::{Handover, NodeStanding, Ranking, StayingLeader, alter_standing};
 pub use tables::{
-    IcebergTable, IcebergTables, TableChange, TableGap, TableOperation, catalog_query, catalog_url,
-    find_tables, list_tables, topics_with_tables,
+    IcebergTable, IcebergTables, TableChange, TableColumn, TableGap, TableOperation, catalog_query,
+    catalog_url, find_tables, list_tables, topics_with_tables,
 };
 pub use text::{counted, format_span, parse_integer, shell_quote, similar_name, with_separators};
 pub use time::{iso_time, parse_duration, parse_timestamp, short_time};

@@ -185,10 +185,11 @@ mod own {
         DescribeBuildsResponse, DescribeDeletedTopicsRequest, DescribeDeletedTopicsResponse,
         DescribeLinksRequest, DescribeLinksResponse, DescribeRemoteOperationRequest,
         DescribeRemoteOperationResponse, DescribeSessionsRequest, DescribeSessionsResponse,
-        DescribeStandingsRequest, DescribeStandingsResponse, DescribeTablesRequest, DescribeTablesResponse,
-        DiscardSetAsideRequest, DiscardSetAsideResponse, ListMirrorsRequest, ListMirrorsResponse,
-        ListSetAsideRequest, ListSetAsideResponse, Message, ReadSetAsideRequest, ReadSetAsideResponse,
-        RevokeSessionsRequest, RevokeSessionsResponse, UndeleteTopicRequest, UndeleteTopicResponse,
+        DescribeStandingsRequest, DescribeStandingsResponse, DescribeTablesRequest, DescribeTablesRequestV1,
+        DescribeTablesResponse, DescribeTablesResponseV1, DiscardSetAsideRequest, DiscardSetAsideResponse,
+        ListMirrorsRequest, ListMirrorsResponse, ListSetAsideRequest, ListSetAsideResponse, Message,
+        ReadSetAsideRequest, ReadSetAsideResponse, RevokeSessionsRequest, RevokeSessionsResponse,
+        UndeleteTopicRequest, UndeleteTopicResponse,
     };
 
     use super::Ask;
@@ -212,6 +213,7 @@ mod own {
         UndeleteTopicRequest => UndeleteTopicResponse, change = true, feature = ADMIN;
         AlterTableRequest => AlterTableResponse, change = true, long = true, feature = TABLE;
         DescribeTablesRequest => DescribeTablesResponse, long = true, feature = TABLE;
+        DescribeTablesRequestV1 => DescribeTablesResponseV1, long = true, feature = TABLE;
         DiscardSetAsideRequest => DiscardSetAsideResponse, change = true, long = true, feature = SET_ASIDE;
         ListSetAsideRequest => ListSetAsideResponse, feature = SET_ASIDE;
         ReadSetAsideRequest => ReadSetAsideResponse, long = true, feature = SET_ASIDE;

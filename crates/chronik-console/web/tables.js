@@ -46,9 +46,14 @@ function details(it) {
     ["Lag", it.lag_records === null ? null : counted(it.lag_records, "uploaded record")], ["Published", it.published_version && `version ${it.published_version}`],
     ["Last error", it.last_error_at ? `${it.last_error} (${at(it.last_error_at)})` : it.last_error],
   ];
+  const columns = it.columns.map((column) => row([
+    [column.name, "mono wrap name"], [html`${column.type}${column.is_required ? html` <span class="tag">required</span>` : nothing}`, "mono wrap"],
+  ]));
   const gaps = it.gaps.map((gap) => row([[gap.partition], [count(gap.start_offset), "n"], [count(gap.end_offset - 1), "n"]]));
   return html`${problems(it).map((text) => html`<p class="panel notice">${text}</p>`)}
-    ${table([["Property"], ["Value"]], facts.map(([label, value]) => row([[label], [value ?? "–", "wrap"]])), "", "Table")}
+    <div class="two even"><div><h2>Columns</h2>
+    ${table([["Column"], ["Type"]], columns, "The columns require a first commit, READ on the topic, and upgraded nodes.", "Columns")}</div>
+    <div><h2>State</h2>${table([["Property"], ["Value"]], facts.map(([label, value]) => row([[label], [value ?? "–", "wrap"]])), "", "Table")}</div></div>
     ${gaps.length ? html`<h2>Gaps</h2>${table([["Partition"], ["First offset", "n"], ["Last offset", "n"]], gaps, "", "Gaps")}` : nothing}
     <h2>Query it with DuckDB</h2><div class="long"><pre class="panel">${it.query.join("\n")}</pre></div>
     ${command(`chronik table describe ${shellQuote(key(it))}`)}`;

@@ -1,5 +1,6 @@
 //! The columns of a table, in Iceberg's types.
 
+use std::fmt;
 use std::sync::Arc;
 
 /// The ids of the columns that every table has. They are also its first columns, in this order.
@@ -52,6 +53,32 @@ pub enum Type {
     List(Box<Field>),
     /// `Map`, with the required field `key` and the field `value`.
     Map(Box<[Field; 2]>),
+}
+
+/// Iceberg's name of the type. Metadata files store that of a primitive type.
+impl fmt::Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Boolean => f.write_str("boolean"),
+            Self::Int => f.write_str("int"),
+            Self::Long => f.write_str("long"),
+            Self::Float => f.write_str("float"),
+            Self::Double => f.write_str("double"),
+            Self::Decimal { precision, scale } => write!(f, "decimal({precision}, {scale})"),
+            Self::Date => f.write_str("date"),
+            Self::Time => f.write_str("time"),
+            Self::Timestamp => f.write_str("timestamp"),
+            Self::TimestampTz => f.write_str("timestamptz"),
+            Self::String => f.write_str("string"),
+            Self::Binary => f.write_str("binary"),
+            Self::Struct(fields) => {
+                let fields: Vec<_> = fields.iter().map(|it| format!("{}: {}", it.name, it.kind)).collect();
+                write!(f, "struct<{}>", fields.join(", "))
+            }
+            Self::List(element) => write!(f, "list<{}>", element.kind),
+            Self::Map(parts) => write!(f, "map<{}, {}>", parts[0].kind, parts[1].kind),
+        }
+    }
 }
 
 /// A column, or a part of one.

@@ -2,11 +2,14 @@
 //!
 //! The newest version is the highest in a listing. The hint only serves readers that cannot list.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use chronik_remote::{BucketErrorKind, Store};
 use chronik_types::TopicId;
 use serde::Deserialize;
 
+use crate::columns::Field;
 use crate::config::Layout;
 use crate::context::{Place, TABLES, Topic};
 use crate::error::TableError;
@@ -40,6 +43,8 @@ pub struct Summary {
     pub topic_name: String,
     /// The layout.
     pub layout: Layout,
+    /// The columns of the current schema.
+    pub columns: Arc<[Field]>,
     /// In milliseconds since the epoch.
     pub committed_ms: i64,
     /// Without deleted rows.
@@ -62,6 +67,7 @@ impl Summary {
             location: metadata.location.clone(),
             topic_name: metadata.state.topic_name.clone(),
             layout: metadata.state.layout,
+            columns: Arc::clone(&metadata.columns.fields),
             committed_ms: metadata.updated_ms,
             row_count: metadata
                 .counter("total-records")

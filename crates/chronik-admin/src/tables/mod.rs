@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_client::{Client, ClientError, Deadline};
-use chronik_protocol::messages::describe_tables_response::DescribedTable;
-use chronik_protocol::messages::{DescribeTablesRequest, DescribeTablesResponse};
+use chronik_protocol::messages::describe_tables_response_v1::DescribedTable;
+use chronik_protocol::messages::{DescribeTablesRequestV1, DescribeTablesResponseV1};
 use chronik_types::{TimestampMs, TopicId};
 use serde::Serialize;
 
@@ -51,6 +51,8 @@ pub struct IcebergTable {
     pub is_upsert: bool,
     /// `iceberg.partition.by`.
     pub partition_by: Option<String>,
+    /// The columns. They are empty in a list of all tables, without READ on the topic, and if the node is older.
+    pub columns: Vec<TableColumn>,
     /// `iceberg.commit.interval.ms`.
     pub commit_interval_ms: Option<u64>,
     /// The time of the newest version.
@@ -87,6 +89,18 @@ pub struct IcebergTable {
     pub last_error_at: Option<String>,
 }
 
+/// A column of a table.
+#[derive(Clone, Debug, Serialize)]
+pub struct TableColumn {
+    /// The name.
+    pub name: String,
+    /// Iceberg's name of the type, such as `long` or `list<string>`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// Whether it is never null.
+    pub is_required: bool,
+}
+
 /// Offsets that the topic deleted before the table read them.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct TableGap {
@@ -113,6 +127,11 @@ impl IcebergTable {
         self.topic.as_deref().unwrap_or(&self.id)
     }
 
+    /// Returns whether its writer has not responded.
+    pub fn is_unknown(&self) -> bool {
+        self.state == UNKNOWN
+    }
+
     pub(crate) fn lacks_writer(&self) -> bool {
         self.state == "failing" && self.writer.is_none()
     }
@@ -129,6 +148,11 @@ impl From<DescribedTable> for IcebergTable {
             start_offset: gap.start_offset,
             end_offset: gap.end_offset,
         });
+        let columns = table.columns.into_iter().map(|column| TableColumn {
+            name: column.name,
+            kind: column.type_name,
+            is_required: column.is_required,
+        });
         Self {
             id: table.table_id.to_string(),
             topic: text(table.topic),
@@ -141,6 +165,7 @@ impl From<DescribedTable> for IcebergTable {
             mode: text(table.mode),
             is_upsert: table.is_upsert,
             partition_by: text(table.partition_by),
+            columns: columns.collect(),
             commit_interval_ms: positive(table.commit_interval_ms),
             committed_at: version.and(iso_time(TimestampMs(table.committed_ms))),
             lag_records: figure(table.lag_offsets).filter(|_| table.is_live),
@@ -164,12 +189,12 @@ impl From<DescribedTable> for IcebergTable {
 
 /// Describes all tables. Fails with [`AdminError::Invalid`] if the cluster does not support tables.
 pub fn list_tables(client: &Client, deadline: Deadline) -> Result<IcebergTables, AdminError> {
-    describe(client, &DescribeTablesRequest::default(), deadline)
+    describe(client, &DescribeTablesRequestV1::default(), deadline)
 }
 
 /// Like [`list_tables`], but promptly: it omits what only the bucket knows.
 pub(crate) fn known_tables(client: &Client, deadline: Deadline) -> Result<IcebergTables, AdminError> {
-    describe(client, &DescribeTablesRequest { skips_bucket: true, ..Default::default() }, deadline)
+    describe(client, &DescribeTablesRequestV1 { skips_bucket: true, ..Default::default() }, deadline)
 }
 
 /// Describes the table with this id, or else those of the existing and the deleted topics with this name.
@@ -177,7 +202,7 @@ pub fn find_tables(client: &Client, name: &str, deadline: Deadline) -> Result<Ic
     // A table's directory has its id in hex.
     let directory = u128::from_str_radix(name, 16).ok().filter(|_| name.len() == 32).map(TopicId);
     if let Some(table_id) = TopicId::parse(name).or(directory).filter(|id| *id != TopicId::ZERO) {
-        let found = describe(client, &DescribeTablesRequest { table_id, ..Default::default() }, deadline)?;
+        let found = describe(client, &DescribeTablesRequestV1 { table_id, ..Default::default() }, deadline)?;
         if !found.tables.is_empty() {
             return Ok(found);
         }
@@ -186,7 +211,7 @@ pub fn find_tables(client: &Client, name: &str, deadline: Deadline) -> Result<Ic
     if name.is_empty() {
         return Ok(IcebergTables::default());
     }
-    describe(client, &DescribeTablesRequest { topic: name.to_owned(), ..Default::default() }, deadline)
+    describe(client, &DescribeTablesRequestV1 { topic: name.to_owned(), ..Default::default() }, deadline)
 }
 
 /// Returns the existing topics that have a table, as far as the cluster reports them promptly.
@@ -200,7 +225,7 @@ type Reports = BTreeMap<i32, Result<Vec<DescribedTable>, String>>;
 
 fn describe(
     client: &Client,
-    request: &DescribeTablesRequest,
+    request: &DescribeTablesRequestV1,
     deadline: Deadline,
 ) -> Result<IcebergTables, AdminError> {
     let nodes = Layout::fetch(client, [""; 0], deadline)?.nodes;
@@ -229,10 +254,10 @@ fn describe(
 fn ask_writers(
     client: &Client,
     nodes: impl Iterator<Item = i32>,
-    request: &DescribeTablesRequest,
+    request: &DescribeTablesRequestV1,
     deadline: Deadline,
 ) -> Reports {
-    let requests = nodes.map(|node| (node, DescribeTablesRequest { live_only: true, ..request.clone() }));
+    let requests = nodes.map(|node| (node, DescribeTablesRequestV1 { live_only: true, ..request.clone() }));
     let reports = client.each(requests.collect(), deadline.at_most(WRITER_TIMEOUT)).into_iter().map(
         |(node, response)| {
             let response = response.map_err(|error| node_failure_message(node, &error));
@@ -268,7 +293,7 @@ fn combine(listed: Vec<DescribedTable>, reports: Reports) -> IcebergTables {
     IcebergTables { tables, missing }
 }
 
-fn tables_of(response: DescribeTablesResponse) -> Result<Vec<DescribedTable>, AdminError> {
+fn tables_of(response: DescribeTablesResponseV1) -> Result<Vec<DescribedTable>, AdminError> {
     match response.error_code {
         0 => Ok(response.tables),
         code => Err(AdminError::rejected(LIST, code, response.error_message.as_deref())),

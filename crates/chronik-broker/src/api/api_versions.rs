@@ -112,11 +112,12 @@ fn add_features(
     // Keys 32004 to 32009. They store nothing new, so each node announces them in any format.
     let admin =
         is_served(&context.connection, ApiKey::DescribeBuilds).then_some(("chronik.admin.version", 1, 1, 1));
+    // Level 2 adds the columns to DescribeTables, and stores nothing new.
     let tables = (admin.is_some() && TABLE_FORMAT <= image.format_version()).then_some((
         "chronik.table.version",
         1,
-        1,
-        1,
+        2,
+        2,
     ));
     let set_aside = admin.and(Some(("chronik.set.aside.version", 1, 1, 1)));
     let standings = admin.and(Some(("chronik.standing.version", 1, 1, 1)));

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use chronik_controller::ApiError;
 use chronik_metadata::MetadataImage;
-use chronik_protocol::messages::describe_tables_response::{DescribedTable, TableGap};
+use chronik_protocol::messages::describe_tables_response_v1::{DescribedTable, TableColumn, TableGap};
 use chronik_protocol::messages::{
-    AlterTableRequest, AlterTableResponse, DescribeTablesRequest, DescribeTablesResponse,
+    AlterTableRequest, AlterTableResponse, DescribeTablesRequestV1, DescribeTablesResponseV1,
 };
 use chronik_remote::hold::Hold;
 use chronik_security::{Operation, Resource, ResourceType};
@@ -31,10 +31,10 @@ const BUSY: &str = "Too many requests for tables wait for the bucket. Check its 
 pub(super) struct DescribeTables;
 
 impl Api for DescribeTables {
-    type Request = DescribeTablesRequest;
-    type Response = DescribeTablesResponse;
+    type Request = DescribeTablesRequestV1;
+    type Response = DescribeTablesResponseV1;
 
-    const VERSIONS: (i16, i16) = (0, 0);
+    const VERSIONS: (i16, i16) = (0, 1);
     const REQUIRED_ACL: Option<RequiredAcl> =
         Some(RequiredAcl { operation: Operation::Describe, resource: entry::Resource::Topic });
 
@@ -48,7 +48,8 @@ impl Api for DescribeTables {
             return Self::reject(context, request, rejection(ResourceType::Topic));
         }
         if request.live_only || request.skips_bucket || broker.remote.store().is_none() {
-            let tables = Listing::new(broker, &context, &request).known();
+            let listing = Listing::new(broker, &context, &request);
+            let tables = listing.without_hidden_columns(listing.known());
             return context.reply(&Self::Response { tables, ..Default::default() });
         }
         let Some(admitted) = broker.tables.admit_request() else {
@@ -59,7 +60,7 @@ impl Api for DescribeTables {
             // Without a quorum, the node's own image serves.
             drop(broker.cluster.current_image().await);
             let mut tables = Listing::new(&broker, &context, &request).known();
-            let is_named = !request.topic.is_empty() || request.table_id != TopicId::default();
+            let is_named = is_named(&request);
             // While the bucket is unavailable, the metadata's tables are still listed.
             let (mut failure, mut error_message) = (None, None);
             if let Some(store) = broker.remote.store().filter(|_| !is_named || tables.is_empty()) {
@@ -82,7 +83,7 @@ impl Api for DescribeTables {
                 .collect();
             for chunk in unread.chunks_mut(READS_MAX) {
                 let reads: Vec<_> =
-                    chunk.iter_mut().map(|table| read(&broker, table, failure.clone())).collect();
+                    chunk.iter_mut().map(|table| read(&broker, table, is_named, failure.clone())).collect();
                 failure = join_all(reads).await.into_iter().flatten().next();
             }
             let image = broker.cluster.metadata.image();
@@ -91,22 +92,28 @@ impl Api for DescribeTables {
                 (exists || 0 < it.commit_interval_ms)
                     && (request.topic.is_empty() || request.topic == it.topic)
             });
+            let tables = Listing::new(&broker, &context, &request).without_hidden_columns(tables);
             context.reply(&Self::Response { error_message, tables, ..Default::default() });
             drop(admitted);
         });
     }
 }
 
+/// Whether a request selects tables by their topic or id. Only then does it get their columns.
+fn is_named(request: &DescribeTablesRequestV1) -> bool {
+    !request.topic.is_empty() || request.table_id != TopicId::default()
+}
+
 /// Selects the tables that a request names, and that its client may see.
 struct Listing<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
-    request: &'a DescribeTablesRequest,
+    request: &'a DescribeTablesRequestV1,
     image: Arc<MetadataImage>,
 }
 
 impl<'a> Listing<'a> {
-    fn new(broker: &'a Broker, context: &'a RequestContext, request: &'a DescribeTablesRequest) -> Self {
+    fn new(broker: &'a Broker, context: &'a RequestContext, request: &'a DescribeTablesRequestV1) -> Self {
         Self { broker, context, request, image: broker.cluster.metadata.image() }
     }
 
@@ -129,6 +136,17 @@ impl<'a> Listing<'a> {
     fn unregistered(&self, ids: Vec<TopicId>) -> Vec<DescribedTable> {
         let known = self.known_ids();
         ids.into_iter().filter(|id| !known.contains(id)).filter_map(|id| self.describe(id, None)).collect()
+    }
+
+    /// The columns require READ, as in the catalog.
+    fn without_hidden_columns(&self, mut tables: Vec<DescribedTable>) -> Vec<DescribedTable> {
+        let permissions = self.broker.access_control.permissions(self.context);
+        for table in tables.iter_mut().filter(|it| !it.columns.is_empty()) {
+            if !permissions.is_visible(Operation::Read, Resource::topic(&table.topic)) {
+                table.columns.clear();
+            }
+        }
+        tables
     }
 
     fn describe(&self, id: TopicId, live: Option<TableStatus>) -> Option<DescribedTable> {
@@ -172,7 +190,7 @@ impl<'a> Listing<'a> {
             ..Default::default()
         };
         if let Some(summary) = &status.summary {
-            add_summary(&mut described, summary);
+            add_summary(&mut described, summary, is_named(request));
         } else if let Some(config) = config {
             add_layout(&mut described, config.layout);
         }
@@ -184,6 +202,7 @@ impl<'a> Listing<'a> {
 async fn read(
     broker: &Broker,
     table: &mut DescribedTable,
+    with_columns: bool,
     failure: Option<TableError>,
 ) -> Option<TableError> {
     let place = broker.tables.place(table.table_id)?;
@@ -191,7 +210,11 @@ async fn read(
         Some(failure) => Err(failure),
         None => versions::newest(&place).await,
     };
-    let error = newest.transpose()?.and_then(|it| it.summary()).map(|it| add_summary(table, &it)).err()?;
+    let error = newest
+        .transpose()?
+        .and_then(|it| it.summary())
+        .map(|it| add_summary(table, &it, with_columns))
+        .err()?;
     table.last_error.get_or_insert_with(|| error.to_string());
     matches!(error, TableError::Remote(_)).then_some(error)
 }
@@ -205,13 +228,18 @@ fn add_layout(table: &mut DescribedTable, layout: Layout) {
     table.is_upsert = layout.is_upsert;
 }
 
-fn add_summary(table: &mut DescribedTable, summary: &Summary) {
+fn add_summary(table: &mut DescribedTable, summary: &Summary, with_columns: bool) {
     add_layout(table, summary.layout);
     if table.topic.is_empty() {
         table.topic.clone_from(&summary.topic_name);
     }
     let progress = &summary.progress;
     let gaps = progress.gaps.iter();
+    let columns = summary.columns.iter().take_while(|_| with_columns).map(|it| TableColumn {
+        name: it.name.clone(),
+        type_name: it.kind.to_string(),
+        is_required: it.is_required,
+    });
     *table = DescribedTable {
         version: long(summary.version),
         metadata_location: summary.metadata_url.clone(),
@@ -231,6 +259,7 @@ fn add_summary(table: &mut DescribedTable, summary: &Summary) {
                 end_offset: it.end_offset,
             })
             .collect(),
+        columns: columns.collect(),
         ..std::mem::take(table)
     };
 }

@@ -18,18 +18,18 @@ fn encode_struct(fields: &[Field]) -> Value {
 
 fn encode_type(kind: &Type) -> Value {
     match kind {
-        Type::Boolean => "boolean".into(),
-        Type::Int => "int".into(),
-        Type::Long => "long".into(),
-        Type::Float => "float".into(),
-        Type::Double => "double".into(),
-        Type::Decimal { precision, scale } => format!("decimal({precision}, {scale})").into(),
-        Type::Date => "date".into(),
-        Type::Time => "time".into(),
-        Type::Timestamp => "timestamp".into(),
-        Type::TimestampTz => "timestamptz".into(),
-        Type::String => "string".into(),
-        Type::Binary => "binary".into(),
+        Type::Boolean
+        | Type::Int
+        | Type::Long
+        | Type::Float
+        | Type::Double
+        | Type::Decimal { .. }
+        | Type::Date
+        | Type::Time
+        | Type::Timestamp
+        | Type::TimestampTz
+        | Type::String
+        | Type::Binary => kind.to_string().into(),
         Type::Struct(fields) => encode_struct(fields),
         Type::List(it) => json!({
             "type": "list", "element-id": it.id, "element": encode_type(&it.kind), "element-required": it.is_required,

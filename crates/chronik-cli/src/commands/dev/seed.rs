@@ -23,6 +23,7 @@ pub(super) const ADMIN_PROPERTIES: &str = "admin.properties";
 const TABLE_WAIT: Duration = Duration::from_secs(20);
 const TABLE_POLL: Duration = Duration::from_millis(200);
 const ORDER_COUNT: usize = 60;
+const REVENUE_QUERY: &str = "SELECT state, count(*) AS orders, sum(cents) AS cents FROM c.kafka.orders GROUP BY state ORDER BY state;";
 
 const ORDER_SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "shop", "fields": [
   {"name": "id", "type": "long"},
@@ -71,7 +72,9 @@ pub(super) fn run(
         && settings.has_bucket()
         && tools.demo_table()?.is_some_and(|table| table.state != "deleted");
     Ok(if has_table {
-        catalog_query(&cluster.first_node().catalog_url(), "orders", settings.is_secured())
+        let mut query = catalog_query(&cluster.first_node().catalog_url(), "orders", settings.is_secured());
+        query.push(REVENUE_QUERY.to_owned());
+        query
     } else {
         Vec::new()
     })

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::completion::tables;
 use crate::error::{CliError, Exit};
-use crate::output::{Table, bytes, dash};
+use crate::output::{Table, bytes, clean, dash};
 use crate::session::Session;
 
 /// List tables with their state, lag and rows, including those of deleted topics.
@@ -22,7 +22,7 @@ pub(crate) struct List {
     watch: bool,
 }
 
-/// Show a table's location, state, gaps and last error, and how to query it.
+/// Show a table's location, state, gaps, last error and columns, and how to query it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  chronik table describe clicks")]
 pub(crate) struct Describe {
@@ -94,6 +94,7 @@ pub(super) fn describe(session: &mut Session, arguments: &Describe) -> Result<Ex
                 session.output.line(&format!("{label:<14}{text}"))?;
             }
             session.output.line("")?;
+            print_columns(session, &table)?;
             session.output.line("To query it with DuckDB:")?;
             query.iter().try_for_each(|line| session.output.line(&format!("  {line}")))?;
         }
@@ -105,6 +106,21 @@ pub(super) fn describe(session: &mut Session, arguments: &Describe) -> Result<Ex
         }
         finish(session, &others.missing)
     })
+}
+
+fn print_columns(session: &mut Session, table: &IcebergTable) -> std::io::Result<()> {
+    if table.columns.is_empty() {
+        let cause = "the columns require a first commit, READ on the topic, and upgraded nodes";
+        return session.output.remark(cause);
+    }
+    // A table would truncate a nested type.
+    let width = table.columns.iter().map(|it| it.name.chars().count()).max().unwrap_or_default();
+    session.output.line("Columns:")?;
+    for it in &table.columns {
+        let required = if it.is_required { ", required" } else { "" };
+        session.output.line(&clean(&format!("  {:<width$}  {}{required}", it.name, it.kind)))?;
+    }
+    session.output.line("")
 }
 
 fn facts(it: &IcebergTable) -> Vec<(&'static str, String)> {
