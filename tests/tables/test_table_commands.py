@@ -135,7 +135,7 @@ def test_result_is_incomplete_while_a_writer_is_offline(binary: Path, new_site: 
     site.node(3).kill()
 
     def check() -> None:
-        found = tool.json("table", "list")
+        found = tool.json("table", "list", code=1)
         states = [(it["topic"], it["state"] == "failing", it["row_count"]) for it in found["tables"]]
         assert states == [("replicated", False, 3), ("single", True, None)] and found["missing"]
         assert b"the result is incomplete" in tool.run("table", "describe", "single").stderr

@@ -47,6 +47,9 @@ pub struct Clients {
     pub clients: Vec<ClientSummary>,
     /// What is left out: nodes that could not be queried, and clients that the user may not see.
     pub missing: Vec<String>,
+    /// Whether a node could not be queried.
+    #[serde(skip)]
+    pub lacks_node: bool,
 }
 
 /// One node's list of its connections.
@@ -63,10 +66,12 @@ pub struct NodeClients {
 pub fn clients(client: &Client, deadline: Deadline) -> Result<Clients, AdminError> {
     let (reported, mut missing) =
         fetch_from_all::<NodeClients>(client, "/api/v1/clients?own=1", "clients", deadline)?;
+    let lacks_node = !missing.is_empty();
     missing.extend(reported.iter().flat_map(|node| &node.missing).cloned().collect::<BTreeSet<_>>());
     Ok(Clients {
         clients: summarize_clients(reported.into_iter().flat_map(|node| node.connections)),
         missing,
+        lacks_node,
     })
 }
 

@@ -70,7 +70,7 @@ impl CliError {
         Self::Rejected(AdminError::no_topic(name))
     }
 
-    /// Returns the error for a result without data. `missing` has the causes.
+    /// Returns the error for an incomplete result. `missing` has the causes.
     pub(crate) fn no_data(operation: &str, missing: &[String]) -> Self {
         Self::Rejected(AdminError::Rejected { operation: operation.to_owned(), reason: missing.join("; ") })
     }

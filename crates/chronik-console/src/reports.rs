@@ -97,7 +97,7 @@ impl Reports<'_> {
         let fetched =
             self.query_nodes(clients).map_err(|reason| format!("Cannot list clients: {reason}."))?;
         let mut found =
-            fetched.unwrap_or_else(|| Clients { clients: summarize_clients(own()), missing: Vec::new() });
+            fetched.unwrap_or_else(|| Clients { clients: summarize_clients(own()), ..Clients::default() });
         found.clients.retain(|client| is_shown(&client.user));
         if CLIENTS_MAX < found.clients.len() {
             let count = found.clients.len();

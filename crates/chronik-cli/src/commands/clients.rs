@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use chronik_admin::{Layout, clients, fetch_groups};
+use chronik_admin::{Clients, Layout, clients, fetch_groups};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
@@ -60,28 +60,40 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
                     reader.client_id == it.client_id && address(&reader.host) == address(&it.host)
                 })
             });
+            found.lacks_node |= !listed.missing.is_empty();
             found.missing.extend(listed.missing);
         }
         if session.is_json() {
             session.output.json(&found)?;
-            return Ok(Exit::Success);
+        } else {
+            session.output.table(&table(&found))?;
         }
-        let mut table = Table::new(&["CLIENT", "SOFTWARE", "HOST", "USER", ">CONNECTIONS", "NODES"]);
-        let known = |word: &String| if word.is_empty() { "-".to_owned() } else { word.clone() };
-        for it in &found.clients {
-            table.row([
-                known(&it.client_id),
-                known(&it.software),
-                it.host.clone(),
-                it.user.clone(),
-                it.connection_count.to_string(),
-                ids(&it.nodes),
-            ]);
+        if found.lacks_node {
+            return super::listing::finish(
+                session,
+                "cannot list all clients",
+                &found.missing,
+                arguments.watch,
+            );
         }
-        session.output.table(&table)?;
-        for missing in &found.missing {
-            session.output.remark(missing)?;
-        }
+        // The list has all clients that the user may see.
+        found.missing.iter().try_for_each(|omission| session.output.remark(omission))?;
         Ok(Exit::Success)
     })
+}
+
+fn table(found: &Clients) -> Table {
+    let mut table = Table::new(&["CLIENT", "SOFTWARE", "HOST", "USER", ">CONNECTIONS", "NODES"]);
+    let known = |word: &String| if word.is_empty() { "-".to_owned() } else { word.clone() };
+    for it in &found.clients {
+        table.row([
+            known(&it.client_id),
+            known(&it.software),
+            it.host.clone(),
+            it.user.clone(),
+            it.connection_count.to_string(),
+            ids(&it.nodes),
+        ]);
+    }
+    table
 }

@@ -68,20 +68,16 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         if arguments.sort == Sort::Lag {
             groups.sort_by_key(|group| Reverse(group.lag));
         }
-        if groups.is_empty() && !missing.is_empty() && !arguments.watch {
-            if session.is_json() {
-                print(session, &groups, &missing)?;
-            }
-            return Err(CliError::no_data("cannot list the groups", &missing));
-        }
-        print(session, &groups, &missing)
+        print(session, &groups, &missing)?;
+        let operation = if groups.is_empty() { "cannot list the groups" } else { "cannot list all groups" };
+        super::listing::finish(session, operation, &missing, arguments.watch)
     })
 }
 
-fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> Result<Exit, CliError> {
+fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> Result<(), CliError> {
     if session.is_json() {
         session.output.json(&GroupListOutput { groups, missing })?;
-        return Ok(Exit::Success);
+        return Ok(());
     }
     let mut headers = vec!["GROUP", "STATE", ">MEMBERS", ">LAG", "TOPICS", "TYPE"];
     let has_notes = groups.iter().any(|group| group.out_of_range.is_some());
@@ -111,8 +107,5 @@ fn print(session: &mut Session, groups: &[GroupSummary], missing: &[String]) -> 
         let groups = counted(unknown.count() + 1, "share group");
         session.output.remark(&format!("cannot describe the start offsets of {groups}: {why}"))?;
     }
-    for missing in missing {
-        session.output.remark(missing)?;
-    }
-    Ok(Exit::Success)
+    Ok(())
 }

@@ -23,3 +23,23 @@ pub(crate) fn print<R: Serialize>(
     }
     Ok(Exit::Success)
 }
+
+/// Ends a command that has printed its result. If `missing` has causes, the result is incomplete, and the command
+/// fails. One that `is_watched` prints them, and continues.
+pub(crate) fn finish(
+    session: &mut Session,
+    operation: &str,
+    missing: &[String],
+    is_watched: bool,
+) -> Result<Exit, CliError> {
+    session.output.flush()?;
+    if missing.is_empty() {
+        return Ok(Exit::Success);
+    }
+    let error = CliError::no_data(operation, missing);
+    if !is_watched {
+        return Err(error);
+    }
+    session.output.remark(&error.to_string())?;
+    Ok(Exit::Success)
+}

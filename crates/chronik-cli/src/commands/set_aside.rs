@@ -4,6 +4,7 @@ use chronik_admin::{Isolation, SetAside, SetAsideFile, SetAsideReader, counted};
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 
+use super::listing::finish;
 use crate::completion::{nodes, topics};
 use crate::confirm::{Confirmation, Plan};
 use crate::error::{CliError, Exit};
@@ -125,7 +126,7 @@ fn list(session: &mut Session, topic: Option<&str>, node: Option<i32>) -> Result
             format!("No records are set aside on node {it}.")
         }))?;
     }
-    finish(session, "cannot list all set-aside records", &found.missing)
+    finish(session, "cannot list all set-aside records", &found.missing, false)
 }
 
 fn print(session: &mut Session, selection: &Selection, isolation: Isolation) -> Result<Exit, CliError> {
@@ -149,7 +150,7 @@ fn print(session: &mut Session, selection: &Selection, isolation: Isolation) -> 
             problems.push(format!("{} of {name} are corrupt, and were skipped", bytes(reader.corrupt_bytes)));
         }
     }
-    finish(session, "cannot print all set-aside records", &problems)
+    finish(session, "cannot print all set-aside records", &problems, false)
 }
 
 fn discard(
@@ -178,12 +179,6 @@ pub(super) fn warn_about<'a>(files: impl Iterator<Item = &'a SetAsideFile>, cons
             files.first()?.topic,
         ))
     }));
-}
-
-/// Fails after the output if that is incomplete.
-fn finish(session: &mut Session, operation: &str, problems: &[String]) -> Result<Exit, CliError> {
-    session.output.flush()?;
-    if problems.is_empty() { Ok(Exit::Success) } else { Err(CliError::no_data(operation, problems)) }
 }
 
 fn table(files: &[SetAsideFile]) -> Table {

@@ -5,10 +5,13 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
+use crate::commands::listing::finish;
 use crate::completion::tables;
 use crate::error::{CliError, Exit};
-use crate::output::{Table, bytes, clean, dash};
+use crate::output::{Table, bytes, dash};
 use crate::session::Session;
+
+const INCOMPLETE: &str = "the result is incomplete";
 
 /// List tables with their state, lag and rows, including those of deleted topics.
 #[derive(Debug, Args)]
@@ -48,11 +51,11 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<Exit, CliE
         let found = session.execute(list_tables)?;
         if session.is_json() {
             session.output.json(&found)?;
-        } else if found.tables.is_empty() {
+        } else if found.tables.is_empty() && found.missing.is_empty() {
             session
                 .output
                 .remark("no tables; to add one, run 'chronik topic alter TOPIC iceberg.mode=text'")?;
-        } else {
+        } else if !found.tables.is_empty() {
             // Only text columns are truncated, and an id must stay whole.
             let mut table =
                 Table::new(&["TABLE", "STATE", ">LAG", ">ROWS", ">INVALID", ">GAPS", ">SIZE", ">ID"]);
@@ -77,13 +80,14 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<Exit, CliE
             }
             session.output.table(&table)?;
         }
-        finish(session, &found.missing)
+        finish(session, INCOMPLETE, &found.missing, arguments.watch)
     })
 }
 
 pub(super) fn describe(session: &mut Session, arguments: &Describe) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
         let (table, others) = super::find(session, &arguments.table, true)?;
+        let is_known = !table.is_unknown();
         let client = session.connect()?;
         let catalog_url = table.has_topic.then(|| catalog_url(&client, session.deadline())).flatten();
         let query = table.query(catalog_url.as_deref(), client.security().has_sasl());
@@ -104,7 +108,12 @@ pub(super) fn describe(session: &mut Session, arguments: &Describe) -> Result<Ex
                 super::identify(&others.tables)
             ))?;
         }
-        finish(session, &others.missing)
+        if is_known && !others.missing.is_empty() {
+            // The table itself is described.
+            session.output.remark(&CliError::no_data(INCOMPLETE, &others.missing).to_string())?;
+            return Ok(Exit::Success);
+        }
+        finish(session, INCOMPLETE, &others.missing, arguments.watch)
     })
 }
 
@@ -118,7 +127,7 @@ fn print_columns(session: &mut Session, table: &IcebergTable) -> std::io::Result
     session.output.line("Columns:")?;
     for it in &table.columns {
         let required = if it.is_required { ", required" } else { "" };
-        session.output.line(&clean(&format!("  {:<width$}  {}{required}", it.name, it.kind)))?;
+        session.output.line(&format!("  {:<width$}  {}{required}", it.name, it.kind))?;
     }
     session.output.line("")
 }
@@ -187,11 +196,4 @@ fn facts(it: &IcebergTable) -> Vec<(&'static str, String)> {
 
 fn number(count: Option<u64>) -> String {
     dash(count.map(with_separators))
-}
-
-fn finish(session: &mut Session, missing: &[String]) -> Result<Exit, CliError> {
-    for sentence in missing {
-        session.output.remark(&format!("the result is incomplete: {sentence}"))?;
-    }
-    Ok(Exit::Success)
 }
