@@ -100,10 +100,11 @@ pub use reassignments::{
     validate_cancellations, validate_reassignments,
 };
 pub use records::{
-    BATCH_BYTES_MAX, Filter, HeldBack, IncompleteReplay, Isolation, NewRecord, OffsetRanges, PartitionSource,
-    Partitioner, PlannedReplay, Producer, Range, Reader, Record, RecordHeader, RecordMetadata, Replay,
-    ReplayOptions, ReplayPlan, ReplayProgress, TimestampCheck, WriteCheck, WriteTool, dead_letter_origin,
-    dead_letter_partition, hex, is_binary, last_records, schema_id,
+    BATCH_BYTES_MAX, Filter, HeldBack, IncompleteReplay, Isolation, NewRecord, OffsetRanges, Originals,
+    PartitionSource, Partitioner, PlannedReplay, Producer, Range, Reader, Record, RecordHeader,
+    RecordMetadata, Replay, ReplayOptions, ReplayPlan, ReplayProgress, TimestampCheck, WriteCheck, WriteTool,
+    dead_letter_origin, dead_letter_partition, hex, is_binary, is_share_letter, last_records, schema_id,
+    with_error_headers,
 };
 pub use remote_operation::RemoteOperation;
 pub use remote_status::{

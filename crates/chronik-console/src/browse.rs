@@ -8,13 +8,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use chronik_admin::{AdminError, Filter, Isolation, Layout, Range, Reader, Record};
+use chronik_admin::{AdminError, Filter, Isolation, Layout, Range, Reader, Record, is_share_letter};
 use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 
 use crate::cursor::Cursor;
 use crate::decoding::TopicDecoder;
 use crate::display::{DisplayRecord, LIST_BYTES_MAX, size_of};
+use crate::letters::Letters;
 use crate::records::NO_TIME;
 
 /// The scan budget of one request, in record bytes and in time.
@@ -26,6 +27,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// of many partitions to show one.
 const CHUNK_BYTES_MAX: usize = 4_000_000;
 const CHUNK_RECORDS_MAX: usize = 20_000;
+/// The least cost of a letter whose original may take several requests to read. It keeps the chunks short.
+const LETTER_BYTES_MIN: usize = 20_000;
 
 /// The order of the returned records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +59,7 @@ pub(crate) struct Browser<'a> {
     /// Whether to keep the full records, for a download.
     keeps_full_records: bool,
     isolation: Isolation,
+    pub(crate) letters: Letters,
 }
 
 impl<'a> Browser<'a> {
@@ -68,19 +72,20 @@ impl<'a> Browser<'a> {
         keeps_full_records: bool,
         isolation: Isolation,
     ) -> Self {
-        Self { client, layout, topic, filter, limit, keeps_full_records, isolation }
+        let letters = Letters::new(client.clone());
+        Self { client, layout, topic, filter, limit, keeps_full_records, isolation, letters }
     }
 
     /// Returns a record's cost for the scan budget, and its display form if it matches. The filter sees decoded text.
-    fn scan(&self, record: Record, decoder: &mut TopicDecoder) -> (usize, Option<DisplayRecord>) {
-        let result = decoder.decode(record);
-        let is_decoded = result.key.text().or_else(|| result.value.text()).is_some();
-        let readable = is_decoded.then(|| result.readable());
-        let readable = readable.as_ref().unwrap_or(&result.record);
-        let bytes = size_of(readable).max(size_of(&result.record));
-        let shown = self.filter.matches(readable).then(|| decoder.display(&result, LIST_BYTES_MAX));
+    fn scan(&mut self, record: Record, decoder: &mut TopicDecoder) -> (usize, Option<DisplayRecord>) {
+        let bytes = size_of(&record).max(if is_share_letter(&record) { LETTER_BYTES_MIN } else { 0 });
+        let viewed = self.letters.view(record, decoder);
+        let readable = viewed.readable();
+        let readable = readable.as_ref().unwrap_or(&viewed.stored.record);
+        let bytes = size_of(readable).max(bytes);
+        let shown = self.filter.matches(readable).then(|| viewed.display(decoder, LIST_BYTES_MAX));
         let full = |mut shown: DisplayRecord| {
-            shown.full = self.keeps_full_records.then(|| Box::new(result.record));
+            shown.full = self.keeps_full_records.then(|| Box::new(viewed.stored.record));
             shown
         };
         (bytes, shown.map(full))
@@ -94,7 +99,7 @@ impl<'a> Browser<'a> {
 
     /// Returns the first matching records in the ranges.
     pub(crate) fn oldest(
-        &self,
+        &mut self,
         ranges: &BTreeMap<i32, Range>,
         decoder: &mut TopicDecoder,
     ) -> Result<ScanResult, AdminError> {
@@ -129,7 +134,7 @@ impl<'a> Browser<'a> {
 
     /// Returns the last matching records in the ranges, newest first.
     pub(crate) fn newest(
-        &self,
+        &mut self,
         ranges: &BTreeMap<i32, Range>,
         decoder: &mut TopicDecoder,
     ) -> Result<ScanResult, AdminError> {

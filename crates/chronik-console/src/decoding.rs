@@ -92,8 +92,8 @@ impl TopicDecoder {
 
     /// Returns a record in display form, with up to `max` bytes of each part.
     pub(crate) fn display(&mut self, decoded: &DecodedRecord, max: usize) -> DisplayRecord {
-        let mut schema =
-            |part, decoded| SchemaUse::of(decoded, || self.decoder.subject(&self.topic, part), max);
+        let topic = &decoded.record.topic;
+        let mut schema = |part, decoded| SchemaUse::of(decoded, || self.decoder.subject(topic, part), max);
         let mut shown = DisplayRecord::of(&decoded.record, max);
         shown.key_schema = schema(Part::Key, &decoded.key);
         shown.value_schema = schema(Part::Value, &decoded.value);

@@ -139,6 +139,11 @@ pub(crate) struct DisplayRecord {
     /// The topic that the headers of a dead letter name.
     #[serde(skip_serializing_if = "Option::is_none")]
     dead_letter_of: Option<String>,
+    /// The record of a dead letter, or why it is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) original: Option<Box<OriginalRecord>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) original_error: Option<String>,
     /// The total size of key, value and headers.
     size_bytes: usize,
     #[serde(skip)]
@@ -146,6 +151,14 @@ pub(crate) struct DisplayRecord {
     /// The full record, if it is needed for a download.
     #[serde(skip)]
     pub(crate) full: Option<Box<Record>>,
+}
+
+/// The record of a dead letter, with the position of its bytes: that of the original, or of the letter's copy.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct OriginalRecord {
+    pub(crate) topic: String,
+    #[serde(flatten)]
+    pub(crate) record: DisplayRecord,
 }
 
 impl DisplayRecord {
@@ -167,6 +180,8 @@ impl DisplayRecord {
             dead_letter_of: dead_letter_origin(record)
                 .filter(|topic| topic.len() <= max)
                 .map(ToOwned::to_owned),
+            original: None,
+            original_error: None,
             size_bytes: size_of(record),
             timestamp: record.timestamp,
             full: None,

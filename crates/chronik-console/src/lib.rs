@@ -22,6 +22,7 @@ mod files;
 mod groups;
 mod guard;
 mod history;
+mod letters;
 mod links;
 mod pages;
 mod query;

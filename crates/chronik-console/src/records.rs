@@ -20,6 +20,7 @@ use crate::cursor::{self, Cursor};
 use crate::decoding::TopicDecoder;
 use crate::denials::denial;
 use crate::display::{DETAIL_BYTES_MAX, DisplayRecord};
+use crate::letters::Letters;
 use crate::query::Query;
 use crate::response::ConsoleResponse;
 use crate::route::{Page, RouteMatch};
@@ -131,7 +132,7 @@ pub(crate) fn page(
     let before: i64 = ranges.values().map(|range| range.until.saturating_sub(range.from).max(0)).sum();
     let missing: Vec<i32> =
         ids.iter().map(|id| id.partition.0).filter(|partition| !ends.contains_key(partition)).collect();
-    let browser = Browser::new(client.clone(), layout, topic, &filter, limit, is_download, isolation);
+    let mut browser = Browser::new(client.clone(), layout, topic, &filter, limit, is_download, isolation);
     let (found, outage) = TopicDecoder::with(collector, &client, topic, |decoder| match order {
         Order::Backward => (browser.newest(&ranges, decoder), decoder.outage()),
         Order::Forward => (browser.oldest(&ranges, decoder), decoder.outage()),
@@ -141,6 +142,10 @@ pub(crate) fn page(
         let unfiltered = outage.filter(|_| !filter.is_empty());
         let unfiltered =
             unfiltered.map(|cause| format!("the filter needs the records' schemas, but {cause}"));
+        let unread = browser.letters.outage.filter(|_| !filter.is_empty());
+        let unfiltered = unfiltered.or_else(|| {
+            unread.map(|cause| format!("the filter needs the records of the dead letters, but {cause}"))
+        });
         let capped = (wanted_count > limit && found.records.len() == limit && !found.is_end)
             .then(|| format!("it is limited to {LIMIT_MAX} records. Use 'chronik consume'"));
         if let Some(reason) =
@@ -177,6 +182,7 @@ pub(crate) fn page(
         "missing_partitions": missing,
         "held_back": (!held.is_empty()).then(|| held.to_string()),
         "undecoded": outage,
+        "unread_originals": browser.letters.outage,
     })))
 }
 
@@ -312,8 +318,7 @@ pub(crate) fn show(
 ) -> Result<ConsoleResponse, ConsoleResponse> {
     let (client, record) = single_record(collector, found, query)?;
     let shown = TopicDecoder::with(collector, &client, found.parameter(0), |decoder| {
-        let decoded = decoder.decode(record);
-        decoder.display(&decoded, DETAIL_BYTES_MAX)
+        Letters::new(client.clone()).view(record, decoder).display(decoder, DETAIL_BYTES_MAX)
     });
     Ok(ConsoleResponse::json(&shown))
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use chronik_admin::schemas::Part;
 use chronik_admin::{
-    AdminError, Isolation, NewRecord, PartitionSource, Partitioner, Producer, TimestampCheck, WriteCheck,
-    WriteTool, dead_letter_partition,
+    AdminError, Isolation, NewRecord, Originals, PartitionSource, Partitioner, Producer, TimestampCheck,
+    WriteCheck, WriteTool, dead_letter_origin, dead_letter_partition,
 };
 use chronik_client::{Client, Deadline};
 use serde::Deserialize;
@@ -114,9 +114,20 @@ fn write(
         if record.partition.is_none() && partitioner.is_none() && keep.contains(&Kept::Key) {
             record.partition = dead_letter_partition(&stored, target);
         }
+        let failed = dead_letter_origin(&stored)
+            .map(|_| Originals::new(client.clone(), WRITE_TIMEOUT).record_of(&stored));
+        let stored = match failed {
+            Some(Err(AdminError::Invalid(cause))) => {
+                return Err(AdminError::Invalid(format!(
+                    "cannot resend {topic}-{partition}:{offset}: {cause}"
+                )));
+            }
+            failed => failed.transpose()?.unwrap_or(stored),
+        };
         resend::keep(&mut record, &stored, &keep);
         for part in encoded {
-            let subject = TopicDecoder::with(collector, client, &topic, |decoder| decoder.subject(part));
+            let subject =
+                TopicDecoder::with(collector, client, &stored.topic, |decoder| decoder.subject(part));
             resend::encode(&mut record, &stored, part, (&collector.registry(client), &subject), deadline)?;
         }
     } else {

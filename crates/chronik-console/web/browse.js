@@ -59,6 +59,7 @@ function addPage(app, topic, query, response) {
   // Newest first, the node reads some records twice, so its count of records is no measure of progress.
   state.scanned += response.offsets_before - response.offsets_after;
   state.undecoded ??= response.undecoded;
+  state.unread ??= response.unread_originals;
   Object.assign(state, { cursor: response.cursor, left: response.offsets_after, isEnd: response.is_end, hint: response.filter_hint });
   // What an earlier page has omitted stays omitted.
   state.missing = [...new Set([...state.missing ?? [], ...response.missing_partitions])];
@@ -101,6 +102,7 @@ async function follow(app, topic, query) {
         if (!response) return;
         Object.assign(current, { end: response.end, heldBack: response.held_back, missing: response.missing_partitions });
         current.undecoded ??= response.undecoded;
+        current.unread ??= response.unread_originals;
         current.skipped += Math.max(0, response.offsets_before - (response.is_end ? response.looked_through : response.records.length));
         current.hasDropped ||= response.records.length + current.records.length > ROWS_MAX;
         current.records = [...response.records, ...current.records].slice(0, ROWS_MAX);
@@ -117,8 +119,8 @@ async function follow(app, topic, query) {
 async function open(app, topic, record) {
   const key = recordId(record);
   if (state.opened.delete(key)) return app.draw();
-  const parts = [record.key, record.value, record.key_schema?.decoded, record.value_schema?.decoded, ...(record.headers ?? []).flat()];
-  const isLoading = parts.some((part) => part?.is_cut);
+  const parts = [record, record.original ?? {}].flatMap((it) => [it.key, it.value, it.key_schema?.decoded, it.value_schema?.decoded, ...(it.headers ?? []).flat()]);
+  const isLoading = Boolean(record.original_error) || parts.some((part) => part?.is_cut);
   state.opened.set(key, { record, isLoading });
   app.draw();
   if (!isLoading) return;
@@ -137,14 +139,24 @@ const schemaEntry = (title, schema) => (schema ? html`<dt>${title}</dt>
   <dd>${schemaLink(schema, `${schema.format ? `${SCHEMA_TYPES[schema.format]}, ` : ""}${schema.guid ? "GUID" : "id"} ${schema.id ?? schema.guid}`)}</dd>
   ${schema.error ? html`<dd>${warned(`Not decoded: ${schema.error}.`)}</dd>` : nothing}` : nothing);
 
-function detail(app, topic, { record, error, isLoading }, formats, query) {
-  const key = recordId(record);
+/** Returns what is shown of a record. That of a dead letter is its original, with the headers of both. */
+function shownRecord(topic, stored) {
+  if (!stored.original) return { topic, ...stored };
+  const own = stored.original.headers ?? [], known = new Set(own.map((header) => JSON.stringify(header)));
+  return { ...stored.original, headers: [...own, ...stored.headers.filter((header) => !known.has(JSON.stringify(header)))] };
+}
+
+/** Whether a dead letter has neither a copy of its record nor a readable original. */
+const lacksRecord = ({ original_error: error, value }) => Boolean(error) && !value;
+
+function detail(app, topic, { record: stored, error, isLoading }, formats, query) {
+  const key = recordId(stored), record = shownRecord(topic, stored);
   const { value } = record;
   const decoded = record.value_schema?.decoded;
   const schema = schemaOf(value);
   // The payload of a JSON Schema value is text.
   const text = value ? toText(schema && !isBinary(schema.payload) ? schema.payload : value) : "";
-  const base = `api/v1/topics/${encodeURIComponent(topic)}/records/${record.partition}/${record.offset}`;
+  const base = `api/v1/topics/${encodeURIComponent(record.topic)}/records/${record.partition}/${record.offset}`;
   const raw = value ? [...(!decoded && !value.is_cut && isJson(text) ? ["JSON"] : []), ...(isBinary(value) ? ["hex", "text"] : ["text", "hex"]),
     ...["integer", "float", "uuid"].filter((name) => decode(value, name) !== undefined)] : [];
   const choices = decoded ? ["decoded", ...raw] : raw;
@@ -155,6 +167,7 @@ function detail(app, topic, { record, error, isLoading }, formats, query) {
     app.draw();
   };
   const shown = () => {
+    if (lacksRecord(stored)) return html`<span class="kind">unknown</span>`;
     if (value === null) return html`<span class="kind">null (a tombstone, which deletes this key from a compacted topic)</span>`;
     if (format === "decoded") return decoded.is_cut ? decoded.text : prettyJson(decoded);
     if (value === "") return html`<span class="kind">empty</span>`;
@@ -163,7 +176,7 @@ function detail(app, topic, { record, error, isLoading }, formats, query) {
   };
   const isCut = format === "decoded" ? decoded.is_cut : value?.is_cut;
   const headers = record.headers ?? [], hasLongHeader = headers.flat().some(isLong);
-  const saved = `api/v1/topics/${encodeURIComponent(topic)}/records${LISTED}&partition=${record.partition}&from=${record.offset}&limit=1&save=1`;
+  const saved = `api/v1/topics/${encodeURIComponent(record.topic)}/records${LISTED}&partition=${record.partition}&from=${record.offset}&limit=1&save=1`;
   const headerEntries = html`<dt>Headers</dt>${headers.length
     ? headers.map(([name, part]) => html`<dd class="mono">${whole(name, "Header name", saved)}: ${whole(part, `Header ${toText(name)}`, saved)}</dd>`) : html`<dd>none</dd>`}`;
   const decodedKey = !query.get("key_as") && record.key_schema?.decoded, hasLongKey = isLong(decodedKey || record.key);
@@ -174,17 +187,19 @@ function detail(app, topic, { record, error, isLoading }, formats, query) {
       ${isCut ? html`<p class="muted">The value is truncated. Its full size is ${size((format === "decoded" ? decoded : value).size_bytes)}:
         <a href="${base}/value${format === "decoded" ? "/decoded" : ""}${LISTED}" download>download it</a>.</p>` : nothing}
       ${error ? html`<p class="bad">${error}</p>` : nothing}
+      ${stored.original_error ? html`<p>${warned(`This is only the dead letter: ${stored.original_error}.`)}</p>` : nothing}
       ${hasLongKey || hasLongHeader ? html`<dl class="long">${hasLongKey ? keyEntries : nothing}${hasLongHeader ? headerEntries : nothing}</dl>` : nothing}</div>
-    <dl>${hasLongKey ? nothing : keyEntries}
+    <dl>${record.topic === topic ? nothing : html`<dt>Original record</dt><dd><a href=${recordLink(record.topic, record, query)}>${record.topic}-${recordId(record)}</a></dd>`}
+      ${hasLongKey ? nothing : keyEntries}
       ${schemaEntry("Key schema", record.key_schema)}${schemaEntry("Value schema", record.value_schema)}
       ${schema && !record.value_schema ? html`<dt>Schema id</dt><dd>${schema.id}${decode(value, "integer") ? ", unless the value is an integer" : ""}</dd>` : nothing}
       ${hasLongHeader ? nothing : headerEntries}
       <dt>Size</dt><dd>${size(record.size_bytes)}</dd>
       <dt>Show as</dt><dd class="choices">${value ? choices.map((name) => html`<a href=${location.hash} aria-current=${name === format ? "true" : nothing} @click=${choose(name)}>${name}</a>`) : nothing}
         <a href="${base}/value${LISTED}" download>download</a></dd>
-      <dt>Link</dt><dd><a href=${recordLink(topic, record, query)}>browse from this record</a></dd>
-      ${app.mayChange && !isLoading && !error ? html`<dd class="actions">${resendButton(app, topic, record)}
-        ${record.dead_letter_of ? replayButton(app, topic, "Replay this letter…", { offsets: key }) : nothing}</dd>` : nothing}</dl></div>`;
+      <dt>Link</dt><dd><a href=${recordLink(topic, stored, query)}>browse from this record</a></dd>
+      ${app.mayChange && !isLoading && !error && !stored.original_error ? html`<dd class="actions">${resendButton(app, topic, stored)}
+        ${stored.dead_letter_of ? replayButton(app, topic, "Replay this letter…", { offsets: key }) : nothing}</dd>` : nothing}</dl></div>`;
 }
 
 const STARTS = [
@@ -264,12 +279,13 @@ export function messages(app, topic, data, query) {
     if (!event.target.closest("a")) open(app, topic, record);
   };
   const rows = records.map((record) => {
-    const isOpen = opened.has(recordId(record));
+    const isOpen = opened.has(recordId(record)), shown = record.original ?? record;
     return html`<tr class="row" @click=${toggle(record)}>
         <td class="mono"><button class="plain" aria-expanded=${isOpen ? "true" : "false"} aria-label="${time(record.time)}, record ${record.offset} of partition ${record.partition}">${time(record.time)}</button></td>
         <td class="n mono wide">${record.partition}</td>
         <td class="n mono"><a href=${recordLink(topic, record, query)}>${record.offset}</a></td>
-        <td class="mono">${previewOf(record, "key", query.get("key_as"))}</td><td class="mono">${previewOf(record, "value", query.get("value_as"))}</td></tr>
+        <td class="mono">${lacksRecord(record) ? nothing : previewOf(shown, "key", query.get("key_as"))}</td>
+        <td class="mono">${lacksRecord(record) ? warned("record unavailable") : previewOf(shown, "value", query.get("value_as"))}</td></tr>
       ${isOpen ? html`<tr class="open"><td colspan=${innerWidth > 760 ? 5 : 4}>${detail(app, topic, opened.get(recordId(record)), formats, query)}</td></tr>` : nothing}`;
   });
   const empty = query.get("filter")
@@ -288,6 +304,7 @@ export function messages(app, topic, data, query) {
     ${isUncommitted ? html`<p class="panel notice">Records of open and aborted transactions are included (${UNCOMMITTED}).
       <button @click=${() => app.setParameter("isolation", "")}>Show only committed records</button></p>` : nothing}
     ${state.undecoded ? html`<p class="panel notice">Some records could not be decoded, so they are ${query.get("filter") ? "filtered and " : ""}shown as raw bytes: ${state.undecoded}.</p>` : nothing}
+    ${state.unread ? html`<p class="panel notice">Some dead letters are ${query.get("filter") ? "filtered and " : ""}shown without their records: ${state.unread}.</p>` : nothing}
     ${state.missing?.length ? html`<p class="panel notice">Skipped partition ${state.missing.join(", ")}: no leader is responding.</p>` : nothing}
     ${records.length ? html`<div class="panel scroll" tabindex="0" role="region" aria-label="Records"><table class="records">
         <thead><tr><th scope="col" class="time">Time, ${zone()}</th><th scope="col" class="part n wide">Partition</th><th scope="col" class="off n">Offset</th><th scope="col" class="key">Key</th><th scope="col">Value</th></tr></thead>

@@ -48,18 +48,20 @@ function newDraft(topic, subjects) {
   return { topic, key: blank("key"), value: blank("value"), headers: [], partition: "" };
 }
 
-function copiedDraft(topic, record) {
+/** The draft of a dead letter is a copy of its original. */
+function copiedDraft(topic, stored) {
+  const record = stored.original ?? { topic, ...stored };
   const copy = (name) => {
     const { decoded, id, guid, message } = record[`${name}_schema`] ?? {};
     if (typeof decoded !== "string") return entry(name === "key" ? record.key ?? "" : record.value);
     return { ...entry(record[name], name === "key" ? decoded : prettyJson(decoded)), isLocked: false, schema: `schema ${id ?? guid}${message ? `, as ${message}` : ""}` };
   };
   const headers = (record.headers ?? []).map(([name, value]) => ({ name: entry(name), value: entry(value) }));
-  return { topic: record.dead_letter_of ?? topic, source: topic, record, key: copy("key"), value: copy("value"), headers };
+  return { topic: stored.dead_letter_of ?? topic, source: { topic, partition: stored.partition, offset: stored.offset }, record, key: copy("key"), value: copy("value"), headers };
 }
 
 /** Unless the user chooses, a copy stays in its partition as long as it has the same topic and key. */
-const partitionOf = (draft) => draft.partition ?? (draft.topic === draft.source && !isEdited(draft.key) ? String(draft.record.partition) : "");
+const partitionOf = (draft) => draft.partition ?? (draft.topic === draft.record?.topic && !isEdited(draft.key) ? String(draft.record.partition) : "");
 
 function body({ draft }) {
   const { record: stored, headers } = draft;
@@ -75,7 +77,7 @@ function body({ draft }) {
     if (headers.some(({ name, value }) => name.isLocked || value.isLocked)) throw new Error("A header is too large to edit. Remove it, or leave all headers unchanged.");
     result.record.headers = headers.map(({ name, value }) => ({ ...members("name", name, "header's name"), ...members("value", value, `header ${name.text}`) }));
   }
-  return stored ? { ...result, original: { topic: draft.source, partition: stored.partition, offset: stored.offset, keep } } : result;
+  return stored ? { ...result, original: { ...draft.source, keep } } : result;
 }
 
 function editor(app, form, draft) {

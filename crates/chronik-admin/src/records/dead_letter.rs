@@ -41,6 +41,17 @@ pub fn dead_letter_origin(letter: &Record) -> Option<&str> {
     str::from_utf8(topic.as_deref()?).ok().filter(|topic| !topic.is_empty())
 }
 
+/// Returns whether a record is a share group's dead letter, which lacks a part of the record that it refers to.
+pub fn is_share_letter(letter: &Record) -> bool {
+    ShareLetter::of(letter).is_some()
+}
+
+/// Adds the headers that describe a letter's failure to its record. That is what a filter sees.
+pub fn with_error_headers(mut record: Record, letter: &Record) -> Record {
+    record.headers.extend(letter.headers.iter().filter(|it| is_error_header(it)).cloned());
+    record
+}
+
 fn origin_header(letter: &Record) -> Option<&RecordHeader> {
     letter.headers.iter().rfind(|(name, _)| ORIGIN_HEADERS.iter().any(|known| **name == *known.as_bytes()))
 }

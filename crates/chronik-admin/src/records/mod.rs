@@ -22,7 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_types::TimestampMs;
 
-pub use dead_letter::{dead_letter_origin, dead_letter_partition};
+pub use dead_letter::{dead_letter_origin, dead_letter_partition, is_share_letter, with_error_headers};
 pub(crate) use decode::{Aborted, copy as copy_record};
 pub use display::{hex, is_binary, schema_id};
 pub use filter::Filter;
@@ -31,7 +31,8 @@ pub use partitioner::Partitioner;
 pub use producer::{BATCH_BYTES_MAX, NewRecord, Producer, RecordMetadata};
 pub use reader::{Range, Reader};
 pub use replay::{
-    IncompleteReplay, OffsetRanges, PlannedReplay, Replay, ReplayOptions, ReplayPlan, ReplayProgress,
+    IncompleteReplay, OffsetRanges, Originals, PlannedReplay, Replay, ReplayOptions, ReplayPlan,
+    ReplayProgress,
 };
 pub use retention::TimestampCheck;
 pub use tail::last_records;

@@ -386,6 +386,7 @@ impl<'a> Printer<'a> {
             None if session.output.is_terminal() => RecordFormat::Table,
             None => RecordFormat::Values,
         };
+        let is_table = matches!(format, RecordFormat::Table);
         let records = RecordPrinter::new(format, topic_count > 1).with_payloads(arguments.payloads);
         for part in [Part::Key, Part::Value] {
             if arguments.payloads.of(part).is_some() && !records.shows(part) {
@@ -398,7 +399,7 @@ impl<'a> Printer<'a> {
         let shows_decoded = records.shows_decoded(&session.output);
         Ok(Self {
             records,
-            selector: Selector::new(session, arguments, shows_decoded)?,
+            selector: Selector::new(session, arguments, shows_decoded, is_table)?,
             left: usize::MAX,
             idle: arguments.timeout_ms.map(|ms| Deadline::after(Duration::from_millis(ms))),
             seen: 0,

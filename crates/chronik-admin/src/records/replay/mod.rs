@@ -17,7 +17,7 @@ use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
-use super::dead_letter::{ShareLetter, dead_letter_origin, dead_letter_partition, is_error_header};
+use super::dead_letter::{ShareLetter, dead_letter_origin, dead_letter_partition, with_error_headers};
 use super::{
     Filter, HeldBack, Isolation, NewRecord, PartitionSource, Partitioner, Producer, Range, Reader, Record,
     WriteCheck, WriteTool,
@@ -28,7 +28,7 @@ use crate::position::{Position, Selection};
 use crate::schemas::{Decoded, Decoder, RegistryError};
 use crate::text::{counted, with_separators};
 pub use offsets::OffsetRanges;
-use originals::Originals;
+pub use originals::Originals;
 use target::Target;
 pub use writer::ReplayProgress;
 use writer::Writer;
@@ -46,7 +46,7 @@ pub struct ReplayOptions {
     pub until: Option<Position>,
     /// Exact offsets, instead of the partitions and positions.
     pub offsets: Option<OffsetRanges>,
-    /// Selects letters as they are stored.
+    /// Selects letters by their records, and the headers that describe their failure.
     pub filter: Filter,
     /// The target of all letters, instead of the topic in their headers.
     pub target: Option<String>,
@@ -187,7 +187,8 @@ impl Replay {
                 });
             }
             plan.warnings.extend(self.check(&topic)?.warnings(&record, PartitionSource::Letter));
-            copy_count += usize::from(ShareLetter::of(&letter).is_some_and(|it| self.originals.is_missing(it)));
+            copy_count +=
+                usize::from(ShareLetter::of(&letter).is_some_and(|it| self.originals.is_missing(it)));
             plan.by_key_count += usize::from(record.partition.is_none());
             let planned = targets.entry(topic.clone()).or_insert_with(|| PlannedReplay {
                 topic,
@@ -380,26 +381,18 @@ impl Replay {
             }
             Some(topic) => topic.to_owned(),
         };
-        let mut record = match ShareLetter::of(letter) {
-            None => {
-                NewRecord { key: letter.key.clone(), value: letter.value.clone(), ..NewRecord::default() }
+        let mut record = match self.originals.record_of(letter) {
+            Err(AdminError::Invalid(cause)) => {
+                return Err(refusal(letter, &format!("{cause}; start after it")));
             }
-            Some(share) => {
-                let missing = format!(
-                    "it has no copy of its record, and {}:{} was deleted or may not be read; start after it",
-                    share.id, share.offset
-                );
-                self.originals.record(share, letter.timestamp)?.ok_or_else(|| refusal(letter, &missing))?
-            }
+            found => found?,
         };
-        let (errors, own): (Vec<_>, Vec<_>) = letter.headers.iter().cloned().partition(is_error_header);
-        if !own.is_empty() {
-            record.headers = own;
-        }
         if self.options.keeps_error_headers {
-            record.headers.extend(errors);
+            record = with_error_headers(record, letter);
         }
-        record.partition = self.partition(letter, &topic)?;
+        let Record { key, value, headers, .. } = record;
+        let record =
+            NewRecord { partition: self.partition(letter, &topic)?, timestamp: None, key, value, headers };
         Ok(Some((topic, record)))
     }
 
@@ -407,7 +400,11 @@ impl Replay {
         if self.options.filter.is_empty() {
             return Ok(true);
         }
-        let result = self.decoder.decode_record(letter.clone());
+        let record = match self.originals.record_of(letter) {
+            Err(AdminError::Invalid(_)) => letter.clone(),
+            found => with_error_headers(found?, letter),
+        };
+        let result = self.decoder.decode_record(record);
         let outage = self.decoder.outage();
         // A key that is a number can name a schema that the user may not read.
         for part in [Some(&result.value), outage.and(Some(&result.key))].into_iter().flatten() {

@@ -9,50 +9,102 @@ use chronik_types::{TimestampMs, TopicPartition};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::position::Position;
-use crate::records::dead_letter::ShareLetter;
-use crate::records::{Isolation, NewRecord, Range, Reader};
+use crate::records::dead_letter::{ShareLetter, is_error_header};
+use crate::records::{Isolation, NewRecord, Range, Reader, Record};
 
 /// The offsets that one read covers. The next letters usually refer to the following records.
 const READ_AHEAD: i64 = 500;
 /// The size of the cached records.
 const CACHE_BYTES_MAX: usize = 16 << 20;
+/// The number of partitions whose start offsets are cached. Any producer can name new ones in a letter.
+const STARTS_MAX: usize = 10_000;
+/// For how long no record is read after a read has timed out, so that a view does not wait for each letter.
+const OUTAGE_LIFETIME: Duration = Duration::from_secs(10);
 /// How far a producer's clock may be ahead. A record that is newer than its letter belongs to a recreated topic.
 const CLOCK_SKEW_MAX_MS: i64 = 60_000;
 
+/// Finds the records of dead letters. It caches what its user may read, so different users must not share it.
 #[derive(Debug)]
-pub(super) struct Originals {
+pub struct Originals {
     client: Client,
     timeout: Duration,
-    /// The offsets of each partition. They are empty if it is missing, or the user may not read it.
-    ranges: BTreeMap<TopicPartition, Range>,
+    /// The start offset of each partition. It is `i64::MAX` if that is missing, or the user may not read it.
+    starts: BTreeMap<TopicPartition, i64>,
     cache: BTreeMap<(TopicPartition, i64), NewRecord>,
     cache_bytes: usize,
+    /// Why the latest read has failed, and until when that is assumed to last.
+    outage: Option<(String, Deadline)>,
 }
 
 impl Originals {
-    pub(super) const fn new(client: Client, timeout: Duration) -> Self {
-        Self { client, timeout, ranges: BTreeMap::new(), cache: BTreeMap::new(), cache_bytes: 0 }
+    /// Creates a reader of originals. `timeout` applies to each request.
+    pub const fn new(client: Client, timeout: Duration) -> Self {
+        Self {
+            client,
+            timeout,
+            starts: BTreeMap::new(),
+            cache: BTreeMap::new(),
+            cache_bytes: 0,
+            outage: None,
+        }
     }
 
-    /// Returns the record of a letter that was written at `time`: the original, or else the letter's copy.
-    pub(super) fn record(
-        &mut self,
-        letter: ShareLetter,
-        time: TimestampMs,
-    ) -> Result<Option<NewRecord>, AdminError> {
-        let ShareLetter { id, offset, copy } = letter;
+    /// Returns the record that has failed, without the headers that describe the failure. Its position is that of the
+    /// original if that was read, and otherwise that of the letter.
+    ///
+    /// Fails with [`AdminError::Invalid`] if the letter has no copy, and the original is deleted or denied.
+    pub fn record_of(&mut self, letter: &Record) -> Result<Record, AdminError> {
+        let mut record = Record { headers: Vec::new(), ..letter.clone() };
+        if let Some(share) = ShareLetter::of(letter) {
+            if let Some(NewRecord { timestamp, key, value, headers, .. }) =
+                self.original(&share, letter.timestamp)?
+            {
+                let (topic, partition, offset) = (share.id.topic, share.id.partition.0, share.offset);
+                let timestamp = timestamp.unwrap_or(letter.timestamp);
+                record = Record { topic, partition, offset, timestamp, key, value, headers };
+            } else if let Some(copy) = share.copy {
+                (record.key, record.value) = (copy.key, copy.value);
+            } else {
+                return Err(AdminError::Invalid(format!(
+                    "it has no copy of its record, and {}:{} was deleted or may not be read",
+                    share.id, share.offset
+                )));
+            }
+        }
+        let own: Vec<_> = letter.headers.iter().filter(|it| !is_error_header(it)).cloned().collect();
+        if !own.is_empty() {
+            record.headers = own;
+        }
+        Ok(record)
+    }
+
+    /// Returns the original of a letter that was written at `time`.
+    fn original(&mut self, letter: &ShareLetter, time: TimestampMs) -> Result<Option<NewRecord>, AdminError> {
+        let (id, offset) = (&letter.id, letter.offset);
         let position = (id.clone(), offset);
-        let may_exist = self.ranges.get(&id).is_none_or(|range| (range.from..range.until).contains(&offset));
+        let may_exist = self.starts.get(id).is_none_or(|start| *start <= offset);
         if may_exist && !self.cache.contains_key(&position) {
-            match self.read(&id, offset) {
+            if let Some((reason, _)) = self.outage.clone().filter(|(_, end)| end.remaining().is_some()) {
+                return Err(AdminError::Unavailable {
+                    operation: format!("cannot read {id}:{offset}"),
+                    reason,
+                });
+            }
+            if self.starts.len() >= STARTS_MAX {
+                self.starts.clear();
+            }
+            match self.read(id, offset) {
                 Ok(()) => {}
-                Err(error) if error.is_unavailable() => return Err(error),
+                Err(error) if error.is_unavailable() => {
+                    self.outage = Some((error.to_string(), Deadline::after(OUTAGE_LIFETIME)));
+                    return Err(error);
+                }
                 Err(_) => {
-                    self.ranges.insert(id, Range { from: 0, until: 0 });
+                    self.starts.insert(id.clone(), i64::MAX);
                 }
             }
         }
-        let original = self.cache.get(&position).filter(|original| match &copy {
+        let original = self.cache.get(&position).filter(|original| match &letter.copy {
             Some(copy) => {
                 copy.key == original.key
                     && copy.value.as_deref().unwrap_or_default()
@@ -60,7 +112,7 @@ impl Originals {
             }
             None => original.timestamp.is_none_or(|own| own.0 <= time.0.saturating_add(CLOCK_SKEW_MAX_MS)),
         });
-        Ok(original.map(|original| NewRecord { timestamp: None, ..original.clone() }).or(copy))
+        Ok(original.cloned())
     }
 
     fn read(&mut self, id: &TopicPartition, offset: i64) -> Result<(), AdminError> {
@@ -71,7 +123,7 @@ impl Originals {
         }
         let found = Position::Start.resolve(&self.client, &layout, std::slice::from_ref(id), deadline)?;
         let Some(found) = found.get(id) else { return Ok(()) };
-        self.ranges.insert(id.clone(), Range { from: found.start, until: found.end });
+        self.starts.insert(id.clone(), found.start);
         if self.cache_bytes > CACHE_BYTES_MAX {
             (self.cache, self.cache_bytes) = (BTreeMap::new(), 0);
         }
