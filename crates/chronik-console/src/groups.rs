@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use chronik_admin::{
-    AdminError, GroupChange, OffsetTarget, PlanError, Position, Removal, ResetPlan, ResetScope, counted,
-    delete_group, describe_group,
+    AdminError, GroupChange, OffsetTarget, PlanError, Position, Removal, ResetPlan, ResetScope, Selection,
+    counted, delete_group, describe_group,
 };
 use chronik_client::{Client, Deadline};
 use chronik_types::TimestampMs;
@@ -15,6 +15,10 @@ use crate::changes::{CHANGE_TIMEOUT, confirm};
 use crate::collector::Collector;
 use crate::query::Query;
 use crate::response::ConsoleResponse;
+use crate::skip::past_next_record;
+
+/// The position after a group's next record.
+const NEXT: &str = "next";
 
 /// How the forms name the CLI's options.
 const OPTIONS: [(&str, &str); 3] = [
@@ -75,26 +79,35 @@ impl Reset {
         })
     }
 
+    /// Returns the plan, and its position in the form that `chronik group reset` accepts.
     fn plan(
         &self,
         client: &Client,
         group: &str,
         now: TimestampMs,
         deadline: Deadline,
-    ) -> Result<ResetPlan, AdminError> {
-        let to = Position::parse(&self.to, now).map_err(|expected| {
-            AdminError::Invalid(format!("invalid position '{}'; {expected}", self.to.trim()))
-        })?;
+    ) -> Result<(ResetPlan, String), AdminError> {
+        let text = self.to.trim();
+        let to = (text != NEXT).then(|| Position::parse(text, now)).transpose();
+        let to =
+            to.map_err(|expected| AdminError::Invalid(format!("invalid position '{text}'; {expected}")))?;
         let target =
             OffsetTarget::find(client, group, false, self.remove_members, deadline).map_err(in_form_terms)?;
         if target.group.is_none() {
             return Err(AdminError::Invalid(format!("group {group} does not exist")));
         }
         let topics: Vec<String> = self.topic.iter().map(|topic| topic.trim().to_owned()).collect();
+        let (to, text, notes) = if let Some(to) = to {
+            (to, text.to_owned(), Vec::from_iter(to.as_iso_time().map(|time| format!("the time is {time}"))))
+        } else {
+            let selection = Selection { topics: &topics, partitions: &self.partitions, group: None };
+            let (shift, notes) = past_next_record(client, &target, selection, deadline)?;
+            (Position::Shift(shift), format!("{shift:+}"), notes)
+        };
         let scope = ResetScope { to, topics: &topics, partitions: &self.partitions };
         let mut plan = ResetPlan::new(client, target, scope, deadline).map_err(in_form_terms)?;
-        plan.notes.extend(to.as_iso_time().map(|time| format!("the time is {time}")));
-        Ok(plan)
+        plan.notes.extend(notes);
+        Ok((plan, text))
     }
 
     pub(crate) fn apply(
@@ -104,9 +117,9 @@ impl Reset {
         now: TimestampMs,
         deadline: Deadline,
     ) -> Result<String, AdminError> {
-        let plan = self.plan(client, group, now, deadline)?;
+        let (plan, to) = self.plan(client, group, now, deadline)?;
         plan.apply(client, deadline)?;
-        let (to, partitions) = (self.to.trim(), counted(plan.changes.len(), "partition"));
+        let partitions = counted(plan.changes.len(), "partition");
         Ok(match plan.changes.as_slice() {
             _ if plan.changes.iter().all(|it| it.committed == Some(it.becomes)) => {
                 format!("Reset {group} to {to} in {partitions}; no offset has changed.")
@@ -128,7 +141,7 @@ pub(crate) fn reset_plan(collector: &Arc<Collector>, group: &str, query: &Query)
     };
     let (now, deadline) = (collector.host().now(), Deadline::after(CHANGE_TIMEOUT));
     match Reset::from_query(query).and_then(|reset| reset.plan(&client, group, now, deadline)) {
-        Ok(plan) => {
+        Ok((plan, _)) => {
             let effects: Vec<&str> = plan.changes.iter().map(|change| change.effect.as_str()).collect();
             ConsoleResponse::json(
                 &json!({ "changes": plan.changes, "effects": effects, "notes": plan.notes }),

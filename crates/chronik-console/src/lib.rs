@@ -37,6 +37,7 @@ mod sampler;
 mod schedule;
 mod schemas;
 mod search;
+mod skip;
 mod tables;
 mod trend;
 mod view;

@@ -58,23 +58,27 @@ const resetPlan = (isShare) => ({ changes, effects, notes }) => html`${table(
   ${changes.length > PLAN_ROWS_MAX ? html`<p class="muted">And ${counted(changes.length - PLAN_ROWS_MAX, "more partition")}.</p>` : nothing}
   ${notes.length ? html`<ul class="muted" tabindex="0">${notes.slice(0, PLAN_ROWS_MAX).map((note) => html`<li>${note}</li>`)}</ul>` : nothing}`;
 
-/** The form that resets a group. `preset` has initial values. */
-function resetForm(group, preset = {}) {
+/** The form that resets a group. With the partition `skipped`, it moves the group past its next record there. */
+function resetForm(group, skipped) {
+  const fixed = skipped && { to: "next", topic: skipped.topic, partitions: String(skipped.partition) };
   const path = `groups/${encodeURIComponent(group.group)}/reset`;
-  const body = ({ to, topic, partitions, remove_members: removes }) => ({
-    to, topic: topic?.trim() || null, remove_members: Boolean(removes),
-    partitions: (partitions ?? "").split(/[, ]/).filter(Boolean).map((word) => (/^\d+$/.test(word) ? Number(word) : word)),
-  });
+  const body = (values) => {
+    const { to, topic, partitions } = fixed ?? values;
+    return {
+      to, topic: topic?.trim() || null, remove_members: Boolean(values.remove_members),
+      partitions: (partitions ?? "").split(/[, ]/).filter(Boolean).map((word) => (/^\d+$/.test(word) ? Number(word) : word)),
+    };
+  };
   return {
-    title: `Reset the offsets of ${group.group}`, path, body, verb: "Reset", isWide: true,
+    title: fixed ? `Reset ${group.group} past its next record in ${fixed.topic}-${fixed.partitions}` : `Reset the offsets of ${group.group}`, path, body, verb: "Reset", isWide: true,
     text: `Stop the group's consumers first. ${RESET_EFFECTS[group.type] ?? "Records between the old and new offsets are replayed or skipped."}`,
-    fields: [
-      { name: "to", label: "To", isTime: true, hint: "start, end, an offset, +1, -10, 2h, 21:30 or 2026-12-21T21:30", isRequired: true, value: preset.to },
-      { name: "topic", label: "Topic", hint: group.topology ? "all source topics" : "all of the group's topics", value: preset.topic },
-      { name: "partitions", label: "Partitions", hint: "all, or a list such as 0,1", value: preset.partitions }, removal(group),
+    fields: fixed ? [removal(group)] : [
+      { name: "to", label: "To", isTime: true, hint: "start, end, an offset, +1, -10, 2h, 21:30 or 2026-12-21T21:30", isRequired: true },
+      { name: "topic", label: "Topic", hint: group.topology ? "all source topics" : "all of the group's topics" },
+      { name: "partitions", label: "Partitions", hint: "all, or a list such as 0,1" }, removal(group),
     ],
     preview: {
-      path: (values) => values.to.trim() && `${path}?${new URLSearchParams(Object.entries(body(values)).filter(([, value]) => value))}`,
+      path: (values) => (fixed ?? values).to.trim() && `${path}?${new URLSearchParams(Object.entries(body(values)).filter(([, value]) => value))}`,
       draw: resetPlan(group.type === "share"), hint: "Enter a position to see the plan.", verb: "Refresh plan", isRequired: true,
     },
   };
@@ -109,7 +113,7 @@ export const groupPage = (eventTable) => ({
         : partition.lag ? html`<a href=${at(partition)} title=${isShare ? "Show the record at the start offset" : "Show the next record to be consumed"}>${count(partition.committed)}</a>` : count(partition.committed), "n"],
       [count(partition.end), "n wide"], [clipped(owners(partition)), "wide"],
       ...(app.mayChange ? [[partition.lag && partition.committed !== null
-        ? button(app, "Skip…", resetForm(data, { to: "+1", topic: partition.topic, partitions: String(partition.partition) })) : nothing, "n"]] : []),
+        ? button(app, "Skip…", resetForm(data, partition)) : nothing, "n"]] : []),
     ]));
     const members = data.members.map((member) => row([
       clientCell(member), [member.host, "mono"], [count(member.partitions.length), "n"],
