@@ -54,7 +54,7 @@ const PLAN_ROWS_MAX = 200;
 
 const resetPlan = (isShare) => ({ changes, effects, notes }) => html`${table(
   [["Topic"], ["Partition", "n"], [isShare ? "Start" : "Committed", "n"], ["New", "n"], ["Effect"]],
-  changes.slice(0, PLAN_ROWS_MAX).map((it, index) => row([[clipped(it.topic)], [it.partition, "n"], [count(it.committed), "n"], [count(it.becomes), "n"], [effects[index]]])), "", "Plan")}
+  changes.slice(0, PLAN_ROWS_MAX).map((it, index) => row([[clipped(it.topic)], [it.partition, "n"], [count(it.committed), "n"], [count(it.becomes), "n"], [effects[index], "effect"]])), "", "Plan")}
   ${changes.length > PLAN_ROWS_MAX ? html`<p class="muted">And ${counted(changes.length - PLAN_ROWS_MAX, "more partition")}.</p>` : nothing}
   ${notes.length ? html`<ul class="muted" tabindex="0">${notes.slice(0, PLAN_ROWS_MAX).map((note) => html`<li>${note}</li>`)}</ul>` : nothing}`;
 

@@ -120,12 +120,12 @@ const topic = {
     const uploaded = tier && uploadedBytes(data) !== null ? ` ${size(uploadedBytes(data))} ${tier},` : "";
     return html`<h1>${name}</h1><p class="sub">${data.record_count === null ? "Unknown number of records" : `${data.is_record_count_bound ? "≤ " : ""}${counted(data.record_count, "record")}`}, ${data.partitions.some(({ size_bytes: bytes }) => bytes !== null) ? `${size(sum(({ size_bytes: bytes }) => bytes))}${tier ? " local" : ""},` : ""}${uploaded}
       ${counted(data.partitions.length, "partition")}, ${rate(data.rate)} per second${mirrorTag(data)}</p>
-      ${plots(data.plots, app.draw, [
+      <div class="tabs" role="navigation" aria-label="Topic sections">${Object.entries(TABS).map(([key, text]) => html`<a href=${link("topics", name, key)} aria-current=${key === tab ? "page" : nothing}>${text}</a>`)}</div>
+      ${(TOPIC_TABS[tab] ?? TOPIC_TABS.messages)(data, app, name, query)}
+      <h2>Last hour</h2>${plots(data.plots, app.draw, [
         { title: "Records in", unit: "per second", lines: line("rate", data.plots.records_in), show: rate },
         { title: "Size", unit: "of one replica per partition", lines: line("size", data.plots.size_bytes), show: size },
-      ])}
-      <div class="tabs" role="navigation" aria-label="Topic sections">${Object.entries(TABS).map(([key, text]) => html`<a href=${link("topics", name, key)} aria-current=${key === tab ? "page" : nothing}>${text}</a>`)}</div>
-      ${(TOPIC_TABS[tab] ?? TOPIC_TABS.messages)(data, app, name, query)}`;
+      ])}`;
   },
 };
 
