@@ -18,7 +18,8 @@ export const button = (app, text, form) =>
   }}>${text}</button>` : nothing;
 
 /** The result of the last change, shown until the user navigates away. */
-export const outcome = () => (done ? html`<p class="panel notice good" role="status">${done}</p>` : nothing);
+export const outcome = () => (done ? html`<p class="panel notice good" role="status">${done.done}</p>
+  ${done.warnings?.map((warning) => html`<p class="panel notice" role="alert">Warning: ${warning}.</p>`)}` : nothing);
 
 export const resetForms = () => {
   done = null;
@@ -84,8 +85,7 @@ async function send(app) {
   app.draw();
   try {
     if (!form.preview?.allows || form.preview.allows(await check(app, form))) {
-      const response = await app.request(form.path, form.body ? form.body(values, form.previewed?.result) : values);
-      done = response.done;
+      done = await app.request(form.path, form.body ? form.body(values, form.previewed?.result) : values);
       document.querySelector("#form").close();
       form.then?.(values);
       app.refresh();

@@ -7,6 +7,9 @@ import { hexOf, prettyJson } from "./format.js";
 
 const recordsPath = (topic) => `topics/${encodeURIComponent(topic)}/records/encoded`;
 
+/** How a key selects a partition. */
+export const PARTITIONERS = [["", "default"], ["murmur2", "murmur2, as in Java"], ["crc32", "CRC32, as in librdkafka"]];
+
 /** A text field turns each CR into LF, so it can hold only text whose line breaks are all LF or all CRLF. */
 const isEditable = (text) => !isBinary(text) && (!text.includes("\r") || !/[\r\n]/.test(text.replaceAll("\r\n", "")));
 
@@ -68,6 +71,7 @@ function body({ draft }) {
   const hasNewHeaders = draft.hasOtherHeaders || headers.some(({ name, value }) => isEdited(name) || isEdited(value));
   const keep = stored ? [...["key", "value"].filter((name) => !isEdited(draft[name])), ...(hasNewHeaders ? [] : ["headers"])] : [];
   const result = { record: { partition: partitionOf(draft) === "" ? null : Number(partitionOf(draft)) } };
+  if (result.record.partition === null && draft.partitioner) result.partitioner = draft.partitioner;
   for (const name of ["key", "value"]) {
     const isNull = keep.includes(name) || (name === "key" && draft.key.text === "");
     Object.assign(result.record, isNull ? { [name]: null } : members(name, draft[name]));
@@ -120,7 +124,10 @@ function editor(app, form, draft) {
     })}></label>` : nothing}
       <label>Partition<input type="number" min="0" placeholder="by key" .value=${partitionOf(draft)} @input=${on((input) => {
         draft.partition = input.value;
-      })}></label></div>
+      })}></label>
+      <label>Key hash<select ?disabled=${partitionOf(draft) !== ""} @change=${on((select) => {
+        draft.partitioner = select.value;
+      })}>${PARTITIONERS.map(([name, text]) => html`<option value=${name}>${text}</option>`)}</select></label></div>
     ${payload(key, "Key", 0, "none")}${payload(value, "Value", 6)}
     ${check("Tombstone (a null value, which deletes the key from a compacted topic)", value.format === "null", (isOn) => {
       [value.format, value.former] = isOn ? ["null", value.format] : [value.former ?? "text"];
