@@ -211,7 +211,7 @@ const STARTS = [
 ];
 
 const kindOf = (from) =>
-  !from || from === "newest" ? "newest" : from === "start" ? "start" : from.startsWith("group:") ? "group" : /^\d+$/.test(from) ? "offset" : "time";
+  !from || from === "newest" ? "newest" : from === "start" ? "start" : from.startsWith("group:") ? "group" : /^\d[\d,]*$/.test(from) ? "offset" : "time";
 
 function toolbar(app, topic, data, query) {
   const kind = state.kind ?? kindOf(query.get("from"));

@@ -60,7 +60,7 @@ function copiedDraft(topic, stored) {
     return { ...entry(record[name], name === "key" ? decoded : prettyJson(decoded)), isLocked: false, schema: `schema ${id ?? guid}${message ? `, as ${message}` : ""}` };
   };
   const headers = (record.headers ?? []).map(([name, value]) => ({ name: entry(name), value: entry(value) }));
-  return { topic: stored.dead_letter_of ?? topic, source: { topic, partition: stored.partition, offset: stored.offset }, record, key: copy("key"), value: copy("value"), headers };
+  return { topic: stored.dead_letter_of ?? topic, letterOf: stored.dead_letter_of, source: { topic, partition: stored.partition, offset: stored.offset }, record, key: copy("key"), value: copy("value"), headers };
 }
 
 /** Unless the user chooses, a copy stays in its partition as long as it has the same topic and key. */
@@ -118,11 +118,12 @@ function editor(app, form, draft) {
       Object.assign(part, !draft.record ? { format: isOn ? "schema" : "text" } : isOn ? part.first : shown(part.stored))) : nothing}`;
   const setHeaders = (headers) => on(() => Object.assign(draft, { headers: headers(), hasOtherHeaders: true }));
   const { key, value, headers } = draft;
+  const isReturned = draft.topic === draft.letterOf && !isEdited(key) && !draft.partitioner;
   return html`<div class="draft">
     <div class="pair">${draft.record ? html`<label>Topic<input type="text" required autocomplete="off" spellcheck="false" .value=${draft.topic} @input=${on((input) => {
       draft.topic = input.value;
     })}></label>` : nothing}
-      <label>Partition<input type="number" min="0" placeholder="by key" .value=${partitionOf(draft)} @input=${on((input) => {
+      <label>Partition<input type="number" min="0" placeholder=${isReturned ? "as the letter names it" : "by key"} .value=${partitionOf(draft)} @input=${on((input) => {
         draft.partition = input.value;
       })}></label>
       <label>Key hash<select ?disabled=${partitionOf(draft) !== ""} @change=${on((select) => {
