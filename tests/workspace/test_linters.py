@@ -88,6 +88,15 @@ def test_python_passes_mypy() -> None:
     run(linter("mypy"), f"--cache-dir={CACHE / 'mypy'}", "--disable-error-code=import-not-found", *sources)
 
 
+@pytest.mark.needs("biome", "git")
+def test_javascript_passes_biome() -> None:
+    patterns = ("*.js", "*.mjs", "*.cjs", ":!crates/chronik-console/web/vendor")
+    sources = run("git", "ls-files", "--cached", "--others", "--exclude-standard", *patterns).splitlines()
+    directory = ROOT / "tests/workspace/biome"
+    biome = installed(directory / "node_modules/.bin/biome", "biome")
+    run(biome, "lint", f"--config-path={directory}", "--error-on-warnings", *sources)
+
+
 @pytest.mark.needs("go")
 def test_go_is_formatted() -> None:
     modules = [path.parent for path in files("tests/*/*/go.mod", "tests/*/*/go/go.mod")]
