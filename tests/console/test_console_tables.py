@@ -56,6 +56,7 @@ def test_list_leads_to_a_table_and_its_topic(site: Site) -> None:
         page.get_by_role("row", name="Invalid rows 1").wait_for()
         assert f"ENDPOINT '{site.console.url}iceberg', CLIENT_ID" in page.locator("pre").inner_text()
         assert MARKUP in page.get_by_role("row", name="Location").inner_text()
+        page.get_by_role("region", name="Columns").get_by_role("row", name="kafka_offset long required").wait_for()
         check_both_themes(page, "a table")
         screenshot(page, "table")
         page.get_by_role("link", name="clicks").click()
@@ -83,3 +84,13 @@ def test_user_sees_only_the_tables_of_permitted_topics(site: Site) -> None:
         site.console.open(page, "tables/salaries")
         page.locator("main button").wait_for()
         assert "file://" not in page.content()
+
+
+def test_columns_require_read_as_in_the_catalog(site: Site) -> None:
+    site.add_user("bo")
+    acl = admin.AclBinding("TOPIC", "clicks", "LITERAL", "User:bo", "*", "DESCRIBE", "ALLOW")
+    site.admin.create_acls([acl])[acl].result()
+    with site.page("tables/clicks", "bo", PASSWORD) as page:
+        page.get_by_role("row", name="Invalid rows 1").wait_for()
+        page.get_by_text("READ on the topic").wait_for()
+        assert "kafka_offset" not in page.content()
