@@ -308,7 +308,7 @@ def test_revoke_names_a_node_that_is_offline(site: Site, new_user: Callable[[str
     assert node.stop() == 0
     try:
         error = run(site.tool, "user", "revoke", user.name, "--yes", code=1)
-        assert "node 2 is offline" in error
+        assert "node 2 is offline" in error and "deleted the SCRAM password" in error
         assert not probe() and not is_accepted(site.node.bootstrap, SCRAM, user.name, USER_PASSWORD)
     finally:
         node.spawn()

@@ -313,6 +313,11 @@ pub fn revoke_sessions(
                 break;
             }
         }
+        if is_supported && failures.is_empty() && !nodes.missing.is_empty() {
+            nodes.missing.push(
+                "the other nodes have ended it, so only correct that and repeat the command".to_owned(),
+            );
+        }
         failures.extend(nodes.missing);
     } else {
         failures.push(KAFKA_LIMIT.to_owned());

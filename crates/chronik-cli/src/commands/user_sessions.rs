@@ -11,7 +11,7 @@ use clap_complete::engine::ArgValueCompleter;
 use crate::completion::users;
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
-use crate::output::{Table, dash, warn};
+use crate::output::{Table, dash, note, warn};
 use crate::session::Session;
 
 #[derive(Debug, Args)]
@@ -121,7 +121,11 @@ pub(crate) fn revoke(session: &mut Session, arguments: &RevokeArguments) -> Resu
         for mechanism in &mechanisms {
             session.execute(|client, deadline| delete_credential(client, user, *mechanism, deadline))?;
         }
-        session.execute(|client, deadline| revoke_sessions(client, user, scope, deadline))
+        session.execute(|client, deadline| revoke_sessions(client, user, scope, deadline)).inspect_err(|_| {
+            if !mechanisms.is_empty() {
+                note(&format!("deleted the SCRAM password of user {user}"));
+            }
+        })
     })?;
     finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
         let mut causes = found.missing;
