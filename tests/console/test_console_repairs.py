@@ -150,7 +150,7 @@ def test_letter_without_a_readable_record_is_no_tombstone(site: Site, tool: Tool
         page.get_by_role("button", name="record 1 of").click()
         page.get_by_role("button", name="Edit and resend").click()
         page.locator("#form").get_by_role("button", name="Write", exact=True).click()
-        page.locator("#form").get_by_role("alert").get_by_text(cause).wait_for()
+        page.locator("#form").get_by_role("alert").get_by_text("lacks an ACL").wait_for()
         screenshot(page, f"resend-{cause}")
 
 

@@ -8,7 +8,7 @@ import { hexOf, prettyJson } from "./format.js";
 const recordsPath = (topic) => `topics/${encodeURIComponent(topic)}/records/encoded`;
 
 /** How a key selects a partition. */
-export const PARTITIONERS = [["", "default"], ["murmur2", "murmur2, as in Java"], ["crc32", "CRC32, as in librdkafka"]];
+export const PARTITIONERS = [["", "default"], ["murmur2", "murmur2, as in Java"], ["crc32", "crc32, as in librdkafka"]];
 
 /** A text field turns each CR into LF, so it can hold only text whose line breaks are all LF or all CRLF. */
 const isEditable = (text) => !isBinary(text) && (!text.includes("\r") || !/[\r\n]/.test(text.replaceAll("\r\n", "")));
