@@ -47,7 +47,7 @@ async function request(path, body) {
   }
   const result = await response.json().catch(() => ({ error: `Cannot parse the response (HTTP ${response.status}).` }));
   if (response.status === 401 && session?.user) fetchSession();
-  const remedy = /_AUTHORIZATION_FAILED\.$/.test(result.error ?? "") ? " Your user lacks an ACL for this; ask an administrator." : "";
+  const remedy = /_AUTHORIZATION_FAILED\)?\.$/.test(result.error ?? "") ? " Your user lacks an ACL for this; ask an administrator." : "";
   if (result.error) throw Object.assign(new Error(result.error + remedy), { status: response.status });
   return result;
 }
