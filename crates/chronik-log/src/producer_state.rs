@@ -246,7 +246,7 @@ impl ProducerState {
         let mut entry = self.entries.get(&producer_id).copied().unwrap_or(ProducerEntry::UNKNOWN);
         match marker {
             Some(marker) => {
-                entry.end_transaction(header, header.base_offset.get(), marker.coordinator_epoch, 0);
+                entry.end_transaction(header, header.base_offset.get(), marker, 0);
             }
             // A control batch without a marker is the empty batch that compaction leaves of one.
             None if header.attributes.is_control() => return None,
@@ -393,6 +393,30 @@ mod tests {
     fn transactional(sequence: i32, offset: i64) -> BatchHeader {
         let attributes = BatchAttributes(BatchAttributes::TRANSACTIONAL);
         BatchHeader { attributes, base_offset: Offset(offset), ..numbers(sequence, sequence) }
+    }
+
+    #[test]
+    fn delayed_batch_with_another_timestamp_is_a_duplicate_only_if_its_transaction_committed() {
+        let commit = EndTxnMarker { control_type: ControlType::Commit, ..ABORT };
+        let mut state = ProducerState::default();
+        // The second transaction reuses the first of two aborted numbers.
+        for (header, marker) in [
+            (transactional(0, 0), None),
+            (transactional(1, 1), None),
+            (transactional(-1, 2), Some(ABORT)),
+            (transactional(0, 3), None),
+            (transactional(-1, 4), Some(commit)),
+        ] {
+            state.replay(&header, marker);
+        }
+        let is_duplicate = |state: &ProducerState, sequence| {
+            let header = BatchHeader { max_timestamp: TimestampMs(77), ..transactional(sequence, 6) };
+            let origin = AppendOrigin::Verified(state.admission(ProducerId(1), LeaderEpoch(0)));
+            matches!(state.prepare(&header, 6, None, origin, LeaderEpoch(0)), Ok(Prepared::Duplicate(_)))
+        };
+        assert_eq!([0, 1].map(|sequence| is_duplicate(&state, sequence)), [true, false]);
+        state.replay(&transactional(1, 5), None);
+        assert!(is_duplicate(&state, 0), "during the next transaction");
     }
 
     /// Otherwise a producer that reuses such sequence numbers would get a success for records that are not stored.

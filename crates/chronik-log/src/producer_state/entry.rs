@@ -1,6 +1,6 @@
 //! The state of one producer: its epoch, its last batches and its transaction.
 
-use chronik_protocol::records::BatchHeader;
+use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker};
 use chronik_types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 /// The number of batches remembered per producer, which is the maximum that a client may have in flight.
@@ -57,6 +57,8 @@ pub(crate) struct ProducerEntry {
     pub(crate) current_txn_first_offset: Option<i64>,
     pub(super) batches: [BatchMetadata; BATCHES_MAX],
     pub(super) batch_count: u8,
+    /// One bit for each batch, from the newest: whether this process has seen its transaction commit.
+    pub(super) committed_bits: u8,
     /// All sequence numbers of this epoch from this one to the last are known to be in the log.
     pub(super) known_from: i32,
     /// The number of markers seen since this process opened the log; see [`crate::VerificationGuard`].
@@ -79,6 +81,7 @@ impl ProducerEntry {
         current_txn_first_offset: None,
         batches: [BatchMetadata { last_sequence: 0, last_offset: 0, offset_delta: 0, timestamp: 0 }; 5],
         batch_count: 0,
+        committed_bits: 0,
         known_from: -1,
         marker_count: 0,
         marker_offset: None,
@@ -104,6 +107,12 @@ impl ProducerEntry {
 
     pub(super) fn last_sequence(&self) -> i32 {
         self.batches().last().map_or(-1, |batch| batch.last_sequence)
+    }
+
+    /// Whether this process has seen the transaction of a remembered batch commit.
+    pub(super) fn is_committed(&self, batch: &BatchMetadata) -> bool {
+        let age = self.batches().iter().rev().position(|it| it == batch);
+        age.is_some_and(|age| self.committed_bits & (1 << age) != 0)
     }
 
     fn set_epoch(&mut self, producer_epoch: i16) {
@@ -164,6 +173,7 @@ impl ProducerEntry {
     /// Applies a data batch without validating it.
     pub(super) fn add_batch(&mut self, header: &BatchHeader, base_offset: i64) {
         self.set_epoch(header.producer_epoch.get());
+        self.committed_bits <<= 1;
         self.push(BatchMetadata {
             last_sequence: header.last_sequence(),
             last_offset: base_offset.saturating_add(i64::from(header.last_offset_delta)),
@@ -182,10 +192,14 @@ impl ProducerEntry {
         &mut self,
         header: &BatchHeader,
         base_offset: i64,
-        coordinator_epoch: i32,
+        EndTxnMarker { control_type, coordinator_epoch }: EndTxnMarker,
         number: u64,
     ) {
         self.set_epoch(header.producer_epoch.get());
+        if let Some(first) = self.current_txn_first_offset.filter(|_| control_type == ControlType::Commit) {
+            let count = self.batches().iter().filter(|batch| first <= batch.last_offset).count();
+            self.committed_bits |= (1 << count) - 1;
+        }
         self.marker_count = self.marker_count.wrapping_add(1);
         self.marker_offset = Some(base_offset);
         self.ended_number =

@@ -96,7 +96,7 @@ impl ProducerState {
             });
         }
         let mut updated = *current;
-        if let Some(EndTxnMarker { coordinator_epoch, .. }) = marker {
+        if let Some(marker @ EndTxnMarker { coordinator_epoch, .. }) = marker {
             let ended = origin.ends();
             let is_open = current.current_txn_first_offset.is_some();
             // The maximum epoch cannot be bumped.
@@ -129,7 +129,7 @@ impl ProducerState {
                 }
             }
             let number = ended.map_or(0, |ended| ended.number);
-            updated.end_transaction(header, base_offset, coordinator_epoch, number);
+            updated.end_transaction(header, base_offset, marker, number);
         } else {
             if check_sequence && !has_used_numbers {
                 check_follows(current, header, origin)?;
@@ -174,12 +174,13 @@ impl ProducerEntry {
     /// Whether a batch with the same sequence numbers as `known` is not a retry, but belongs to the next transaction.
     ///
     /// For example, a leader stores sequences 100 to 109 and crashes before it responds, and the application aborts.
-    /// librdkafka considers these numbers unused and reuses them in the next transaction. A real retry can be
-    /// recognized because it has the original timestamps.
+    /// librdkafka considers these numbers unused and reuses them in the next transaction. Most retries can be
+    /// recognized by their original timestamps, but some clients stamp each attempt. A commit leaves no unused numbers.
     fn is_of_ended_transaction(&self, known: &BatchMetadata, header: &BatchHeader) -> bool {
         let is_stamped = header.attributes.timestamp_type() == TimestampType::LogAppendTime;
         header.attributes.is_transactional()
             && !is_stamped
+            && !self.is_committed(known)
             && self.marker_offset.is_some_and(|marker| known.last_offset < marker)
             && self.current_txn_first_offset.is_none_or(|first| known.last_offset < first)
             && known.timestamp != header.max_timestamp.get()
