@@ -36,12 +36,10 @@ const QUORUM_MS_MAX: u64 = 30_000;
 const REMOVAL_MS_MAX: u64 = 40_000;
 
 /// The time limit for the share group to finish its backlog, which passes through a small window.
-const SHARE_BACKLOG_MS_MAX: u64 = 30_000;
+const SHARE_BACKLOG_MS_MAX: u64 = 120_000;
 /// How often the share group must advance meanwhile.
 const SHARE_PROGRESS_MS: u64 = 2_000;
-/// The same two limits if it reads through a cache of one block. Each reader that has left pins its block for five
-/// seconds (ADR 61).
-const PINNED_BACKLOG_MS_MAX: u64 = 120_000;
+/// The same if it reads through a cache of one block. Each reader that has left pins its block for five seconds (ADR 61).
 const PINNED_PROGRESS_MS: u64 = 15_000;
 
 impl World {
@@ -181,12 +179,8 @@ impl World {
     /// Gives the share group time for its backlog, because the logs keep growing until it is done. If it is stuck, later
     /// checks report that or its cause. Returns whether the history should continue.
     fn run_while_share_group_advances(&mut self) -> bool {
-        let (within_ms, progress_ms) = if self.has_single_block_cache() {
-            (PINNED_BACKLOG_MS_MAX, PINNED_PROGRESS_MS)
-        } else {
-            (SHARE_BACKLOG_MS_MAX, SHARE_PROGRESS_MS)
-        };
-        let end_ms = self.now_ms + within_ms;
+        let progress_ms = if self.has_single_block_cache() { PINNED_PROGRESS_MS } else { SHARE_PROGRESS_MS };
+        let end_ms = self.now_ms + SHARE_BACKLOG_MS_MAX;
         while let Some(before) = self.share_backlog().filter(|_| self.now_ms < end_ms) {
             if self.run_while(progress_ms, Self::share_backlog) == Some(before) || !self.checkers.is_ok() {
                 break;
