@@ -111,6 +111,8 @@ impl Context {
             }
             Change::SetReplicas => {
                 let Count { count } = parse_body(body)?;
+                // The list of all topics would only omit one that the user may not describe.
+                Layout::fetch(client, [topic], deadline)?;
                 let layout = Layout::fetch_all(client, deadline)?;
                 let targets = plan_replication_factor(&layout, topic, usize::try_from(count).unwrap_or(0))?;
                 if targets.is_empty() {

@@ -106,15 +106,19 @@ pub(crate) fn handle(
             "error": format!("{error}."), "written_count": progress.written_count, "rest": progress.rest,
             "warnings": plan.warnings
         });
-        return Ok(ConsoleResponse::of(
-            ConsoleResponse::PARTLY_APPLIED,
-            "application/json",
-            body.to_string(),
-        ));
+        // Which targets have the written records is unknown.
+        let written =
+            plan.targets.iter().map(|it| (it.topic.clone(), json!({ "record_count_max": it.record_count })));
+        let response =
+            ConsoleResponse::of(ConsoleResponse::PARTLY_APPLIED, "application/json", body.to_string());
+        return Ok(response.with_written(written));
     }
     let topics: Vec<&str> = plan.targets.iter().map(|target| target.topic.as_str()).collect();
     let done = format!("Replayed {} to {}.", counted(plan.record_count(), "dead letter"), topics.join(", "));
-    Ok(ConsoleResponse::json(&json!({ "done": done, "plan": plan, "warnings": plan.warnings })))
+    let written =
+        plan.targets.iter().map(|it| (it.topic.clone(), json!({ "record_count": it.record_count })));
+    Ok(ConsoleResponse::json(&json!({ "done": done, "plan": plan, "warnings": plan.warnings }))
+        .with_written(written))
 }
 
 /// Returns a function that fails with `reason` once the time has passed.

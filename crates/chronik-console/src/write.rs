@@ -149,5 +149,11 @@ fn write(
         .map(|sent| format!("offset {} of partition {}", sent.first_offset, sent.partition));
     let warning = warning.map(|warning| format!(" Warning: {warning}.")).unwrap_or_default();
     let done = format!("Wrote the record to {}{destination}.{warning}", position.unwrap_or_default());
-    Ok(ConsoleResponse::json(&json!({ "done": done, "warnings": warnings })))
+    let written = producer.sent().iter().map(|sent| {
+        (
+            topic.to_owned(),
+            json!({ "partitions": [{ "partition": sent.partition, "offset": sent.first_offset }] }),
+        )
+    });
+    Ok(ConsoleResponse::json(&json!({ "done": done, "warnings": warnings })).with_written(written))
 }
