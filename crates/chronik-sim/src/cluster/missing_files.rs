@@ -344,7 +344,9 @@ impl World {
             return;
         }
         let is_short = |log: Arc<Log>| log.log_end_offset() < damaged.end;
-        if self.nodes.iter().all(|node| node.serving().is_some() || node.membership.is_gone())
+        // An empty partition may have no log on any node.
+        if Offset::ZERO < damaged.end
+            && self.nodes.iter().all(|node| node.serving().is_some() || node.membership.is_gone())
             // A link may copy a compacted partition again from its start.
             && !(damaged.is_mirror(&image) && self.plan.is_compacted)
             && self.nodes.iter().filter_map(|node| damaged.log_on(node)).all(is_short)
