@@ -256,6 +256,7 @@ async fn exchange(stream: TcpStream, peer: SocketAddr, site: Arc<Site>, router: 
         .header_read_timeout(Duration::from_millis(HEADER_MS_MAX))
         .keep_alive(false)
         .max_headers(HEADERS_MAX)
+        .max_header_size(HEADER_BYTES_MAX)
         .max_buf_size(HEADER_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);

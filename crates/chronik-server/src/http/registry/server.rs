@@ -138,6 +138,7 @@ impl Server {
             .half_close(true)
             .writev(true)
             .max_headers(HEADERS_MAX)
+            .max_header_size(HEADER_BYTES_MAX)
             .max_buf_size(HEADER_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
