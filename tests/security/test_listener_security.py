@@ -168,9 +168,9 @@ def test_a_password_is_valid_only_on_its_listeners(
 
 
 def test_session_lifetimes_are_per_listener(setup: Setup) -> None:
-    def lifetime_ms(listener: str, *credentials: str) -> int:
+    def lifetime_ms(listener: str, mechanism: str, user: str, password: str) -> int:
         with wire.Connection(setup.addresses[listener]) as connection:
-            return log_in(connection, *credentials).lifetime_ms
+            return log_in(connection, mechanism, user, password).lifetime_ms
 
     assert lifetime_ms("inside", "PLAIN", "alice", "alice") == 700_000
     assert lifetime_ms("stored", SHA_256, "erin", "erin-scram") == 800_000
