@@ -115,7 +115,8 @@ class User:
 
     def log_in_everywhere(self) -> dict[tuple[str, int], Probe]:
         """Return a probe for each kind of login and each node that serves it."""
-        site, name, probes = self.site, self.name, {}
+        site, name = self.site, self.name
+        probes: dict[tuple[str, int], Probe] = {}
         jwt, password, token = site.provider.token(person(name)), basic(name, USER_PASSWORD), self.new_token(site.node)
         by_password, by_provider = WebClient(), site.sign_on(person(name))
         by_password.post(site.api("login"), {"user": name, "password": USER_PASSWORD}).json()
