@@ -171,6 +171,20 @@ def test_console_routes_that_read_records_name_the_topic(cards: Site) -> None:
         assert operation(route) in {it.operation for it in events}
 
 
+def test_checks_of_a_write_in_the_console_neither_are_nor_hide_a_read(cards: Site) -> None:
+    browser = cards.sign_on(account("author", "operators"))
+
+    def fetch_count() -> int:
+        return sum(it.operation == "Fetch" for it in events_of(cards, "author"))
+
+    # A key without a subject is compared with the topic's latest keys.
+    response = send(cards, browser, "POST topics/{topic}/records", {"key": "a"})
+    assert response.status == 200 and "the latest keys of cards" in response.text
+    assert fetch_count() == 0
+    assert send(cards, browser, "GET topics/{topic}/records", "").status == 200
+    assert fetch_count() == 1
+
+
 def test_each_change_in_the_console_has_an_event_and_a_record_its_offset(cards: Site) -> None:
     browser, routes = cards.sign_on(account("changer", "operators")), ["POST topics/{topic}/records", *CHANGES]
     for route in routes:
@@ -251,7 +265,8 @@ def test_registry_routes_have_an_event(site: Site) -> None:
         "DELETE /subjects/{subject}": "DELETE /subjects/tagged",
     }
     with site.registry(account("schemer", "operators")) as registry:
-        for route, sample in (REGISTRY | dict.fromkeys(REGISTRY_WITHOUT_EVENT)).items():
+        for route in [*REGISTRY, *REGISTRY_WITHOUT_EVENT]:
+            sample = REGISTRY.get(route)
             method, path = paths.get(route, route).format(**values).split()
             headers = {"Authorization": str(registry.authorization), "Content-Type": "application/json"}
             registry.connection.request(method, path, sample and json.dumps(sample), headers)

@@ -8,7 +8,7 @@ use chronik_client::{Client, Deadline};
 use chronik_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use chronik_protocol::messages::fetch_response::PartitionData;
 use chronik_protocol::messages::{FetchRequest, FetchResponse};
-use chronik_types::{ErrorCode, TimestampMs, TopicPartition};
+use chronik_types::{COUNTING_RACK, ErrorCode, TimestampMs, TopicPartition};
 
 use super::decode::records;
 use super::{Isolation, Record};
@@ -44,6 +44,7 @@ pub struct Reader {
     client: Client,
     layout: Layout,
     isolation: Isolation,
+    rack: &'static str,
     /// The number of offsets that were deleted before they could be read.
     deleted: BTreeMap<TopicPartition, u64>,
     /// Unfinished partitions without buffered records.
@@ -74,6 +75,7 @@ impl Reader {
             client,
             layout,
             isolation: Isolation::default(),
+            rack: "",
             deleted: BTreeMap::new(),
             waiting: BTreeMap::new(),
             ready: BTreeMap::new(),
@@ -89,6 +91,12 @@ impl Reader {
     #[must_use]
     pub fn with_isolation(self, isolation: Isolation) -> Self {
         Self { isolation, ..self }
+    }
+
+    /// Declares that no user sees the records. From a node's console, the fetches are then no reads in the audit log.
+    pub(super) fn for_statistics(self) -> Self {
+        let rack = if self.client.security().is_of_visitor() { COUNTING_RACK } else { "" };
+        Self { rack, ..self }
     }
 
     /// Describes the records that were deleted before they could be read, if there were any since the last call.
@@ -229,6 +237,7 @@ impl Reader {
                 max_bytes: i32::try_from(FETCH_BYTES_MAX).unwrap_or(i32::MAX),
                 isolation_level: i8::from(self.isolation == Isolation::ReadCommitted),
                 session_epoch: -1,
+                rack_id: self.rack.to_owned(),
                 ..FetchRequest::default()
             });
             if request.topics.last().is_none_or(|topic| *topic.topic != *id.topic) {

@@ -35,7 +35,8 @@ impl Sample {
             (0..end.offset).contains(&from).then_some((id, Range { from, until: end.offset }))
         });
         let mut reader = Reader::new(client.clone(), layout.clone(), ranges.take(PARTITIONS_MAX))
-            .with_isolation(Isolation::ReadUncommitted);
+            .with_isolation(Isolation::ReadUncommitted)
+            .for_statistics();
         reader.fetch(Duration::ZERO, deadline)?;
         let (mut sample, partition_count) = (Self::default(), layout.ids().count());
         while let Some(record) = reader.pop() {
