@@ -116,14 +116,10 @@ fn write(
         }
         let failed = dead_letter_origin(&stored)
             .map(|_| Originals::new(client.clone(), WRITE_TIMEOUT).record_of(&stored));
-        let stored = match failed {
-            Some(Err(AdminError::Invalid(cause))) => {
-                return Err(AdminError::Invalid(format!(
-                    "cannot resend {topic}-{partition}:{offset}: {cause}"
-                )));
-            }
-            failed => failed.transpose()?.unwrap_or(stored),
-        };
+        if let Some(Err(AdminError::Invalid(cause))) = &failed {
+            return Err(AdminError::Invalid(format!("cannot resend {topic}-{partition}:{offset}: {cause}")));
+        }
+        let stored = failed.transpose()?.unwrap_or(stored);
         resend::keep(&mut record, &stored, &keep);
         for part in encoded {
             let subject =
