@@ -391,3 +391,7 @@ def test_share_letter_whose_original_is_deleted_gets_a_warning_about_its_headers
     site.tool.text("topic", "trim", topic, "--before", "end", "--yes")
     for (warning,) in (site.run("replay", queue, "--dry-run"), site.post(queue, "records/replay/plan", {})):
         assert "the headers of 1 record are lost" in warning
+    replaced = site.holding([{"key": "c-2", "value": "another job"}])
+    queue = site.holding([{"key": "c-1", "value": "job", "headers": [("__dlq.errors.topic", replaced), *position[1:]]}])
+    (warning,) = site.run("replay", queue, "--dry-run")
+    assert "the headers of 1 record are lost" in warning

@@ -17,7 +17,7 @@ use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
-use super::dead_letter::{ShareLetter, dead_letter_origin, dead_letter_partition, with_error_headers};
+use super::dead_letter::{dead_letter_origin, dead_letter_partition, is_share_letter, with_error_headers};
 use super::{
     Filter, HeldBack, Isolation, NewRecord, PartitionSource, Partitioner, Producer, Range, Reader, Record,
     WriteCheck, WriteTool,
@@ -146,6 +146,8 @@ pub struct Replay {
     checks: BTreeMap<String, WriteCheck>,
     /// The targets that lack a partition which a letter names.
     shrunk: BTreeSet<String>,
+    /// The number of share groups' letters whose copy has replaced the original.
+    copy_count: usize,
 }
 
 impl Replay {
@@ -153,7 +155,7 @@ impl Replay {
     pub fn new(client: Client, decoder: Decoder, options: ReplayOptions, timeout: Duration) -> Self {
         let originals = Originals::new(client.clone(), timeout);
         let (targets, checks, shrunk) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        Self { client, decoder, options, timeout, originals, targets, checks, shrunk }
+        Self { client, decoder, options, timeout, originals, targets, checks, shrunk, copy_count: 0 }
     }
 
     /// Reads the letters, and fails if one cannot be replayed. `proceed` is called for each, and may stop the plan.
@@ -168,7 +170,7 @@ impl Replay {
         }
         let (mut reader, partitioner) = (self.select()?, self.options.partitioner.unwrap_or_default());
         let (mut plan, mut targets) = (ReplayPlan::default(), BTreeMap::new());
-        let mut copy_count = 0_usize;
+        self.copy_count = 0;
         while let Some(letter) = reader.next(self.timeout)? {
             proceed().map_err(AdminError::Invalid)?;
             plan.scanned_count += 1;
@@ -187,8 +189,6 @@ impl Replay {
                 });
             }
             plan.warnings.extend(self.check(&topic)?.warnings(&record, PartitionSource::Letter));
-            copy_count +=
-                usize::from(ShareLetter::of(&letter).is_some_and(|it| self.originals.is_missing(it)));
             plan.by_key_count += usize::from(record.partition.is_none());
             let planned = targets.entry(topic.clone()).or_insert_with(|| PlannedReplay {
                 topic,
@@ -210,11 +210,11 @@ impl Replay {
                 "letters name partitions that {topic} does not have, so their records are partitioned by key"
             )
         }));
-        if copy_count > 0 {
+        if self.copy_count > 0 {
             plan.warnings.push(format!(
                 "the headers of {} are lost: the originals were deleted or may not be read, and a share group's letter \
                  has only the key and the value",
-                counted(copy_count, "record")
+                counted(self.copy_count, "record")
             ));
         }
         Ok(plan)
@@ -387,6 +387,8 @@ impl Replay {
             }
             found => found?,
         };
+        let has_own_position = record.topic == letter.topic && record.offset == letter.offset;
+        self.copy_count += usize::from(has_own_position && is_share_letter(letter));
         if self.options.keeps_error_headers {
             record = with_error_headers(record, letter);
         }

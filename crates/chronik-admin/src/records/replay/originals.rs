@@ -142,9 +142,4 @@ impl Originals {
         }
         Ok(())
     }
-
-    /// Returns whether the original of the letter that was last looked up could not be read.
-    pub(super) fn is_missing(&self, letter: ShareLetter) -> bool {
-        !self.cache.contains_key(&(letter.id, letter.offset))
-    }
 }
