@@ -127,7 +127,7 @@ fn print_columns(session: &mut Session, table: &IcebergTable) -> std::io::Result
     session.output.line("Columns:")?;
     for it in &table.columns {
         let required = if it.is_required { ", required" } else { "" };
-        session.output.line(&format!("  {:<width$}  {}{required}", it.name, it.kind))?;
+        session.output.data_line(&format!("  {:<width$}  {}{required}", it.name, it.kind))?;
     }
     session.output.line("")
 }
