@@ -43,12 +43,12 @@ impl Invocation {
                 Self::Node(arguments)
             }
             Some(word) if NODE_SUBCOMMANDS.contains(&word) => Self::Node(arguments),
+            Some(word) if is_common_option(word) => Self::Tool(arguments),
             // A properties file, as for `kafka-server-start.sh`. No command has a dot or a slash.
             Some(word) if !is_tool && word.contains(['.', '/']) => Self::Node(arguments),
             // A shell's completion request starts with `--`.
             Some(word) if !word.starts_with('-') || word == "--" => Self::Tool(arguments),
             Some(_) | None if is_tool => Self::Tool(arguments),
-            Some(word) if is_common_option(word) => Self::Tool(arguments),
             Some(_) | None => Self::Node(arguments),
         }
     }
@@ -84,6 +84,7 @@ mod tests {
         check("chronik-server topic list", "tool topic list");
         check("chronik-server -b kafka status", "tool -b kafka status");
         check("chronik-server --profile=prod status", "tool --profile=prod status");
+        check("chronik-server --bootstrap=10.0.0.1 status", "tool --bootstrap=10.0.0.1 status");
         check("chronik-server --schema-registry-port 1", "node --schema-registry-port 1");
         check("/usr/bin/chronik", "tool");
         check("chronik --help", "tool --help");
