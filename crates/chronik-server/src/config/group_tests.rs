@@ -35,7 +35,8 @@ fn defaults_are_described_as_kafkas_and_leave_the_intervals_unset() {
     for spec in SETTINGS.iter().filter(|spec| sections.contains(&spec.section)) {
         let entry = broker.entries.iter().find(|entry| entry.name == spec.name).unwrap();
         assert_eq!(entry.value.as_deref(), kafka_broker_default(spec.name), "{}", spec.name);
-        let is_dynamic = spec.name.splitn(3, '.').last() == Some("assignment.interval.ms");
+        let is_dynamic = spec.name.splitn(3, '.').last() == Some("assignment.interval.ms")
+            || spec.name.starts_with("errors.deadletterqueue.");
         assert_eq!(entry.dynamic.is_some(), is_dynamic, "{}", spec.name);
     }
 }
