@@ -296,3 +296,19 @@ def test_file_is_read_in_every_encoding(site: Site, file: str) -> None:
     observe, expected = FILES[file]
     observed = observe(site)
     assert re.search(expected, observed), observed
+
+
+@pytest.mark.parametrize("providers", ["", PROVIDERS, "config.providers=v\nconfig.providers.v.class=a.Vault\n"])
+def test_unresolved_placeholder_of_the_console_does_not_prevent_the_start(
+    binary: Path, tmp_path: Path, providers: str
+) -> None:
+    properties = tmp_path / "console.properties"
+    properties.write_text(login("admin", "${a:b}") + providers)
+    node = Chronik(binary, tmp_path / "data")
+    node.settings = {"CHRONIK_HTTP_PORT": str(free_port()), "CHRONIK_CONSOLE_CLIENT_CONFIG": str(properties)}
+    try:
+        node.start()
+        eventually("a topic is created", lambda: Tool(binary, node.bootstrap).text("topic", "create", "t", "-p", "1"))
+        assert "All values are used as written" in node.log_path.read_text()
+    finally:
+        node.kill()

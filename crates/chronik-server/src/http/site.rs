@@ -246,15 +246,29 @@ impl ConsoleHost for StandaloneEnvironment {
     }
 }
 
-/// Reads the file that `console.client.config` names, as the CLI reads its `--command-config`.
+/// Reads the file that `console.client.config` names. An unresolved placeholder is only a warning.
 fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
     let bytes = system::read_file(path).map_err(|error| invalid_client_config(path, &error))?;
     let text = decode_properties(&bytes)
         .map_err(|cause| invalid_client_config(path, &format!("{cause}; save it as UTF-8")))?;
-    let mut properties = parse_properties(&text)
+    let properties = parse_properties(&text)
         .map_err(|(line, reason)| invalid_client_config(path, &format!("line {line}: {reason}")))?;
-    resolve_placeholders(&mut properties, &|name| std::env::var(name).ok(), &mut system::read_file)
-        .map_err(|error| invalid_client_config(path, &error))?;
+    let mut resolved = properties.clone();
+    let variable = |name: &str| std::env::var(name).ok();
+    let Err(error) = resolve_placeholders(&mut resolved, &variable, &mut system::read_file) else {
+        return Ok(resolved);
+    };
+    // Version 0.5.0 used the values as written, so a node must still start with such a file.
+    let cause = if properties.contains_key("config.providers") {
+        error.to_string()
+    } else {
+        // The error would quote part of what may be a password.
+        format!(
+            "{} seems to have a placeholder; if so, declare its provider in config.providers",
+            error.setting
+        )
+    };
+    tracing::warn!("{}. All values are used as written", invalid_client_config(path, &cause));
     Ok(properties)
 }
 
