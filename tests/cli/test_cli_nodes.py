@@ -186,7 +186,7 @@ def test_exposed_port_is_only_a_note(binary: Path) -> None:
         expect(
             "checks, and those without an anchor",
             (len(checks), [it for it in checks if f'id="{it}"' not in manual]),
-            (22, []),
+            (23, []),
         )
 
 
