@@ -442,7 +442,7 @@ impl Log {
         let mut scan = || -> Result<(), ScanError> {
             let file = self.dir.open(&self.file_path(base_offset, names::LOG), OpenMode::Read)?;
             let mut walker = BatchWalker::headers(&*file, 0, len_bytes);
-            while let Some(batch) = walker.next_header()? {
+            while let Some(mut batch) = walker.next_header()? {
                 if expected
                     .as_ref()
                     .is_some_and(|it| it.mismatch(&batch.header, Some(found.next_offset)).is_some())
@@ -450,7 +450,8 @@ impl Log {
                     break;
                 }
                 if let Some(producers) = &mut producers {
-                    let applied = producers.replay(&batch.header, read_marker(&*file, &batch)?);
+                    let marker = read_marker(&*file, &mut batch)?;
+                    let applied = producers.replay(&batch.header, marker);
                     if let Some(aborted) = applied.and_then(|applied| applied.ended?.aborted) {
                         found.txn_index.push(aborted);
                     }

@@ -3,27 +3,37 @@
 use std::collections::BTreeSet;
 
 use chronik_disk::{DiskFile, OpenMode};
-use chronik_protocol::records::EndTxnMarker;
+use chronik_protocol::records::{BatchHeader, EndTxnMarker};
 use chronik_types::TopicPartition;
 
 use crate::dir::LogDir;
-use crate::marker::marker_of;
+use crate::marker::{MARKER_BYTES, correct_flipped_bit, marker_of};
 use crate::producer_state::ProducerState;
 use crate::scan::{BatchWalker, FoundBatch, ScanError};
 use crate::segment::Segment;
 use crate::{LogError, names};
 
-/// Reads the marker of a control batch, given its header and position.
+/// Reads the marker of a control batch, given its header and position. Corrects the header if it has a flipped bit.
+///
+/// A transaction whose marker is skipped would get the outcome of its producer's next one, even after a repair.
 pub(crate) fn read_marker(
     file: &dyn DiskFile,
-    found: &FoundBatch,
+    found: &mut FoundBatch,
 ) -> Result<Option<EndTxnMarker>, ScanError> {
-    if !found.header.attributes.is_control() {
+    let BatchHeader { attributes, size_bytes, .. } = found.header;
+    let may_be_marker = attributes.is_transactional() && size_bytes == MARKER_BYTES;
+    if !attributes.is_control() && !may_be_marker {
         return Ok(None);
     }
-    let mut bytes = vec![0; found.header.size_bytes];
+    let mut bytes = vec![0; size_bytes];
     let read = file.read_at(&mut bytes, found.position)?;
     bytes.truncate(read);
+    if size_bytes == MARKER_BYTES
+        && found.header.check_crc(&bytes).is_err()
+        && let Some(header) = correct_flipped_bit(&mut bytes)
+    {
+        found.header = header;
+    }
     Ok(marker_of(&found.header, &bytes))
 }
 
@@ -62,12 +72,12 @@ pub(crate) fn rebuild_producers(
         let replay = |producers: &mut ProducerState| -> Result<(), ScanError> {
             let file = dir.open(&path, OpenMode::Read)?;
             let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes);
-            while let Some(found) = walker.next_header()? {
+            while let Some(mut found) = walker.next_header()? {
                 if end_offset <= found.header.base_offset.get() {
                     break;
                 }
                 if from_offset <= found.header.base_offset.get() {
-                    let marker = read_marker(&*file, &found)?;
+                    let marker = read_marker(&*file, &mut found)?;
                     producers.replay(&found.header, marker);
                 }
             }

@@ -258,11 +258,11 @@ impl Recovery<'_> {
         // Read only the headers of the synced data.
         while segment.next_offset < check_from {
             headers.expect(segment.next_offset, self.epoch_at(segment.next_offset));
-            let Some(found) = headers.next_header()? else { return Ok(()) };
+            let Some(mut found) = headers.next_header()? else { return Ok(()) };
             if check_from <= found.last_offset() {
                 break;
             }
-            let marker = read_marker(file, &found)?;
+            let marker = read_marker(file, &mut found)?;
             self.apply_batch(segment, &found, marker, next_base)?;
             next_unchecked = found.end_position();
         }

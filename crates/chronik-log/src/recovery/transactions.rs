@@ -118,8 +118,8 @@ impl Recovery<'_> {
                 let file = self.dir.open(&path, OpenMode::Read)?;
                 let mut walker = BatchWalker::headers(&*file, 0, segment.size_bytes);
                 let mut index = Index::default();
-                while let Some(found) = walker.next_header()? {
-                    let marker = read_marker(&*file, &found)?;
+                while let Some(mut found) = walker.next_header()? {
+                    let marker = read_marker(&*file, &mut found)?;
                     let applied = producers.replay(&found.header, marker);
                     let ended = applied.and_then(|applied| applied.ended);
                     if let Some(aborted) = ended.and_then(|ended| ended.aborted) {

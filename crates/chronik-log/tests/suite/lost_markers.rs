@@ -259,3 +259,21 @@ fn a_large_transaction_index_is_verified_in_every_part_also_after_a_truncation()
         assert_eq!(aborted_at(offset), Some(1), "{offset}");
     }
 }
+
+#[test]
+fn a_commit_marker_with_a_flipped_bit_still_ends_its_transaction_after_a_truncation() {
+    // The control flag, the producer id, its epoch, and the record's length, type and header count.
+    for (at, mask) in [(22, 0x20), (50, 0x10), (52, 0x10), (61, 0x10), (69, 0x01), (77, 0x10)] {
+        let node = Node::new(LogConfig::default());
+        let (base_offset, marker) = write(&node, "t[C]..");
+        let flip = || node.disk.corrupt(&segment(base_offset, "log"), marker.start + at, mask).unwrap();
+        flip();
+        node.log().truncate_to(now_at(0), Offset(3)).unwrap();
+        // Another replica repairs it.
+        flip();
+        write(&node, "tA");
+        let log = node.log();
+        log.set_high_watermark(log.log_end_offset());
+        assert_eq!(consume(&log).unwrap(), [0, 2], "byte {at}");
+    }
+}
