@@ -150,10 +150,17 @@ def test_deny_applies_in_the_console_wherever_the_provider_puts_the_group(site: 
 @pytest.mark.parametrize("flaw", ["signature", "sub", "iss", "exp"])
 def test_login_fails_if_only_an_invalid_access_token_has_groups(site: Site, flaw: str) -> None:
     provider = provider_of(site)
-    for groups, status in ((CONTRACTOR, 400), ({}, 303)):
+    cases: list[tuple[Claims, Claims, int]] = [
+        (CONTRACTOR, {}, 400),
+        (CONTRACTOR, {"realm_access": {"roles": list[str]()}}, 400),
+        (CONTRACTOR, {"realm_access": {"roles": ["staff"]}}, 400),
+        (CONTRACTOR, CONTRACTOR, 303),
+        ({}, {}, 303),
+    ]
+    for groups, id_groups, status in cases:
         token = provider.token(groups | {flaw: "another"})
         provider.access_token = token[:-8] if flaw == "signature" else token
-        response = sign_on(site, {"email": "dora@example.com"})
+        response = sign_on(site, {"email": "dora@example.com"} | id_groups)
         assert response.status == status and ("only the access token has" in response.text) == (status == 400)
 
 

@@ -2,7 +2,9 @@
 //!
 //! Kafka clients present the access token, and providers such as Keycloak put roles only there.
 
-use chronik_security::{Claims, Principal, TokenError, TokenKeys, TokenRules, unverified_claims};
+use chronik_security::{
+    Claims, Principal, RequiredClaims, TokenError, TokenKeys, TokenRules, UnverifiedNames, unverified_claims,
+};
 use chronik_types::TimestampMs;
 
 use super::{Attempt, Exchange, SERVICE, SignOnError, text};
@@ -39,25 +41,29 @@ impl Exchange<'_> {
         let access = self.access_claims(access_token, id, keys, now);
         let mut sources: Vec<&Claims> = std::iter::once(id).chain(access.as_ref().ok()).collect();
         let has_user_info = text(&self.metadata, "userinfo_endpoint").is_some();
-        let info = (has_user_info && rules.is_incomplete(&sources)).then(|| self.user_info(tokens, id, keys));
+        let unverified = access.is_err().then(|| unverified_claims(access_token)).flatten();
+        let misses_group = |verified: &[&Claims]| {
+            unverified.as_ref().is_some_and(|claims| adds_group(rules, verified, claims))
+        };
+        let needs_info = rules.is_incomplete(&sources) || misses_group(&sources);
+        let info = (has_user_info && needs_info).then(|| self.user_info(tokens, id, keys));
         let info = info.transpose()?;
         sources.extend(&info);
         let identity = rules.identify(&sources)?;
-        if identity.lacks_groups {
-            if let Err(cause) = &access
-                && unverified_claims(access_token).is_some_and(|claims| rules.has_groups(&claims))
-            {
-                return Err(SignOnError::rejected(format!(
-                    "only the access token has the groups claim, but {cause}; make the identity provider add the claim \
-                     to the ID token"
-                )));
-            }
-            // A user can remove a scope from the authorization URL, to escape the DENY ACLs of a group.
-            if let Some(scope) = self.missing_scope(tokens) {
-                return Err(SignOnError::rejected(format!(
-                    "the groups claim is absent, and the scope '{scope}' was not granted; grant it, or check console.oidc.scopes"
-                )));
-            }
+        if let Err(cause) = &access
+            && misses_group(&sources)
+        {
+            return Err(SignOnError::rejected(format!(
+                "only the access token has all groups, but {cause}; make the identity provider add them to the ID token"
+            )));
+        }
+        // A user can remove a scope from the authorization URL, to escape the DENY ACLs of a group.
+        if identity.lacks_groups
+            && let Some(scope) = self.missing_scope(tokens)
+        {
+            return Err(SignOnError::rejected(format!(
+                "the groups claim is absent, and the scope '{scope}' was not granted; grant it, or check console.oidc.scopes"
+            )));
         }
         warnings.observe(SERVICE, rules, &identity);
         let other_name = access.as_ref().ok().and_then(|claims| rules.user_name(&[claims]));
@@ -150,6 +156,20 @@ impl Exchange<'_> {
         let granted: Vec<&str> = text(tokens, "scope")?.split(' ').chain(STANDARD_SCOPES).collect();
         self.provider.settings.scopes.split(' ').find(|scope| !granted.contains(scope))
     }
+}
+
+/// Whether `other` names a group that the sources lack, or has a groups claim that cannot be read completely.
+fn adds_group(rules: &TokenRules, sources: &[&Claims], other: &Claims) -> bool {
+    let lenient = TokenRules {
+        required_claims: RequiredClaims::default(),
+        unverified_names: UnverifiedNames::Accept,
+        ..rules.clone()
+    };
+    let count =
+        |claims: &[&Claims]| lenient.identify(claims).ok().map(|it| it.principal.groups().names().count());
+    let mut all = sources.to_vec();
+    all.push(other);
+    rules.has_groups(other) && count(sources) != count(&all)
 }
 
 fn token<'a>(tokens: &'a Claims, name: &str) -> Result<&'a str, SignOnError> {
