@@ -214,6 +214,16 @@ def test_required_claims_apply_to_every_port_and_end_earlier_sessions(binary: Pa
         assert admitting(site, member | {"hd": "example.org", "mfa": True}) == set(PORTS) - {"console"}
 
 
+def test_rejecting_unverified_names_ends_earlier_sessions(binary: Path, tmp_path: Path) -> None:
+    setting = "sasl.oauthbearer.allow.unverified.user"
+    with Site(binary, tmp_path).running({USER_CLAIM: "email", setting: "true"}) as site:
+        browser = site.sign_on({"email": "kim@example.com", "email_verified": False, "groups": ["dev"]})
+        assert site.user_of(browser) is not None
+        site.node.restart({setting: "false"})
+        site.await_brokers()
+        assert site.user_of(browser) is None
+
+
 def findings(site: Site) -> str:
     """Return the sentences and the advice of the `identity` check."""
     report = site.tool.json("doctor", "identity")

@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use chronik_client::{Deadline, OAuthRequest, fetch_document};
 use chronik_net::Clock;
-use chronik_security::{Claims, Principal, Secret, TokenError, TokenKeys};
+use chronik_security::{Claims, Principal, Secret, TokenError, TokenKeys, UnverifiedNames};
 use form_urlencoded::Serializer;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -148,8 +148,11 @@ impl Provider {
         let required = rules.required_claims.to_string();
         let mut parts =
             [issuer, client_id, &rules.subject_claim, &groups_claim].map(String::as_bytes).to_vec();
-        // Without required claims, earlier releases have the same proof.
+        // With the defaults of the following settings, earlier releases have the same proof.
         parts.extend((!required.is_empty()).then_some(required.as_bytes()));
+        if rules.unverified_names != UnverifiedNames::Reject {
+            parts.push(b"unverified names".as_slice());
+        }
         key.sign(&parts)
     }
 
