@@ -128,6 +128,11 @@ class Site:
         with urllib.request.urlopen(request, timeout=60) as response:
             return list(json.load(response).get("warnings", []))
 
+    def resend(self, queue: str, topic: str) -> list[str]:
+        """Resend the first letter of a queue in the console, and return the warnings."""
+        original = {"topic": queue, "partition": 0, "offset": 0, "keep": ["key", "value", "headers"]}
+        return self.post(topic, "records/encoded", {"record": {"value": None}, "original": original})
+
 
 def warnings_of(done: subprocess.CompletedProcess[bytes]) -> list[str]:
     assert done.returncode == 0, done.stderr
@@ -303,9 +308,12 @@ def test_partition_that_does_not_fit_the_topic_gets_a_warning(site: Site) -> Non
     write = Write(site, site.filled("murmur2"), "c-1")
     (warning,) = site.run("replay", write.queue(topic=write.topic, partition="6"), "--yes")
     assert "does not have, so their records are partitioned by key" in warning
-    assert site.split_keys(write.topic, 13) == set()
+    assert site.resend(write.queue(topic=write.topic, partition="6"), write.topic) == [warning.split(": ", 1)[1]]
+    assert site.split_keys(write.topic, 14) == set()
     other = next(str(it["partition"] ^ 1) for it in site.records(write.topic) if it["key"] == "c-1")
     (warning,) = site.run("replay", write.queue(topic=write.topic, partition=other), "--dry-run")
+    assert f"keeps its partition {other}" in warning
+    (warning,) = site.resend(write.queue(topic=write.topic, partition=other), write.topic)
     assert f"keeps its partition {other}" in warning
     assert site.run("produce", write.topic, "x", "-k", "c-1", "-p", other) == []
 
@@ -391,6 +399,8 @@ def test_share_letter_whose_original_is_deleted_gets_a_warning_about_its_headers
     site.tool.text("topic", "trim", topic, "--before", "end", "--yes")
     for (warning,) in (site.run("replay", queue, "--dry-run"), site.post(queue, "records/replay/plan", {})):
         assert "the headers of 1 record are lost" in warning
+    (warning,) = site.resend(queue, topic)
+    assert "the headers of 1 record are lost" in warning
     replaced = site.holding([{"key": "c-2", "value": "another job"}])
     queue = site.holding([{"key": "c-1", "value": "job", "headers": [("__dlq.errors.topic", replaced), *position[1:]]}])
     (warning,) = site.run("replay", queue, "--dry-run")

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_admin::schemas::Part;
 use chronik_admin::{
     AdminError, Isolation, NewRecord, Originals, PartitionSource, Partitioner, Producer, TimestampCheck,
-    WriteCheck, WriteTool, dead_letter_origin, dead_letter_partition,
+    WriteCheck, WriteTool, dead_letter_origin,
 };
 use chronik_client::{Client, Deadline};
 use serde::Deserialize;
@@ -100,7 +100,7 @@ fn write(
     let registry = Some(collector.registry(client));
     let mut check =
         WriteCheck::new(client.clone(), registry, topic, WriteTool::Console, partitioner, deadline)?;
-    let target = topic;
+    let (mut warnings, mut source) = (Vec::new(), PartitionSource::User);
     let encoded = encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value));
     let destination = original.as_ref().map(|_| format!(" in {topic}")).unwrap_or_default();
     // The user has described the topic or read the original, and so may see its subjects, also in an external registry.
@@ -112,14 +112,21 @@ fn write(
                 ))
             })?;
         if record.partition.is_none() && partitioner.is_none() && keep.contains(&Kept::Key) {
-            record.partition = dead_letter_partition(&stored, target);
+            source = PartitionSource::Letter;
+            match check.letter_partition(&stored) {
+                Ok(returning) => record.partition = returning,
+                Err(warning) => warnings.push(warning),
+            }
         }
         let failed = dead_letter_origin(&stored)
             .map(|_| Originals::new(client.clone(), WRITE_TIMEOUT).record_of(&stored));
         if let Some(Err(AdminError::Invalid(cause))) = &failed {
             return Err(AdminError::Invalid(format!("cannot resend {topic}-{partition}:{offset}: {cause}")));
         }
-        let stored = failed.transpose()?.unwrap_or(stored);
+        let failed = failed.transpose()?;
+        let is_copy = failed.as_ref().is_some_and(|it| WriteCheck::has_lost_headers(&stored, it));
+        warnings.extend(WriteCheck::lost_headers_warning(usize::from(is_copy)));
+        let stored = failed.unwrap_or(stored);
         resend::keep(&mut record, &stored, &keep);
         for part in encoded {
             let subject =
@@ -135,7 +142,7 @@ fn write(
     }
     let remedy = "to use the current time, omit the record's time";
     let warning = TimestampCheck::new(client.clone(), topic).warning(record.timestamp, now, remedy, deadline);
-    let mut warnings = check.warnings(&record, PartitionSource::User);
+    warnings.extend(check.warnings(&record, source));
     warnings.extend(warning.clone());
     producer.add(record)?;
     producer.send(now, Deadline::after(WRITE_TIMEOUT))?;

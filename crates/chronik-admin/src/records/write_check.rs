@@ -10,9 +10,10 @@ use std::time::Duration;
 use chronik_client::{Client, Deadline};
 use chronik_schema::{Format, SchemaId};
 
+use super::dead_letter::{dead_letter_partition, is_share_letter};
 use super::producer::target_layout;
 use super::sample::Sample;
-use super::{NewRecord, Partitioner};
+use super::{NewRecord, Partitioner, Record};
 use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::permissions::topic_operations;
@@ -147,6 +148,36 @@ impl WriteCheck {
         })
     }
 
+    /// Returns the partition that a dead letter's record returns to, if it came from this topic. The error is a warning
+    /// that the partition does not exist.
+    pub fn letter_partition(&self, letter: &Record) -> Result<Option<i32>, String> {
+        let Evidence { topic, partition_count, .. } = &self.evidence;
+        match dead_letter_partition(letter, topic) {
+            Some(index) if usize::try_from(index).is_ok_and(|index| index >= *partition_count) => {
+                Err(format!(
+                    "letters name partitions that {topic} does not have, so their records are partitioned by key"
+                ))
+            }
+            named => Ok(named),
+        }
+    }
+
+    /// Returns whether a letter's record is a share group's copy, which lacks the headers of the original.
+    pub fn has_lost_headers(letter: &Record, record: &Record) -> bool {
+        record.topic == letter.topic && record.offset == letter.offset && is_share_letter(letter)
+    }
+
+    /// Returns the warning about records that [have lost their headers](Self::has_lost_headers), if there are any.
+    pub fn lost_headers_warning(record_count: usize) -> Option<String> {
+        (record_count > 0).then(|| {
+            format!(
+                "the headers of {} are lost: the originals were deleted or may not be read, and a share group's letter \
+                 has only the key and the value",
+                counted(record_count, "record")
+            )
+        })
+    }
+
     /// Returns the new warnings about a record that is about to be written.
     pub fn warnings(&mut self, record: &NewRecord, source: PartitionSource) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.partition_warning(record, source));
@@ -218,7 +249,7 @@ impl WriteCheck {
         let expected = candidates().next()?;
         let remedy = self.tool.partition_remedy(
             &format!("--by-key --partitioner {expected}"),
-            &format!("partition by key (by_key), and choose the partitioner {expected}"),
+            &format!("choose the partitioner {expected}, and in a replay also partition by key (by_key)"),
         );
         Some(format!(
             "a record keeps its partition {partition}, but the partitioner {expected} puts its key into partition {} of \

@@ -17,7 +17,7 @@ use chronik_client::{Client, Deadline};
 use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
-use super::dead_letter::{dead_letter_origin, dead_letter_partition, is_share_letter, with_error_headers};
+use super::dead_letter::{dead_letter_origin, with_error_headers};
 use super::{
     Filter, HeldBack, Isolation, NewRecord, PartitionSource, Partitioner, Producer, Range, Reader, Record,
     WriteCheck, WriteTool,
@@ -144,7 +144,7 @@ pub struct Replay {
     originals: Originals,
     targets: BTreeMap<String, Target>,
     checks: BTreeMap<String, WriteCheck>,
-    /// The targets that lack a partition which a letter names.
+    /// The warnings about targets that lack a partition which a letter names.
     shrunk: BTreeSet<String>,
     /// The number of share groups' letters whose copy has replaced the original.
     copy_count: usize,
@@ -205,18 +205,8 @@ impl Replay {
         plan.targets = targets.into_values().collect();
         let outages = self.targets.values().flat_map(|target| target.unavailable.values());
         plan.warnings.extend(outages.map(|cause| format!("{cause}, but no selected letter goes there")));
-        plan.warnings.extend(self.shrunk.iter().map(|topic| {
-            format!(
-                "letters name partitions that {topic} does not have, so their records are partitioned by key"
-            )
-        }));
-        if self.copy_count > 0 {
-            plan.warnings.push(format!(
-                "the headers of {} are lost: the originals were deleted or may not be read, and a share group's letter \
-                 has only the key and the value",
-                counted(self.copy_count, "record")
-            ));
-        }
+        plan.warnings.extend(self.shrunk.iter().cloned());
+        plan.warnings.extend(WriteCheck::lost_headers_warning(self.copy_count));
         Ok(plan)
     }
 
@@ -348,20 +338,23 @@ impl Replay {
     /// Returns the partition of the target that a letter's record returns to, unless it is partitioned by key.
     fn partition(&mut self, letter: &Record, topic: &str) -> Result<Option<i32>, AdminError> {
         // A target that the user has named is open already.
-        let target = self.target(topic).map_err(|error| {
+        self.target(topic).map_err(|error| {
             if matches!(error, AdminError::Invalid(_) | AdminError::Rejected { .. }) {
                 refusal(letter, &format!("{error}. Replay this letter to another topic (--to)"))
             } else {
                 error
             }
         })?;
-        let count = target.partition_count;
-        let named = dead_letter_partition(letter, topic).filter(|_| !self.options.by_key);
-        let existing = named.filter(|index| usize::try_from(*index).is_ok_and(|index| index < count));
-        if existing != named {
-            self.shrunk.insert(topic.to_owned());
+        if self.options.by_key {
+            return Ok(None);
         }
-        Ok(existing)
+        match self.check(topic)?.letter_partition(letter) {
+            Ok(partition) => Ok(partition),
+            Err(warning) => {
+                self.shrunk.insert(warning);
+                Ok(None)
+            }
+        }
     }
 
     /// Returns the target topic and the record of a letter, unless the filter excludes it.
@@ -387,8 +380,7 @@ impl Replay {
             }
             found => found?,
         };
-        let has_own_position = record.topic == letter.topic && record.offset == letter.offset;
-        self.copy_count += usize::from(has_own_position && is_share_letter(letter));
+        self.copy_count += usize::from(WriteCheck::has_lost_headers(letter, &record));
         if self.options.keeps_error_headers {
             record = with_error_headers(record, letter);
         }
