@@ -18,7 +18,7 @@ use crate::error::AdminError;
 use crate::layout::Layout;
 use crate::permissions::topic_operations;
 use crate::probe::Operations;
-use crate::schemas::{Decoder, Part, Registry, SchemaVersion, Version};
+use crate::schemas::{Decoder, Part, Registry, RegistryError, SchemaVersion, Version};
 use crate::text::counted;
 
 /// How long the read of one piece of evidence may delay a write.
@@ -76,7 +76,7 @@ pub enum PartitionSource {
     Letter,
 }
 
-/// Checks the records for one topic. It warns at most once about partitions, keys and values each.
+/// Checks the records for one topic. It warns at most once about partitions, keys, values and the registry each.
 #[derive(Debug)]
 pub struct WriteCheck {
     evidence: Evidence,
@@ -85,6 +85,7 @@ pub struct WriteCheck {
     partitioner: Option<Partitioner>,
     has_checked_partitioner: bool,
     has_partition_warning: bool,
+    has_registry_warning: bool,
     encodings: [EncodingCheck; 2],
 }
 
@@ -98,6 +99,8 @@ struct Evidence {
     operations: Operations,
     /// The error is the reason why the records cannot be read.
     sample: OnceCell<Result<Sample, String>>,
+    /// The warning about the first subject that could not be read.
+    registry_warning: OnceCell<String>,
 }
 
 #[derive(Debug)]
@@ -131,6 +134,7 @@ impl WriteCheck {
             partition_count,
             operations,
             sample: OnceCell::new(),
+            registry_warning: OnceCell::new(),
         };
         let encodings = [Part::Key, Part::Value].map(|part| EncodingCheck {
             part,
@@ -144,6 +148,7 @@ impl WriteCheck {
             partitioner,
             has_checked_partitioner: false,
             has_partition_warning: false,
+            has_registry_warning: false,
             encodings,
         })
     }
@@ -183,6 +188,11 @@ impl WriteCheck {
         let mut warnings = Vec::from_iter(self.partition_warning(record, source));
         for encoding in &mut self.encodings {
             warnings.extend(encoding.warning(&self.evidence, record, self.tool));
+        }
+        if let Some(warning) = self.evidence.registry_warning.get()
+            && !std::mem::replace(&mut self.has_registry_warning, true)
+        {
+            warnings.push(warning.clone());
         }
         warnings
     }
@@ -276,7 +286,16 @@ impl Evidence {
         let registry = self.registry.as_ref()?;
         let client = self.operations.may_describe_configs().then(|| self.client.clone());
         let subject = Decoder::new(registry.clone(), client, EVIDENCE_TIMEOUT).subject(&self.topic, part);
-        registry.version(&subject, Version::Latest, Deadline::after(EVIDENCE_TIMEOUT)).ok()
+        let found = registry.version(&subject, Version::Latest, Deadline::after(EVIDENCE_TIMEOUT));
+        if let Err(error) = &found
+            && !error.is_not_found()
+            && *error != RegistryError::Missing
+        {
+            self.registry_warning.get_or_init(|| {
+                format!("cannot check the encoding of the records against the subject {subject}: {error}")
+            });
+        }
+        found.ok()
     }
 
     /// Returns whether the registry confirms that a schema is not a version of a subject.
