@@ -184,6 +184,8 @@ def test_invalid_file_changes_nothing(tool: Tool, tmp_path: Path) -> None:
     for text in ("", f"other,{topic},0,1\n"):
         file.write_text(text)
         assert "has no offsets for" in tool.error_text("group", "reset", group, "--from-file", str(file), "-y", code=2)
+    file.write_text(f"{topic},0,1,234\n{topic},1,1,234\n")
+    assert "without separators" in tool.error_text("group", "reset", group, "--from-file", str(file), "-y", code=2)
     assert committed(tool, group) == [7, 7]
 
 

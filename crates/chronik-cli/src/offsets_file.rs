@@ -65,6 +65,12 @@ impl OffsetsFile {
         !self.0.contains_key(&None)
     }
 
+    /// Returns whether the lines also read as `TOPIC,PARTITION,OFFSET` with a separator in each offset.
+    pub(crate) fn may_have_separators(&self) -> bool {
+        let mut ids = self.0.values().flat_map(BTreeMap::keys).peekable();
+        self.has_groups() && ids.peek().is_some() && ids.all(|id| id.topic.parse::<i32>().is_ok())
+    }
+
     /// Returns the offsets for a group, unless there are none.
     pub(crate) fn offsets(&self, group: &str) -> Option<&BTreeMap<TopicPartition, i64>> {
         self.0.get(&self.has_groups().then(|| group.to_owned()))

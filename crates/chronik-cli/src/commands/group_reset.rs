@@ -125,8 +125,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let file = arguments.target.from_file.as_deref().map(OffsetsFile::read).transpose()?;
     let offsets = file.as_ref().map(|file| {
         file.offsets(group).ok_or_else(|| {
+            let remedy = if file.may_have_separators() {
+                "four columns mean GROUP,TOPIC,PARTITION,OFFSET, so write offsets without separators: 1234, not 1,234"
+            } else {
+                "check its first column"
+            };
             CliError::Usage(format!(
-                "nothing was changed: the file has no offsets for group {group}; check its first column"
+                "nothing was changed: the file has no offsets for group {group}; {remedy}"
             ))
         })
     });
