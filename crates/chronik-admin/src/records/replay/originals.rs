@@ -20,6 +20,8 @@ const CACHE_BYTES_MAX: usize = 16 << 20;
 const STARTS_MAX: usize = 10_000;
 /// For how long no record is read after a read has timed out, so that a view does not wait for each letter.
 const OUTAGE_LIFETIME: Duration = Duration::from_secs(10);
+/// For how long an offset that a read has not found counts as missing. It is short, because the partition may grow.
+const ABSENCE_LIFETIME: Duration = Duration::from_secs(1);
 /// How far a producer's clock may be ahead. A record that is newer than its letter belongs to a recreated topic.
 const CLOCK_SKEW_MAX_MS: i64 = 60_000;
 
@@ -32,6 +34,8 @@ pub struct Originals {
     starts: BTreeMap<TopicPartition, i64>,
     cache: BTreeMap<(TopicPartition, i64), NewRecord>,
     cache_bytes: usize,
+    /// The offsets that the latest read of each partition has covered, and until when those not in the cache are missing.
+    covered: BTreeMap<TopicPartition, (Range, Deadline)>,
     /// Why the latest read has failed, and until when that is assumed to last.
     outage: Option<(String, Deadline)>,
 }
@@ -45,6 +49,7 @@ impl Originals {
             starts: BTreeMap::new(),
             cache: BTreeMap::new(),
             cache_bytes: 0,
+            covered: BTreeMap::new(),
             outage: None,
         }
     }
@@ -83,7 +88,10 @@ impl Originals {
         let (id, offset) = (&letter.id, letter.offset);
         let position = (id.clone(), offset);
         let may_exist = self.starts.get(id).is_none_or(|start| *start <= offset);
-        if may_exist && !self.cache.contains_key(&position) {
+        let is_covered = self.covered.get(id).is_some_and(|(range, expiry)| {
+            (range.from..range.until).contains(&offset) && expiry.remaining().is_some()
+        });
+        if may_exist && !is_covered && !self.cache.contains_key(&position) {
             if let Some((reason, _)) = self.outage.clone().filter(|(_, end)| end.remaining().is_some()) {
                 return Err(AdminError::Unavailable {
                     operation: format!("cannot read {id}:{offset}"),
@@ -92,6 +100,7 @@ impl Originals {
             }
             if self.starts.len() >= STARTS_MAX {
                 self.starts.clear();
+                self.covered.clear();
             }
             match self.read(id, offset) {
                 Ok(()) => {}
@@ -126,6 +135,7 @@ impl Originals {
         self.starts.insert(id.clone(), found.start);
         if self.cache_bytes > CACHE_BYTES_MAX {
             (self.cache, self.cache_bytes) = (BTreeMap::new(), 0);
+            self.covered.clear();
         }
         let range =
             Range { from: offset.max(found.start), until: offset.saturating_add(READ_AHEAD).min(found.end) };
@@ -140,6 +150,13 @@ impl Originals {
             self.cache_bytes += original.size_bytes();
             self.cache.insert((id.clone(), record.offset), original);
         }
+        // A read that starts before the end does not cover the records that are about to be written.
+        let until = if offset < found.end {
+            reader.positions().get(id).copied().unwrap_or(range.until)
+        } else {
+            offset.saturating_add(READ_AHEAD)
+        };
+        self.covered.insert(id.clone(), (Range { from: offset, until }, Deadline::after(ABSENCE_LIFETIME)));
         Ok(())
     }
 }
