@@ -3,7 +3,7 @@
 //! A change applies on this node at once, and is proposed until it is committed. So a node without a quorum, or with a
 //! full disk, still lets an operator log in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub(super) struct SharedState {
     pub(super) telemetry: Arc<Telemetry>,
     /// The uncommitted changes: at most one for each entry, besides those made during the current attempt.
     pending: Mutex<Changes>,
+    /// The entries that last only until this node can commit again.
+    provisional: Mutex<BTreeSet<String>>,
     changed: Notify,
     committed: Notify,
 }
@@ -41,6 +43,7 @@ impl SharedState {
         Arc::new(Self {
             telemetry: Arc::clone(telemetry),
             pending: Mutex::default(),
+            provisional: Mutex::default(),
             changed: Notify::new(),
             committed: Notify::new(),
         })
@@ -102,6 +105,13 @@ impl SharedState {
         timeout(COMMIT_WAIT_MAX, commit).await.is_ok()
     }
 
+    /// Removes an entry as soon as this node can commit again.
+    pub(super) fn remove_on_recovery(&self, name: String) {
+        self.provisional.lock().retain(|it| self.get(it).is_some());
+        self.provisional.lock().insert(name);
+        self.changed.notify_one();
+    }
+
     /// Tries once to replace a value. It never restores an entry that another node has removed.
     pub(super) fn replace(&self, name: &str, old: &str, new: String) {
         if let Some(node) = self.serving_node() {
@@ -116,6 +126,10 @@ impl SharedState {
             self.changed.notified().await;
             while !self.propose_pending().await {
                 sleep(RETRY_BACKOFF).await;
+            }
+            let ended = std::mem::take(&mut *self.provisional.lock());
+            if !ended.is_empty() {
+                self.stage(ended.into_iter().map(|name| (name, None)).collect());
             }
             self.committed.notify_waiters();
         }

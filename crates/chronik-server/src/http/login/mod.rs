@@ -197,6 +197,10 @@ impl Logins {
             StoredSession { began_at: now, used_at: now, address: caller.address, proof, principal, method };
         let changes = stored.add_to(self.state.entries(), key, |method| self.age_ms_max(method));
         if !self.state.change(changes).await {
+            // A revocation sees only committed sessions. One from a password ends with that password.
+            if method == Method::SingleSignOn {
+                self.state.remove_on_recovery(entry_name(key));
+            }
             tracing::warn!(
                 "Cannot commit the console session from {} in time, so it is valid only on this node until a retry \
                  succeeds; check the metadata quorum",
