@@ -88,7 +88,7 @@ pub(crate) fn apply(
                 return Err(AdminError::Invalid(message));
             }
             let found = find_user(client, &user, deadline)?.ok_or_else(|| no_user(&user))?;
-            let warnings = survivor_warnings(client, &user, true, deadline);
+            let warnings = survivor_warnings(client, &[user.as_str()], true, deadline);
             for credential in found.credentials {
                 delete_credential(client, &user, credential.mechanism, deadline)?;
             }
@@ -172,7 +172,7 @@ fn write_password(
             .map(|mechanism| UserCredential { mechanism, iterations: ITERATIONS_MIN })
             .into(),
     };
-    let warnings = if is_new { Vec::new() } else { survivor_warnings(client, user, false, deadline) };
+    let warnings = if is_new { Vec::new() } else { survivor_warnings(client, &[user], false, deadline) };
     let password = Secret::from(password.as_str());
     for credential in credentials {
         set_password(client, user, credential, &password, deadline)?;

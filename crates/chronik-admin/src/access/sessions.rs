@@ -83,6 +83,11 @@ struct Nodes {
 }
 
 impl Nodes {
+    /// Returns `None` for Apache Kafka.
+    fn of_chronik(client: &Client, scope: NodeScope, deadline: Deadline) -> Result<Option<Self>, AdminError> {
+        is_chronik(client, deadline)?.then(|| Self::find(client, scope, deadline)).transpose()
+    }
+
     fn find(client: &Client, scope: NodeScope, deadline: Deadline) -> Result<Self, AdminError> {
         let (layout, fenced) = (Layout::fetch(client, [""; 0], deadline)?, fenced(client, deadline));
         let mut missing: Vec<String> = fenced.keys().map(|node| format!("node {node} is offline")).collect();
@@ -157,9 +162,17 @@ impl UserSessions {
         scope: NodeScope,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
-        let (responses, missing) = if is_chronik(client, deadline)? {
-            let mut nodes = Nodes::find(client, scope, deadline)?;
-            (nodes.send(&DescribeSessionsRequest { user: user.to_owned() }, deadline), nodes.missing)
+        Self::fetch_from(client, Nodes::of_chronik(client, scope, deadline)?.as_mut(), user, deadline)
+    }
+
+    fn fetch_from(
+        client: &Client,
+        nodes: Option<&mut Nodes>,
+        user: &str,
+        deadline: Deadline,
+    ) -> Result<Self, AdminError> {
+        let (responses, missing) = if let Some(nodes) = nodes {
+            (nodes.send(&DescribeSessionsRequest { user: user.to_owned() }, deadline), nodes.missing.clone())
         } else {
             (BTreeMap::new(), vec![KAFKA_LIMIT.to_owned()])
         };
@@ -260,13 +273,36 @@ impl UserSession {
     }
 }
 
-/// Describes what a user keeps if its stored password is deleted or changed. Call it before the change, which may
+/// Describes what users keep if their stored passwords are deleted or changed. Call it before the change, which may
 /// concern the caller's own password. It never fails, so that it cannot prevent the change.
-pub fn survivor_warnings(client: &Client, user: &str, is_deleted: bool, deadline: Deadline) -> Vec<String> {
-    let deadline = deadline.at_most(SURVIVORS_WAIT_MAX);
-    let found = UserSessions::fetch(client, user, NodeScope::Brokers, deadline).unwrap_or_else(|error| {
-        UserSessions { user: user.to_owned(), missing: vec![error.to_string()], ..UserSessions::default() }
-    });
+pub fn survivor_warnings(
+    client: &Client,
+    users: &[&str],
+    is_deleted: bool,
+    deadline: Deadline,
+) -> Vec<String> {
+    // All users share the nodes, so one that hangs is awaited only once.
+    let mut nodes = Nodes::of_chronik(client, NodeScope::Brokers, deadline.at_most(SURVIVORS_WAIT_MAX));
+    let mut warnings = Vec::new();
+    for &user in users {
+        let deadline = deadline.at_most(SURVIVORS_WAIT_MAX);
+        let found = match &mut nodes {
+            Ok(nodes) => UserSessions::fetch_from(client, nodes.as_mut(), user, deadline)
+                .map_err(|error| error.to_string()),
+            Err(error) => Err(error.to_string()),
+        };
+        let found = found.unwrap_or_else(|cause| UserSessions {
+            user: user.to_owned(),
+            missing: vec![cause],
+            ..UserSessions::default()
+        });
+        warnings.extend(describe_survivors(&found, is_deleted));
+    }
+    warnings
+}
+
+fn describe_survivors(found: &UserSessions, is_deleted: bool) -> Vec<String> {
+    let user = &found.user;
     let kept = [terms::CONNECTION, terms::CONSOLE_SESSION, terms::DELEGATION_TOKEN].map(|kind| {
         // A console session ends with its password.
         let sessions = found.sessions.iter().filter(|it| it.kind == kind && it.login != terms::PASSWORD);

@@ -158,12 +158,12 @@ fn change_password(session: &mut Session, credentials: &Credentials) -> Result<E
     for kept in existing.iter().filter(|it| !named.is_empty() && !named.contains(&it.mechanism)) {
         session.output.remark(&format!("the old password stays valid for {}", kept.mechanism.name()))?;
     }
-    warn_of_survivors(session, name, false)?;
+    warn_of_survivors(session, &[name], false)?;
     credentials.set(session, &existing)
 }
 
-fn warn_of_survivors(session: &mut Session, user: &str, is_deleted: bool) -> Result<(), CliError> {
-    warn(session.execute(|client, deadline| Ok(survivor_warnings(client, user, is_deleted, deadline)))?);
+fn warn_of_survivors(session: &mut Session, users: &[&str], is_deleted: bool) -> Result<(), CliError> {
+    warn(session.execute(|client, deadline| Ok(survivor_warnings(client, users, is_deleted, deadline)))?);
     Ok(())
 }
 
@@ -237,9 +237,8 @@ fn delete(session: &mut Session, arguments: &DeleteArguments) -> Result<Exit, Cl
         session.output.remark("no users to delete")?;
         return Confirmation::nothing_to_do(session);
     }
-    for user in &found {
-        warn_of_survivors(session, &user.user, arguments.mechanism.is_none())?;
-    }
+    let names: Vec<&str> = found.iter().map(|user| user.user.as_str()).collect();
+    warn_of_survivors(session, &names, arguments.mechanism.is_none())?;
     let deletes = found.iter().map(|user| user.user.clone()).collect();
     let plan = Plan { table: table(&found), changes: found, deletes };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
