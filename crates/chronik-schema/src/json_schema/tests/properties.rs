@@ -89,15 +89,9 @@ impl Choices<'_> {
                 self.pick(&["anyOf", "allOf"]),
                 (0..=self.below(3)).map(|_| self.schema(depth - 1)).collect(),
             ),
-            16 => (
-                if self.is_exact { "anyOf" } else { "oneOf" },
-                (0..=self.below(3)).map(|_| self.schema(depth - 1)).collect(),
-            ),
+            16 => ("oneOf", (0..=self.below(3)).map(|_| self.schema(depth - 1)).collect()),
             17 | 18 => (self.pick(&["if", "if", "then", "else"]), self.schema(depth - 1)),
             19 => (self.pick(&["contains", "propertyNames"]), self.child(depth)),
-            20 if self.is_exact => {
-                (self.pick(&["minContains", "maxContains", "const"]), json!(self.below(3)))
-            }
             20 => (self.pick(&["minContains", "maxContains", "const", "default"]), json!(self.below(3))),
             _ => (
                 self.pick(&["unevaluatedProperties", "unevaluatedItems"]),
