@@ -50,7 +50,7 @@ impl Error {
         let (topic, subject) = (excerpt(&names::acl_topic(subject)), excerpt(subject));
         let remedy = if topic.starts_with('@') {
             format!(
-                "the resource '{topic}' with `chronik acl create --subject`; the ACLs of real topics do not apply to it"
+                "the resource '{topic}' with `chronik acl create --subject SUBJECT`; the ACLs of real topics do not apply to it"
             )
         } else {
             format!("the topic '{topic}' with `chronik acl create`")

@@ -210,8 +210,7 @@ impl Call<'_> {
         let subjects: Vec<_> = self.state.subjects_with_modes(name).take_while(|_| is_recursive).collect();
         let is_denied = |subject: &&Name| !self.environment.permissions.authorize(Action::Configure, subject);
         if let Some(subject) = subjects.iter().copied().find(is_denied) {
-            let remedy =
-                "Grant ALTER_CONFIGS on each subject that has a mode, with `chronik acl create --subject`.";
+            let remedy = "Grant ALTER_CONFIGS on each subject that has a mode, with `chronik acl create --subject SUBJECT`.";
             return Err(if self.is_visible(subject) {
                 Error::denied(Action::Configure, subject)
             } else {

@@ -11,9 +11,13 @@ fn recursive_deletes_the_modes_in_one_context() {
         (
             ":.team:a?recursive=true",
             json!("READONLY"),
-            &[":.team:", ":.team:unregistered", ":.teams:a", "a", ""],
+            &[":.team:", ":.team:unregistered", ":.teams:a", "a", ""][..],
         ),
-        (":.teams:?recursive=true", Value::Null, &[":.team:", ":.team:a", ":.team:unregistered", "a", ""]),
+        (
+            ":.teams:?recursive=true",
+            Value::Null,
+            &[":.team:", ":.team:a", ":.team:unregistered", "a", ""][..],
+        ),
         (":.none:?recursive=true", Value::Null, &names[..]),
         ("?recursive=true", json!("READONLY"), &names[..4]),
     ] {
