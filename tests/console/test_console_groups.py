@@ -184,7 +184,7 @@ def test_plans_and_the_schema_form_follow_the_acls(binary: Path, browser: Browse
             "topic create orders",
             "produce orders x",
             "group reset billing --topic orders --to start --yes",
-            "acl add --allow-principal viewer --operation describe --topic orders --group billing",
+            "acl add --allow-principal viewer --operation describe --topic orders --group billing --group new",
         ):
             eventually(line, partial(succeeds, line))
         site.add_user("viewer")

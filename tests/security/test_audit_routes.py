@@ -178,7 +178,7 @@ def test_checks_of_a_write_in_the_console_neither_are_nor_hide_a_read(cards: Sit
         return sum(it.operation == "Fetch" for it in events_of(cards, "author"))
 
     # A key without a subject is compared with the topic's latest keys.
-    response = send(cards, browser, "POST topics/{topic}/records", {"key": "a"})
+    response = send(cards, browser, "POST topics/{topic}/records", {"key": "a", "value": "b"})
     assert response.status == 200 and "the latest keys of cards" in response.text
     assert fetch_count() == 0
     assert send(cards, browser, "GET topics/{topic}/records", "").status == 200
