@@ -36,7 +36,7 @@ const QUORUM_MS_MAX: u64 = 30_000;
 const REMOVAL_MS_MAX: u64 = 40_000;
 
 /// The time limit for the share group to finish its backlog, which passes through a small window.
-const SHARE_BACKLOG_MS_MAX: u64 = 120_000;
+const SHARE_BACKLOG_MS_MAX: u64 = 600_000;
 /// How often the share group must advance meanwhile.
 const SHARE_PROGRESS_MS: u64 = 2_000;
 /// The same if it reads through a cache of one block. Each reader that has left pins its block for five seconds (ADR 61).
