@@ -49,7 +49,7 @@ GOOD_ENDS = (
     "use --yes|required arguments|^Commands:|nodes would remain|has no authorizer|the password is empty|"
     "a new ACL needs|name a principal|name the clients|SCRAM user USER does not exist|"
     "is not a Chronik node with remote.storage.url|the remote storage URL must start with|"
-    "table orders does not exist"
+    "table orders does not exist|found no connection, session or token of user"
 )
 
 # A location in the manual, a command, and the output that the manual shows.
