@@ -47,7 +47,7 @@ chronik status --wait 2m
 # users, tables or remote storage on a cluster that has none.
 GOOD_ENDS = (
     "use --yes|required arguments|^Commands:|nodes would remain|has no authorizer|the password is empty|"
-    "a new ACL needs|name a principal|name the clients|SCRAM user USER does not exist|"
+    "a new ACL needs|name a principal|name the clients|SCRAM user (USER|alice) does not exist|"
     "is not a Chronik node with remote.storage.url|the remote storage URL must start with|"
     "table orders does not exist|found no connection, session or token of user"
 )
