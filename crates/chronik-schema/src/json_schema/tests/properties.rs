@@ -63,13 +63,7 @@ impl Choices<'_> {
     fn keyword(&mut self, depth: usize) -> (String, Value) {
         let counts = ["maxLength", "minLength", "maxItems", "minItems", "maxProperties", "minProperties"];
         let limits = ["maximum", "minimum", "exclusiveMaximum", "exclusiveMinimum", "multipleOf"];
-        let (keyword, value) = match self.below(if depth == 0 {
-            7
-        } else if self.is_exact {
-            16
-        } else {
-            24
-        }) {
+        let (keyword, value) = match self.below(if depth == 0 { 7 } else { 24 }) {
             0 => (self.pick(&counts), json!(self.below(3))),
             1 => (self.pick(&limits), json!(1 + self.below(4))),
             2 => ("pattern", json!(self.pick(&["^a", "b$"]))),
@@ -89,9 +83,15 @@ impl Choices<'_> {
                 self.pick(&["anyOf", "allOf"]),
                 (0..=self.below(3)).map(|_| self.schema(depth - 1)).collect(),
             ),
-            16 => ("oneOf", (0..=self.below(3)).map(|_| self.schema(depth - 1)).collect()),
+            16 => (
+                if self.is_exact { "anyOf" } else { "oneOf" },
+                (0..=self.below(3)).map(|_| self.schema(depth - 1)).collect(),
+            ),
             17 | 18 => (self.pick(&["if", "if", "then", "else"]), self.schema(depth - 1)),
             19 => (self.pick(&["contains", "propertyNames"]), self.child(depth)),
+            20 if self.is_exact => {
+                (self.pick(&["minContains", "maxContains", "const"]), json!(self.below(3)))
+            }
             20 => (self.pick(&["minContains", "maxContains", "const", "default"]), json!(self.below(3))),
             _ => (
                 self.pick(&["unevaluatedProperties", "unevaluatedItems"]),
