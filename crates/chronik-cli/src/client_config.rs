@@ -8,24 +8,27 @@ use chronik_client::{Security, parse_properties, resolve_placeholders, unused_se
 use crate::error::CliError;
 use crate::text_file;
 
-/// The prefixes of all properties that can have an effect.
-const USED_PREFIXES: [&str; 16] = [
-    "auto.offset.reset",
+/// The prefixes of the client properties that select a cluster or give access to it.
+pub(crate) const CONNECTION_PREFIXES: [&str; 10] = [
     "basic.auth.",
     "bearer.auth.",
     "bootstrap.",
-    "compression.codec",
-    "compression.type",
     "config.providers",
     "enable.ssl.",
-    "group.id",
-    "isolation.level",
     "metadata.broker.list",
-    "partitioner",
     "sasl.",
     "schema.registry.",
     "security.",
     "ssl.",
+];
+/// The prefixes of the other properties that can have an effect.
+const RECORD_PREFIXES: [&str; 6] = [
+    "auto.offset.reset",
+    "compression.codec",
+    "compression.type",
+    "group.id",
+    "isolation.level",
+    "partitioner",
 ];
 
 /// The client properties that the commands use.
@@ -80,7 +83,11 @@ impl ClientConfig {
             // The word is not shown, because it may be a password.
             let invalid = || CliError::Usage("invalid --command-property; expected NAME=VALUE".to_owned());
             let (name, value) = word.split_once('=').ok_or_else(invalid)?;
-            if !USED_PREFIXES.iter().any(|prefix| name.trim().starts_with(prefix)) {
+            if !CONNECTION_PREFIXES
+                .iter()
+                .chain(&RECORD_PREFIXES)
+                .any(|prefix| name.trim().starts_with(prefix))
+            {
                 notices.push(format!("warning: this tool does not use the client property {}", name.trim()));
             }
             properties.insert(name.trim().to_owned(), value.to_owned());

@@ -10,24 +10,12 @@ use chronik_client::is_secret_setting;
 use clap::Subcommand as _;
 
 use crate::arguments::Command;
+use crate::client_config::CONNECTION_PREFIXES;
 use crate::commands::dev::DIRECTORY_VARIABLE;
 
 const PROGRAM: &str = "chronik";
 /// The commands that connect to no cluster.
 const LOCAL_COMMANDS: [&str; 5] = ["completions", "dev", "log", "profile", "version"];
-/// The prefixes of the client properties that select a cluster or give access to it.
-const CONNECTION_PREFIXES: [&str; 10] = [
-    "basic.auth.",
-    "bearer.auth.",
-    "bootstrap.",
-    "config.providers",
-    "enable.ssl.",
-    "metadata.broker.list",
-    "sasl.",
-    "schema.registry.",
-    "security.",
-    "ssl.",
-];
 
 /// The hints of this process. Messages are printed from everywhere, and a process works on one cluster.
 static SELECTED: OnceLock<Hints> = OnceLock::new();
