@@ -91,11 +91,20 @@ pub(crate) struct RequestContext {
     pub(crate) counters: Arc<ThreadRequestCounters>,
     /// Logs the events of an administrative request.
     pub(crate) audit: Option<OnResponse>,
-    /// Whether a fetch only counts records, which no user sees.
-    pub(crate) is_sampling: bool,
-    /// Whether that is so because the response leaves them out.
-    pub(crate) wants_outlines: bool,
+    pub(crate) fetch_purpose: FetchPurpose,
     responder: Responder,
+}
+
+/// Why a client fetches, which decides the event in the audit log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FetchPurpose {
+    Read,
+    /// A tool says that it only computes statistics. It gets the records, so this has an event of its own.
+    Sample,
+    /// This node's console computes statistics, and no user sees the records.
+    Statistics,
+    /// The response leaves out the keys, values and headers.
+    Outlines,
 }
 
 impl RequestContext {
@@ -119,8 +128,7 @@ impl RequestContext {
             memory_limit,
             counters,
             audit: None,
-            is_sampling: false,
-            wants_outlines: false,
+            fetch_purpose: FetchPurpose::Read,
             responder,
         }
     }

@@ -20,7 +20,7 @@ pub use limit::{Limit, LimitKind, LimitReached, Usage};
 pub use time::{MonotonicMs, Now, TimestampMs};
 pub use topic::{DiskId, TOPIC_NAME_BYTES_MAX, TopicId, TopicNameError, TopicPartition, validate_topic_name};
 
-/// The rack id with which a node's console counts records. From there, a fetch is no data access in the audit log.
+/// The rack id of a fetch for statistics. In the audit log it is a sample, or no event if a node's console sends it.
 pub const COUNTING_RACK: &str = "chronik-count";
 /// The rack id with which other clients count records. A node with an audit log then returns no key, value or header, and
 /// so has no data access to log.

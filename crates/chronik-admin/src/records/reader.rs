@@ -93,10 +93,9 @@ impl Reader {
         Self { isolation, ..self }
     }
 
-    /// Declares that no user sees the records. From a node's console, the fetches are then no reads in the audit log.
+    /// Declares that no user sees the records. The audit log then tells the fetches from reads.
     pub(super) fn for_statistics(self) -> Self {
-        let rack = if self.client.security().is_of_visitor() { COUNTING_RACK } else { "" };
-        Self { rack, ..self }
+        Self { rack: COUNTING_RACK, ..self }
     }
 
     /// Describes the records that were deleted before they could be read, if there were any since the last call.

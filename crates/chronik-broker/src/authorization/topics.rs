@@ -13,11 +13,13 @@ use chronik_types::TopicId;
 use super::{AccessControl, Permissions};
 use crate::audit::{Activity, Event, REPEAT_MS};
 use crate::connection::{AuthorizedTopics, Connection};
-use crate::context::RequestContext;
+use crate::context::{FetchPurpose, RequestContext};
 
 /// The maximum number of cached topics per connection, at about 20 bytes each. Further topics are authorized on every
 /// request.
 const CACHED_MAX: usize = 20_000;
+/// The operation of a sample's event. It differs from `Fetch`, so that a later read is no repeat.
+const SAMPLE_OPERATION: &str = "FetchSample";
 
 /// One client's permission to read or write topics.
 pub(crate) struct TopicPermissions<'a> {
@@ -30,8 +32,7 @@ pub(crate) struct TopicPermissions<'a> {
     /// Created on the first cache miss.
     permissions: OnceCell<Permissions<'a>>,
     newly_authorized: RefCell<Vec<TopicId>>,
-    /// Whether the user gets or sends records.
-    is_access: bool,
+    fetch_purpose: FetchPurpose,
     /// The uncached topics that this request has passed to the audit log.
     audited: RefCell<BTreeSet<TopicId>>,
 }
@@ -44,11 +45,12 @@ impl<'a> TopicPermissions<'a> {
     ) -> Self {
         let (connection, api_key, now) = (&context.connection, context.api_key(), context.now.monotonic);
         let cluster = &access_control.cluster;
-        let is_checked = !access_control.is_off()
-            || cluster.audit.is_on() && cluster.logs_accesses_of(&connection.principal());
-        let cached = (is_checked && connection.access.node.is_none()).then(|| {
+        let is_open = access_control.is_off();
+        let principal = ((!is_open || cluster.audit.is_on()) && connection.access.node.is_none())
+            .then(|| connection.principal())
+            .filter(|principal| !is_open || cluster.logs_accesses_of(principal));
+        let cached = principal.map(|principal| {
             let acls_changed_at = cluster.metadata.image().acls_changed_at();
-            let principal = connection.principal();
             let cached = connection.authorized_topics().filter(|cached| {
                 cached.acls_changed_at == acls_changed_at
                     && Arc::ptr_eq(&cached.principal, &principal)
@@ -70,7 +72,7 @@ impl<'a> TopicPermissions<'a> {
             cached,
             permissions: OnceCell::new(),
             newly_authorized: RefCell::default(),
-            is_access: api_key != ApiKey::ShareAcknowledge && !context.is_sampling,
+            fetch_purpose: context.fetch_purpose,
             audited: RefCell::default(),
         }
     }
@@ -97,16 +99,21 @@ impl<'a> TopicPermissions<'a> {
     pub(crate) fn audit(&self, topic: &TopicImage) -> bool {
         let (cluster, Self { api_key, operation, .. }) = (&self.access_control.cluster, self);
         let Some(cached) = self.cached.as_ref().filter(|_| cluster.audit.is_on()) else { return true };
+        let api = match self.fetch_purpose {
+            FetchPurpose::Read if *api_key != ApiKey::ShareAcknowledge => api_key.name(),
+            FetchPurpose::Sample => SAMPLE_OPERATION,
+            FetchPurpose::Read | FetchPurpose::Statistics | FetchPurpose::Outlines => return false,
+        };
         let event = Event::Access {
             actor: (&cached.principal, self.connection.peer.ip()),
-            api: api_key.name(),
+            api,
             activity: Activity::of(*operation),
             resources: &[("topic", &*topic.name)],
         };
-        if self.is_access && self.audited.borrow_mut().insert(topic.id) {
+        if self.audited.borrow_mut().insert(topic.id) {
             cluster.report(&event);
         }
-        self.is_access
+        self.fetch_purpose == FetchPurpose::Read
     }
 
     /// Like [`Self::authorize`], for the name of a topic that does not exist.

@@ -1,10 +1,11 @@
 //! Visits the batches of a read, for callers that act on their contents. Batches from a file are verified first.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use chronik_log::{FileRegion, ReadData, has_visible_records};
+use chronik_log::{AbortedTransaction, FileRegion, ReadData, has_visible_records};
 use chronik_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, Offset};
 
 use super::Records;
 use crate::partition::Partition;
@@ -25,16 +26,34 @@ pub(crate) struct VerifiedBatch<'a> {
     pub(crate) part: ResponsePart,
 }
 
+/// The batches of a read.
+pub(crate) struct Batches<'a> {
+    pub(crate) data: &'a ReadData,
+    /// The offsets that the read covers.
+    pub(crate) offsets: Range<Offset>,
+    pub(crate) aborted: &'a [AbortedTransaction],
+}
+
 impl Records {
+    pub(crate) fn batches(&self) -> Batches<'_> {
+        Batches {
+            data: &self.read.data,
+            offsets: self.start_offset..self.read.next_offset,
+            aborted: &self.aborted,
+        }
+    }
+}
+
+impl Batches<'_> {
     /// Calls `visit` for each batch, until it returns false. Fails at a corrupt batch, and requests its repair.
-    pub(crate) fn visit_batches(
+    pub(crate) fn visit(
         &self,
         partition: &Partition,
         visit: impl FnMut(VerifiedBatch<'_>) -> bool,
     ) -> Result<(), ErrorCode> {
         self.visit_intact(visit).ok_or_else(|| {
-            if matches!(self.read.data, ReadData::File(_)) {
-                partition.log().report_suspected_corruption(self.start_offset);
+            if matches!(self.data, ReadData::File(_)) {
+                partition.log().report_suspected_corruption(self.offsets.start);
             }
             ErrorCode::KafkaStorageError
         })
@@ -45,14 +64,14 @@ impl Records {
         // The checksum does not cover the base offset.
         let mut check_and_visit = |header: &BatchHeader, bytes: &[u8], part| {
             let (first, last) = (header.base_offset, header.last_offset()?);
-            let is_in_order = (self.start_offset.max(first)..self.read.next_offset).contains(&last)
+            let is_in_order = (self.offsets.start.max(first)..self.offsets.end).contains(&last)
                 && previous_last.replace(last) < Some(first);
-            let is_visible = has_visible_records(header, &self.aborted);
+            let is_visible = has_visible_records(header, self.aborted);
             is_in_order.then(|| {
                 visit(VerifiedBatch { first: first.get(), last: last.get(), is_visible, bytes, part })
             })
         };
-        match &self.read.data {
+        match self.data {
             ReadData::Empty => {}
             ReadData::Memory(chunks) => {
                 for chunk in chunks {
@@ -83,21 +102,6 @@ impl Records {
         }
         Some(())
     }
-}
-
-/// Calls `visit` for each batch of a region. Returns `None` at a corrupt one, or if `visit` does.
-pub(crate) fn visit_region(
-    region: &FileRegion,
-    mut visit: impl FnMut(&BatchHeader, &[u8]) -> Option<()>,
-) -> Option<()> {
-    let (mut reader, mut position) =
-        (BatchReader { region, chunk: Vec::new(), chunk_position: 0 }, region.position);
-    while position < region.position + region.len_bytes {
-        let (header, bytes) = reader.batch_at(position)?;
-        visit(&header, bytes)?;
-        position += bytes.len() as u64;
-    }
-    Some(())
 }
 
 /// Reads and verifies the batches of a file region in ascending order, several at a time if they are small.

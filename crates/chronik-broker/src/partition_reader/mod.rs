@@ -17,7 +17,7 @@ use crate::partition::{Isolation, Partition};
 use crate::remote::{DownloadWaker, EvictedRead, Remote};
 use crate::reply::{RecordLease, RecordMemory};
 
-pub(crate) use batches::visit_region;
+pub(crate) use batches::Batches;
 
 /// How one request reads one partition.
 pub(crate) struct PartitionReader<'a> {

@@ -84,7 +84,7 @@ impl Registry {
             // Records that are skipped by mistake would go unnoticed, so an empty read is confirmed.
             let records =
                 read().and_then(|first| if first.read.len_bytes == 0 { read() } else { Ok(first) })?;
-            records.visit_batches(partition, |batch| {
+            records.batches().visit(partition, |batch| {
                 batches.extend_from_slice(batch.bytes);
                 true
             })?;

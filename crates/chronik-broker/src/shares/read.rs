@@ -220,7 +220,7 @@ fn read_batches(
     };
     let mut read = Read::default();
     if let Some(records) = reader.read(request(from, end, max_bytes, budget.used_bytes == 0))? {
-        records.visit_batches(partition, |batch| {
+        records.batches().visit(partition, |batch| {
             read.batches.push(Batch { first: batch.first, last: batch.last, is_skipped: !batch.is_visible });
             read.parts.push(batch.part);
             batch.last + 1 < wanted_end

@@ -214,7 +214,8 @@ fn only_the_console_or_a_fetch_of_outlines_counts_records_without_an_event() {
     fixture.send(12, &m::FetchRequest { rack_id: OUTLINE_RACK.to_owned(), ..fetch(0, -1) });
     assert_events(&fixture, &[]);
     fixture.send(12, &counting);
-    assert_events(&fixture, &[("Fetch", 1, "orders")]);
+    fixture.send(12, &fetch(0, -1));
+    assert_events(&fixture, &[("FetchSample", 1, "orders"), ("Fetch", 1, "orders")]);
     let console_user_address = Some([10, 0, 0, 7].into());
     connect_with(
         &mut fixture,

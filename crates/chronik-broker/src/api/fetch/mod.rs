@@ -28,7 +28,7 @@ use crate::api::audited::is_between_nodes;
 use crate::api::entry::{Api, Operation, Quota, RequiredAcl, Resource};
 use crate::api::repeats::may_repeat;
 use crate::broker::Broker;
-use crate::context::RequestContext;
+use crate::context::{FetchPurpose, RequestContext};
 use crate::fetch_session::{Conditions, FetchContext, PartitionFetch, SessionKey, SessionRequest, Target};
 use crate::partition::Isolation;
 use crate::replication::{ANY_REPLICA_READER, ConfirmedEpochs};
@@ -157,16 +157,21 @@ impl Api for Fetch {
 
     fn run(broker: &Arc<Broker>, context: RequestContext, body: Bytes) {
         let Some((mut context, request)) = context.decode::<FetchRequest>(&body) else { return };
-        context.wants_outlines = request.rack_id == OUTLINE_RACK && broker.cluster.audit.is_on();
-        context.is_sampling = context.wants_outlines
-            || context.connection.access.console_user_address.is_some() && request.rack_id == COUNTING_RACK;
+        context.fetch_purpose = match request.rack_id.as_str() {
+            OUTLINE_RACK if broker.cluster.audit.is_on() => FetchPurpose::Outlines,
+            COUNTING_RACK if context.connection.access.console_user_address.is_some() => {
+                FetchPurpose::Statistics
+            }
+            COUNTING_RACK | OUTLINE_RACK => FetchPurpose::Sample,
+            _ => FetchPurpose::Read,
+        };
         drop(body);
         let version = context.version();
         let max_bytes = request.max_bytes.min(broker.cluster.config.fetch_max_bytes);
         let max_bytes = max_bytes.min(broker.quotas.amount_max(&context));
         let replica = replica_of(&request);
         context.counters.count_fetch(replica.is_some());
-        let rack = Rack::of(broker, &context.connection, &request);
+        let rack = Rack::of(broker, &context, &request);
         let limits = FetchLimits {
             max_wait_ms: request.max_wait_ms,
             // A `min_bytes` above the response limit could never be satisfied.

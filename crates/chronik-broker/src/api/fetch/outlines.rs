@@ -1,38 +1,64 @@
 //! Removes the keys, values and headers from the response to a fetch that only counts records. Its client then reads
 //! nothing, so the fetch needs no audit event.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
+use chronik_log::ReadData;
 use chronik_protocol::fetch::FetchResponse;
 use chronik_protocol::records::{
-    BATCH_HEADER_BYTES, BatchBuilder, BatchHeader, BatchIter, BatchOptions, CRC_COVERS_FROM, Compression,
+    BATCH_HEADER_BYTES, BatchBuilder, BatchHeader, BatchOptions, CRC_COVERS_FROM, Compression,
     LOG_OVERHEAD_BYTES, RECORDS_INFLATED_BYTES_MAX, RecordIter,
 };
-use chronik_types::ErrorCode;
+use chronik_types::{ErrorCode, Offset};
 
+use super::read::Outcome;
 use super::respond::RecordData;
-use crate::partition_reader::visit_region;
+use crate::fetch_session::Target;
+use crate::partition::Partition;
+use crate::partition_reader::Batches;
+use crate::reply::RecordLease;
 
 /// The size after which a response gets no further outline.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
-/// Replaces each batch with its outline. It reads files, so it must not run on a network thread.
-pub(super) fn replace_batches(response: &mut FetchResponse<RecordData>) {
+/// The batches that one partition of the response has.
+pub(super) struct Original {
+    partition: Arc<Partition>,
+    data: ReadData,
+    offsets: Range<Offset>,
+    _lease: Option<RecordLease>,
+}
+
+impl Original {
+    /// Takes the batches out of a read.
+    pub(super) fn take(target: &Target, outcome: &mut Outcome) -> Option<Self> {
+        Some(Self {
+            partition: target.partition.clone().ok()?,
+            data: std::mem::replace(&mut outcome.data, ReadData::Empty),
+            offsets: outcome.offsets.clone(),
+            _lease: outcome.lease.take(),
+        })
+    }
+}
+
+/// Adds the outlines of each partition's batches. It reads files, so it must not run on a network thread.
+pub(super) fn add(response: &mut FetchResponse<RecordData>, originals: Vec<Option<Original>>) {
     let mut left_bytes = RESPONSE_BYTES_MAX;
-    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let mut outlines = BytesMut::new();
-        let mut add = |header: &BatchHeader, batch: &[u8]| {
-            if outlines.len() < left_bytes {
-                outlines.extend_from_slice(&outline(header, batch)?);
-            }
-            Some(())
-        };
-        let is_intact = std::mem::take(&mut partition.records).iter().all(|data| match data {
-            RecordData::Memory(bytes) => BatchIter::new(bytes)
-                .all(|batch| batch.ok().and_then(|it| add(&it.header, it.bytes)).is_some()),
-            RecordData::File(region) => visit_region(region, &mut add).is_some(),
+    let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    for (partition, original) in partitions.zip(originals) {
+        let Some(original) = original.filter(|_| 0 < left_bytes) else { continue };
+        let (mut outlines, mut is_readable) = (BytesMut::new(), true);
+        let batches = Batches { data: &original.data, offsets: original.offsets, aborted: &[] };
+        let visited = batches.visit(&original.partition, |batch| {
+            let bytes = BatchHeader::parse(batch.bytes).ok().and_then(|header| outline(&header, batch.bytes));
+            is_readable = bytes.is_some();
+            outlines.extend_from_slice(&bytes.unwrap_or_default());
+            is_readable && outlines.len() < left_bytes
         });
         left_bytes = left_bytes.saturating_sub(outlines.len());
-        if is_intact {
+        if visited.is_ok() && is_readable {
             partition.records.push(RecordData::Memory(outlines.freeze()));
         } else {
             partition.error_code = ErrorCode::KafkaStorageError;
@@ -64,7 +90,7 @@ fn outline(header: &BatchHeader, batch: &[u8]) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::{Offset, TimestampMs};
+    use chronik_types::TimestampMs;
 
     use super::*;
 

@@ -19,18 +19,17 @@ use chronik_protocol::messages::FetchRequest;
 
 use crate::broker::Broker;
 use crate::cluster::is_reachable;
-use crate::connection::Connection;
+use crate::context::{FetchPurpose, RequestContext};
 pub(super) use crate::fetch_session::Rack;
 
 use super::replica_of;
 
 impl Rack {
     /// Classifies the request's rack id, which exists from version 11.
-    pub(super) fn of(broker: &Broker, connection: &Connection, request: &FetchRequest) -> Self {
+    pub(super) fn of(broker: &Broker, context: &RequestContext, request: &FetchRequest) -> Self {
         let name = request.rack_id.as_str();
         if name.is_empty()
-            || name == chronik_types::COUNTING_RACK && connection.access.console_user_address.is_some()
-            || name == chronik_types::OUTLINE_RACK
+            || context.fetch_purpose != FetchPurpose::Read
             || replica_of(request).is_some()
             || !broker.cluster.config.selects_replica_by_rack()
         {
@@ -43,7 +42,7 @@ impl Rack {
         }
         let there = image
             .active_brokers()
-            .filter(|other| other.rack.as_deref() == Some(name) && is_reachable(other, connection));
+            .filter(|other| other.rack.as_deref() == Some(name) && is_reachable(other, &context.connection));
         Self::Other(there.map(|other| other.id).filter(|node| is_normal(*node)).collect())
     }
 }

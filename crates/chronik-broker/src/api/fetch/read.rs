@@ -1,5 +1,6 @@
 //! Reads the partitions of a fetch.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use chronik_log::{AbortedTransaction, EpochEndOffset, FETCH_READ_AHEAD_BYTES_MAX, ReadData, ReadRequest};
@@ -159,6 +160,8 @@ pub(crate) struct Outcome {
     /// The replica to read from instead.
     pub(crate) preferred_replica: Option<NodeId>,
     pub(crate) data: ReadData,
+    /// The offsets that `data` covers.
+    pub(crate) offsets: Range<Offset>,
     /// The reservation for `data`, if a consumer reads it from memory.
     pub(crate) lease: Option<RecordLease>,
     /// The aborted transactions in `data`, which a `read_committed` consumer must skip.
@@ -184,6 +187,7 @@ impl Outcome {
             diverging_epoch: None,
             preferred_replica: None,
             data: ReadData::Empty,
+            offsets: Offset(0)..Offset(0),
             lease: None,
             aborted: None,
             len_bytes: 0,
@@ -379,6 +383,7 @@ fn try_read(
         diverging_epoch,
         preferred_replica,
         data: ReadData::Empty,
+        offsets: Offset(0)..Offset(0),
         lease: None,
         aborted: (limits.isolation == Isolation::ReadCommitted).then(Vec::new),
         len_bytes: 0,
@@ -426,6 +431,7 @@ fn try_read(
         outcome.aborted = outcome.aborted.and(Some(aborted));
         outcome.is_at_end = request.upper_bound_offset <= start_offset;
         outcome.has_more = read.len_bytes > 0 && read.next_offset < request.upper_bound_offset;
+        outcome.offsets = start_offset..read.next_offset;
         (outcome.data, outcome.len_bytes, outcome.lease) = (read.data, read.len_bytes, lease);
     }
     Ok(outcome)

@@ -12,7 +12,7 @@ use chronik_types::{ErrorCode, NodeId, Offset, PartitionIndex};
 
 use crate::api::leader_hints::LeaderHints;
 use crate::broker::Broker;
-use crate::context::RequestContext;
+use crate::context::{FetchPurpose, RequestContext};
 use crate::fetch_session::{FetchContext, SessionKey};
 use crate::reply::{Response, ResponsePart};
 
@@ -85,7 +85,8 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
     let mut last: Option<&SessionKey> = None;
     let image = broker.cluster.metadata.image();
     let mut hints = LeaderHints::default();
-    for (target, outcome) in plan.targets.iter().zip(reading.outcomes) {
+    let mut originals = (context.fetch_purpose == FetchPurpose::Outlines).then(Vec::new);
+    for (target, mut outcome) in plan.targets.iter().zip(reading.outcomes) {
         if let Ok(partition) = &target.partition {
             partition.traffic.fetched(plan.limits.replica.is_some(), outcome.error, outcome.len_bytes);
             if let Some(node) = outcome.preferred_replica {
@@ -117,6 +118,9 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
         let same_topic =
             last.is_some_and(|last| last.topic_id == target.key.topic_id && last.topic == target.key.topic);
         last = Some(&target.key);
+        if let Some(originals) = &mut originals {
+            originals.push(outlines::Original::take(target, &mut outcome));
+        }
         let error = outcome.error;
         let mut partition_response = to_partition_response(target.key.partition, outcome);
         if !error.is_none() {
@@ -147,11 +151,9 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
     drop(session);
     let node_endpoints = hints.endpoints();
     let mut response = FetchResponse { session_id, topics, node_endpoints, ..Default::default() };
-    if !context.wants_outlines {
-        return send(context, response);
-    }
+    let Some(originals) = originals else { return send(context, response) };
     broker.partitions.logs.offload(move || {
-        outlines::replace_batches(&mut response);
+        outlines::add(&mut response, originals);
         send(context, response);
     });
 }

@@ -201,7 +201,7 @@ impl Source<'_> {
             letters.get(letters.partition_point(|it| it.first < from)).is_some_and(|it| it.first <= to)
         };
         let (mut copied_bytes, mut read_end) = (0, records.read.next_offset.get().max(first + 1));
-        let visited = records.visit_batches(partition, |batch| {
+        let visited = records.batches().visit(partition, |batch| {
             // A batch that cannot be decoded may be why its records were rejected. They get only their headers.
             if is_wanted(batch.first, batch.last)
                 && let Ok(mut decoded) = RecordIter::new(batch.bytes, INFLATED_BYTES_MAX)
