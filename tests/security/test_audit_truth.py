@@ -76,18 +76,19 @@ def test_tools_count_records_exactly_without_a_read_and_hide_none(mock_site: Sit
     assert [operations(site, name) for name in names] == [["Fetch"]] * 3
 
 
-@pytest.mark.parametrize("rack", ["", "chronik-count", "chronik-outline"])
-def test_fetch_has_an_event_exactly_if_it_returns_records(mock_site: Site, rack: str) -> None:
+@pytest.mark.parametrize(
+    ("rack", "events"), [("", ["Fetch"]), ("chronik-count", ["FetchSample"]), ("chronik-outline", [])]
+)
+def test_fetch_has_an_event_exactly_if_it_returns_records(mock_site: Site, rack: str, events: list[str]) -> None:
     topic = mock_site.topic("Group:marked")
     topic.append(wire.batch(VALUE))
     partitions = [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 1 << 20}]
     with mock_site.connect(person("marked", "marked")) as channel:
         channel.send("Fetch", 12, {"RackId": rack, "Topics": [{"Topic": topic.name, "Partitions": partitions}]})
         records = channel.receive()["Responses"][0]["Partitions"][0]["Records"]
-        is_read = rack != "chronik-outline"
-        assert records and (VALUE in records, operations(mock_site, topic.name)) == (is_read, ["Fetch"] * is_read)
+        assert records and (VALUE in records, operations(mock_site, topic.name)) == (bool(events), events)
         assert VALUE in wire.fetch(channel.connection, topic.name)[2]
-    assert operations(mock_site, topic.name) == ["Fetch"]
+    assert set(operations(mock_site, topic.name)) == {*events, "Fetch"}
 
 
 def committed(site: Site, group: str) -> list[int]:
