@@ -64,9 +64,18 @@ pub fn is_provider_setting(name: &str) -> bool {
 
 /// Whether a setting's name marks its value as a credential.
 pub fn is_secret_setting(name: &str) -> bool {
-    [".password", ".passphrase", ".secret", ".key", ".token", "sasl.jaas.config"]
-        .iter()
-        .any(|end| name.ends_with(end))
+    const ENDS: [&str; 9] = [
+        ".password",
+        ".passphrase",
+        ".secret",
+        ".key",
+        ".key.pem",
+        ".token",
+        "basic.auth.user.info",
+        "sasl.jaas.config",
+        "sasl.oauthbearer.config",
+    ];
+    ENDS.iter().any(|end| name.ends_with(end))
 }
 
 /// Resolves the placeholders in all values, and removes the providers' own settings.
