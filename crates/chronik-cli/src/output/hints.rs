@@ -45,13 +45,18 @@ impl Hints {
         self.add("--command-config", if is_pipe { "FILE" } else { path });
     }
 
-    /// Adds `--command-property`, if the property concerns the connection. A placeholder replaces a secret.
+    /// Adds `--command-property`, if the property concerns the connection. A placeholder replaces a secret, and
+    /// a value that does not fit on a line.
     pub fn add_property(&mut self, name: &str, value: &str) {
-        let is_secret = is_secret_setting(name)
-            || [".config", ".info", ".pem"].iter().any(|end| name.ends_with(end))
-            || value.contains("://") && value.contains('@');
+        let shown = if is_secret_setting(name) || value.contains("://") && value.contains('@') {
+            "SECRET"
+        } else if value.contains('\n') {
+            "VALUE"
+        } else {
+            value
+        };
         if CONNECTION_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-            self.add("--command-property", &format!("{name}={}", if is_secret { "SECRET" } else { value }));
+            self.add("--command-property", &format!("{name}={shown}"));
         }
     }
 
@@ -186,6 +191,30 @@ pub fn program_alias() -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn secrets_and_values_of_several_lines_become_placeholders() {
+        for (name, value, shown) in [
+            ("sasl.password", "a", "SECRET"),
+            ("sasl.jaas.config", "a", "SECRET"),
+            ("sasl.oauthbearer.config", "a", "SECRET"),
+            ("sasl.oauthbearer.assertion.private.key.pem", "a", "SECRET"),
+            ("ssl.key.pem", "a", "SECRET"),
+            ("basic.auth.user.info", "a:b", "SECRET"),
+            ("schema.registry.basic.auth.user.info", "a:b", "SECRET"),
+            ("schema.registry.url", "http://a:b@c", "SECRET"),
+            ("ssl.ca.pem", "a\nb", "VALUE"),
+            ("ssl.truststore.certificates", "a\nb", "VALUE"),
+            ("sasl.username", "a", "a"),
+        ] {
+            let mut hints = Hints::default();
+            hints.add_property(name, value);
+            assert_eq!(
+                hints.complete("  chronik status"),
+                format!("  chronik status --command-property {name}={shown}")
+            );
+        }
+    }
 
     #[test]
     fn commands_get_the_options_and_other_text_stays() {
