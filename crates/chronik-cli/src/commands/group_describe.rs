@@ -93,9 +93,9 @@ pub(super) fn lag(records: Option<u64>, is_bound: bool) -> String {
 }
 
 fn print(session: &mut Session, group: &GroupDetail, arguments: &Arguments) -> Result<(), CliError> {
-    session.output.line(&summary(group))?;
+    session.output.data_line(&summary(group))?;
     if arguments.members || group.group_epoch.is_some() {
-        session.output.line(&protocol_summary(group))?;
+        session.output.data_line(&protocol_summary(group))?;
     }
     if let Some(why) = &group.members_error {
         session.output.remark(&format!("cannot describe the members of {}: {why}", group.group))?;

@@ -2,6 +2,7 @@
 //!
 //! Messages come from this crate, from `chronik-admin` and from the nodes, and name no cluster. They write a command in
 //! single quotes or backticks, or bare after `run `, `: ` or an indentation. A bare one ends with its clause.
+//! Users' text can look the same. It is recognized if this process got it as an argument, or if it is within quotes.
 
 use std::sync::OnceLock;
 
@@ -31,6 +32,8 @@ pub struct Hints {
     default_profile: Option<String>,
     /// The directory that selects the cluster for the controls of `chronik dev`.
     dev_directory: Option<String>,
+    /// The arguments of this process that mention the program. Messages repeat them as names.
+    arguments: Vec<String>,
 }
 
 impl Hints {
@@ -77,8 +80,16 @@ impl Hints {
         self.dev_directory = Some(shell_quote(path));
     }
 
+    fn add_argument(&mut self, word: &str) {
+        let texts = [Some(word), word.split_once('=').map(|(_, value)| value)].into_iter().flatten();
+        self.arguments.extend(texts.filter(|text| text.contains("chronik ")).map(str::to_owned));
+    }
+
     /// Applies these hints to all further messages of the process. Only the first call has an effect.
-    pub(crate) fn select(self) {
+    pub(crate) fn select(mut self) {
+        for word in std::env::args_os().skip(1) {
+            self.add_argument(&word.to_string_lossy());
+        }
         SELECTED.get_or_init(|| self);
     }
 
@@ -88,7 +99,9 @@ impl Hints {
         while let Some((before, after)) = rest.split_once("chronik ") {
             completed.push_str(before);
             let quote = before.chars().next_back().filter(|char| "'`".contains(*char));
-            let is_hint = quote.is_some() || ["run ", ": ", "  "].iter().any(|start| before.ends_with(start));
+            let is_hint = quote.is_some() || ["run ", ": ", "  "].iter().any(|it| before.ends_with(it));
+            let start = text.len() - rest.len() + before.len();
+            let is_hint = is_hint && !self.is_in_argument(text, start) && !is_in_quotes(text, start);
             let found = is_hint.then(|| split_command(after, quote)).flatten();
             let Some((words, tail)) =
                 found.filter(|it| it.0.first().is_some_and(|name| Command::has_subcommand(name)))
@@ -109,6 +122,19 @@ impl Hints {
             rest = tail;
         }
         completed + rest
+    }
+
+    /// Returns whether the command at `start` is a part of an argument that `text` repeats.
+    fn is_in_argument(&self, text: &str, start: usize) -> bool {
+        // An argument can also equal the command that the message suggests.
+        let is_remedy = ["; run '", "; see '", "run: "].iter().any(|it| text[..start].ends_with(it));
+        let mut repeated = self.arguments.iter().flat_map(|argument| text.match_indices(argument.as_str()));
+        repeated.any(|(index, argument)| {
+            let end = index + argument.len();
+            (index..end).contains(&start)
+                && !(is_remedy && index == start)
+                && !text[end..].starts_with(char::is_alphanumeric)
+        })
     }
 
     /// Returns the complete command with these quoted arguments.
@@ -152,6 +178,21 @@ impl Hints {
 /// Completes the suggested commands in a message of this process.
 pub(super) fn complete(text: &str) -> String {
     SELECTED.get().map_or_else(|| text.to_owned(), |hints| hints.complete(text))
+}
+
+/// Returns whether the command at `start` is a part of a quoted text. Single quotes around only the command mark a hint.
+fn is_in_quotes(text: &str, start: usize) -> bool {
+    let (before, after) = text.split_at(start);
+    ['\'', '"'].into_iter().any(|quote| {
+        let opens = before.rsplit_once(quote).is_some_and(|(outside, inside)| {
+            (outside.is_empty() || outside.ends_with([' ', '(', '[', '=']))
+                && (quote == '"' || !inside.is_empty())
+        });
+        let closes = after.split_once(quote).is_some_and(|(inside, outside)| {
+            !inside.ends_with(' ') && !outside.starts_with(char::is_alphanumeric)
+        });
+        opens && closes
+    })
 }
 
 /// Splits the text after the program's name into the arguments, which keep the quotes of [`shell_quote`], and the text
@@ -213,6 +254,32 @@ mod tests {
                 hints.complete("  chronik status"),
                 format!("  chronik status --command-property {name}={shown}")
             );
+        }
+    }
+
+    #[test]
+    fn names_that_look_like_commands_stay_and_the_hint_beside_them_is_completed() {
+        for (argument, message) in [
+            ("chronik status", "there is no link 'chronik status'"),
+            ("chronik status", "cannot run 'chronik status': it does not exist"),
+            ("chronik group list", "there is no link 'chronik group list'"),
+            ("--group=run 'chronik status'", "group run 'chronik status' does not exist"),
+            ("é: chronik status", "group é: chronik status does not exist"),
+            ("`chronik status`", "group `chronik status` does not exist"),
+            ("", "user 'a: chronik status' is the node's own"),
+            ("", "the value \"run 'chronik status'\" is invalid"),
+            ("'a", "group 'a does not exist"),
+            ("chronik ", "it failed"),
+        ] {
+            let mut hints = Hints::default();
+            hints.add("-b", "a:1");
+            hints.add_argument(argument);
+            for (hint, completed) in [
+                ("run 'chronik group list'", "run 'chronik group list -b a:1'"),
+                ("run: chronik group describe 'a b'", "run: chronik group describe 'a b' -b a:1"),
+            ] {
+                assert_eq!(hints.complete(&format!("{message}; {hint}")), format!("{message}; {completed}"));
+            }
         }
     }
 

@@ -12,7 +12,7 @@ mod units;
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write as _};
 
-use chronik_admin::{Finding, Level};
+use chronik_admin::{Finding, Level, Subject};
 use serde::Serialize;
 
 pub(crate) use clean::clean;
@@ -77,7 +77,7 @@ impl Output {
         self.data_line(&hints::complete(text))
     }
 
-    /// Writes a line of a user's document, escaping control characters.
+    /// Writes a line that has users' text and suggests no command, escaping control characters.
     pub(crate) fn data_line(&mut self, text: &str) -> io::Result<()> {
         self.raw(clean(text).as_bytes())?;
         self.raw(b"\n")
@@ -112,7 +112,12 @@ impl Output {
                 Default::default()
             };
             self.raw(format!("{sign} {check}").as_bytes())?;
-            self.line(&finding.sentence)?;
+            // Clients choose the names of groups and members, and such a sentence suggests no command.
+            if matches!(finding.about, Some(Subject::Group(_))) {
+                self.data_line(&finding.sentence)?;
+            } else {
+                self.line(&finding.sentence)?;
+            }
             if let Some(advice) = &finding.advice {
                 self.line(&format!("  {indent}{advice}"))?;
             }
