@@ -117,6 +117,9 @@ impl Tools<'_> {
         if !settings.has_tls() {
             return Ok(());
         }
+        if let Some(property) = settings.trust_property() {
+            writeln!(file, "{property}").map_err(Failure::of(OPERATION))?;
+        }
         // The properties trust only the nodes' own certificate, which need not name the advertised host.
         writeln!(file, "ssl.endpoint.identification.algorithm=").map_err(Failure::of(OPERATION))
     }

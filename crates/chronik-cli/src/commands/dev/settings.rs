@@ -60,6 +60,10 @@ const SECRETS: [&str; 4] = ["cluster.secret", "cluster.secret.file", "admin.pass
 const ACCESS_CONTROLS: [&str; 2] = ["authorizer.class.name", "sasl.enabled.mechanisms"];
 const SECRET_BYTES: usize = 32;
 
+const TLS_CERT: &str = "tls.cert";
+const KEY_STORE: &str = "ssl.keystore.location";
+const INLINE_CHAIN: &str = "ssl.keystore.certificate.chain";
+
 pub(super) struct Settings {
     /// The values of `--set` and the demo's bucket, by name. The nodes validate them.
     values: BTreeMap<String, String>,
@@ -90,7 +94,12 @@ impl Settings {
             }
             values.insert(name, value.trim().to_owned());
         }
-        Ok(Self { values, is_demo: false })
+        let mut settings = Self { values, is_demo: false };
+        // Without `listeners`, only `tls.cert` turns on TLS. The nodes read a key store instead of that file.
+        if settings.has_any(&[KEY_STORE, INLINE_CHAIN]) && !settings.has_tls() {
+            settings.values.insert(TLS_CERT.to_owned(), "/dev/null".to_owned());
+        }
+        Ok(settings)
     }
 
     /// Adds what the demo's table needs, unless `--set` has decided otherwise.
@@ -114,7 +123,16 @@ impl Settings {
     }
 
     pub(super) fn has_tls(&self) -> bool {
-        self.get("tls.cert").is_some()
+        self.get(TLS_CERT).is_some()
+    }
+
+    /// Returns the client property that `client-properties` omits, but that a client needs to trust the key store.
+    pub(super) fn trust_property(&self) -> Option<String> {
+        let (name, value) = match self.get(INLINE_CHAIN) {
+            Some(chain) => ("ssl.truststore.certificates", chain),
+            None => ("ssl.truststore.password", self.get("ssl.keystore.password")?),
+        };
+        Some(format!("{name}={}", value.replace('\\', r"\\").replace('\r', r"\r").replace('\n', r"\n")))
     }
 
     pub(super) fn needs_client_properties(&self) -> bool {
