@@ -98,6 +98,8 @@ def test_every_summary_names_the_unread_offsets_that_were_deleted(
     assert (described["type"], described["lag"]) == (kind, 100 - start)
     assert described["out_of_range"]["deleted_offset_count"] == start - 10
     tool.text("group", "describe", unaffected, "--max-lag", "0")
+    if not described["members"]:
+        assert tool.text("group", "reset", group, "--export").endswith(",0,10\n")
     assert rows(tool.text("group", "list", group))[0][-1] == f"{start - 10} unread offsets deleted"
     summaries = {
         "group describe": lambda: tool.on_terminal("group", "describe", group, "--max-lag", "90"),
@@ -133,6 +135,9 @@ def test_offset_beyond_the_log_end_is_not_caught_up(site: Site, topic: str) -> N
     wanted = f"offset 500 of {topic}-0 is beyond the log end 100"
     assert wanted in site.tool.text("group", "describe", group, "--max-lag", "0", code=10)
     assert wanted in site.tool.text("status")
+    assert site.tool.text("group", "reset", group, "--export").endswith(",0,500\n")
+    for option, offset in {"--to-current": 500, "--shift-by=0": 100}.items():
+        assert site.tool.json("group", "reset", group, option, "--dry-run")["changes"][0]["becomes"] == offset
 
 
 def test_topic_list_counts_the_in_sync_replicas_while_a_node_is_down(binary: Path) -> None:
@@ -149,3 +154,5 @@ def test_topic_list_counts_the_in_sync_replicas_while_a_node_is_down(binary: Pat
         eventually("all are in sync", lambda: in_sync() == ["all", "all"])
         cluster.followers()[0].kill()
         eventually("the replicas that remain", lambda: in_sync() == ["2 of 3", "1 to 2 of 2"])
+        # Metadata responses still list the node for some seconds.
+        assert sorted(row[2] for row in rows(tool.text("node", "list"))) == ["active", "active", "offline"]

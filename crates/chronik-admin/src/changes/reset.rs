@@ -139,6 +139,22 @@ impl ResetPlan {
         Self::of_positions(client, target, scope.to, &layout, positions, deadline)
     }
 
+    /// Plans to keep the committed offsets, even those outside the log. `topics` and `partitions` are as in
+    /// [`ResetScope`].
+    pub fn unchanged(
+        client: &Client,
+        target: OffsetTarget,
+        (topics, partitions): (&[String], &[i32]),
+        deadline: Deadline,
+    ) -> Result<Self, PlanError> {
+        let scope = ResetScope { to: Position::Shift(0), topics, partitions };
+        let (layout, mut positions) = scope.resolve(client, &target, deadline)?;
+        for found in positions.values_mut() {
+            (found.start, found.end) = (0, i64::MAX);
+        }
+        Self::of_positions(client, target, scope.to, &layout, positions, deadline)
+    }
+
     /// Plans a reset to an offset for each partition. `topics` and `partitions` select among them, as in
     /// [`ResetScope`].
     pub fn to_offsets(

@@ -96,7 +96,8 @@ struct ResetTarget {
 }
 
 impl ResetTarget {
-    fn position(&self) -> Position {
+    /// Returns `None` for `--from-file`, and for `--to-current` or `--export` alone, which keep the offsets.
+    fn position(&self) -> Option<Position> {
         let choices = [
             self.to.or(self.to_datetime),
             self.to_earliest.then_some(Position::Start),
@@ -104,8 +105,7 @@ impl ResetTarget {
             self.to_offset.map(Position::Offset),
             self.shift_by.map(Position::Shift),
         ];
-        // `--to-current`, and `--export` alone, keep the offsets.
-        choices.into_iter().flatten().next().unwrap_or(Position::Shift(0))
+        choices.into_iter().flatten().next()
     }
 }
 
@@ -136,16 +136,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         })
     });
     let offsets = offsets.transpose()?;
-    if let Some(time) = to.as_iso_time() {
+    if let Some(time) = to.and_then(Position::as_iso_time) {
         note(&format!("to {time}"));
     }
-    let scope = ResetScope { to, topics: &arguments.topics, partitions: &arguments.partitions };
+    let (topics, partitions) = (arguments.topics.as_slice(), arguments.partitions.as_slice());
     let target = find_target(session, group, arguments.share, &arguments.members)?;
-    let reset = prepare(session, |client, deadline| match offsets {
-        Some(offsets) => {
-            ResetPlan::to_offsets(client, target, offsets, (scope.topics, scope.partitions), deadline)
-        }
-        None => ResetPlan::new(client, target, scope, deadline),
+    let reset = prepare(session, |client, deadline| match (offsets, to) {
+        (Some(offsets), _) => ResetPlan::to_offsets(client, target, offsets, (topics, partitions), deadline),
+        (None, Some(to)) => ResetPlan::new(client, target, ResetScope { to, topics, partitions }, deadline),
+        (None, None) => ResetPlan::unchanged(client, target, (topics, partitions), deadline),
     })?;
     for text in &reset.notes {
         note(text);
