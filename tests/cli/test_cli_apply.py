@@ -140,6 +140,17 @@ def test_missing_permission_is_found_before_any_change(secured: Secured) -> None
     assert "mine" not in secured.admin.list_topics(timeout=60).topics
 
 
+def test_denied_read_or_write_names_the_permission(secured: Secured) -> None:
+    apply(secured.tool, "topics: [{name: seen}]\nacls: [{principal: viewer, operations: describe, topic: seen}]")
+    options = as_new_user(secured, "viewer", "describe")
+    for command, permission in {
+        "consume hidden": "DESCRIBE on topic hidden",
+        "replay hidden --dry-run": "DESCRIBE on topic hidden",
+        "produce seen x": "WRITE on topic seen",
+    }.items():
+        assert f"it requires {permission} (" in secured.tool.error_text(*command.split(), *options), command
+
+
 def test_user_can_change_its_own_password(secured: Secured) -> None:
     (secured.home / "next").write_text("next")
     text = f"users: [{{name: self, passwordFile: {secured.home / 'next'}}}]"

@@ -87,11 +87,12 @@ impl Layout {
             match to_error(topic.error_code) {
                 None | Some(ErrorCode::LeaderNotAvailable) => {}
                 Some(ErrorCode::UnknownTopicOrPartition) => return Err(AdminError::no_topic(name)),
-                Some(_) => {
+                Some(error) => {
+                    let need = error.is_denial().then(|| format!("it requires DESCRIBE on topic {name}"));
                     return Err(AdminError::rejected(
                         format!("cannot describe {name}"),
                         topic.error_code,
-                        None,
+                        need.as_deref(),
                     ));
                 }
             }

@@ -98,11 +98,13 @@ impl Producer {
             match to_error(response.error_code) {
                 None => break response,
                 Some(error) if error.is_retriable() && deadline.pause(RETRY_BACKOFF) => {}
-                Some(_) => {
+                Some(error) => {
+                    // The error code names the cluster, but WRITE on any topic is enough.
+                    let need = error.is_denial().then(|| format!("it requires WRITE on topic {topic}"));
                     return Err(AdminError::rejected(
                         "cannot initialize the producer",
                         response.error_code,
-                        None,
+                        need.as_deref(),
                     ));
                 }
             }
