@@ -91,7 +91,7 @@ const topics = {
   dataPath: (_, query) => `topics?${query}`,
   draw(data, app, _, query) {
     const rows = data.topics.map((topic) => row([
-      [html`<a href=${link("topics", topic.topic)}>${topic.topic}</a>${mirrorTag(topic)}${topic.is_compacted ? html`<span class="tag">compacted</span>` : nothing}${topic.offline_count ? failed("") : topic.behind_count ? warned("") : nothing}`, "wrap"],
+      [html`<a href=${link("topics", topic.topic)}>${topic.topic}</a>${mirrorTag(topic)}${topic.is_compacted ? html`<span class="tag">compacted</span>` : nothing} ${topic.offline_count ? failed("") : topic.behind_count ? warned("") : nothing}`, "wrap"],
       [(topic.is_record_count_bound ? "≤ " : "") + count(topic.record_count), "n"], [size(topic.size_bytes), "n"], [rate(topic.rate), "n wide"],
       [topic.partition_count, "n wide"], [topic.replica_count, "n wide"], [html`${readers(topic.groups)}${topic.group_count > topic.groups.length ? html`<a href=${link("topics", topic.topic, "groups")}>all ${count(topic.group_count)}</a>` : nothing}`, "readers"],
     ]));
