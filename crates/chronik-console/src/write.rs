@@ -98,8 +98,7 @@ fn write(
     let mut producer = Producer::new(client.clone(), topic, now.get().unsigned_abs(), deadline)?
         .with_partitioner(partitioner.unwrap_or_default());
     let registry = Some(collector.registry(client));
-    let mut check =
-        WriteCheck::new(client.clone(), registry, topic, WriteTool::Console, partitioner, deadline)?;
+    let mut check = WriteCheck::new(&producer, registry, WriteTool::Console, partitioner, deadline);
     let (mut warnings, mut source) = (Vec::new(), PartitionSource::User);
     let encoded = encode_key.then_some(Part::Key).into_iter().chain(encode_value.then_some(Part::Value));
     let destination = original.as_ref().map(|_| format!(" in {topic}")).unwrap_or_default();

@@ -124,6 +124,11 @@ impl Producer {
         })
     }
 
+    /// Returns its client, its topic, and the layout of that.
+    pub(super) fn target(&self) -> (&Client, &str, &Layout) {
+        (&self.client, &self.topic, &self.layout)
+    }
+
     /// Sets the compression codec of the batches.
     #[must_use]
     pub fn with_compression(self, compression: Compression) -> Self {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chronik_client::{Client, Deadline};
 use chronik_schema::SchemaId;
+use chronik_types::TopicPartition;
 
 use super::{Isolation, Partitioner, Range, Reader, Record};
 use crate::error::AdminError;
@@ -14,6 +15,8 @@ use crate::schemas::Part;
 /// The number of partitions that are read, and of offsets at the end of each. One fetch reads them.
 const PARTITIONS_MAX: usize = 16;
 const OFFSETS_MAX: i64 = 16;
+/// The factor by which each search for partitions with records is wider than the previous one.
+const SEARCH_GROWTH: usize = 8;
 
 /// Statistics of a topic's latest records.
 #[derive(Debug, Default)]
@@ -27,16 +30,10 @@ pub(super) struct Sample {
 impl Sample {
     /// Reads the topic of a layout. It ignores unavailable partitions, and records in remote storage.
     pub(super) fn read(client: &Client, layout: &Layout, deadline: Deadline) -> Result<Self, AdminError> {
-        let find = |spec| offsets_at(client, layout, layout.ids(), spec, deadline);
-        // Brokers before Kafka 3.5 reject the first query.
-        let starts = find(OffsetSpec::LocalStart).or_else(|_| find(OffsetSpec::Start))?;
-        let ranges = find(OffsetSpec::End)?.into_iter().filter_map(|(id, end)| {
-            let from = starts.get(&id)?.offset.max(end.offset.saturating_sub(OFFSETS_MAX));
-            (0..end.offset).contains(&from).then_some((id, Range { from, until: end.offset }))
-        });
-        let mut reader = Reader::new(client.clone(), layout.clone(), ranges.take(PARTITIONS_MAX))
-            .with_isolation(Isolation::ReadUncommitted)
-            .for_statistics();
+        let mut reader =
+            Reader::new(client.clone(), layout.clone(), latest_ranges(client, layout, deadline)?)
+                .with_isolation(Isolation::ReadUncommitted)
+                .for_statistics();
         reader.fetch(Duration::ZERO, deadline)?;
         let (mut sample, partition_count) = (Self::default(), layout.ids().count());
         while let Some(record) = reader.pop() {
@@ -82,4 +79,28 @@ impl Sample {
         let count = |names_schema| self.encodings.iter().filter(|it| **it == (part, names_schema)).count();
         count(true) > count(false)
     }
+}
+
+/// Returns the latest offsets of the first partitions that have local records. It queries further partitions only while
+/// it has too few.
+fn latest_ranges(
+    client: &Client,
+    layout: &Layout,
+    deadline: Deadline,
+) -> Result<Vec<(TopicPartition, Range)>, AdminError> {
+    let (mut ids, mut width, mut ranges) = (layout.ids().peekable(), PARTITIONS_MAX, Vec::new());
+    while ranges.len() < PARTITIONS_MAX && ids.peek().is_some() {
+        let mut ends = offsets_at(client, layout, ids.by_ref().take(width), OffsetSpec::End, deadline)?;
+        ends.retain(|_, end| end.offset > 0);
+        let find = |spec| offsets_at(client, layout, ends.keys().cloned(), spec, deadline);
+        // Brokers before Kafka 3.5 reject the first query.
+        let starts = find(OffsetSpec::LocalStart).or_else(|_| find(OffsetSpec::Start))?;
+        ranges.extend(ends.into_iter().filter_map(|(id, end)| {
+            let from = starts.get(&id)?.offset.max(end.offset.saturating_sub(OFFSETS_MAX));
+            (0..end.offset).contains(&from).then_some((id, Range { from, until: end.offset }))
+        }));
+        width = width.saturating_mul(SEARCH_GROWTH);
+    }
+    ranges.truncate(PARTITIONS_MAX);
+    Ok(ranges)
 }

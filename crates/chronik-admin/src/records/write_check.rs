@@ -11,10 +11,8 @@ use chronik_client::{Client, Deadline};
 use chronik_schema::{Format, SchemaId};
 
 use super::dead_letter::{dead_letter_partition, is_share_letter};
-use super::producer::target_layout;
 use super::sample::Sample;
-use super::{NewRecord, Partitioner, Record};
-use crate::error::AdminError;
+use super::{NewRecord, Partitioner, Producer, Record};
 use crate::layout::Layout;
 use crate::permissions::topic_operations;
 use crate::probe::Operations;
@@ -114,16 +112,28 @@ struct EncodingCheck {
 }
 
 impl WriteCheck {
-    /// Creates a check. Fails if the topic does not exist.
+    /// Creates a check for the topic of a producer.
     pub fn new(
-        client: Client,
+        producer: &Producer,
         registry: Option<Registry>,
-        topic: &str,
         tool: WriteTool,
         partitioner: Option<Partitioner>,
         deadline: Deadline,
-    ) -> Result<Self, AdminError> {
-        let layout = target_layout(&client, topic, deadline)?;
+    ) -> Self {
+        let (client, topic, layout) = producer.target();
+        Self::with_layout(client.clone(), registry, topic, layout.clone(), tool, partitioner, deadline)
+    }
+
+    /// Creates a check, given the layout of this topic alone.
+    pub(super) fn with_layout(
+        client: Client,
+        registry: Option<Registry>,
+        topic: &str,
+        layout: Layout,
+        tool: WriteTool,
+        partitioner: Option<Partitioner>,
+        deadline: Deadline,
+    ) -> Self {
         let operations = topic_operations(&client, [topic], deadline).remove(topic).unwrap_or_default();
         let (topic, partition_count) = (topic.to_owned(), layout.ids().count());
         let evidence = Evidence {
@@ -142,7 +152,7 @@ impl WriteCheck {
             checked: BTreeSet::new(),
             has_warned: false,
         });
-        Ok(Self {
+        Self {
             evidence,
             tool,
             partitioner,
@@ -150,7 +160,7 @@ impl WriteCheck {
             has_partition_warning: false,
             has_registry_warning: false,
             encodings,
-        })
+        }
     }
 
     /// Returns the partition that a dead letter's record returns to, if it came from this topic. The error is a warning

@@ -151,10 +151,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let registry = session.registry().ok();
     let (producer, check) = session.execute(|client, deadline| {
         let producer = Producer::new(client.clone(), topic, seed, deadline)?;
-        Ok((
-            producer,
-            WriteCheck::new(client.clone(), registry, topic, WriteTool::Produce, partitioner, deadline)?,
-        ))
+        let check = WriteCheck::new(&producer, registry, WriteTool::Produce, partitioner, deadline);
+        Ok((producer, check))
     })?;
     let mut writer = Writer {
         producer: producer.with_compression(compression).with_partitioner(partitioner.unwrap_or_default()),

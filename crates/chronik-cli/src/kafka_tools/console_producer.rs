@@ -96,11 +96,10 @@ pub(super) fn open(
         let code = response.topics.first().map_or(0, |topic| topic.error_code);
         if !ErrorCode::from_code(code).is_some_and(ErrorCode::is_retriable) {
             check(code, None)?;
-            let client = cluster.client.clone();
-            let producer = Producer::new(client.clone(), topic, now().0.unsigned_abs(), deadline)?;
-            let (registry, partitioner) = (Some(Registry::of_cluster(&client)), Some(Partitioner::Murmur2));
-            let write_check =
-                WriteCheck::new(client, registry, topic, WriteTool::Script, partitioner, deadline)?;
+            let producer = Producer::new(cluster.client.clone(), topic, now().0.unsigned_abs(), deadline)?;
+            let (registry, partitioner) =
+                (Some(Registry::of_cluster(&cluster.client)), Some(Partitioner::Murmur2));
+            let write_check = WriteCheck::new(&producer, registry, WriteTool::Script, partitioner, deadline);
             return Ok((producer.with_compression(compression), write_check));
         }
         if !deadline.pause(RETRY_BACKOFF) {

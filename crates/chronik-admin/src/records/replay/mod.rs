@@ -18,6 +18,7 @@ use chronik_types::{TimestampMs, TopicPartition};
 use serde::Serialize;
 
 use super::dead_letter::{dead_letter_origin, with_error_headers};
+use super::producer::target_layout;
 use super::{
     Filter, HeldBack, Isolation, NewRecord, PartitionSource, Partitioner, Producer, Range, Reader, Record,
     WriteCheck, WriteTool,
@@ -323,14 +324,17 @@ impl Replay {
             Entry::Vacant(entry) => {
                 let (client, registry) = (self.client.clone(), Some(self.decoder.registry().clone()));
                 let (tool, partitioner) = (self.options.tool, self.options.partitioner);
-                entry.insert(WriteCheck::new(
+                let deadline = Deadline::after(self.timeout);
+                let layout = target_layout(&client, topic, deadline)?;
+                entry.insert(WriteCheck::with_layout(
                     client,
                     registry,
                     topic,
+                    layout,
                     tool,
                     partitioner,
-                    Deadline::after(self.timeout),
-                )?)
+                    deadline,
+                ))
             }
         })
     }
