@@ -5,10 +5,12 @@ from __future__ import annotations
 import base64
 import json
 import subprocess
+import threading
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +21,8 @@ from kafka import KafkaProducer
 from ports import free_port
 
 from cluster import eventually
-from security import PASSWORD, broker, java_sasl_properties
+from daemon import Chronik
+from security import METRICS_TOKEN, PASSWORD, broker, java_sasl_properties, metric
 
 pytestmark = [pytest.mark.suite("cli-writes"), pytest.mark.full, pytest.mark.chronik_only]
 
@@ -50,6 +53,7 @@ class Site:
     bootstrap: str
     http_port: int
     properties: Path
+    node: Chronik
 
     def topic(self, partition_count: int = 6) -> str:
         return make_topic(self.tool, "writes", "-p", str(partition_count))
@@ -103,6 +107,9 @@ class Site:
         partitions = {record["key"]: record["partition"] for record in records}
         return {record["key"] for record in records if record["partition"] != partitions[record["key"]]}
 
+    def request_count(self, api: str) -> float:
+        return metric(self.node, f'kafka_network_requestmetrics_requests_total{{request="{api}"}}')
+
     def run(self, *words: str, given: str = "") -> list[str]:
         """Run a command, and return its warnings."""
         return warnings_of(self.tool.run(*words, given=given.encode()))
@@ -144,13 +151,14 @@ def site(binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sit
     directory, http_port = tmp_path_factory.mktemp("writes"), free_port()
     settings = {"CHRONIK_ADMIN_PASSWORD": PASSWORD, "CHRONIK_CONSOLE": "write", "CHRONIK_HTTP_PORT": str(http_port)}
     settings |= {"CHRONIK_SCHEMA_REGISTRY_PORT": str(free_port()), "CHRONIK_BIND": "127.0.0.1"}
+    settings |= {"CHRONIK_METRICS_TOKEN": METRICS_TOKEN}
     properties = directory / "admin.properties"
     properties.write_text(
         "security.protocol=SASL_PLAINTEXT\n" + java_sasl_properties("SCRAM-SHA-256", "admin", PASSWORD)
     )
     with broker(binary, directory, settings) as node:
         tool = Tool(binary, node.bootstrap, {"CHRONIK_COMMAND_CONFIG": str(properties)})
-        yield Site(tool, node.bootstrap, http_port, properties)
+        yield Site(tool, node.bootstrap, http_port, properties, node)
 
 
 @dataclass
@@ -405,3 +413,47 @@ def test_share_letter_whose_original_is_deleted_gets_a_warning_about_its_headers
     queue = site.holding([{"key": "c-1", "value": "job", "headers": [("__dlq.errors.topic", replaced), *position[1:]]}])
     (warning,) = site.run("replay", queue, "--dry-run")
     assert "the headers of 1 record are lost" in warning
+
+
+def test_missing_originals_are_not_requested_for_each_letter(site: Site) -> None:
+    topic, letter_count = site.holding([{"value": "job"}]), 400
+    origin = [("__dlq.errors.topic", topic), ("__dlq.errors.partition", "0")]
+    # All offsets are past the end, as after the topic was recreated.
+    offsets = [("__dlq.errors.offset", str(1 + number)) for number in range(letter_count)]
+    queue = site.holding([{"value": "job", "headers": [*origin, offset]} for offset in offsets])
+    before = site.request_count("ListOffsets")
+    (warning,) = site.run("replay", queue, "--dry-run")
+    assert 0 < site.request_count("ListOffsets") - before < letter_count / 2
+    assert f"the headers of {letter_count} records are lost" in warning
+
+
+@pytest.mark.parametrize(("status", "code", "warning_count"), [(403, 40301, 1), (500, 50001, 1), (404, 40401, 0)])
+def test_unreadable_registry_gets_one_warning(site: Site, status: int, code: int, warning_count: int) -> None:
+    class Registry(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            body = json.dumps({"error_code": code, "message": "refused"}).encode()
+            self.send_response(status)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    topic, queue = site.topic(1), site.holding([{"key": "a", "value": "1"}, {"key": "b", "value": "2"}])
+    with HTTPServer(("127.0.0.1", 0), Registry) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        option = f"--schema-registry=http://127.0.0.1:{server.server_port}"
+        try:
+            produced = site.run("produce", topic, "-K", ":", option, given="a:1\nb:2\n")
+            replayed = site.run("replay", queue, "--to", topic, "--yes", option)
+        finally:
+            server.shutdown()
+    for warnings in (produced, replayed):
+        assert len(warnings) == warning_count, warnings
+        assert all(f"cannot check the encoding of the records against the subject {topic}-" in it for it in warnings)
+    assert len(site.records(topic)) == 4
+
+
+def test_sample_finds_the_only_partition_with_records(site: Site) -> None:
+    topic = site.topic(150)
+    site.librdkafka(topic, [{"key": key, "value": "first", "partition": 149} for key in KEYS])
+    (warning,) = site.run("produce", topic, "second", "-k", KEYS[0])
+    assert f"of {len(KEYS)} keys in the latest records" in warning
