@@ -1,5 +1,6 @@
 //! `doctor`: runs all checks from the caller's machine, so that it sees the same network as a client there.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use crate::checks::{
     run_protocol_checks, run_sample_checks,
 };
 use crate::checks::{acls, configs, identity, links, schemas, tables};
+use crate::configs::BrokerSettings;
 use crate::disks::{NodeDisks, disks};
 use crate::error::AdminError;
 use crate::events::{Event, events};
@@ -189,13 +191,18 @@ pub fn doctor(
     });
     // These checks are mentioned only if they apply to the cluster and the user, or are named.
     let is_named = !only.is_empty();
+    let settings = LazyCell::new(|| BrokerSettings::fetch(client, Deadline::after(limit)));
     let optional: [(&str, OptionalCheck<'_>); 6] = [
         (links::CHECK, &|deadline| links::check(client, snapshot.operations, is_named, deadline)),
         (schemas::CHECK, &|deadline| schemas::check(client, is_named, deadline)),
         (tables::CHECK, &|deadline| tables::check(client, snapshot.operations, is_named, deadline)),
-        (configs::CHECK, &|deadline| configs::check(client, snapshot.operations, is_named, deadline)),
+        (configs::CHECK, &|deadline| {
+            configs::check(client, snapshot.operations, &settings, is_named, deadline)
+        }),
         (acls::CHECK, &|deadline| acls::check(client, &snapshot, is_named, deadline)),
-        (identity::CHECK, &|deadline| identity::check(client, snapshot.operations, is_named, deadline)),
+        (identity::CHECK, &|deadline| {
+            identity::check(client, snapshot.operations, &settings, is_named, deadline)
+        }),
     ];
     let mut inapplicable: Vec<&str> = Vec::new();
     for (name, run) in optional.into_iter().filter(|(name, _)| is_wanted(name)) {

@@ -31,13 +31,24 @@ impl Letters {
     }
 
     pub(crate) fn view(&mut self, record: Record, decoder: &mut TopicDecoder) -> Viewed {
-        let original = dead_letter_origin(&record).map(|_| match self.originals.record_of(&record) {
-            Ok(original) => Ok(decoder.decode(original)),
+        let stored = decoder.decode(record);
+        let letter = &stored.record;
+        let original = dead_letter_origin(letter).map(|_| match self.originals.record_of(letter) {
+            Ok(record) if has_same_payload(&record, letter) => {
+                Ok(DecodedRecord { record, key: stored.key.clone(), value: stored.value.clone() })
+            }
+            Ok(record) => Ok(decoder.decode(record)),
             Err(AdminError::Invalid(cause)) => Err(cause),
             Err(error) => Err(self.outage.get_or_insert_with(|| error.to_string()).clone()),
         });
-        Viewed { stored: decoder.decode(record), original }
+        Viewed { stored, original }
     }
+}
+
+/// Returns whether a record is the letter itself without its error headers, so that both decode alike.
+fn has_same_payload(record: &Record, letter: &Record) -> bool {
+    (&record.topic, record.partition, record.offset) == (&letter.topic, letter.partition, letter.offset)
+        && (&record.key, &record.value) == (&letter.key, &letter.value)
 }
 
 impl Viewed {

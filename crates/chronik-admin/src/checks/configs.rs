@@ -1,6 +1,7 @@
 //! The `configs` check: finds dynamic broker settings that are stored, but have no effect, and access settings that
 //! differ among the nodes.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline};
@@ -18,6 +19,7 @@ const FINDINGS_MAX: usize = 50;
 pub(crate) fn check(
     client: &Client,
     operations: Operations,
+    settings: &LazyCell<BrokerSettings, impl FnOnce() -> BrokerSettings>,
     is_named: bool,
     deadline: Deadline,
 ) -> Option<Vec<Finding>> {
@@ -25,9 +27,8 @@ pub(crate) fn check(
     if !is_named && !operations.may_describe_configs() {
         return None;
     }
-    let (is_chronik, settings) = (is_chronik(client, deadline), BrokerSettings::fetch(client, deadline));
-    match is_chronik {
-        Ok(is_chronik) if !settings.0.is_empty() => Some(findings(&settings, is_chronik)),
+    match is_chronik(client, deadline) {
+        Ok(is_chronik) if !settings.0.is_empty() => Some(findings(settings, is_chronik)),
         Ok(_) | Err(_) => is_named.then(|| {
             let sentence =
                 "no node has described its settings; this requires DESCRIBE_CONFIGS on the cluster";

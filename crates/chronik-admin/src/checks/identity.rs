@@ -1,5 +1,6 @@
 //! The `identity` check: each node should reach its identity providers, and its settings should fit their tokens.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use chronik_client::{Client, Deadline, HttpAnswer};
@@ -29,6 +30,7 @@ struct Problem {
 pub(crate) fn check(
     client: &Client,
     operations: Operations,
+    settings: &LazyCell<BrokerSettings, impl FnOnce() -> BrokerSettings>,
     is_named: bool,
     deadline: Deadline,
 ) -> Option<Vec<Finding>> {
@@ -36,7 +38,7 @@ pub(crate) fn check(
     let applies = is_named
         || operations.may_describe_configs()
             && is_chronik(client, deadline).is_ok_and(|is_chronik| is_chronik)
-            && BrokerSettings::fetch(client, deadline).0.values().flatten().any(names_provider);
+            && settings.0.values().flatten().any(names_provider);
     if !applies {
         return None;
     }

@@ -125,9 +125,13 @@ pub fn describe_groups(
     let partitions: BTreeSet<TopicPartition> = groups.iter().flat_map(|it| it.partitions(&layout)).collect();
     let starts = offsets_at(client, &layout, partitions.iter().cloned(), OffsetSpec::Start, deadline)?;
     // Kafka Streams deletes repartitioned records as soon as it has committed them, which it may have done meanwhile.
-    if groups.iter().any(|group| group.is_active() && group.out_of_range(&starts, &Offsets::new()).is_some())
-    {
-        add_details(client, &mut groups, deadline);
+    let (mut outdated, mut groups): (Vec<_>, Vec<_>) = groups
+        .into_iter()
+        .partition(|group| group.is_active() && group.out_of_range(&starts, &Offsets::new()).is_some());
+    if !outdated.is_empty() {
+        add_details(client, &mut outdated, deadline);
+        groups.append(&mut outdated);
+        groups.sort_by(|one, other| one.id.cmp(&other.id));
     }
     let ends = offsets_at(client, &layout, partitions, OffsetSpec::End, deadline)?;
     let boundaries = Boundaries::of_lag(&groups, &layout, &starts, &ends);
