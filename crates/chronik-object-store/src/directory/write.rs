@@ -6,6 +6,7 @@
 use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::sync::Once;
 
 use chronik_remote::PutMode;
 use rustix::fs::{AtFlags, Mode, OFlags, linkat, mkdirat, openat, renameat, unlinkat};
@@ -24,7 +25,7 @@ pub(super) fn write(root: &File, key: &str, bytes: &[u8], mode: PutMode) -> io::
     let (top, allowed) = match parts.next() {
         None => (root.try_clone()?, private),
         Some(TABLES) => (enter(root, TABLES, private)?, 0o777),
-        Some(top) => (restrict(enter(root, top, private)?, private)?, private),
+        Some(top) => (restrict(enter(root, top, private)?, top, private)?, private),
     };
     let directory = parts.try_fold(top, |parent, name| enter(&parent, name, allowed))?;
     let staging =
@@ -55,13 +56,27 @@ fn permissions(bits: u16) -> Mode {
     Mode::from_raw_mode(bits.into())
 }
 
-/// Hides the objects that an earlier release has left readable in a directory.
-fn restrict(directory: File, allowed: u16) -> io::Result<File> {
+/// Hides the objects that an earlier release has left readable in a directory. If that fails, it warns once.
+fn restrict(directory: File, name: &str, allowed: u16) -> io::Result<File> {
+    static WARNING: Once = Once::new();
     let (mode, excess) = (directory.metadata()?.mode(), u32::from(0o777 & !allowed));
-    if mode & excess != 0 {
-        // Only its owner can, and some file systems have no modes. New objects are private anyway.
-        drop(directory.set_permissions(Permissions::from_mode(mode & !excess)));
+    if mode & excess == 0 {
+        return Ok(directory);
     }
+    // Only its owner can, and some file systems have no modes. Neither may stop the uploads.
+    let cause = match directory.set_permissions(Permissions::from_mode(mode & !excess)) {
+        Ok(()) if directory.metadata()?.mode() & excess == 0 => return Ok(directory),
+        Ok(()) => "the file system ignores modes".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    WARNING.call_once(|| {
+        tracing::warn!(
+            target: "chronik_broker::remote",
+            "Cannot restrict {name}/ in the remote storage directory, so other users may be able to read checkpoints \
+             and records: {cause}; set the mode of each subdirectory except {TABLES}/ to {allowed:o}, or restrict the \
+             mount"
+        );
+    });
     Ok(directory)
 }
 
