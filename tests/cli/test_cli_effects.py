@@ -121,6 +121,22 @@ def test_valid_change_without_an_effect_gets_a_warning(secured: Secured, line: s
     assert warning in found and bool(found) == bool(warning), found
 
 
+@pytest.mark.parametrize(
+    ("option", "is_done"),
+    [
+        ("--deny-principal=ANONYMOUS", False),
+        ("--deny-principal=app-*", False),
+        ("--deny-principal=bob", True),
+        ("--allow-principal=ANONYMOUS", True),
+    ],
+)
+@pytest.mark.chronik_only
+def test_deny_that_may_have_no_effect_is_not_called_done(secured: Secured, option: str, is_done: bool) -> None:
+    last_line = secured.tool.text("acl", "create", option, "--topic", "doubtful").splitlines()[-1]
+    secured.tool.text("acl", "delete", option, "--topic", "doubtful", "--yes")
+    assert last_line == ("Done." if is_done else "Stored, but a DENY may have no effect; see the warning.")
+
+
 @pytest.mark.chronik_only
 def test_settings_get_a_warning_if_the_reference_says_that_a_change_has_no_effect(secured: Secured) -> None:
     sections = re.split(r"^#+ ", (ROOT / "docs/configuration.md").read_text(), flags=re.M)

@@ -46,12 +46,12 @@ mod update;
 mod upgrade;
 
 pub use access::{
-    AclBinding, CLUSTER_RESOURCE, NodeScope, Quota, QuotaEntity, QuotaEntityType, ScramUser, UserCredential,
-    UserSession, UserSessions, alter_quotas, check_new_acl, check_new_quota, create_acls, delete_acls,
-    delete_credential, format_quota, ineffective_acls, is_same_name, list_acls, list_quotas, list_users,
-    parse_acl_host, parse_acl_operation, parse_mechanism, parse_principal, parse_quota, parse_resource_type,
-    quota_key, review_new_acls, revoke_sessions, same_acl_host, set_password, survivor_warnings,
-    validate_acl_change, validate_user_change,
+    AclBinding, AclReview, CLUSTER_RESOURCE, NodeScope, Quota, QuotaEntity, QuotaEntityType, ScramUser,
+    UserCredential, UserSession, UserSessions, alter_quotas, check_new_acl, check_new_quota, create_acls,
+    delete_acls, delete_credential, format_quota, ineffective_acls, is_same_name, list_acls, list_quotas,
+    list_users, parse_acl_host, parse_acl_operation, parse_mechanism, parse_principal, parse_quota,
+    parse_resource_type, quota_key, review_new_acls, revoke_sessions, same_acl_host, set_password,
+    survivor_warnings, validate_acl_change, validate_user_change,
 };
 pub use apply::{
     ApplyError, ApplyPlan, Declared, DeclaredTopic, DeclaredUser, DeclaredValues, LineError, Located,

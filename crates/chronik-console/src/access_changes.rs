@@ -63,7 +63,7 @@ pub(crate) fn apply(
     Ok(match change {
         AccessChange::CreateAcls => {
             let acls = parse_body::<Acls>(body)?.checked().map_err(AdminError::Invalid)?;
-            let warnings = review_new_acls(client, &acls, deadline)?;
+            let warnings = review_new_acls(client, &acls, deadline)?.warnings;
             create_acls(client, &acls, deadline)?;
             with_warnings(&format!("Created {}.", describe(&acls)), &warnings)
         }

@@ -122,20 +122,32 @@ pub(crate) fn review_acl(acl: &Acl, is_chronik: bool) -> Result<Vec<String>, Str
     Ok(warnings)
 }
 
-/// Fails if a new ACL would match no request in this cluster. Otherwise returns the warnings.
+/// The doubts about new ACLs.
+#[derive(Debug)]
+pub struct AclReview {
+    /// The warnings, each once.
+    pub warnings: Vec<String>,
+    /// Whether a warning is about a DENY, so that its principal may keep the access.
+    pub has_doubtful_deny: bool,
+}
+
+/// Fails if a new ACL would match no request in this cluster.
 pub fn review_new_acls(
     client: &Client,
     acls: &[AclBinding],
     deadline: Deadline,
-) -> Result<Vec<String>, AdminError> {
-    let (is_chronik, mut warnings) = (is_chronik(client, deadline)?, BTreeSet::new());
-    let super_users = SuperUsers::fetch(client, deadline);
-    warnings.extend(group_acl_warning(client, acls, deadline));
+) -> Result<AclReview, AdminError> {
+    let (is_chronik, super_users) = (is_chronik(client, deadline)?, SuperUsers::fetch(client, deadline));
+    let group_warning = group_acl_warning(client, acls, deadline);
+    let (mut warnings, mut has_doubtful_deny) = (BTreeSet::new(), false);
     for acl in acls {
-        warnings.extend(super_users.warning(&acl.0));
-        warnings.extend(review_acl(&acl.0, is_chronik).map_err(AdminError::Invalid)?);
+        let mut own = review_acl(&acl.0, is_chronik).map_err(AdminError::Invalid)?;
+        own.extend(super_users.warning(&acl.0));
+        own.extend(group_warning.iter().filter(|_| names_group(acl)).cloned());
+        has_doubtful_deny |= acl.0.entry.permission == Permission::Deny && !own.is_empty();
+        warnings.extend(own);
     }
-    Ok(warnings.into_iter().collect())
+    Ok(AclReview { warnings: warnings.into_iter().collect(), has_doubtful_deny })
 }
 
 /// Returns the stored ACLs that match no request, and the warnings about those that cannot be checked.

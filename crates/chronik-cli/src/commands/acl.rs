@@ -9,7 +9,7 @@ use chronik_admin::{
 use clap::{Args, Subcommand};
 
 use super::acl_options::{AclOptions, PatternChoice};
-use super::immediate::Immediate;
+use super::immediate::{DONE, Immediate};
 use super::{listing, user};
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
@@ -131,7 +131,8 @@ fn list(session: &mut Session, arguments: &ListArguments) -> Result<Exit, CliErr
 fn create(session: &mut Session, arguments: &CreateArguments) -> Result<Exit, CliError> {
     let mut acls = arguments.options.new_acls().map_err(CliError::Usage)?;
     let existing: BTreeSet<AclBinding> = session.execute(list_acls)?.into_iter().collect();
-    warn(session.execute(|client, deadline| review_new_acls(client, &acls, deadline))?);
+    let review = session.execute(|client, deadline| review_new_acls(client, &acls, deadline))?;
+    warn(review.warnings);
     let requested = acls.len();
     acls.retain(|acl| !existing.contains(acl));
     if acls.len() < requested {
@@ -140,7 +141,12 @@ fn create(session: &mut Session, arguments: &CreateArguments) -> Result<Exit, Cl
     if acls.is_empty() {
         return Confirmation::nothing_to_do(session);
     }
-    arguments.immediate.apply(session, &acls, &table(&acls), |session| {
+    let outcome = if review.has_doubtful_deny {
+        "Stored, but a DENY may have no effect; see the warning."
+    } else {
+        DONE
+    };
+    arguments.immediate.apply_with_outcome(session, &acls, &table(&acls), outcome, |session| {
         session.execute(|client, deadline| create_acls(client, &acls, deadline))
     })?;
     finish_dry_run(session, arguments.immediate.dry_run, |client, deadline| {

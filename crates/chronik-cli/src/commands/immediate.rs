@@ -7,6 +7,9 @@ use crate::error::{CliError, Exit};
 use crate::output::Table;
 use crate::session::Session;
 
+/// The last line after a change that has its effect.
+pub(crate) const DONE: &str = "Done.";
+
 /// The options of a change that needs no confirmation.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Immediate {
@@ -33,6 +36,18 @@ impl Immediate {
         table: &Table,
         apply: impl FnOnce(&mut Session) -> Result<(), CliError>,
     ) -> Result<Exit, CliError> {
+        self.apply_with_outcome(session, changes, table, DONE, apply)
+    }
+
+    /// Like [`Self::apply`], given the last line after the change.
+    pub(crate) fn apply_with_outcome<R: Serialize>(
+        self,
+        session: &mut Session,
+        changes: &[R],
+        table: &Table,
+        outcome: &str,
+        apply: impl FnOnce(&mut Session) -> Result<(), CliError>,
+    ) -> Result<Exit, CliError> {
         session.announce_change()?;
         if !self.dry_run {
             apply(session)?;
@@ -41,7 +56,7 @@ impl Immediate {
             session.output.json(&ChangeOutput { changes, is_applied: !self.dry_run })?;
         } else {
             session.output.table(table)?;
-            session.output.line(if self.dry_run { "Nothing was changed." } else { "Done." })?;
+            session.output.line(if self.dry_run { "Nothing was changed." } else { outcome })?;
         }
         Ok(Exit::Success)
     }
