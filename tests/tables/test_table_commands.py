@@ -138,7 +138,9 @@ def test_result_is_incomplete_while_a_writer_is_offline(binary: Path, new_site: 
         found = tool.json("table", "list", code=1)
         states = [(it["topic"], it["state"] == "failing", it["row_count"]) for it in found["tables"]]
         assert states == [("replicated", False, 3), ("single", True, None)] and found["missing"]
-        assert b"the result is incomplete" in tool.run("table", "describe", "single").stderr
+        done = tool.run("table", "describe", "single")
+        assert done.returncode == 1 and b"the result is incomplete" in done.stderr, done
+        assert tool.json("table", "describe", "replicated")["missing"] == []
         assert "single has no writer" in tool.text("doctor", "tables", "--strict", code=10)
 
     until_reported(check)

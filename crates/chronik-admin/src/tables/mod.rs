@@ -132,7 +132,8 @@ impl IcebergTable {
         self.state == UNKNOWN
     }
 
-    pub(crate) fn lacks_writer(&self) -> bool {
+    /// Returns whether no node writes it, because its partition 0 is offline.
+    pub fn lacks_writer(&self) -> bool {
         self.state == "failing" && self.writer.is_none()
     }
 }

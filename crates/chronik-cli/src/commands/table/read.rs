@@ -87,7 +87,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<Exit, CliE
 pub(super) fn describe(session: &mut Session, arguments: &Describe) -> Result<Exit, CliError> {
     session.show(arguments.watch, |session| {
         let (table, others) = super::find(session, &arguments.table, true)?;
-        let is_known = !table.is_unknown();
+        let is_described = !table.is_unknown() && !table.lacks_writer();
         let client = session.connect()?;
         let catalog_url = table.has_topic.then(|| catalog_url(&client, session.deadline())).flatten();
         let query = table.query(catalog_url.as_deref(), client.security().has_sasl());
@@ -108,9 +108,9 @@ pub(super) fn describe(session: &mut Session, arguments: &Describe) -> Result<Ex
                 super::identify(&others.tables)
             ))?;
         }
-        if is_known && !others.missing.is_empty() {
-            // The table itself is described.
-            session.output.remark(&CliError::no_data(INCOMPLETE, &others.missing).to_string())?;
+        if is_described && !others.missing.is_empty() {
+            let operation = "other tables of this name may be missing";
+            session.output.remark(&CliError::no_data(operation, &others.missing).to_string())?;
             return Ok(Exit::Success);
         }
         finish(session, INCOMPLETE, &others.missing, arguments.watch)
