@@ -268,7 +268,12 @@ fn read_text(
     let bytes = read(path)
         .map_err(|error| format!("{shown} cannot be read: {error}; check the path and its permissions"))?;
     // The decoder's message would show a byte of a secret.
-    decode(&bytes).map_err(|_| format!("{shown} is neither UTF-8 nor UTF-16; save it as UTF-8"))
+    let text =
+        decode(&bytes).map_err(|_| format!("{shown} is neither UTF-8 nor UTF-16; save it as UTF-8"))?;
+    if text.contains('\0') {
+        return Err(format!("{shown} has a NUL byte, so it is not text; save it as UTF-8"));
+    }
+    Ok(text)
 }
 
 /// Removes `.` and `..` without following links, as Java's `Path.normalize` does.
@@ -306,6 +311,7 @@ mod tests {
             Some("/s/pw") => Ok(b"hunter2\n".to_vec()),
             Some("/s/broken") => Ok(b"pw=\\uhunter2".to_vec()),
             Some("/s/latin1") => Ok(b"hunt\xf6".to_vec()),
+            Some("/s/nul") => Ok(b"pw=hunter2\0".to_vec()),
             _ => Err(io::ErrorKind::NotFound.into()),
         };
         resolve_placeholders(&mut properties, &variable, &mut read).map_err(|error| error.to_string())?;
@@ -344,6 +350,8 @@ mod tests {
             ("${file:pw}", "no path"),
             ("${file:/s/broken:pw}", "line 1 of /s/broken"),
             ("${dir:/s:latin1}", "save it as UTF-8"),
+            ("${dir:/s:nul}", "has a NUL byte"),
+            ("${file:/s/nul:pw}", "has a NUL byte"),
             ("${dir:/:s/pw}", "not a file name"),
             ("x${vault:a:b}", "'vault', which is not declared"),
         ] {
