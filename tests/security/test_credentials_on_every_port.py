@@ -91,6 +91,7 @@ def expect_logins(site: Site, user: str, groups: list[str] | None) -> None:
         pytest.param(CONTRACTOR | {"other": "x" * 30_000}, ["contractors"], id="large"),
         pytest.param({"email_verified": False}, None, id="unverified"),
         pytest.param({"email_verified": "false"}, None, id="unverified-as-string"),
+        pytest.param({"email_verified": 0}, None, id="unverified-as-number"),
         pytest.param({"xms_edov": False}, None, id="unverified-in-entra"),
         pytest.param({"iat": 1, "exp": 2}, None, id="expired"),
         pytest.param({"nbf": 99_999_999_999}, None, id="early"),

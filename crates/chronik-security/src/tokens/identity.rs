@@ -11,7 +11,7 @@ use crate::{Account, Groups, Principal};
 /// The maximum length of a user name.
 pub const USER_BYTES_MAX: usize = 1_024;
 
-/// What happens to a user name that the provider marks as unverified, such as an `email` whose `email_verified` is false.
+/// What happens to a user name that the provider marks as unverified, such as an `email` whose `email_verified` is not true.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnverifiedNames {
     /// The token is rejected.
@@ -126,16 +126,16 @@ fn account(sources: &[&Claims]) -> Option<Account> {
 }
 
 /// The flag with which a source marks a claim as unverified: OIDC's `email_verified` or `phone_number_verified`, or Entra
-/// ID's `xms_edov`. Some providers send it as a string.
+/// ID's `xms_edov`. Any value but true counts, and some providers send that as a string.
 fn unverified_flag(claim: &str, sources: &[&Claims]) -> Option<String> {
-    let is_false = |flag: &Value| {
-        flag.as_bool() == Some(false) || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("false"))
+    let is_true = |flag: &Value| {
+        flag.as_bool() == Some(true) || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"))
     };
     let flags = [Some(format!("{claim}_verified")), (claim == "email").then(|| "xms_edov".to_owned())];
     flags
         .into_iter()
         .flatten()
-        .find(|flag| sources.iter().any(|claims| claims.get(flag).is_some_and(is_false)))
+        .find(|flag| sources.iter().any(|claims| claims.get(flag).is_some_and(|it| !is_true(it))))
 }
 
 #[cfg(test)]
@@ -150,6 +150,11 @@ mod tests {
         for (claim, flag, value, is_rejected) in [
             ("email", "email_verified", json!(false), true),
             ("email", "email_verified", json!("False"), true),
+            ("email", "email_verified", json!(0), true),
+            ("email", "email_verified", json!("no"), true),
+            ("email", "email_verified", json!([false]), true),
+            ("email", "email_verified", json!(null), true),
+            ("email", "email_verified", json!("True"), false),
             ("email", "xms_edov", json!(false), true),
             ("phone_number", "phone_number_verified", json!(false), true),
             ("email", "email_verified", json!(true), false),
