@@ -167,6 +167,8 @@ def test_exported_offsets_undo_a_reset(tool: Tool, tmp_path: Path, options: list
     assert committed(tool, group) == [5, 1234]
     tool.text("group", "reset", group, "--from-file", str(file), "--yes")
     assert committed(tool, group) == [1234, 1234]
+    tool.text("group", "reset", group, "--from-file", "-", "--yes", given=f",,\r\n{topic},0,6\r\n,,\r\n".encode())
+    assert committed(tool, group) == [6, 1234]
 
 
 def test_invalid_file_changes_nothing(tool: Tool, tmp_path: Path) -> None:

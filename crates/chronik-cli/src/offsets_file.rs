@@ -29,15 +29,22 @@ pub(crate) fn line(group: Option<&str>, id: &TopicPartition, offset: i64) -> Str
 pub(crate) struct OffsetsFile(BTreeMap<Option<String>, BTreeMap<TopicPartition, i64>>);
 
 impl OffsetsFile {
+    /// Reads a file, or standard input for `-`.
     pub(crate) fn read(path: &str) -> Result<Self, CliError> {
-        let text = text_file::read(Path::new(path))
-            .map_err(|source| CliError::File { path: path.to_owned(), source })?;
+        let (path, text) = match path {
+            "-" => ("standard input", text_file::read_standard_input()),
+            _ => (path, text_file::read(Path::new(path))),
+        };
+        let text = text.map_err(|source| CliError::File { path: path.to_owned(), source })?;
         Self::parse(&text).map_err(|cause| CliError::Usage(format!("nothing was changed: {path}, {cause}")))
     }
 
     fn parse(text: &str) -> Result<Self, String> {
         let mut file = Self(BTreeMap::new());
-        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
+        // A spreadsheet saves an empty row as `,,`.
+        let has_value =
+            |line: &str| line.contains(|char: char| !char.is_whitespace() && !matches!(char, ',' | '"'));
+        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| has_value(line)) {
             // An offset with a separator must not turn a line's topic into a group.
             let is_like_first = |group: &Option<String>| {
                 file.0.keys().next().is_none_or(|first| first.is_some() == group.is_some())

@@ -72,7 +72,7 @@ struct ResetTarget {
     #[arg(required_unless_present_any = ["export", "from_file", "to_earliest", "to_latest", "to_current", "to_offset",
           "to_datetime", "shift_by"])]
     to: Option<Position>,
-    /// Reset to the offsets in this CSV file.
+    /// Reset to the offsets in this CSV file, or in standard input for '-'.
     #[arg(long, value_name = "FILE")]
     from_file: Option<String>,
     /// Reset to the start.
