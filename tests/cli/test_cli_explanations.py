@@ -73,10 +73,12 @@ def test_events_and_clients_accept_a_password_on_loopback_and_say_what_they_lack
         assert "CHRONIK_METRICS_TOKEN" in tool.error_text("doctor", "limits", admin)
 
         tool.text("user", "create", "alice", "--password", PASSWORD, admin)
+        alice = login(tmp_path, "alice")
+        for command in ("events", "clients"):
+            assert "requires DESCRIBE_CONFIGS on the cluster" in tool.error_text(command, alice)
         tool.text(
             "acl", "create", "--allow-principal=alice", "--cluster", "--operation=describe-configs", "--yes", admin
         )
-        alice = login(tmp_path, "alice")
         assert "requires DESCRIBE" in tool.error_text("events", alice)
         assert "requires DESCRIBE" in str(tool.json("clients", alice)["missing"])
 

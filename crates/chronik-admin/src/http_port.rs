@@ -7,6 +7,7 @@ use std::thread;
 use chronik_client::{Address, Client, ClientError, Deadline, HttpAnswer, Node, http_get, survey};
 use chronik_protocol::messages::DescribeConfigsRequest;
 use chronik_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use chronik_types::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
@@ -26,6 +27,11 @@ pub(crate) enum PortError {
     Lookup(ClientError),
     #[error("node {node} did not report its HTTP port: {reason}")]
     LookupRejected { node: i32, reason: String },
+    #[error(
+        "looking up the HTTP port of node {0} requires DESCRIBE_CONFIGS on the cluster; ask for that permission, or \
+         use the --profile or --command-config of a user who has it"
+    )]
+    LookupDenied(i32),
     /// The node is an Apache Kafka broker, or its HTTP port is disabled.
     #[error("node {0} has no HTTP port")]
     NoPort(i32),
@@ -60,6 +66,9 @@ pub(crate) fn broker_config(
         let value = response.map_err(PortError::Lookup).and_then(|response| {
             if let Some(failed) = response.results.iter().find(|result| to_error(result.error_code).is_some())
             {
+                if to_error(failed.error_code).is_some_and(ErrorCode::is_denial) {
+                    return Err(PortError::LookupDenied(id));
+                }
                 let reason = reason(failed.error_code, failed.error_message.as_deref());
                 return Err(PortError::LookupRejected { node: id, reason });
             }
