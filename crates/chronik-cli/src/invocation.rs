@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::Args as _;
 
-use crate::arguments::Common;
+use crate::arguments::{Command, Common};
 use crate::kafka_flags::takes_value;
 use crate::kafka_tools::is_kafka_tool;
 
@@ -52,6 +52,11 @@ impl Invocation {
             Some(_) | None => Self::Node(arguments),
         }
     }
+}
+
+/// Whether `word` is a command of the CLI, and not one of the node.
+pub fn is_tool_command(word: &str) -> bool {
+    word != SERVER && !NODE_SUBCOMMANDS.contains(&word) && <Command as clap::Subcommand>::has_subcommand(word)
 }
 
 /// Whether `word` is an option that all commands of the CLI accept. A node has none of them.

@@ -37,7 +37,7 @@ use chronik_admin::schemas::{EXTERNAL_URL, External};
 use chronik_client::Bootstrap;
 
 pub use commands::dev::SOCKETS_VARIABLE;
-pub use invocation::Invocation;
+pub use invocation::{Invocation, is_tool_command};
 pub use local_node::{LocalListener, LocalNode};
 pub use output::{Hints, program_alias};
 pub use version::{IS_OPTIMIZED, UNOPTIMIZED_NOTICE, commit, set_commit, version};

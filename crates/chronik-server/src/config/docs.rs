@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
+use std::path::Path;
 
 use chronik_admin::similar_name;
 use chronik_broker::config::Scope;
@@ -202,6 +203,9 @@ pub(super) fn parse_arguments(
     if arguments.len() == 1 {
         return Ok(Arguments::Flags(Flags::default()));
     }
+    if let Some(error) = misplaced_flag(&arguments) {
+        return Err(error);
+    }
     let matches = match command().try_get_matches_from(arguments) {
         Ok(matches) => matches,
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
@@ -230,6 +234,22 @@ pub(super) fn parse_arguments(
             None => Arguments::ClientProperties(flags),
         },
         _ => Arguments::DataDir(flags),
+    })
+}
+
+/// Returns an error if a flag precedes a command of the CLI, which would be taken for the name of a properties file.
+fn misplaced_flag(arguments: &[OsString]) -> Option<ConfigError> {
+    let words: Vec<&str> = arguments.iter().skip(1).map(|word| word.to_str()).collect::<Option<_>>()?;
+    let flag = words.first().filter(|word| word.starts_with('-'))?.split('=').next()?;
+    let command = words.iter().zip(words.iter().skip(1)).find_map(|(previous, word)| {
+        let is_value = previous.starts_with('-') && !previous.contains('=');
+        (!is_value && !word.starts_with('-')).then_some(*word)
+    })?;
+    (chronik_cli::is_tool_command(command) && !Path::new(command).is_file()).then(|| {
+        ConfigError::Arguments(format!(
+            "{flag} cannot precede the command '{command}'; put the command first, and remove the flags that \
+             configure a node"
+        ))
     })
 }
 
