@@ -136,6 +136,7 @@ def measure(cluster: Cluster, binary: Path, port: int) -> None:
     expect("a collector runs before the first request", has_collector(cluster), False)
     first = timed("first request", lambda: json.load(get("overview")))
     expect("partitions and groups", (first["partition_count"], first["group_count"]), (COUNT * PARTITIONS, COUNT))
+    expect("the partitions of the offsets topic count apart", first["internal_partition_count"] > 0, True)
     for page in PAGES:
         timed(page, functools.partial(lambda path: get(path).read(), page))
     for words in ("topic list", "group list", "status"):

@@ -51,10 +51,12 @@ pub(crate) fn handle(view: &ClusterView, page: Page, name: &str, query: &Query) 
 fn overview(view: &ClusterView) -> Value {
     let snapshot = &view.snapshot;
     let own = || snapshot.layout.topics.values().filter(|topic| !topic.is_internal);
+    let internal = snapshot.layout.topics.values().filter(|topic| topic.is_internal);
     json!({
         "overview": &*view.overview,
         "topic_count": own().count(),
         "partition_count": own().map(|topic| topic.partitions.len()).sum::<usize>(),
+        "internal_partition_count": internal.map(|topic| topic.partitions.len()).sum::<usize>(),
         "group_count": snapshot.groups.groups.len(),
         "missing": &snapshot.groups.missing,
         "plots": &*view.plots,

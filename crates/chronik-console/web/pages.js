@@ -66,7 +66,7 @@ const overview = {
   draw({ overview: health, plots: lines, ...data }, app) {
     const controller = health.nodes.find((node) => node.is_controller);
     return html`<h1>${health.verdict.replace(/\.$/, "")}</h1>
-      <p class="sub">${counted(data.topic_count, "topic")}, ${counted(data.partition_count, "partition")}, ${counted(data.group_count, "group")}.
+      <p class="sub">${counted(data.topic_count, "topic")}, ${counted(data.partition_count, "partition")}${data.internal_partition_count ? ` (plus ${count(data.internal_partition_count)} internal)` : nothing}, ${counted(data.group_count, "group")}.
         ${controller ? `Node ${controller.node} is the controller.` : "There is no controller."}
         ${health.data_format ? `The data format is ${health.data_format}.` : nothing}</p>
       ${health.findings.length ? html`<ul class="todo panel" aria-label="Findings">${health.findings.map(finding)}</ul>` : nothing}${missing(data.missing)}
