@@ -135,6 +135,11 @@ def test_deny_that_may_have_no_effect_is_not_called_done(secured: Secured, optio
     last_line = secured.tool.text("acl", "create", option, "--topic", "doubtful").splitlines()[-1]
     secured.tool.text("acl", "delete", option, "--topic", "doubtful", "--yes")
     assert last_line == ("Done." if is_done else "Stored, but a DENY may have no effect; see the warning.")
+    permission, principal = option.removeprefix("--").split("-principal=")
+    acl = f"{{principal: 'User:{principal}', permission: {permission}, operations: [all], topic: doubtful}}"
+    applied = secured.tool.text("apply", "-f", "-", given=f"acls: [{acl}]".encode())
+    secured.tool.text("acl", "delete", option, "--topic", "doubtful", "--yes")
+    assert applied.splitlines()[-1] == last_line
 
 
 @pytest.mark.chronik_only

@@ -137,17 +137,44 @@ pub fn review_new_acls(
     acls: &[AclBinding],
     deadline: Deadline,
 ) -> Result<AclReview, AdminError> {
-    let (is_chronik, super_users) = (is_chronik(client, deadline)?, SuperUsers::fetch(client, deadline));
-    let group_warning = group_acl_warning(client, acls, deadline);
+    let reviewer = AclReviewer::fetch(client, acls, deadline)?;
     let (mut warnings, mut has_doubtful_deny) = (BTreeSet::new(), false);
     for acl in acls {
-        let mut own = review_acl(&acl.0, is_chronik).map_err(AdminError::Invalid)?;
-        own.extend(super_users.warning(&acl.0));
-        own.extend(group_warning.iter().filter(|_| names_group(acl)).cloned());
-        has_doubtful_deny |= acl.0.entry.permission == Permission::Deny && !own.is_empty();
-        warnings.extend(own);
+        let review = reviewer.review(acl).map_err(AdminError::Invalid)?;
+        has_doubtful_deny |= review.has_doubtful_deny;
+        warnings.extend(review.warnings);
     }
     Ok(AclReview { warnings: warnings.into_iter().collect(), has_doubtful_deny })
+}
+
+/// The facts about a cluster that decide whether some ACLs have an effect.
+pub(crate) struct AclReviewer {
+    is_chronik: bool,
+    super_users: SuperUsers,
+    group_warning: Option<String>,
+}
+
+impl AclReviewer {
+    pub(crate) fn fetch<'a>(
+        client: &Client,
+        acls: impl IntoIterator<Item = &'a AclBinding>,
+        deadline: Deadline,
+    ) -> Result<Self, AdminError> {
+        Ok(Self {
+            is_chronik: is_chronik(client, deadline)?,
+            super_users: SuperUsers::fetch(client, deadline),
+            group_warning: group_acl_warning(client, acls, deadline),
+        })
+    }
+
+    /// Reviews one of these ACLs. Fails if it would match no request.
+    pub(crate) fn review(&self, acl: &AclBinding) -> Result<AclReview, String> {
+        let mut warnings = review_acl(&acl.0, self.is_chronik)?;
+        warnings.extend(self.super_users.warning(&acl.0));
+        warnings.extend(self.group_warning.clone().filter(|_| names_group(acl)));
+        let has_doubtful_deny = acl.0.entry.permission == Permission::Deny && !warnings.is_empty();
+        Ok(AclReview { warnings, has_doubtful_deny })
+    }
 }
 
 /// Returns the stored ACLs that match no request, and the warnings about those that cannot be checked.

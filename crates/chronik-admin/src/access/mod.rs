@@ -15,7 +15,7 @@ pub use acl_input::{
     check_new_acl, parse_acl_host, parse_acl_operation, parse_principal, parse_resource_type, same_acl_host,
 };
 pub use acl_review::{AclReview, ineffective_acls, review_new_acls};
-pub(crate) use acl_review::{SuperUsers, review_acl};
+pub(crate) use acl_review::{AclReviewer, review_acl};
 pub(crate) use acls::acl_probe;
 pub use acls::{AclBinding, CLUSTER_RESOURCE, create_acls, delete_acls, list_acls, validate_acl_change};
 pub(crate) use group_acls::{GROUPS_CLAIM, group_acl_warning};

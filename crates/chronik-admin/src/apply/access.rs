@@ -7,11 +7,8 @@ use chronik_client::{Client, Deadline};
 use chronik_security::{Permission, ResourceType};
 
 use super::{ApplyPlan, Declared, LineError, PlannedChange, Request};
-use crate::access::{
-    AclBinding, SuperUsers, format_quota, group_acl_warning, list_acls, list_quotas, review_acl,
-};
+use crate::access::{AclBinding, AclReviewer, format_quota, list_acls, list_quotas};
 use crate::error::AdminError;
-use crate::probe::is_chronik;
 use crate::text::{counted, shell_quote};
 
 pub(super) fn plan_quotas(
@@ -69,13 +66,13 @@ pub(super) fn plan_acls(
         });
         plan.add(steps.collect(), Request::Acls);
     }
-    let is_chronik = is_chronik(client, Deadline::after(timeout))?;
-    let super_users = SuperUsers::fetch(client, Deadline::after(timeout));
-    plan.warnings.extend(group_acl_warning(client, declared.acls.keys(), Deadline::after(timeout)));
+    let reviewer = AclReviewer::fetch(client, declared.acls.keys(), Deadline::after(timeout))?;
     for (acl, line) in &declared.acls {
-        plan.warnings.extend(super_users.warning(&acl.0));
-        match review_acl(&acl.0, is_chronik) {
-            Ok(warnings) => plan.warnings.extend(warnings),
+        match reviewer.review(acl) {
+            Ok(review) => {
+                plan.has_doubtful_deny |= review.has_doubtful_deny && !existing.contains(acl);
+                plan.warnings.extend(review.warnings);
+            }
             // An ACL that is already stored must not block the file's other changes.
             Err(message) if existing.contains(acl) => plan.warnings.extend([message]),
             Err(message) => plan.errors.push(LineError::new(*line, message)),

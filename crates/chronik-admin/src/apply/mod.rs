@@ -88,6 +88,7 @@ pub struct ApplyPlan {
     errors: Vec<LineError>,
     notes: Vec<String>,
     warnings: BTreeSet<String>,
+    has_doubtful_deny: bool,
 }
 
 type Planner = fn(&mut ApplyPlan, &Client, &Declared, Duration) -> Result<(), AdminError>;
@@ -141,6 +142,11 @@ impl ApplyPlan {
     /// Returns remarks on differences that the plan cannot detect or does not remove.
     pub fn notes(&self) -> &[String] {
         &self.notes
+    }
+
+    /// Returns whether a warning is about a new DENY, so that its principal may keep the access.
+    pub const fn has_doubtful_deny(&self) -> bool {
+        self.has_doubtful_deny
     }
 
     /// Returns the warnings about declarations that have no effect, or probably not the intended one.

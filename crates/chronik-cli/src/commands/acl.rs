@@ -9,7 +9,7 @@ use chronik_admin::{
 use clap::{Args, Subcommand};
 
 use super::acl_options::{AclOptions, PatternChoice};
-use super::immediate::{DONE, Immediate};
+use super::immediate::{Immediate, acl_outcome};
 use super::{listing, user};
 use crate::confirm::{Confirmation, Plan, finish_dry_run};
 use crate::error::{CliError, Exit};
@@ -141,11 +141,7 @@ fn create(session: &mut Session, arguments: &CreateArguments) -> Result<Exit, Cl
     if acls.is_empty() {
         return Confirmation::nothing_to_do(session);
     }
-    let outcome = if review.has_doubtful_deny {
-        "Stored, but a DENY may have no effect; see the warning."
-    } else {
-        DONE
-    };
+    let outcome = acl_outcome(review.has_doubtful_deny);
     arguments.immediate.apply_with_outcome(session, &acls, &table(&acls), outcome, |session| {
         session.execute(|client, deadline| create_acls(client, &acls, deadline))
     })?;

@@ -8,7 +8,12 @@ use crate::output::Table;
 use crate::session::Session;
 
 /// The last line after a change that has its effect.
-pub(crate) const DONE: &str = "Done.";
+const DONE: &str = "Done.";
+
+/// Returns the last line after a change that may create ACLs.
+pub(crate) const fn acl_outcome(has_doubtful_deny: bool) -> &'static str {
+    if has_doubtful_deny { "Stored, but a DENY may have no effect; see the warning." } else { DONE }
+}
 
 /// The options of a change that needs no confirmation.
 #[derive(Clone, Copy, Debug, Args)]

@@ -14,7 +14,7 @@ use chronik_types::text::decode_document;
 use clap::Args;
 use serde::Serialize;
 
-use super::immediate::Immediate;
+use super::immediate::{Immediate, acl_outcome};
 use super::password;
 use crate::error::{CliError, Exit};
 use crate::output::{Table, note, warn};
@@ -86,7 +86,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     // The output follows the changes, so that a closed pipe neither interrupts them nor hides a failure.
     let result = if arguments.immediate.dry_run { Ok(()) } else { plan.apply(&client, timeout) };
     let changes: Vec<&PlannedChange> = plan.changes().collect();
-    let printed = print(session, &changes, result.is_err());
+    let printed = print(session, &changes, acl_outcome(plan.has_doubtful_deny()), result.is_err());
     result.map_err(|error| {
         let applied = changes.iter().filter(|change| change.is_applied).count();
         let outcome = format!(
@@ -167,8 +167,13 @@ fn failure(session: &mut Session, name: &str, error: ApplyError, outcome: &str) 
     }
 }
 
-/// Prints the changes. After a failure, the table has only the applied ones.
-fn print(session: &mut Session, changes: &[&PlannedChange], has_failed: bool) -> io::Result<()> {
+/// Prints the changes. After a failure, the table has only the applied ones. `outcome` follows a success.
+fn print(
+    session: &mut Session,
+    changes: &[&PlannedChange],
+    outcome: &str,
+    has_failed: bool,
+) -> io::Result<()> {
     let is_applied = !changes.is_empty() && changes.iter().all(|change| change.is_applied);
     if session.is_json() {
         session.output.json(&ApplyOutput { changes, is_applied })?;
@@ -187,7 +192,7 @@ fn print(session: &mut Session, changes: &[&PlannedChange], has_failed: bool) ->
         // A narrow terminal must not hide part of a plan.
         session.output.raw(table.render(None).as_bytes())?;
         if !has_failed {
-            session.output.line(if is_applied { "Done." } else { "Nothing was changed." })?;
+            session.output.line(if is_applied { outcome } else { "Nothing was changed." })?;
         }
     }
     session.output.flush()
