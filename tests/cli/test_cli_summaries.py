@@ -146,6 +146,8 @@ def test_topic_list_counts_the_in_sync_replicas_while_a_node_is_down(binary: Pat
         tool = Tool(binary, cluster.bootstrap)
         tool.text("topic", "create", "orders", "-p", "6", "-r", "3")
         tool.text("topic", "create", "pairs", "-p", "6", "-r", "2")
+        await_group_coordinators(cluster.leader().bootstrap)
+        tool.text("group", "reset", "readers", "--topic", "orders", "--to", "start", "--yes")
         cluster.catch_up()
 
         def in_sync() -> list[str]:
@@ -156,3 +158,13 @@ def test_topic_list_counts_the_in_sync_replicas_while_a_node_is_down(binary: Pat
         eventually("the replicas that remain", lambda: in_sync() == ["2 of 3", "1 to 2 of 2"])
         # Metadata responses still list the node for some seconds.
         assert sorted(row[2] for row in rows(tool.text("node", "list"))) == ["active", "active", "offline"]
+        tool.text("transaction", "list")
+
+        def lists_the_group() -> bool:
+            done = tool.run("group", "list")
+            # A new coordinator may still be loading, but the killed node is not missed.
+            if done.returncode != 0 and b"COORDINATOR_LOAD_IN_PROGRESS" not in done.stderr:
+                pytest.fail(printed(done))
+            return done.returncode == 0 and b"readers" in done.stdout
+
+        eventually("a complete list of groups", lists_the_group)

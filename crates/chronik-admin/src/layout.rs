@@ -177,7 +177,7 @@ impl Partition {
     }
 }
 
-fn request_metadata(
+pub(crate) fn request_metadata(
     client: &Client,
     names: impl IntoIterator<Item = impl Into<String>>,
     deadline: Deadline,

@@ -11,6 +11,7 @@ mod checks;
 mod clients;
 mod configs;
 mod consumer;
+mod coordinators;
 mod counts;
 mod disks;
 mod doctor;

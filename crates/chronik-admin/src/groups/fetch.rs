@@ -12,11 +12,14 @@ use chronik_types::TopicPartition;
 use super::share::{add_start_offsets, share_lag};
 use super::topology::Subtopology;
 use super::{CLASSIC, Member, ShareLag, Topology, add_members};
+use crate::coordinators::ask_coordinators;
 use crate::counts::{Boundaries, Count, RecordCounts};
 use crate::error::{reason, to_error};
 use crate::layout::Layout;
 use crate::offsets::{Offsets, in_partition_order};
 
+/// The topic whose leaders coordinate the groups.
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The first version of `OffsetFetch` that supports multiple groups.
 const MANY_GROUPS_VERSION: i16 = 8;
 
@@ -98,8 +101,7 @@ pub fn fetch_selected_groups(
 /// Lists the groups that each node coordinates, without their members and offsets.
 pub fn list_groups(client: &Client, deadline: Deadline) -> GroupList {
     let mut list = GroupList::default();
-    let requests = client.nodes().into_iter().map(|node| (node.id, ListGroupsRequest::default())).collect();
-    for (node, response) in client.each(requests, deadline) {
+    for (node, response) in ask_coordinators(client, OFFSETS_TOPIC, &ListGroupsRequest::default(), deadline) {
         let why = match response {
             Ok(response) if to_error(response.error_code).is_none() => {
                 list.groups.extend(response.groups.into_iter().map(|group| Group::listed(node, group)));

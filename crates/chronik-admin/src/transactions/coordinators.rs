@@ -11,10 +11,13 @@ use chronik_types::{ErrorCode, TimestampMs};
 use serde::Serialize;
 
 use crate::changes::RETRY_BACKOFF;
+use crate::coordinators::ask_coordinators;
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
 use crate::time::iso_time;
 
+/// The topic whose leaders coordinate the transactions.
+const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The `FindCoordinator` key type of transactional ids.
 const TRANSACTION_KEY: i8 = 1;
 /// The maximum number of transactional ids per `DescribeTransactions` request.
@@ -79,7 +82,7 @@ impl Transaction {
 }
 
 /// Returns the transactional ids that the user may describe, sorted. If `producer_ids` is not empty, only theirs are
-/// returned. Fails if a node does not respond, because the list would be incomplete.
+/// returned. Fails if a possible coordinator does not respond, because the list would be incomplete.
 pub fn list_transactions(
     client: &Client,
     producer_ids: &[i64],
@@ -88,21 +91,18 @@ pub fn list_transactions(
     let request =
         ListTransactionsRequest { producer_id_filters: producer_ids.to_vec(), ..Default::default() };
     let mut transactions = BTreeMap::new();
-    for node in client.nodes() {
-        let operation = || format!("cannot list the transactions of node {}", node.id);
-        let listed = loop {
-            let response = client.node(node.id, &request, deadline)?;
-            if !should_retry(operation, response.error_code, deadline)? {
-                break response.transaction_states;
-            }
-        };
-        for batch in listed.chunks(IDS_PER_REQUEST_MAX) {
+    for (node, response) in ask_coordinators(client, TRANSACTIONS_TOPIC, &request, deadline) {
+        let operation = || format!("cannot list the transactions of node {node}");
+        let mut listed = response?;
+        while should_retry(operation, listed.error_code, deadline)? {
+            listed = client.node(node, &request, deadline)?;
+        }
+        for batch in listed.transaction_states.chunks(IDS_PER_REQUEST_MAX) {
             let transactional_ids = batch.iter().map(|it| it.transactional_id.clone()).collect();
-            let response =
-                client.node(node.id, &DescribeTransactionsRequest { transactional_ids }, deadline)?;
+            let response = client.node(node, &DescribeTransactionsRequest { transactional_ids }, deadline)?;
             for state in response.transaction_states {
                 let transaction = match to_error(state.error_code) {
-                    None => Transaction::read(state, node.id),
+                    None => Transaction::read(state, node),
                     // The id expired after it was listed.
                     Some(ErrorCode::TransactionalIdNotFound) => continue,
                     Some(_) => describe_transaction(client, &state.transactional_id, deadline)?,
