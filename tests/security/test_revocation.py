@@ -379,3 +379,10 @@ def test_revoke_closes_kerberos_and_configured_logins_and_warns_that_they_can_re
         assert [is_open(by_ticket), is_open(by_password)] == [False, False]
         for text in ("has a Kerberos ticket", "in the nodes' configuration", "would lock out other users too"):
             assert text in warnings
+
+
+def test_connections_between_nodes_are_not_listed_as_anonymous(site: Site) -> None:
+    site.tool.text("topic", "create", topic_name("replicated"), "-p", "1", "-r", "2")
+    eventually("a follower connects", lambda: "replication" in site.tool.text("clients", "replication"))
+    own = site.tool.json("clients", "replication")["clients"]
+    assert {(client["user"], client["is_node"]) for client in own} == {("User:ANONYMOUS", True)}

@@ -21,6 +21,9 @@ pub struct ClientConnection {
     pub host: String,
     /// The principal, from SASL or from the client certificate.
     pub user: String,
+    /// Whether the client is an authenticated node of this cluster. Older nodes do not report it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_node: bool,
 }
 
 /// The connections that share a client id, library, host and user.
@@ -34,6 +37,9 @@ pub struct ClientSummary {
     pub host: String,
     /// The principal, from SASL or from the client certificate.
     pub user: String,
+    /// Whether the client is an authenticated node of this cluster. Older nodes do not report it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_node: bool,
     /// The number of connections.
     pub connection_count: usize,
     /// The nodes that the client is connected to.
@@ -77,16 +83,16 @@ pub fn clients(client: &Client, deadline: Deadline) -> Result<Clients, AdminErro
 
 /// Groups connections by client id, library, host and user.
 pub fn summarize_clients(connections: impl Iterator<Item = ClientConnection>) -> Vec<ClientSummary> {
-    let mut grouped: BTreeMap<[String; 4], (usize, BTreeSet<i32>)> = BTreeMap::new();
-    for ClientConnection { node, client_id, software, host, user } in connections {
-        let (count, nodes) = grouped.entry([client_id, software, host, user]).or_default();
+    let mut grouped: BTreeMap<_, (usize, BTreeSet<i32>)> = BTreeMap::new();
+    for ClientConnection { node, client_id, software, host, user, is_node } in connections {
+        let (count, nodes) = grouped.entry(([client_id, software, host, user], is_node)).or_default();
         *count += 1;
         nodes.insert(node);
     }
     let mut clients = Vec::with_capacity(grouped.len());
-    for ([client_id, software, host, user], (connection_count, nodes)) in grouped {
+    for (([client_id, software, host, user], is_node), (connection_count, nodes)) in grouped {
         let nodes = nodes.into_iter().collect();
-        clients.push(ClientSummary { client_id, software, host, user, connection_count, nodes });
+        clients.push(ClientSummary { client_id, software, host, user, is_node, connection_count, nodes });
     }
     clients.sort_by_key(|client| std::cmp::Reverse(client.connection_count));
     clients
@@ -104,6 +110,7 @@ mod tests {
             software: "librdkafka 2.11.1".to_owned(),
             host: "10.0.0.3".to_owned(),
             user: "User:ANONYMOUS".to_owned(),
+            is_node: false,
         };
         let connections = [connection(1, "a"), connection(3, "b"), connection(2, "b"), connection(3, "b")];
         let clients = summarize_clients(connections.into_iter());

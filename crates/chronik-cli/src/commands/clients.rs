@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use chronik_admin::{Clients, Layout, clients, fetch_groups};
+use chronik_admin::{ClientSummary, Clients, Layout, clients, fetch_groups};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
@@ -41,7 +41,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         }
         if let Some(text) = &arguments.find {
             found.clients.retain(|it| {
-                [&it.client_id, &it.software, &it.host, &it.user]
+                [it.client_id.as_str(), &it.software, &it.host, &it.user, user(it)]
                     .iter()
                     .any(|word| word.contains(text.as_str()))
             });
@@ -82,6 +82,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     })
 }
 
+/// Nodes authenticate to each other without a principal.
+fn user(client: &ClientSummary) -> &str {
+    if client.is_node { "replication" } else { &client.user }
+}
+
 fn table(found: &Clients) -> Table {
     let mut table = Table::new(&["CLIENT", "SOFTWARE", "HOST", "USER", ">CONNECTIONS", "NODES"]);
     let known = |word: &String| if word.is_empty() { "-".to_owned() } else { word.clone() };
@@ -90,7 +95,7 @@ fn table(found: &Clients) -> Table {
             known(&it.client_id),
             known(&it.software),
             it.host.clone(),
-            it.user.clone(),
+            user(it).to_owned(),
             it.connection_count.to_string(),
             ids(&it.nodes),
         ]);

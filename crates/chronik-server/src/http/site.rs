@@ -353,6 +353,7 @@ impl ConsoleHost for NodeEnvironment {
                 software: format!("{software} {version}").trim().to_owned(),
                 host: connection.peer.ip().to_canonical().to_string(),
                 user: connection.principal().to_string(),
+                is_node: connection.access.node.is_some(),
             }
         };
         Some(self.telemetry.requests.open().into_iter().map(connected).collect())
