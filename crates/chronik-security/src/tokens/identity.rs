@@ -126,7 +126,7 @@ fn account(sources: &[&Claims]) -> Option<Account> {
 }
 
 /// The flag with which a source marks a claim as unverified: OIDC's `email_verified` or `phone_number_verified`, or Entra
-/// ID's `xms_edov`. Any value but true counts, and some providers send that as a string.
+/// ID's `xms_edov`. Any value but true and null counts. Some providers send a string.
 fn unverified_flag(claim: &str, sources: &[&Claims]) -> Option<String> {
     let is_true = |flag: &Value| {
         flag.as_bool() == Some(true) || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"))
@@ -135,7 +135,7 @@ fn unverified_flag(claim: &str, sources: &[&Claims]) -> Option<String> {
     flags
         .into_iter()
         .flatten()
-        .find(|flag| sources.iter().any(|claims| claims.get(flag).is_some_and(|it| !is_true(it))))
+        .find(|flag| sources.iter().any(|claims| claims.get(flag).is_some_and(|it| !it.is_null() && !is_true(it))))
 }
 
 #[cfg(test)]
@@ -153,7 +153,7 @@ mod tests {
             ("email", "email_verified", json!(0), true),
             ("email", "email_verified", json!("no"), true),
             ("email", "email_verified", json!([false]), true),
-            ("email", "email_verified", json!(null), true),
+            ("email", "email_verified", json!(null), false),
             ("email", "email_verified", json!("True"), false),
             ("email", "xms_edov", json!(false), true),
             ("phone_number", "phone_number_verified", json!(false), true),
