@@ -17,6 +17,7 @@ import pytest
 from access_site import Site
 from audit_events import AUTHENTICATION
 from identity_providers import person
+from namespaces import unshare
 from ports import free_port
 from properties_node import write_properties
 from registry_port import RegistryPort, basic
@@ -33,6 +34,7 @@ pytestmark = [pytest.mark.suite("access"), pytest.mark.full, pytest.mark.needs("
 # This machine, under an address that is not exempt from proxies as loopback is.
 HOST = "0.0.0.0"
 PROXY_AUTHORIZATION = f"Proxy-Authorization: {basic('me', 'p@ss')}\r\n"
+SYSTEM_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 # These two occur only in headers.
 CLIENT, DENIED = "192.0.2.7", "192.0.2.66"
 
@@ -59,7 +61,7 @@ class HiddenProvider(VariedProvider):
 
 
 @contextmanager
-def forward_proxy(port: int, provider_port: int) -> Iterator[list[str]]:
+def forward_proxy(port: int, provider_port: int, tls: ssl.SSLContext | None = None) -> Iterator[list[str]]:
     """Tunnel to the provider, and respond to plain requests with an empty list. Yields the request lines."""
     lines: list[str] = []
 
@@ -80,6 +82,8 @@ def forward_proxy(port: int, provider_port: int) -> Iterator[list[str]]:
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", port), Handler) as server:
         server.daemon_threads = True
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             yield lines
@@ -120,6 +124,35 @@ def test_provider_and_registry_are_reached_through_the_proxy(binary: Path, tmp_p
             site.tool.environment |= variables | change
             done = site.tool.run(*command)
             assert done.returncode != 0 and cause in done.stderr.decode() and b"wrong-one" not in done.stderr
+
+
+@pytest.mark.namespaces
+@pytest.mark.parametrize("trusted", ["proxy", "provider"])
+def test_https_proxy_is_used_only_if_the_system_trusts_its_ca(binary: Path, tmp_path: Path, trusted: str) -> None:
+    """The node has its own mount namespace, in which the system trusts only the CA of the proxy or the provider."""
+    site, port, directory = Site(binary, tmp_path, HiddenProvider), free_port(), tmp_path / "proxy"
+    provider, cas = site.provider, {"proxy": directory / "ca.pem", "provider": tmp_path / "ca.pem"}
+    directory.mkdir()
+    mount = f'mount --no-mtab --bind "$0" {SYSTEM_BUNDLE} && exec "$@"'
+    site.node.wrapper = [*unshare(), "sh", "-c", mount, str(cas[trusted])]
+    site.node.settings |= {"https_proxy": f"https://me:p%40ss@127.0.0.1:{port}", "no_proxy": "other"}
+    with (
+        forward_proxy(port, provider.port, server_tls(directory)) as lines,
+        site.running({"sasl.oauthbearer.jwks.ca": str(cas["provider"])}),
+    ):
+        if trusted == "provider":
+            response = WebClient().send(site.api("oidc/login"))
+            assert response.status == 502 and lines == [], response
+            await_line(site.node, f"the proxy 127.0.0.1:{port} has failed: invalid peer certificate.*https_proxy")
+            assert not re.search("p@ss|p%40ss", response.text + site.node.log_path.read_text())
+            return
+        token = provider.token(person("ann"))
+        assert site.user_of(site.sign_on(person("ann"))) == "ann"
+        assert is_accepted(site.node.bootstrap, "OAUTHBEARER", "", token)
+        with RegistryPort(site.node, f"Bearer {token}") as registry:
+            assert registry.get().status == 200
+        assert WebClient().send(f"{site.url}/iceberg/v1/config", None, {"Authorization": f"Bearer {token}"}).json()
+        assert set(lines) == {f"CONNECT {provider.url.removeprefix('https://')} HTTP/1.1"}
 
 
 def addresses_of(site: Site, user: str) -> set[tuple[str, str]]:
