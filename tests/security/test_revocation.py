@@ -8,13 +8,14 @@ import signal
 import ssl
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
 from access_site import Node, Site
+from brokers import until_successful
 from cli_tool import Tool, printed
 from gssapi_client import GssapiClient
 from identity_providers import person
@@ -33,6 +34,7 @@ from security import PASSWORD, broker, certificate_authority, java_sasl_properti
 pytestmark = [pytest.mark.suite("access"), pytest.mark.full, pytest.mark.needs("openssl"), pytest.mark.chronik_only]
 
 SCRAM, USER_PASSWORD, AS_TOKEN = "SCRAM-SHA-256", "the-users-password", ",tokenauth=true"
+NO_QUORUM = "the metadata quorum is unavailable"
 # Returns whether a client still has access.
 Probe = Callable[[], bool]
 
@@ -315,6 +317,85 @@ def test_revoke_names_a_node_that_is_offline(site: Site, new_user: Callable[[str
         node.spawn()
         node.wait_until_ready()
         site.await_brokers()
+
+
+@contextmanager
+def without_quorum(site: Site) -> Iterator[None]:
+    """Kill the only controller, and start it again afterwards."""
+    controller = site.nodes[2]
+    controller.kill()
+    try:
+        yield
+    finally:
+        controller.start()
+        until_successful(site.catch_up)
+        site.await_brokers()
+
+
+@pytest.mark.parametrize("options", [(), ("--keep-password",), ("--brokers-only",)], ids=str)
+def test_revoke_without_a_quorum_fails_but_closes_the_connections(
+    site: Site, new_user: Callable[[str], User], options: tuple[str, ...]
+) -> None:
+    user = new_user(topic_name("stranded"))
+    probes = user.log_in_everywhere()
+    connections = [user.kafka(node, SCRAM, user.name, USER_PASSWORD) for node in site.brokers]
+    with without_quorum(site):
+        error = run(site.tool, "user", "revoke", user.name, "--yes", *options, code=1)
+        assert NO_QUORUM in error and "deleted the SCRAM password" not in error, error
+        assert ("may still be valid" in error) == ("--keep-password" not in options), error
+        assert not any(probe() for probe in connections)
+    run(site.tool, "user", "revoke", user.name, "--yes", "--if-exists")
+    assert surviving(probes) == OAUTH_REQUESTS
+
+
+@pytest.mark.parametrize("options", [(), ("--brokers-only",)], ids=str)
+def test_session_that_began_without_a_quorum_is_not_reported_as_absent(site: Site, options: tuple[str, ...]) -> None:
+    """Only the node that has started this session knows it, and it ends when the quorum returns."""
+    name = topic_name("unlisted")
+    with without_quorum(site):
+        browser = site.sign_on(person(name))
+        assert site.user_of(browser) == name
+        for command in (("revoke", "--if-exists", "--yes"), ("revoke", "--if-exists", "--dry-run"), ("sessions",)):
+            assert NO_QUORUM in run(site.tool, "user", *command, name, *options, code=1)
+    eventually("the session has ended", lambda: site.user_of(browser) is None)
+
+
+@pytest.mark.parametrize("old", [1, 2, 3], ids=["bootstrap-broker", "other-broker", "controller"])
+def test_revoke_beside_an_earlier_release_fails_until_that_node_is_upgraded(
+    binary: Path, old_binary: Path, tmp_path: Path, old: int
+) -> None:
+    site = Site(binary, tmp_path, is_cluster=True)
+    for node in site.nodes:
+        node.binary = old_binary
+
+    def upgrade(node: Node) -> None:
+        assert node.stop() == 0
+        node.binary = binary
+        node.start()
+        site.await_brokers()
+
+    with site.running(), ExitStack() as stack:
+        last = site.nodes[old - 1]
+        for node in site.nodes:
+            if node is not last:
+                upgrade(node)
+        user = User.create(site, stack, "alice")
+        probes = user.log_in_everywhere()
+        for command in (
+            ("sessions",),
+            ("revoke", "--dry-run"),
+            ("revoke", "--yes"),
+            ("revoke", "--yes", "--if-exists"),
+        ):
+            error = run(site.tool, "user", *command, "alice", code=1)
+            assert re.findall(r"node (\d) runs a release that cannot", error) == [str(old)], error
+        site.catch_up()
+        remaining = {key for key, probe in probes.items() if key[0] not in OAUTH_REQUESTS and probe()}
+        assert remaining == {(kind, old) for kind in ("SCRAM", "PLAIN", "OAUTHBEARER", "delegation token")}
+        upgrade(last)
+        probe = user.kafka(last, "OAUTHBEARER", "", site.provider.token(person("alice")))
+        run(site.tool, "user", "revoke", "alice", "--yes")
+        assert not probe()
 
 
 def admin_tool(binary: Path, address: str, directory: Path, protocol: str = "SASL_PLAINTEXT", more: str = "") -> Tool:

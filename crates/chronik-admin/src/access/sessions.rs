@@ -26,6 +26,8 @@ use crate::text::{counted, shell_quote};
 
 const KAFKA_LIMIT: &str = "Apache Kafka can neither list nor close a user's connections, which last until they must \
     re-authenticate (connections.max.reauth.ms) or the broker restarts";
+const NO_QUORUM: &str = "the metadata quorum is unavailable, so passwords, tokens and console sessions may be \
+    unlisted, and cannot be removed (restore the quorum, and repeat the command)";
 /// How long a change of a password waits for the list of what survives it.
 const SURVIVORS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The options of `acl create` that select every resource.
@@ -80,6 +82,7 @@ struct Nodes {
     /// The clients for the brokers and for the dedicated controllers, each with its nodes.
     reachable: Vec<(Client, BTreeSet<i32>)>,
     missing: Vec<String>,
+    has_quorum: bool,
 }
 
 impl Nodes {
@@ -93,13 +96,14 @@ impl Nodes {
         let mut missing: Vec<String> = fenced.keys().map(|node| format!("node {node} is offline")).collect();
         let mut reachable: Vec<(Client, BTreeSet<i32>)> =
             vec![(client.clone(), layout.nodes.iter().map(|it| it.id).collect())];
-        if scope == NodeScope::Brokers {
-            return Ok(Self { reachable, missing });
-        }
         let quorum = quorum(client, deadline).unwrap_or_default();
-        if quorum.leader.is_none() {
-            missing
-                .push("the controllers are unknown, because the metadata quorum is unavailable".to_owned());
+        let has_quorum = quorum.leader.is_some();
+        // A broker's metadata may be stale, and lacks the console sessions that have begun since.
+        if !has_quorum {
+            missing.push(NO_QUORUM.to_owned());
+        }
+        if scope == NodeScope::Brokers {
+            return Ok(Self { reachable, missing, has_quorum });
         }
         let controllers = quorum.dedicated_controllers(&layout, &fenced);
         if !controllers.is_empty() {
@@ -128,15 +132,17 @@ impl Nodes {
             |id: &i32| fenced.contains_key(id) || reachable.iter().any(|(_, nodes)| nodes.contains(id));
         let hidden = quorum.learners.iter().filter(|id| !is_known(id));
         missing.extend(hidden.map(|node| format!("node {node} has no address on this listener")));
-        Ok(Self { reachable, missing })
+        Ok(Self { reachable, missing, has_quorum })
     }
 
     /// Sends a request to all nodes. Those that fail get no further one.
     fn send<Q: Ask>(&mut self, request: &Q, deadline: Deadline) -> BTreeMap<i32, Q::Answer> {
         let mut responses = BTreeMap::new();
+        // A node that hangs must leave time for the following requests. Without a quorum, those would fail, and every
+        // node needs the time, because it waits for the quorum before it responds.
+        let parts = if self.has_quorum { 2 } else { 1 };
         for (client, nodes) in &mut self.reachable {
-            // A node that hangs must leave time for the following requests.
-            let deadline = deadline.at_most(deadline.remaining().unwrap_or_default() / 2);
+            let deadline = deadline.at_most(deadline.remaining().unwrap_or_default() / parts);
             for (node, response) in
                 client.each(nodes.iter().map(|it| (*it, request.clone())).collect(), deadline)
             {
@@ -171,13 +177,14 @@ impl UserSessions {
         user: &str,
         deadline: Deadline,
     ) -> Result<Self, AdminError> {
+        let has_quorum = nodes.as_ref().is_none_or(|nodes| nodes.has_quorum);
         let (responses, missing) = if let Some(nodes) = nodes {
             (nodes.send(&DescribeSessionsRequest { user: user.to_owned() }, deadline), nodes.missing.clone())
         } else {
             (BTreeMap::new(), vec![KAFKA_LIMIT.to_owned()])
         };
         let mut found = Self { user: user.to_owned(), missing, ..Self::default() };
-        if responses.is_empty() {
+        if responses.is_empty() && has_quorum {
             let tokens = visible_tokens(client, user, deadline)?.into_iter().map(|token| DescribedSession {
                 kind: terms::DELEGATION_TOKEN.to_owned(),
                 source: token.token_id,

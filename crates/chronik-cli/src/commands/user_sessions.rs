@@ -118,14 +118,20 @@ pub(crate) fn revoke(session: &mut Session, arguments: &RevokeArguments) -> Resu
     let plan = Plan { table: table(&changes), changes, deletes: vec![user.to_owned()] };
     arguments.confirmation.confirm_and_apply(session, &plan, |session| {
         // First, so that the clients cannot reconnect.
-        for mechanism in &mechanisms {
-            session.execute(|client, deadline| delete_credential(client, user, *mechanism, deadline))?;
-        }
-        session.execute(|client, deadline| revoke_sessions(client, user, scope, deadline)).inspect_err(|_| {
-            if !mechanisms.is_empty() {
-                note(&format!("deleted the SCRAM password of user {user}"));
+        let deleted = mechanisms.iter().try_for_each(|mechanism| {
+            session.execute(|client, deadline| delete_credential(client, user, *mechanism, deadline))
+        });
+        // Also if that has failed, because closing connections needs no quorum.
+        let revoked = session.execute(|client, deadline| revoke_sessions(client, user, scope, deadline));
+        if revoked.is_err() && !mechanisms.is_empty() {
+            match &deleted {
+                Ok(()) => note(&format!("deleted the SCRAM password of user {user}")),
+                Err(error) => {
+                    warn([format!("the SCRAM password of user {user} may still be valid: {error}")]);
+                }
             }
-        })
+        }
+        revoked.and(deleted)
     })?;
     finish_dry_run(session, arguments.confirmation.dry_run, |client, deadline| {
         let mut causes = found.missing;
