@@ -124,7 +124,7 @@ def test_options_without_effect_are_reported(chronik: Tool) -> None:
         (f"produce {topic} --key-separator=", 2, "separator is empty"),
         (f"produce {topic} x --key-schema latest", 2, "--key-schema requires keys"),
         (f"produce {topic} --producer-property acks=0", 0, "does not use the client property acks"),
-        ("produce NEW hello", 1, "'chronik topic create NEW'"),
+        ("produce NEW hello", 1, "'chronik topic create NEW --if-not-exists'"),
     ):
         done = chronik.run(*words.split())
         assert (done.returncode, message in done.stderr.decode()) == (code, True), (words, done.stderr)
@@ -170,7 +170,7 @@ def test_dry_run_fails_if_the_replay_would(chronik: Tool) -> None:
     for words, message in (
         (f"--to {queue}", "into itself"),
         ("--from 1", "name the queue itself"),
-        ("--to missing", "'chronik topic create missing'"),
+        ("--to missing", "'chronik topic create missing --if-not-exists'"),
         (f"--to {compacted}", "has no key"),
         ("--offsets 0:1-2", "ends before offset 2"),
     ):

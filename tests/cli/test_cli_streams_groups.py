@@ -121,7 +121,7 @@ def reading(*topics: str, **fields: object) -> Message:
 def test_missing_source_topic_is_named_until_it_is_created(tool: Tool, app: Application) -> None:
     source, store = topic_name("clicks"), f"{app.name}-store-changelog"
     app.join("a", reading(source, StateChangelogTopics=[{"Name": store}]))
-    reason, remedy = f"source topic {source} does not exist", f"chronik topic create {source}"
+    reason, remedy = f"source topic {source} does not exist", f"chronik topic create {source} --if-not-exists"
     found = app.describe()
     assert (found["type"], found["state"]) == ("streams", "NotReady")
     missing = {"missing_source_topics": [source], "missing_internal_topics": [store]}

@@ -45,7 +45,9 @@ pub fn format_span(ms: u64) -> String {
 /// Quotes a name for use in a suggested shell command.
 pub fn shell_quote(word: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-/:=@%+,".contains(char);
-    if !word.is_empty() && word.chars().all(is_plain) && !word.starts_with('-') {
+    // In a message, a final period or comma would seem to end the command.
+    if !word.is_empty() && word.chars().all(is_plain) && !word.starts_with('-') && !word.ends_with(['.', ','])
+    {
         word.to_owned()
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
@@ -128,9 +130,15 @@ mod tests {
 
     #[test]
     fn names_are_quoted_for_the_shell() {
-        for (word, wanted) in
-            [("billing", "billing"), ("a b", "'a b'"), ("it's", r"'it'\''s'"), ("", "''"), ("-x", "'-x'")]
-        {
+        for (word, wanted) in [
+            ("billing", "billing"),
+            ("a b", "'a b'"),
+            ("it's", r"'it'\''s'"),
+            ("", "''"),
+            ("-x", "'-x'"),
+            ("a.", "'a.'"),
+            ("a,", "'a,'"),
+        ] {
             assert_eq!(shell_quote(word), wanted);
         }
     }

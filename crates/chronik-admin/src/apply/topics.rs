@@ -16,6 +16,7 @@ use crate::configs::{Config, Resource, Source, describe_configs, ignored_warning
 use crate::error::AdminError;
 use crate::layout::{Layout, Topic};
 use crate::reassignments::list_reassignments;
+use crate::text::shell_quote;
 
 /// The config that marks the schema registry's own topic. Only the registry sets it, and creates such a topic.
 const MANAGED: &str = "schema.registry.managed";
@@ -180,7 +181,8 @@ fn check_factors(
         let current = target.or_else(|| layout.topics.get(name.as_str()).map(Topic::replica_count))?;
         let message = format!(
             "topic {name} has the replication factor {current}, and apply moves no data; declare {current}, or first \
-             run: chronik topic alter {name} replicas={value}"
+             run: chronik topic alter {} replicas={value}",
+            shell_quote(name)
         );
         (usize::try_from(value) != Ok(current)).then_some(LineError { line, message })
     });

@@ -7,7 +7,7 @@ use crate::configs::{Config, Resource, describe_configs};
 use crate::error::AdminError;
 use crate::permissions::{DELETE, require_on_topics, topic_operations};
 use crate::snapshot::Snapshot;
-use crate::text::abbreviated_list;
+use crate::text::{abbreviated_list, shell_quote};
 
 const ENABLED: &str = "delete.topic.enable";
 const PROTECTION: &str = "deletion.protection";
@@ -79,7 +79,8 @@ pub fn check_topic_deletion(
                 .to_owned()
         } else if has(&configs, PROTECTION, "true") {
             format!(
-                "it has {PROTECTION}=true; to delete it, first run `chronik topic alter {name} {PROTECTION}=false`"
+                "it has {PROTECTION}=true; to delete it, first run `chronik topic alter {} {PROTECTION}=false`",
+                shell_quote(&name)
             )
         } else {
             continue;

@@ -10,7 +10,7 @@ use super::{Finding, Subject};
 use crate::disks::replica_bytes;
 use crate::layout::Partition;
 use crate::snapshot::Snapshot;
-use crate::text::{abbreviated_list, counted};
+use crate::text::{abbreviated_list, counted, shell_quote};
 
 const CHECK: &str = "balance";
 /// A partition this many times larger than the others suggests a hot key.
@@ -93,7 +93,7 @@ fn uneven_leaders(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> {
         partitions.len()
     );
     let advice = if partitions.iter().any(|it| snapshot.ranking.preferred_successor(name, it).is_some()) {
-        format!("chronik leader elect {name}")
+        format!("chronik leader elect {}", shell_quote(name))
     } else {
         format!(
             "to rebalance them: chronik config set cluster.nodes.joining={node}; on Kafka, use kafka-reassign-partitions.sh"
@@ -199,6 +199,7 @@ fn oversized_partition(snapshot: &Snapshot, name: &Arc<str>) -> Option<Finding> 
     (largest >= BYTES_MIN && times >= TIMES_MIN).then(|| {
         let sentence =
             format!("{name}-{index} is {times} times the size of the other partitions; check for a hot key");
-        Finding::warning(CHECK, sentence).advise(format!("chronik consume {name} -p {index} -f '%k\\n'"))
+        Finding::warning(CHECK, sentence)
+            .advise(format!("chronik consume {} -p {index} -f '%k\\n'", shell_quote(name)))
     })
 }

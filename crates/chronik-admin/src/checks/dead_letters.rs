@@ -133,7 +133,7 @@ impl Rules {
             (format!("the name does not start with '{prefix}' ({PREFIX})"), rename)
         } else if state == TopicState::Missing && self.creates_topics == Some(false) {
             let cause = "it does not exist and is not created automatically".to_owned();
-            (cause, format!("chronik topic create {quoted} {ENABLE}=true"))
+            (cause, format!("chronik topic create {quoted} {ENABLE}=true --if-not-exists"))
         } else if state == TopicState::NotEnabled {
             (format!("it does not have {ENABLE}=true"), format!("chronik topic alter {quoted} {ENABLE}=true"))
         } else {
@@ -164,7 +164,7 @@ mod tests {
                 "dlq.a",
                 Missing,
                 "is not created automatically",
-                &*format!("chronik topic create dlq.a {ENABLE}=true"),
+                &*format!("chronik topic create dlq.a {ENABLE}=true --if-not-exists"),
             ),
             (
                 "dlq.a",

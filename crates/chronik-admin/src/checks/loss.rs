@@ -9,7 +9,7 @@ use super::{Finding, Subject};
 use crate::configs::{Resource, describe_configs};
 use crate::layout::Layout;
 use crate::snapshot::Snapshot;
-use crate::text::abbreviated_list;
+use crate::text::{abbreviated_list, shell_quote};
 
 pub(super) const CHECK: &str = "loss";
 /// The maximum number of topics named in a suggested command, to keep the output short.
@@ -93,7 +93,7 @@ pub(super) fn check_elections(client: &Client, layout: &Layout, deadline: Deadli
 
 /// Builds a finding whose remedy is the command that applies `setting` to the topics.
 fn finding(sentence: String, topics: &[&Arc<str>], setting: &str) -> Finding {
-    let names: Vec<&str> = topics.iter().map(|name| &***name).collect();
+    let names: Vec<String> = topics.iter().map(|name| shell_quote(name)).collect();
     let names = if names.len() <= ADVISED_MAX { names.join(" ") } else { "TOPIC".to_owned() };
     Finding::warning(CHECK, sentence)
         .advise(format!("chronik topic alter {names} {setting}"))

@@ -7,7 +7,7 @@ use chronik_types::TopicPartition;
 use super::{Finding, Subject};
 use crate::layout::Partition;
 use crate::snapshot::Snapshot;
-use crate::text::abbreviated_list;
+use crate::text::{abbreviated_list, shell_quote};
 
 const CHECK: &str = "partitions";
 
@@ -57,7 +57,7 @@ fn report_lost(snapshot: &Snapshot, lost: &[TopicPartition]) -> Option<Finding> 
             let replica = snapshot.layout.partition(one).and_then(|partition| partition.in_sync.first());
             let node = replica.map(|node| format!(" on node {node}")).unwrap_or_default();
             let sentence = format!("{one} is offline: the log of its last in-sync replica is missing{node}");
-            (sentence, format!("{} -p {}", one.topic, one.partition))
+            (sentence, format!("{} -p {}", shell_quote(&one.topic), one.partition))
         }
         several => {
             let (count, names) = (several.len(), abbreviated_list(several));

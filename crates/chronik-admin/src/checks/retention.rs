@@ -9,7 +9,7 @@ use super::Finding;
 use crate::disks::replica_bytes;
 use crate::offsets::Offsets;
 use crate::snapshot::Snapshot;
-use crate::text::format_duration;
+use crate::text::{format_duration, shell_quote};
 
 pub(super) const CHECK: &str = "retention";
 
@@ -44,7 +44,8 @@ pub(super) fn check_age(
                 format_duration(age_ms),
                 format_duration(retention_ms)
             );
-            let advice = format!("chronik topic alter {name} message.timestamp.type=LogAppendTime");
+            let advice =
+                format!("chronik topic alter {} message.timestamp.type=LogAppendTime", shell_quote(name));
             findings.push(Finding::error(CHECK, sentence).advise(advice));
         }
     }

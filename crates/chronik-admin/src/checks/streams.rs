@@ -126,7 +126,7 @@ mod tests {
         }
         let findings = check(&snapshot);
         assert_eq!(findings[0].sentence, "app1 is not ready: source topic clicks does not exist");
-        assert_eq!(findings[0].advice.as_deref(), Some("chronik topic create clicks"));
+        assert_eq!(findings[0].advice.as_deref(), Some("chronik topic create clicks --if-not-exists"));
         assert_eq!((findings.len(), &*findings[3].sentence), (4, "1 more streams group cannot start either"));
     }
 }

@@ -115,7 +115,10 @@ impl Topology {
         };
         let (reason, remedy) = if !sources.is_empty() {
             let names: Vec<String> = sources.iter().map(|name| shell_quote(name)).collect();
-            (are_missing("source", &sources), format!("chronik topic create {}", names.join(" ")))
+            (
+                are_missing("source", &sources),
+                format!("chronik topic create {} --if-not-exists", names.join(" ")),
+            )
         } else if let Some(mismatch) = find(Subtopology::mismatched_changelog) {
             (
                 mismatch,
@@ -175,7 +178,7 @@ mod tests {
     fn missing_source_topics_are_the_first_cause() {
         let wanted = NotReady {
             reason: "source topics a, b do not exist".into(),
-            remedy: "chronik topic create a b".into(),
+            remedy: "chronik topic create a b --if-not-exists".into(),
             missing_source_topics: vec!["a".into(), "b".into()],
             missing_internal_topics: vec!["store".into()],
         };

@@ -15,7 +15,7 @@ use chronik_types::{ErrorCode, ProducerEpoch, ProducerId, TimestampMs};
 use super::{Partitioner, RecordHeader};
 use crate::error::{AdminError, reason, to_error};
 use crate::layout::Layout;
-use crate::text::counted;
+use crate::text::{counted, shell_quote};
 
 /// The number of bytes buffered before a send: half of a topic's default `max.message.bytes`.
 pub const BATCH_BYTES_MAX: usize = 512 * 1024;
@@ -340,8 +340,9 @@ pub(super) fn encode(
 pub(super) fn target_layout(client: &Client, topic: &str, deadline: Deadline) -> Result<Layout, AdminError> {
     match Layout::fetch(client, [topic], deadline) {
         Err(AdminError::Invalid(_)) => Err(AdminError::Invalid(format!(
-            "topic {topic} does not exist; create it with 'chronik topic create {topic}', or run 'chronik topic list' to \
-             see all topics"
+            "topic {topic} does not exist; create it with 'chronik topic create {} --if-not-exists', or run \
+             'chronik topic list' to see all topics",
+            shell_quote(topic)
         ))),
         result => result,
     }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use chronik_admin::{CatchUp, Link, Mirror, counted, describe_link, list_links, with_separators};
+use chronik_admin::{
+    CatchUp, Link, Mirror, counted, describe_link, list_links, shell_quote, with_separators,
+};
 use chronik_client::Deadline;
 use clap::Args;
 
@@ -144,8 +146,11 @@ fn wait(session: &mut Session, name: &str, limit: Duration) -> Result<(Link, Opt
         };
         let stopped = link.topics.iter().filter(|topic| topic.is_stopped()).count();
         if stopped > 0 {
-            let failure =
-                format!("link {name} has {}; see 'chronik link resume'", counted(stopped, "stopped topic"));
+            let failure = format!(
+                "link {name} has {}; see 'chronik link resume {}'",
+                counted(stopped, "stopped topic"),
+                shell_quote(name)
+            );
             return Ok((link, Some(failure)));
         }
         if was_copied && link.is_current {

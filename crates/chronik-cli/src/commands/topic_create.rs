@@ -53,7 +53,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
     let (names, mut configs) = split(&arguments.words).map_err(CliError::Usage)?;
     if names.is_empty() {
         return Err(CliError::Usage(
-            "a topic name is required, for example: chronik topic create refunds -p 6".to_owned(),
+            "a topic name is required, for example: chronik topic create refunds -p 6 --if-not-exists"
+                .to_owned(),
         ));
     }
     let partitions = count(&mut configs, "partitions", arguments.partitions).map_err(CliError::Usage)?;

@@ -51,7 +51,8 @@ pub(super) fn note_kept_rows(
     let with_tables = topics_with_tables(&session.connect()?, session.deadline());
     for topic in topics.iter().filter(|topic| with_tables.contains(*topic)) {
         note(&format!(
-            "the table of {topic} keeps its rows; to remove them, run 'chronik table {command} {topic}' afterwards"
+            "the table of {topic} keeps its rows; to remove them, run 'chronik table {command} {}' afterwards",
+            shell_quote(topic)
         ));
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! `table list` and `table describe`.
 
-use chronik_admin::{IcebergTable, catalog_url, counted, list_tables, with_separators};
+use chronik_admin::{IcebergTable, catalog_url, counted, list_tables, shell_quote, with_separators};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
@@ -175,17 +175,12 @@ fn facts(it: &IcebergTable) -> Vec<(&'static str, String)> {
             ),
         )
     }));
+    let rebuild = format!("'chronik table rebuild {}'", shell_quote(it.name()));
     if Some(0) < it.invalid_row_count {
-        facts.push((
-            "Invalid",
-            "kafka_error has the reasons; 'chronik table rebuild' decodes them again".to_owned(),
-        ));
+        facts.push(("Invalid", format!("kafka_error has the reasons; {rebuild} decodes them again")));
     }
     if it.may_lack_tombstones {
-        facts.push((
-            "Tombstones",
-            "some may have been missed; 'chronik table rebuild' removes their keys".to_owned(),
-        ));
+        facts.push(("Tombstones", format!("some may have been missed; {rebuild} removes their keys")));
     }
     facts.extend(it.published_version.map(|version| ("Published", format!("version {version}"))));
     facts.extend(it.publish_error.clone().map(|error| ("Publish error", error)));
