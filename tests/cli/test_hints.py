@@ -20,6 +20,7 @@ from pathlib import Path
 
 import process_logs
 import pytest
+from cli_tool import TIMEOUT_S
 from namespaces import unshare
 from ports import free_port
 
@@ -38,7 +39,7 @@ SECURITY = {
     "tls": TLS,
     "tls-password": [*TLS, f"admin.password={PASSWORD}"],
 }
-HINT = re.compile(r"`([^`]*chronik [^`]*)`|'((?:\w+=\S+ )?chronik [^']*)'|(?:run: |^ +)(chronik .*)", re.MULTILINE)
+HINT = re.compile(r"`([^`]*chronik [^`]*)`|'((?:\w+=\S+ )?chronik [^']*)'|(?:: |^ +)(chronik .*)", re.MULTILINE)
 # A command, and a part of the output of the command that it suggests. The topic `only-here` is in the right cluster.
 SUGGESTING = [
     ("topic describe missing", "only-here"),
@@ -79,6 +80,7 @@ class Shell:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
+            timeout=TIMEOUT_S,
             check=False,
         )
 
@@ -240,6 +242,164 @@ def test_suggested_commands_reach_the_same_cluster(shell: Shell, kind: str) -> N
             output = shell.twice(hint if expected else f"{hint} --yes")
             assert expected.format(port=address.rpartition(":")[2]) in output, (hint, output)
         shell.text(f"chronik topic delete protected --dry-run {dev.options}")
+
+
+@dataclass
+class Case:
+    """A situation, and the hint that it provokes. In its commands, `c` is `chronik` for the cluster."""
+
+    #: Commands, of which the last prints the hint.
+    script: str
+    #: The start of the hint, after `chronik`.
+    hint: str
+    #: A part of the output of the hint's first run.
+    output: str
+    #: The error of the second run, if the first has removed the object.
+    repeated: str = ""
+    #: Words to replace: placeholders, and an option with which the command never exits.
+    values: tuple[tuple[str, str], ...] = ()
+    needs_users: bool = False
+
+
+# In this order, on three nodes with a bucket. `seen` is a topic with a record, which the group `readers` has read.
+CASES = [
+    Case("c topic create -- -loose end.; c doctor loss", "topic alter", "-loose"),
+    Case("c topic list 'none.*'", "topic list --all", "__consumer_offsets"),
+    Case("c topic alter seen", "topic alter orders", "retention.ms", values=(("orders", "seen"),)),
+    Case("c topic create a=b", "topic create refunds", "refunds"),
+    Case("c produce new a", "topic create new", "new was created"),
+    Case("c produce -- -new a", "topic create", "-new was created"),
+    Case("c produce missing a", "topic list", "seen"),
+    Case("c topic create deletion.protection=true -- -kept; c topic delete -- -kept", "topic alter", "Done"),
+    Case("c topic create one -r 1; c doctor loss", "topic alter one", "Done"),
+    Case(
+        "c topic create two -r 1; c topic alter two replicas=2 --yes",
+        "move list --watch",
+        "",
+        values=(("--watch", ""),),
+    ),
+    Case("c topic create grown -r 1; apply 'topics: [{name: grown, replicas: 3}]'", "topic alter", "Done"),
+    Case("apply nonsense", "apply --help", "Usage"),
+    Case("c topic undelete missing", "topic undelete --list", ""),
+    Case("c config set log.retention.nothing=1 --dry-run", "config get --all", "log.retention.ms"),
+    Case("c config set num.network.threads=5 --yes; c doctor configs", "config unset", "Done"),
+    Case("c quota delete --user nobody", "quota list", "no quotas"),
+    Case("c node demote 3 --yes; c doctor nodes", "node reinstate 3", "3"),
+    Case("c set-aside list --node 9", "node list", "127.0.0.1"),
+    Case("c group delete-offsets readers --topic new", "group list", "readers"),
+    Case("c group copy readers 'a; b' --yes; c produce seen b; c doctor groups", "group describe 'a; b'", "seen"),
+    Case(
+        "c group copy readers end, --yes; c topic trim seen --before end --yes; c group describe end,",
+        "group reset",
+        "Done",
+    ),
+    Case("c doctor retention", "group reset readers", "Done"),
+    Case("c transaction describe missing", "transaction list", ""),
+    Case("c transaction abort --topic seen -p 0 --start-offset 1", "transaction producers", ""),
+    Case("c transaction find-hanging --node 9", "node list", "127.0.0.1"),
+    Case("c link status missing", "link list", "no links"),
+    Case("c schema list", "schema create", "id 1", values=(("SUBJECT", "seen-value"), ("FILE", "a.avsc"))),
+    Case("c schema get missing", "schema list", "seen-value"),
+    Case("c schema get seen-value --version 9", "schema list SUBJECT", "1", values=(("SUBJECT", "seen-value"),)),
+    Case("c topic delete _schemas", "schema release", "Done"),
+    Case("c schema status", "schema adopt", "Done"),
+    Case("c table list", "topic alter TOPIC", "Done", values=(("TOPIC", "new"),)),
+    Case("c table describe seen", "topic alter seen", "Done"),
+    Case("c table describe missing", "table list", ""),
+    Case(
+        "await c table describe seen; c produce seen c; c topic trim seen --before end --yes", "table rebuild", "Done"
+    ),
+    Case("await c table describe new; c topic delete new --yes", "table drop", "Done", "does not exist"),
+    Case("c user password missing", "user list", "", needs_users=True),
+    Case("c user create alice; c user create alice", "user password alice", "alice", needs_users=True),
+    Case(
+        "c acl create --allow-principal bob --producer --topic seen --yes;"
+        " apply 'acls: [{principal: bob, topic: one, operations: [read]}]'",
+        "acl list",
+        "seen",
+        needs_users=True,
+    ),
+    Case("c user create bob; c user delete bob --yes", "acl delete", "Done", needs_users=True),
+]
+
+
+def run_hint(shell: Shell, hint: str) -> subprocess.CompletedProcess[str]:
+    """Run a hint as printed, and confirm its change if it asks."""
+    done = shell.attempt(f"echo a-new-password | {hint}")
+    if "without a terminal; use --yes" not in done.stderr:
+        return done
+    command, separator, names = hint.partition(" -- ")
+    return shell.attempt(f"{command} --yes{separator}{names}")
+
+
+def fault_of(shell: Shell, dev: Dev, case: Case) -> str | None:
+    """Provoke a hint, run it twice, and return what went wrong."""
+    functions = f"""c() {{ echo a-password | chronik {dev.options} "$@"; }}
+        apply() {{ echo "$1" | chronik {dev.options} apply -f - --dry-run; }}
+        await() {{ for _ in $(seq 100); do "$@" >/dev/null 2>&1 && break; sleep 0.2; done; }}"""
+    provoked = shell.attempt(f"{functions}\n{case.script}")
+    message = provoked.stdout + provoked.stderr
+    hints = ["".join(groups) for groups in HINT.findall(message)]
+    hint = next((it for it in hints if it.startswith(f"chronik {case.hint}")), None)
+    if hint is None or PASSWORD in message:
+        return f"printed {message}"
+    for placeholder, value in case.values:
+        hint = hint.replace(f" {placeholder} ", f" {value} ", 1)
+    first, second = run_hint(shell, hint), run_hint(shell, hint)
+    if first.returncode != 0 or case.output not in first.stdout + first.stderr:
+        return f"suggested {hint}, which printed {first.stdout}{first.stderr}"
+    if (second.returncode != 0) != bool(case.repeated) or case.repeated not in second.stderr:
+        return f"suggested {hint}, whose second run printed {second.stdout}{second.stderr}"
+    return None
+
+
+@pytest.mark.parametrize("kind", ["open", "tls-password"])
+def test_each_hint_runs_twice_as_printed(shell: Shell, kind: str) -> None:
+    bucket = [f"remote.storage.url=file://{shell.nodes}/bucket", "remote.log.manager.task.interval.ms=1000"]
+    dev = shell.dev([*SECURITY[kind], *bucket, "num.partitions=1", "auto.create.topics.enable=false"], "--nodes 3")
+    (shell.home / "a.avsc").write_text('"string"')
+    (shell.home / "b.avsc").write_text('"bytes"')
+    for command in ("topic create seen", "produce seen a", "consume seen --group readers --timeout 60s"):
+        shell.text(f"chronik {command} {dev.options}")
+    cases = [case for case in CASES if kind != "open" or not case.needs_users]
+    faults = [f"{case.script}: {fault}" for case in cases if (fault := fault_of(shell, dev, case))]
+    assert not faults, "\n".join(faults)
+
+
+def test_names_that_look_like_commands_are_printed_unchanged(shell: Shell) -> None:
+    dev = shell.dev([])
+    shell.text(f"chronik topic create seen -p 1 {dev.options}")
+    shell.text(f"chronik produce seen a {dev.options}")
+    names = ["a: chronik status", "run 'chronik status'", "`chronik status`"]
+    for name in names:
+        for command in ("group describe", "transaction describe", "link status"):
+            error = shell.attempt(f"chronik {command} {shlex.quote(name)} --timeout 60s {dev.options}").stderr
+            # Only the hint gets the options.
+            assert name in error and re.findall(r"(\S+) -b ", error) == ["list"], error
+        shell.text(f"chronik consume seen --group {shlex.quote(name)} --timeout 60s {dev.options}")
+    shell.text(f"chronik produce seen b {dev.options}")
+    # These commands get the names from the cluster.
+    findings = shell.text(f"chronik doctor groups {dev.options}")
+    described = shell.text(f"chronik group describe --regex '.*' {dev.options}")
+    for name in names:
+        assert f"{name} has no members" in findings and name in described, (findings, described)
+
+
+@pytest.mark.parametrize(("store", "nodes"), [("pem", 1), ("pkcs12", 1), ("pkcs12", 3), ("inline", 1)])
+def test_dev_with_a_key_store_serves_tls_and_its_commands_work(shell: Shell, store: str, nodes: int) -> None:
+    chain, key = ((shell.nodes / name).read_text() for name in ("server.pem", "server.key"))
+    (shell.nodes / "store.pem").write_text(key + chain)
+    security.openssl(
+        shell.nodes, f"pkcs12 -export -in server.pem -inkey server.key -out a.p12 -passout pass:{PASSWORD}"
+    )
+    settings = {
+        "pem": ["ssl.keystore.location=store.pem"],
+        "pkcs12": ["ssl.keystore.location=a.p12", f"ssl.keystore.password={PASSWORD}"],
+        "inline": [f"ssl.keystore.certificate.chain={chain}", f"ssl.keystore.key={key}"],
+    }
+    dev = shell.dev([shlex.quote(setting) for setting in settings[store]], f"--nodes {nodes}")
+    assert "speaks TLS" in shell.attempt(f"chronik status -b {dev.ready['bootstrap_servers']}").stderr
+    assert "orders already exists" in shell.twice(tried(dev.message)[0])
 
 
 def test_advice_of_doctor_and_names_that_need_quotes_work(shell: Shell) -> None:
