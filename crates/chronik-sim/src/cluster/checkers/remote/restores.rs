@@ -7,6 +7,7 @@ use bytes::Bytes;
 use chronik_metadata::ConfigResource;
 use chronik_remote::MemoryBucket;
 use chronik_remote::checkpoint::{Checkpoint, CheckpointId};
+use chronik_remote::keys::split_key;
 
 use super::Uploads;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule, Value};
@@ -40,7 +41,12 @@ impl Checkers {
         self.tables = std::mem::take(&mut lost.tables);
         self.tables.restore(&checkpoint, lost.newest_image().map_or(0, |image| image.remote_generation()));
         self.remote.catalog = std::mem::take(&mut lost.remote.catalog);
-        self.remote.catalog.lost.clear();
+        // Lost objects are repaired by now, except those of deleted topics, which have no log.
+        let is_of_deleted = |key: &str| {
+            let id = split_key(key).map(|(partition, _)| partition.topic_id);
+            checkpoint.deleted_topics().any(|it| it.undeleted_as.is_none() && Some(it.topic_id.get()) == id)
+        };
+        self.remote.catalog.lost.retain(|key, _| is_of_deleted(key));
         self.remote.checkpoints = std::mem::take(&mut lost.remote.checkpoints);
         for (stored_key, head) in checkpoint.remote_heads() {
             let (key, start) = (PartitionKey::from(stored_key), head.start_offset);
