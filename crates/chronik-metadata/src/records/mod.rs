@@ -86,7 +86,7 @@ pub use retention_settings::{CONSISTENT_RESTORE_FORMAT, ReportRetentionSettings}
 pub use roles::Roles;
 pub use schema_topic::{SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED, UPLOAD_FIRST};
 pub use standing::{Impairment, NODES_DEMOTED_CONFIG, STANDING_FORMAT, SetImpairment, Standing};
-pub use table::{AddTable, RemoveTable, TABLE_FORMAT, TableImage};
+pub use table::{AddTable, RemoveTable, TABLE_FORMAT, TABLE_TYPES_FORMAT, TableImage};
 pub use topic::{CreateTopic, DeleteTopic, TopicImage};
 pub use topic_role::{
     DELETION_PROTECTION, META_TOPIC, METADATA_LOG_TOPIC, NamedTopic, OFFSETS_TOPIC, SHARE_STATE_TOPIC,
@@ -277,6 +277,8 @@ records! {
     format 15 {
         95 SetImpairment,
     }
+    // No new command: tables get declared types, key columns, converted columns and more properties.
+    format 16 {}
 }
 
 macro_rules! sections {

@@ -14,6 +14,9 @@ use crate::snapshot::SnapshotError;
 
 /// The first format with tables and their topic configs.
 pub const TABLE_FORMAT: u32 = 13;
+/// The first format in which new and rebuilt tables get declared types, key columns and converted columns, and in which
+/// the mode `schema` needs no registry. Earlier releases cannot write such a table.
+pub const TABLE_TYPES_FORMAT: u32 = 16;
 
 /// A table.
 #[derive(Clone, Debug, PartialEq, Eq)]
