@@ -8,7 +8,8 @@ use chronik_controller::{
     TopicDefaults, plan_topic,
 };
 use chronik_metadata::{
-    CommandError, MetadataImage, ProposeError, SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED,
+    CommandError, FINALIZE_ADVICE, MetadataImage, ProposeError, SCHEMA_REGISTRY_FORMAT,
+    SCHEMA_REGISTRY_MANAGED, TABLE_TYPES_FORMAT,
 };
 use chronik_types::ErrorCode;
 use chronik_types::log_event::PROGRESS;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 
 use super::Controller;
 use crate::audit::Requester;
+use crate::config::{TABLE_MODE, needs_registry};
 
 /// The configs that the schema registry gives the topic that it creates or adopts.
 pub(crate) const MANAGED_SCHEMA_TOPIC_CONFIGS: [(&str, &str); 5] = [
@@ -96,16 +98,21 @@ impl Controller {
         let exists = settings.schema_registry_port.is_some()
             || image.topic(&settings.schema_registry_topic).is_some()
             || image.managed_schema_topic().is_some();
-        match configs.into_iter().find(|(name, value)| crate::config::needs_registry(name, value)) {
-            Some((name, _)) if !exists => Err(ApiError::new(
-                ErrorCode::InvalidConfig,
-                format!(
-                    "Cannot set {name}, because this node has no schema registry, and the cluster has no schemas. Set \
-                     schema.registry.port, or register a schema on a node that has it."
-                ),
-            )),
-            Some(_) | None => Ok(()),
-        }
+        let refused = configs.into_iter().find(|(name, value)| !exists && needs_registry(image, name, value));
+        let Some((name, _)) = refused else { return Ok(()) };
+        let alternatives = if name == TABLE_MODE {
+            format!(
+                " {TABLE_MODE}=text needs no registry, and gives one string column. JSON with embedded schemas needs \
+                 none from metadata format {TABLE_TYPES_FORMAT} on. {FINALIZE_ADVICE}."
+            )
+        } else {
+            String::new()
+        };
+        let message = format!(
+            "Cannot set {name}, because this node has no schema registry, and the cluster has no schemas. Set \
+             schema.registry.port, or register a schema on a node that has it.{alternatives}"
+        );
+        Err(ApiError::new(ErrorCode::InvalidConfig, message))
     }
 
     /// Whether a new topic of this name belongs to the schema registry, whichever request causes its creation.

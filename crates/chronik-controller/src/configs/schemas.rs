@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use chronik_metadata::{ConfigMap, MetadataImage, SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED};
+use chronik_metadata::{
+    ConfigMap, MetadataImage, SCHEMA_REGISTRY_FORMAT, SCHEMA_REGISTRY_MANAGED, TABLE_TYPES_FORMAT,
+};
 
 use super::remote_rules::check_format;
 use super::{AllowedValues, TopicOverrides};
@@ -48,9 +50,11 @@ pub fn enables_validation(name: &str, value: &str) -> bool {
     VALIDATION_SWITCHES.contains(&name) && value.trim().eq_ignore_ascii_case("true")
 }
 
-/// Whether a config may only be set in a cluster with a registry. Turning validation off is always possible.
-pub fn needs_registry(name: &str, value: &str) -> bool {
-    is_validation_config(name) && value != "false" || (name, value) == (super::TABLE_MODE, "schema")
+/// Whether a config may only be set in a cluster with a registry. Turning validation off is always possible. From
+/// [`TABLE_TYPES_FORMAT`] on, a table can use the schemas that records embed.
+pub fn needs_registry(image: &MetadataImage, name: &str, value: &str) -> bool {
+    is_validation_config(name) && value != "false"
+        || (name, value) == (super::TABLE_MODE, "schema") && image.format_version() < TABLE_TYPES_FORMAT
 }
 
 /// Rejects the registry's configs while a node may ignore them.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_metadata::{SetFormatVersion, SetRemoteLocation, TABLE_FORMAT};
+use chronik_metadata::{SetFormatVersion, SetRemoteLocation, TABLE_FORMAT, TABLE_TYPES_FORMAT};
 use chronik_protocol::messages::describe_tables_response::DescribedTable;
 use chronik_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use chronik_protocol::messages::{self as m, Message};
@@ -130,18 +130,29 @@ fn conflict_is_named_whichever_config_comes_last() {
 }
 
 #[test]
-fn table_needs_its_format_a_bucket_a_user_topic_and_a_registry_for_schemas() {
+fn table_needs_its_format_a_bucket_and_a_user_topic() {
     let fixture = Fixture::new();
     fixture.create_topic(TOPIC, 1, &[]);
     assert!(configure(&fixture, TOPIC, "iceberg.upsert=false").unwrap().contains("format 13"));
     apply(&fixture, vec![SetFormatVersion::new(TABLE_FORMAT).into()]);
     assert!(configure(&fixture, TOPIC, "iceberg.mode=text").unwrap().contains("remote.storage.url"));
     let setup = Setup::new(&[]);
-    assert!(
-        configure(&setup.fixture, TOPIC, "iceberg.mode=schema").unwrap().contains("schema.registry.port")
-    );
     assert_eq!(create(&setup.fixture, "__consumer_offsets", TABLE[0]), ErrorCode::InvalidConfig);
     assert_eq!(setup.fixture.run(Task::Tables), None, "nothing runs without a table");
+}
+
+#[test]
+fn mode_schema_needs_a_registry_only_in_earlier_formats() {
+    let (old, new) = (setup_in(TABLE_TYPES_FORMAT - 1, &[]), setup_in(TABLE_TYPES_FORMAT, &[]));
+    let message = configure(&old.fixture, TOPIC, "iceberg.mode=schema").unwrap();
+    for remedy in ["schema.registry.port", "iceberg.mode=text", "chronik upgrade finalize"] {
+        assert!(message.contains(remedy), "{message}");
+    }
+    assert_eq!(configure(&new.fixture, TOPIC, "iceberg.mode=schema"), None);
+    assert_eq!(create(&old.fixture, "other", ("iceberg.mode", "schema")), ErrorCode::InvalidConfig);
+    assert_eq!(create(&new.fixture, "other", ("iceberg.mode", "schema")), ErrorCode::None);
+    let message = configure(&new.fixture, TOPIC, "confluent.value.schema.validation=true").unwrap();
+    assert!(message.contains("schema.registry.port") && !message.contains("iceberg"), "{message}");
 }
 
 #[test]
