@@ -31,6 +31,8 @@ pytestmark = [
         ("invalid_rows", "3+0x30", []),
         ("invalid_rows", "3+0x20 0+0x9", []),
         ("invalid_rows", "3+0x20 4+0x9", ["TableInvalidRows"]),
+        ("warnings", "0+0x25 1+0x4", []),
+        ("warnings", "2+0x30", ["TableWarnings"]),
         ("publish_failing", "0+0x27 1+0x2", []),
         ("publish_failing", "1+0x30", ["TablePublishingFails"]),
     ],

@@ -385,6 +385,13 @@ groups:
         annotations:
           summary: "The table {{ $labels.topic }} gets records that cannot be decoded; {{ $value }} so far"
           runbook: docs/troubleshooting.md#table-invalid-rows
+      - alert: TableWarnings
+        expr: max by (job, topic) (chronik_table_warnings) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The table {{ $labels.topic }} has {{ $value }} warnings"
+          runbook: docs/troubleshooting.md#table-warnings
       - alert: TablePublishingFails
         expr: sum by (job) (chronik_table_publish_failing) > 0
         for: 10m

@@ -45,7 +45,7 @@ fn page(IcebergTables { mut tables, missing }: IcebergTables, is_secured: bool, 
     tables.sort_by_key(|it| {
         let is_stopped = matches!(it.state.as_str(), "paused" | "failing" | "held" | "unknown");
         let is_incomplete = it.publish_error.is_some() || it.may_lack_tombstones || !it.gaps.is_empty();
-        Reverse((it.has_topic, is_stopped, is_incomplete))
+        Reverse((it.has_topic, is_stopped, is_incomplete, !it.warnings.is_empty()))
     });
     let row = |table: &IcebergTable| {
         let mut row = json!(table);

@@ -15,6 +15,7 @@ const problems = (it) => [
   it.publish_error && `Not published: ${it.publish_error}`,
   it.skipped_count && `The topic deleted ${counted(it.skipped_count, "offset")} before the table read them.`,
   it.may_lack_tombstones && "It may have missed tombstones; a rebuild removes their keys.",
+  ...it.warnings,
 ].filter(Boolean);
 
 function load(app, path, draw, empty) {

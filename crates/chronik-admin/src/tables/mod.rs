@@ -53,6 +53,8 @@ pub struct IcebergTable {
     pub partition_by: Option<String>,
     /// The columns. They are empty in a list of all tables, without READ on the topic, and if the node is older.
     pub columns: Vec<TableColumn>,
+    /// Sentences about problems of its contents, with a remedy. Without READ on the topic, a generic one replaces them.
+    pub warnings: Vec<String>,
     /// `iceberg.commit.interval.ms`.
     pub commit_interval_ms: Option<u64>,
     /// The time of the newest version.
@@ -167,6 +169,7 @@ impl From<DescribedTable> for IcebergTable {
             is_upsert: table.is_upsert,
             partition_by: text(table.partition_by),
             columns: columns.collect(),
+            warnings: table.warnings,
             commit_interval_ms: positive(table.commit_interval_ms),
             committed_at: version.and(iso_time(TimestampMs(table.committed_ms))),
             lag_records: figure(table.lag_offsets).filter(|_| table.is_live),

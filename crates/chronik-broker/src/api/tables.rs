@@ -26,6 +26,8 @@ use crate::table::{Located, TableState, TableStatus, layout_names};
 /// The maximum number of tables that one request reads from the bucket at once.
 const READS_MAX: usize = 4;
 const BUSY: &str = "Too many requests for tables wait for the bucket. Check its availability, and try again.";
+const HIDDEN_WARNINGS: &str =
+    "The table has warnings that may name its columns. To see them, get READ on the topic.";
 
 /// The handler of `DescribeTables`.
 pub(super) struct DescribeTables;
@@ -138,12 +140,15 @@ impl<'a> Listing<'a> {
         ids.into_iter().filter(|id| !known.contains(id)).filter_map(|id| self.describe(id, None)).collect()
     }
 
-    /// The columns require READ, as in the catalog.
+    /// The columns require READ, as in the catalog. So does the text of the warnings, which may name them.
     fn without_hidden_columns(&self, mut tables: Vec<DescribedTable>) -> Vec<DescribedTable> {
         let permissions = self.broker.access_control.permissions(self.context);
-        for table in tables.iter_mut().filter(|it| !it.columns.is_empty()) {
+        for table in tables.iter_mut().filter(|it| !it.columns.is_empty() || !it.warnings.is_empty()) {
             if !permissions.is_visible(Operation::Read, Resource::topic(&table.topic)) {
                 table.columns.clear();
+                if !table.warnings.is_empty() {
+                    table.warnings = vec![HIDDEN_WARNINGS.to_owned()];
+                }
             }
         }
         tables
@@ -260,6 +265,7 @@ fn add_summary(table: &mut DescribedTable, summary: &Summary, with_columns: bool
             })
             .collect(),
         columns: columns.collect(),
+        warnings: summary.warnings.clone(),
         ..std::mem::take(table)
     };
 }

@@ -11,7 +11,7 @@ use super::rows::{Omitted, SeriesLimits};
 /// A family's name and help text, and a table's value if it is known.
 type Family = (&'static str, &'static str, fn(&TableStatus) -> Option<u64>);
 
-const GAUGES: [Family; 13] = [
+const GAUGES: [Family; 14] = [
     ("chronik_table_lag_records", "Checkpointed offsets that a table has not read.", |it| {
         Some(it.lag_offsets)
     }),
@@ -35,6 +35,9 @@ const GAUGES: [Family; 13] = [
         "1 if an upsert table has lagged beyond delete.retention.ms.",
         |it| Some(it.summary.as_ref()?.progress.may_lack_tombstones.into()),
     ),
+    ("chronik_table_warnings", "Warnings that chronik table describe shows for a table.", |it| {
+        Some(it.summary.as_ref()?.warnings.len() as u64)
+    }),
     ("chronik_table_files", "Data and delete files of the current snapshot.", |it| {
         Some(it.summary.as_ref()?.file_count)
     }),
@@ -65,10 +68,9 @@ fn is_healthy(table: &TableStatus) -> bool {
     table.state == TableState::Active
         && table.publish_error.is_none()
         && table.lag_ms / 2 <= table.commit_interval_ms
-        && table
-            .summary
-            .as_ref()
-            .is_none_or(|it| it.progress.skipped_count == 0 && !it.progress.may_lack_tombstones)
+        && table.summary.as_ref().is_none_or(|it| {
+            it.progress.skipped_count == 0 && !it.progress.may_lack_tombstones && it.warnings.is_empty()
+        })
 }
 
 pub(super) fn collect(

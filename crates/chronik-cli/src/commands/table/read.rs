@@ -60,11 +60,9 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<Exit, CliE
             let mut table =
                 Table::new(&["TABLE", "STATE", ">LAG", ">ROWS", ">INVALID", ">GAPS", ">SIZE", ">ID"]);
             for it in &found.tables {
-                let state = if it.publish_error.is_some() {
-                    format!("{}, unpublished", it.state)
-                } else {
-                    it.state.clone()
-                };
+                let unpublished = if it.publish_error.is_some() { ", unpublished" } else { "" };
+                let warned = if it.warnings.is_empty() { "" } else { ", warning" };
+                let state = format!("{}{unpublished}{warned}", it.state);
                 let [lag, rows, invalid, skipped] =
                     [it.lag_records, it.row_count, it.invalid_row_count, it.skipped_count].map(number);
                 table.row([
@@ -182,6 +180,7 @@ fn facts(it: &IcebergTable) -> Vec<(&'static str, String)> {
     if it.may_lack_tombstones {
         facts.push(("Tombstones", format!("some may have been missed; {rebuild} removes their keys")));
     }
+    facts.extend(it.warnings.iter().map(|warning| ("Warning", warning.clone())));
     facts.extend(it.published_version.map(|version| ("Published", format!("version {version}"))));
     facts.extend(it.publish_error.clone().map(|error| ("Publish error", error)));
     let time = it.last_error_at.as_ref().map(|time| format!(" ({time})")).unwrap_or_default();
