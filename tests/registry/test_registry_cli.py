@@ -163,6 +163,8 @@ def test_every_help_example_works(binary: Path, tmp_path: Path) -> None:
     """The examples run in the order of the page, with text and with JSON output."""
     with started(binary, tmp_path) as node:
         node.text("schema", "create", "orders-value", node.file("order.avsc"))
+        node.text("topic", "create", "clicks")
+        node.text("produce", "clicks", '{"page": "/home"}')
         lines = re.findall(r"^\$ (chronik schema .*)", node.text("commands-docs"), re.M)
         expect("there are examples", len(lines) > 15, True)
         for options in ("", " --format json"):

@@ -14,6 +14,7 @@ use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write as _};
 
 use chronik_admin::{Finding, Level, Subject};
 use serde::Serialize;
+use serde_json::ser::Formatter as _;
 
 pub(crate) use clean::clean;
 pub use hints::{Hints, program_alias};
@@ -92,6 +93,12 @@ impl Output {
     pub(crate) fn json(&mut self, document: &impl Serialize) -> io::Result<()> {
         document
             .serialize(&mut serde_json::Serializer::with_formatter(&mut self.stdout, clean::JsonEscapes))?;
+        self.raw(b"\n")
+    }
+
+    /// Writes a line of JSON text, with all control characters escaped.
+    pub(crate) fn json_line(&mut self, text: &str) -> io::Result<()> {
+        clean::JsonEscapes.write_raw_fragment(&mut self.stdout, text)?;
         self.raw(b"\n")
     }
 

@@ -3,6 +3,7 @@
 mod change;
 mod diff;
 pub(super) mod file;
+mod infer;
 mod owner;
 mod read;
 mod settings;
@@ -31,6 +32,7 @@ pub(crate) enum Command {
     )]
     Create(change::Candidate),
     Check(change::Check),
+    Infer(infer::Arguments),
     #[command(alias = "rm")]
     Delete(change::Delete),
     Config(settings::Config),
@@ -56,6 +58,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<Exit, CliEr
         Command::Diff(arguments) => diff::run(session, &arguments),
         Command::Create(arguments) => change::create(session, &arguments),
         Command::Check(arguments) => change::check(session, &arguments),
+        Command::Infer(arguments) => infer::run(session, &arguments),
         Command::Delete(arguments) => change::delete(session, &arguments),
         Command::Config(arguments) => settings::config(session, &arguments),
         Command::Mode(arguments) => settings::mode(session, &arguments),
