@@ -324,10 +324,8 @@ def test_demo_removes_its_bucket_but_not_that_of_the_user(machine: Machine, is_o
 
 
 def test_demo_runs_without_a_table_if_it_cannot_have_one(machine: Machine) -> None:
-    (machine.home / "earlier").mkdir()
-    (machine.home / "earlier/demo-loaded").touch()
-    for option, text in (("--data-dir=earlier", "need a bucket"), ("--set=log.remote.backup.enable=false", "no table")):
-        done = machine.run("dev", "--demo", option, "--", "true")
+    for setting, text in (("remote.storage.url=", "need a bucket"), ("log.remote.backup.enable=false", "no table")):
+        done = machine.run("dev", "--demo", "--set", setting, "--", "true")
         assert (done.returncode, text in done.stderr, "ATTACH" in done.stderr) == (0, True, False), done
 
 

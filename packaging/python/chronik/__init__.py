@@ -86,7 +86,7 @@ class Cluster:
         self.schema_registry_urls: str = ready["schema_registry_urls"]
         #: The console of node 1, with its access key.
         self.console_url: str | None = ready["console_url"]
-        #: The Iceberg REST catalog of node 1, if the cluster has a bucket.
+        #: The Iceberg REST catalog of node 1, unless `settings` turn the bucket off.
         self.iceberg_catalog_url: str | None = ready["iceberg_catalog_url"]
         self.directory = Path(ready["directory"])
         self.nodes = [Node(self, node) for node in ready["nodes"]]

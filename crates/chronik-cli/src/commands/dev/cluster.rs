@@ -60,8 +60,10 @@ impl Cluster {
         directory::remove_abandoned();
         let directory = Directory::create(ports[0][0].number)?;
         let root = data_dir.unwrap_or_else(|| directory.path().to_owned());
-        let is_new_demo = arguments.demo && !root.join(DEMO_MARKER).exists();
-        settings.add_demo_defaults(arguments.demo, bucket::url(&root, is_new_demo)?);
+        if settings.needs_bucket() && !settings.has("restore") {
+            bucket::remove_if_abandoned(&root, count)?;
+        }
+        settings.add_bucket(bucket::url(&root)?, arguments.demo || root.join(DEMO_MARKER).exists());
         let nodes =
             (1..=count).zip(ports).map(|(id, ports)| Node::new(id, ports, network.clone(), &root)).collect();
         let program = std::env::current_exe().map_err(Failure::of("find this program's path"))?;

@@ -53,11 +53,12 @@ const WAIT_MIN: Duration = Duration::from_mins(1);
     disable_help_subcommand = true,
     subcommand_value_name = "CONTROL",
     subcommand_help_heading = "Controls",
-    after_help = "The cluster runs until Ctrl-C, or until COMMAND exits. It has a schema registry and a writable \
-    console, and ignores the CHRONIK_* and KAFKA_* variables. With --format json, standard output gets one line with \
+    after_help = "The cluster runs until Ctrl-C, or until COMMAND exits. It has a schema registry, a bucket for \
+    Iceberg tables and a writable console, and ignores the CHRONIK_* and KAFKA_* variables. With --format json, standard output gets one line with \
     its addresses once it is ready.\n\n\
     COMMAND implies --any-port, and its exit code is returned. It gets the variables KAFKA_BOOTSTRAP_SERVERS, \
-    SCHEMA_REGISTRY_URL, SCHEMA_REGISTRY_URLS, CHRONIK_BOOTSTRAP and CHRONIK_DEV_DIR. The controls act on the cluster of CHRONIK_DEV_DIR, \
+    SCHEMA_REGISTRY_URL, SCHEMA_REGISTRY_URLS, ICEBERG_CATALOG_URL, CHRONIK_BOOTSTRAP and CHRONIK_DEV_DIR. \
+    The controls act on the cluster of CHRONIK_DEV_DIR, \
     or else on the one with port 9092. See docs/testing-applications.md.\n\nExamples:\n  \
     chronik dev --nodes 3 --demo\n  chronik dev -f topics.yaml -- npm test"
 )]
@@ -65,7 +66,7 @@ pub(crate) struct Arguments {
     /// Run this many nodes. [default: 1]
     #[arg(long, value_name = "1|3", value_parser = node_count)]
     nodes: Option<u16>,
-    /// Add schemas, records, a lagging group, dead letters, and a bucket with an Iceberg table.
+    /// Add schemas, records, a lagging group, dead letters, and an Iceberg table.
     #[arg(long)]
     demo: bool,
     /// Create the resources in this file, as 'chronik apply' does, with at most one replica per node.
@@ -217,6 +218,9 @@ fn start_command(
         .env("SCHEMA_REGISTRY_URLS", cluster.registry_urls())
         .env(BOOTSTRAP_VARIABLE, cluster.bootstrap_servers())
         .env(DIRECTORY_VARIABLE, cluster.directory.path());
+    if settings.has_bucket() {
+        command.env("ICEBERG_CATALOG_URL", cluster.first_node().catalog_url());
+    }
     if settings.needs_client_properties() {
         command.env(COMMAND_CONFIG_VARIABLE, cluster.directory.path().join(seed::ADMIN_PROPERTIES));
     }

@@ -114,9 +114,8 @@ fn message(
         let needs = if settings.is_secured() { "authentication" } else { "TLS" };
         lines.push(row("Clients", &format!("need {needs}: {}/{}", ready.directory, seed::ADMIN_PROPERTIES)));
     }
-    let remedy = if arguments.data_dir.is_some() { "" } else { "--demo, or " };
-    let no_bucket = format!("need a bucket: add {remedy}--set remote.storage.url=file:///PATH");
-    lines.push(row("Tables", ready.iceberg_catalog_url.as_ref().unwrap_or(&no_bucket)));
+    let catalog = ready.iceberg_catalog_url.as_deref();
+    lines.push(row("Tables", catalog.unwrap_or("need a bucket, which --set has turned off")));
     lines.push(row("Data", &format!("{} (with the logs; {fate})", cluster.root.display())));
     lines.extend((!crate::IS_OPTIMIZED).then(|| row("Note", crate::UNOPTIMIZED_NOTICE)));
     if arguments.command.is_empty() {

@@ -21,9 +21,14 @@ const DEFAULTS: [(&str, &str, &str); 9] = [
 ];
 
 const BUCKET: &str = "remote.storage.url";
-/// The default for a cluster with the demo's table.
+/// The default for a cluster with its own bucket, or with the demo's table.
 const CHECKPOINTS: (&str, &str, &str) =
     ("remote.log.manager.task.interval.ms", "1000", "records reach tables sooner");
+/// The default for a cluster with its own bucket. In another one, each request may cost money.
+const UPLOADS: (&str, &str, &str) = ("remote.upload.interval.ms", "1000", "");
+/// The default for a cluster with its own bucket, except for the demo.
+const CLEANUP: (&str, &str, &str) =
+    ("remote.checkpoint.retention.ms", "60000", "deleted records leave the bucket sooner");
 
 const RETENTION: &str = "log.retention.ms";
 /// The settings that [`RETENTION`] would override.
@@ -65,9 +70,11 @@ const KEY_STORE: &str = "ssl.keystore.location";
 const INLINE_CHAIN: &str = "ssl.keystore.certificate.chain";
 
 pub(super) struct Settings {
-    /// The values of `--set` and the demo's bucket, by name. The nodes validate them.
+    /// The values of `--set` and the bucket, by name. The nodes validate them.
     values: BTreeMap<String, String>,
     is_demo: bool,
+    /// Whether the bucket is the one in the cluster's directory.
+    has_own_bucket: bool,
 }
 
 impl Settings {
@@ -94,19 +101,20 @@ impl Settings {
             }
             values.insert(name, value.trim().to_owned());
         }
-        let mut settings = Self { values, is_demo: false };
-        // Without `listeners`, only `tls.cert` turns on TLS. The nodes read a key store instead of that file.
-        if settings.has_any(&[KEY_STORE, INLINE_CHAIN]) && !settings.has_tls() {
-            settings.values.insert(TLS_CERT.to_owned(), "/dev/null".to_owned());
-        }
-        Ok(settings)
+        Ok(Self { values, is_demo: false, has_own_bucket: false })
     }
 
-    /// Adds what the demo's table needs, unless `--set` has decided otherwise.
-    pub(super) fn add_demo_defaults(&mut self, is_demo: bool, bucket_url: Option<String>) {
-        self.is_demo = is_demo || bucket_url.is_some();
-        if let Some(url) = bucket_url {
-            self.values.entry(BUCKET.to_owned()).or_insert(url);
+    /// Returns whether `--set` has neither chosen a bucket nor declined one.
+    pub(super) fn needs_bucket(&self) -> bool {
+        let is_off = |value: &str| value.eq_ignore_ascii_case("false");
+        !(self.has(BUCKET) || self.get("remote.log.storage.system.enable").is_some_and(is_off))
+    }
+
+    /// Adds the bucket in the cluster's directory, unless `--set` has decided otherwise.
+    pub(super) fn add_bucket(&mut self, url: String, is_demo: bool) {
+        (self.is_demo, self.has_own_bucket) = (is_demo, self.needs_bucket());
+        if self.has_own_bucket {
+            self.values.insert(BUCKET.to_owned(), url);
         }
     }
 
@@ -176,7 +184,9 @@ impl Settings {
         let has_retention = OTHER_RETENTIONS.iter().any(|name| self.has(name));
         DEFAULTS
             .into_iter()
-            .chain((self.is_demo && self.has_bucket()).then_some(CHECKPOINTS))
+            .chain((self.has_own_bucket || self.is_demo && self.has_bucket()).then_some(CHECKPOINTS))
+            .chain(self.has_own_bucket.then_some(UPLOADS))
+            .chain((self.has_own_bucket && !self.is_demo).then_some(CLEANUP))
             .filter(move |(name, _, _)| !(self.has(name) || *name == RETENTION && has_retention))
     }
 
@@ -213,15 +223,20 @@ mod tests {
     }
 
     #[test]
-    fn given_bucket_replaces_that_of_the_demo() {
-        for (pair, url) in
-            [("rack=a", "file:///demo"), ("CHRONIK_REMOTE_STORAGE_URL=file:///own", "file:///own")]
-        {
+    fn given_bucket_replaces_that_of_the_cluster_and_its_defaults() {
+        const GIVEN: &str = "CHRONIK_REMOTE_STORAGE_URL=file:///given";
+        for (pair, is_demo, url, defaults) in [
+            ("rack=a", false, Some("file:///dev"), [true, true, true]),
+            ("rack=a", true, Some("file:///dev"), [true, true, false]),
+            (GIVEN, false, Some("file:///given"), [false; 3]),
+            (GIVEN, true, Some("file:///given"), [true, false, false]),
+            ("remote.storage.url=", true, None, [false; 3]),
+            ("remote.log.storage.system.enable=false", false, None, [false; 3]),
+        ] {
             let mut settings = parse(&[pair]).unwrap();
-            assert!(!settings.to_toml().contains(CHECKPOINTS.0));
-            settings.add_demo_defaults(true, Some("file:///demo".to_owned()));
-            let table: toml::Table = settings.to_toml().parse().unwrap();
-            assert_eq!((table[BUCKET].as_str(), table[CHECKPOINTS.0].as_str()), (Some(url), Some("1000")));
+            settings.add_bucket("file:///dev".to_owned(), is_demo);
+            let found = [CHECKPOINTS, UPLOADS, CLEANUP].map(|it| settings.to_toml().contains(it.0));
+            assert_eq!((settings.get(BUCKET), found), (url, defaults), "{pair}");
         }
     }
 
