@@ -65,6 +65,8 @@ def test_fixture_has_tables_without_options(
         until_reported(lambda: expect_rows(1))
         source = Source(catalog=cluster.iceberg_catalog_url, name="t")
         assert readers.sql(source, "SELECT n FROM {table}") == [{"n": 7}]
+        cluster.run("produce", "t", '{"n": 8}')
+        until_reported(lambda: expect_rows(2))
     assert list(tmp_path.glob("chronik-dev-*")) == []
 
 
@@ -86,4 +88,4 @@ def test_cluster_starts_again_after_its_nodes_data_is_deleted(tool: Tool, tmp_pa
 def test_given_bucket_is_the_only_one_and_keeps_the_usual_intervals(tool: Tool, tmp_path: Path) -> None:
     done = dev(tool, "true", f"--data-dir={tmp_path / 'data'}", f"--set=remote.storage.url=file://{tmp_path}/own")
     assert ((tmp_path / "own").exists(), (tmp_path / "data/dev-bucket").exists()) == (True, False)
-    assert b"  remote." not in done.stderr
+    assert b"  remote." not in done.stderr and b"  log.iceberg." not in done.stderr

@@ -846,6 +846,11 @@ settings! {
         "follower.fetch.last.tiered.offset.enable" follower_fetch_last_tiered_offset_enable: bool = "false" => Dynamic;
         /// Kafka's setting to turn tiered storage on. `remote.storage.url` does that here; without it, `true` is an error.
         "remote.log.storage.system.enable" remote_log_storage_system_enable: bool = "false", shown "true with `remote.storage.url`";
+        /// How often new records are committed to a table, in milliseconds. The topic config
+        /// `iceberg.commit.interval.ms` overrides it. Set the same value on all nodes.
+        "log.iceberg.commit.interval.ms" log_iceberg_commit_interval_ms: i64 = "300000" in 100..=LONG,
+            topic ("iceberg.commit.interval.ms", "How often new records are committed to the table, in milliseconds. It \
+                also limits the topic's upload interval.") => Dynamic;
         /// The number of threads that convert records for [Iceberg tables](tables.md). They start with the first table.
         "iceberg.threads" iceberg_threads: usize = "1" in 1..=256;
         /// The URL of another Iceberg REST catalog, to which each new version of a table is published. Set it on all

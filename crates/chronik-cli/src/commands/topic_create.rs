@@ -81,7 +81,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<Exit, 
         let is_set = |name: &str| configs.iter().any(|it| it.0 == name && it.1.as_deref() != Some("off"));
         if !outcome.topics.is_empty() && is_set("iceberg.mode") && !is_set("iceberg.commit.interval.ms") {
             note(
-                "records reach the table within about ten minutes; iceberg.commit.interval.ms shortens that",
+                "records reach the table within twice iceberg.commit.interval.ms, which is 5 minutes unless the nodes set another default",
             );
         }
     } else if errors.len() < names.len() {

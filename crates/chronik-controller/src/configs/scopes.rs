@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use chronik_metadata::{
-    ConfigResource, FINALIZE_ADVICE, MetadataImage, NODES_DEMOTED_CONFIG, PARITY_FORMAT, STANDING_FORMAT,
+    ConfigResource, FINALIZE_ADVICE, MetadataImage, NODES_DEMOTED_CONFIG, PARITY_FORMAT, STANDING_FORMAT, TABLE_TYPES_FORMAT,
 };
 use chronik_types::{ErrorCode, NodeId};
 
@@ -42,6 +42,7 @@ pub(crate) fn check_config_support(image: &MetadataImage, configs: &TopicOverrid
         (RECORD_BYTES_MAX, PARITY_FORMAT),
         (LEADER_RACKS, STANDING_FORMAT),
         (NODES_DEMOTED_CONFIG, STANDING_FORMAT),
+        ("log.iceberg.commit.interval.ms", TABLE_TYPES_FORMAT),
     ];
     for (name, first) in gated {
         let default = TopicConfigDef::find(name).map_or("", |def| def.default);

@@ -75,7 +75,7 @@ pub fn table_conflicts(overrides: &TopicOverrides, broker: &BrokerValues) -> Vec
     let (remote, mut found) = (RemoteSettings::resolve(overrides, broker), Vec::new());
     let mode = format!("{TABLE_MODE}={}", table.mode);
     if !broker.has_remote_storage() {
-        found.push(format!("{mode} requires a bucket. Set remote.storage.url on all nodes, or for a throwaway cluster run `chronik dev --demo`."));
+        found.push(format!("{mode} requires a bucket. Set remote.storage.url on all nodes, or for a throwaway cluster run `chronik dev`."));
     }
     let value = |name| number::<String>(name, overrides, broker);
     let has_own = |name: &str, harmless: &[&str]| {

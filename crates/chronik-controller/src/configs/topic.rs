@@ -109,12 +109,6 @@ const OWN_CONFIGS: &[TopicConfigDef] = &[
         "Replicas whose fetching counts against follower.replication.throttled.rate, as partition:broker, or * for all.",
     ),
     own(
-        table::INTERVAL,
-        "300000",
-        AllowedValues::Long(100, i64::MAX),
-        "How often new records are committed to the table, in milliseconds. It also limits the topic's upload interval.",
-    ),
-    own(
         table::TABLE_MODE,
         "off",
         AllowedValues::OneOf(&["off", "bytes", "text", "schema"]),

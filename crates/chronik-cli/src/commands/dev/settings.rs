@@ -25,7 +25,7 @@ const BUCKET: &str = "remote.storage.url";
 const CHECKPOINTS: (&str, &str, &str) =
     ("remote.log.manager.task.interval.ms", "1000", "records reach tables sooner");
 /// The default for a cluster with its own bucket. In another one, each request may cost money.
-const UPLOADS: (&str, &str, &str) = ("remote.upload.interval.ms", "1000", "");
+const COMMITS: (&str, &str, &str) = ("log.iceberg.commit.interval.ms", "1000", "");
 /// The default for a cluster with its own bucket, except for the demo.
 const CLEANUP: (&str, &str, &str) =
     ("remote.checkpoint.retention.ms", "60000", "deleted records leave the bucket sooner");
@@ -185,7 +185,7 @@ impl Settings {
         DEFAULTS
             .into_iter()
             .chain((self.has_own_bucket || self.is_demo && self.has_bucket()).then_some(CHECKPOINTS))
-            .chain(self.has_own_bucket.then_some(UPLOADS))
+            .chain(self.has_own_bucket.then_some(COMMITS))
             .chain((self.has_own_bucket && !self.is_demo).then_some(CLEANUP))
             .filter(move |(name, _, _)| !(self.has(name) || *name == RETENTION && has_retention))
     }
@@ -235,7 +235,7 @@ mod tests {
         ] {
             let mut settings = parse(&[pair]).unwrap();
             settings.add_bucket("file:///dev".to_owned(), is_demo);
-            let found = [CHECKPOINTS, UPLOADS, CLEANUP].map(|it| settings.to_toml().contains(it.0));
+            let found = [CHECKPOINTS, COMMITS, CLEANUP].map(|it| settings.to_toml().contains(it.0));
             assert_eq!((settings.get(BUCKET), found), (url, defaults), "{pair}");
         }
     }
