@@ -1,10 +1,11 @@
-//! A fuzz target for the three formats and the wire format, which mutates schemas, values and payloads.
+//! A fuzz target for the three formats, Connect's envelope and the wire format, which mutates schemas, values and payloads.
 //!
 //! `CHRONIK_FUZZ_ITERATIONS`, `CHRONIK_FUZZ_SEED` and `CHRONIK_FUZZ_FORMAT` select the run. Without them, it is short.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::{Budget, Format, Frame, Import, Policy, Schema, Strictness};
+use crate::typed::tests::check;
+use crate::{Budget, Envelope, Format, Frame, Import, Payload, Policy, Schema, Strictness, Typing};
 
 const DEFAULT_ITERATIONS: u64 = 300;
 /// The mutants that are kept for further mutation, besides the seeds.
@@ -83,6 +84,18 @@ const PROTOBUF: Seeds = Seeds {
         ),
     ],
 };
+
+/// They are mutated along with JSON Schema.
+const ENVELOPES: [&str; 2] = [
+    r#"{"schema":{"type":"struct","name":"n.A","fields":[{"field":"s","type":"string","default":"EUR"},
+    {"field":"d","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}},
+    {"field":"t","type":"int64","name":"io.debezium.time.NanoTimestamp","default":0},
+    {"field":"z","type":"string","name":"io.debezium.time.ZonedTimestamp"},
+    {"field":"v","type":"struct","name":"io.debezium.data.VariableScaleDecimal","fields":[]}]},
+    "payload":{"d":"BOI=","t":1,"z":"2026-01-31T12:30:00Z","v":{"scale":3,"value":"zyw="},"x":[true]}}"#,
+    r#"{"payload":[[1,{"a":[0.5,"NaN",null]}],[2,{}]],"schema":{"type":"map","keys":{"type":"int16"},
+    "values":{"type":"map","keys":{"type":"string"},"values":{"type":"array","items":{"type":"float"}}}}}"#,
+];
 
 /// The generator `SplitMix64`, whose sequence no library's release can change.
 pub(crate) struct Random(pub(crate) u64);
@@ -220,6 +233,14 @@ fn check_payload(schema: &Schema, header: Option<&[u8]>, bytes: &[u8], encodes_a
     let name = schema.record_name(&frame);
     let is_valid = schema.validate(&frame, &mut Budget::for_payload(bytes.len())).is_ok();
     let decoded = schema.decode(&frame, &mut Budget::for_payload(bytes.len()));
+    for typing in [Typing::Basic, Typing::Declared] {
+        if let Ok(payload) = Payload::framed(schema, &frame)
+            && let Ok(typed) = payload.typed(typing)
+            && let Ok(decoded) = payload.decode(&typed)
+        {
+            check(&typed, &decoded);
+        }
+    }
     if is_valid {
         let decoded = decoded.expect("a valid payload must decode");
         let message = name.filter(|_| schema.format() == Format::Protobuf);
@@ -227,6 +248,27 @@ fn check_payload(schema: &Schema, header: Option<&[u8]>, bytes: &[u8], encodes_a
         assert!(encoded.is_ok() || !encodes_again, "{decoded}: {encoded:?}");
     }
     is_valid
+}
+
+fn run_envelopes(seed: u64, iterations: u64) {
+    let (mut random, mut decoded_count) = (Random(seed), 0);
+    for iteration in 0..iterations {
+        let mut text = (*random.pick(&ENVELOPES)).to_owned();
+        for _ in 0..=random.below(3) {
+            let donor = *random.pick(&ENVELOPES);
+            text = random.mutate_text(&text, donor);
+        }
+        let decode = || {
+            let envelope = Envelope::parse(text.as_bytes())?;
+            let typed = envelope.typed().ok()?;
+            envelope.decode(&typed).ok().map(|decoded| check(&typed, &decoded))
+        };
+        let result = catch_unwind(decode).unwrap_or_else(|_| {
+            panic!("an envelope failed with the seed {seed} in iteration {iteration}\n{text}")
+        });
+        decoded_count += u64::from(result.is_some());
+    }
+    assert!(iterations / 50 <= decoded_count, "only {decoded_count} mutants were envelopes");
 }
 
 fn run(format: Format, seed: u64, iterations: u64) {
@@ -267,6 +309,11 @@ fn mutated_schemas_and_payloads_break_no_rule() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let only = std::env::var("CHRONIK_FUZZ_FORMAT").ok().map(|name| Format::from_name(&name).unwrap());
     for format in Format::ALL.into_iter().filter(|format| only.is_none_or(|only| only == *format)) {
-        run(format, number("CHRONIK_FUZZ_SEED", 1), number("CHRONIK_FUZZ_ITERATIONS", DEFAULT_ITERATIONS));
+        let (seed, iterations) =
+            (number("CHRONIK_FUZZ_SEED", 1), number("CHRONIK_FUZZ_ITERATIONS", DEFAULT_ITERATIONS));
+        run(format, seed, iterations);
+        if format == Format::Json {
+            run_envelopes(seed, iterations);
+        }
     }
 }

@@ -19,6 +19,7 @@ mod protobuf;
 mod schema;
 mod shape;
 mod text;
+mod typed;
 mod value;
 
 pub use avro::text::without_comments;
@@ -30,4 +31,6 @@ pub use payload::Payload;
 pub use protobuf::naming::Message;
 pub use schema::{Format, Import, Schema, Strictness};
 pub use shape::{Member, Members, Scalar, Shape};
+pub use typed::envelope::Envelope;
+pub use typed::{Decoded, Typed, Typing};
 pub use value::Value;

@@ -24,6 +24,12 @@ pub const SHAPE_TYPES_MAX: usize = 3_000;
 pub const SHAPE_DEPTH_MAX: usize = 24;
 /// The memory of the names in a shape, in bytes.
 pub const SHAPE_NAME_BYTES_MAX: usize = 256 << 10;
+/// The memory of the default of a [`Member`](crate::Member), in bytes.
+pub const DEFAULT_BYTES_MAX: usize = 1 << 10;
+/// The size of the fault of a [`Decoded`](crate::Decoded) payload, in bytes.
+pub const FAULT_BYTES_MAX: usize = 1 << 10;
+/// The scale of a decimal that becomes text, whether positive or negative.
+pub const SCALE_MAX: usize = 1_000;
 /// The steps of one comparison of a reader's schema with a writer's.
 const COMPARISON_STEPS_MAX: u64 = 5_000_000;
 /// The steps that any payload may take.

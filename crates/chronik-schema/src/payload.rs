@@ -1,8 +1,9 @@
 //! Decodes payloads to typed values.
 
+use crate::json_schema::typed as json;
 use crate::schema::Parsed;
 use crate::value::Builder;
-use crate::{Budget, Format, Frame, PayloadError, Schema, SchemaError, Shape, Value, json_schema};
+use crate::{Budget, Decoded, Format, Frame, PayloadError, Schema, SchemaError, Typed, Typing};
 
 /// A payload with its schema.
 #[derive(Clone, Copy, Debug)]
@@ -33,23 +34,23 @@ impl<'s, 'p> Payload<'s, 'p> {
     }
 
     /// Builds the type of the value.
-    pub fn shape(&self) -> Result<Shape, SchemaError> {
+    pub fn typed(&self, typing: Typing) -> Result<Typed, SchemaError> {
         match &self.schema.0 {
-            Parsed::Avro(schema) => schema.shape(),
-            Parsed::Json(schema) => schema.shape(),
-            Parsed::Protobuf(schema) => schema.shape(self.root),
+            Parsed::Avro(schema) => schema.typed(typing),
+            Parsed::Json(schema) => schema.typed(typing),
+            Parsed::Protobuf(schema) => schema.typed(self.root, typing),
         }
     }
 
-    /// The value, and a JSON object with any undeclared properties or unknown fields, nested as in the payload.
-    /// `shape` must be that of this payload.
-    pub fn decode(&self, shape: &Shape) -> Result<(Value<'p>, Option<String>), PayloadError> {
-        let (budget, out) = (&mut Budget::for_payload(self.bytes.len()), &mut Builder::default());
+    /// Decodes the value. `typed` must be that of this payload. A part that does not fit its type becomes null, so this
+    /// fails only if the payload is malformed, is of another kind than its root, or exceeds a limit.
+    pub fn decode(&self, typed: &Typed) -> Result<Decoded<'p>, PayloadError> {
+        let (budget, mut out) = (&mut Budget::for_payload(self.bytes.len()), Builder::default());
         let value = match &self.schema.0 {
-            Parsed::Avro(schema) => schema.value(shape, self.bytes, budget, out),
-            Parsed::Json(_) => json_schema::typed::value(shape, self.bytes, out),
-            Parsed::Protobuf(schema) => schema.value(self.root, shape, self.bytes, budget, out),
+            Parsed::Avro(schema) => schema.value(typed.part(), self.bytes, budget, &mut out),
+            Parsed::Json(_) => json::value(typed.part(), json::text(self.bytes)?, &mut out),
+            Parsed::Protobuf(schema) => schema.value(self.root, typed.part(), self.bytes, budget, &mut out),
         };
-        Ok((value?, out.take_extra(0)))
+        value.map(|value| out.finish(value))
     }
 }

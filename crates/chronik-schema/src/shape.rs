@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::{SHAPE_DEPTH_MAX, SHAPE_NAME_BYTES_MAX, SHAPE_TYPES_MAX};
-use crate::{Budget, SchemaError};
+use crate::{Budget, SchemaError, Typing, Value};
 
-/// A type without parts. Each comment names its [`Value`](crate::Value).
+/// A type without parts. Each comment names its [`Value`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scalar {
     /// `Boolean`.
@@ -20,6 +20,8 @@ pub enum Scalar {
     Double,
     /// `Decimal`, with a precision of at most 38, and a scale.
     Decimal(u8, u8),
+    /// `Bytes`, an exact decimal number as plain text, such as `-12.500`. Only [`Typing::Declared`] has it.
+    Number,
     /// `Int`.
     Date,
     /// `Long`, a time of day.
@@ -51,15 +53,13 @@ pub enum Shape {
     Map(Scalar, Box<Shape>),
 }
 
-impl Shape {
-    pub(crate) const JSON: Self = Self::Scalar(Scalar::Json);
-}
-
 /// The fields of a struct. There is at least one.
 #[derive(Clone, Debug)]
 pub struct Members {
     /// The fields, in the order of their values.
     pub all: Vec<Member>,
+    /// The full name of the Avro record, Protobuf message or Connect struct. It is empty if there is none.
+    pub record: String,
     /// The full name of the Protobuf message, which gives the numbers their meaning.
     pub message: String,
     /// The positions, sorted by name.
@@ -67,11 +67,11 @@ pub struct Members {
 }
 
 impl Members {
-    /// The fields of anything but a Protobuf message.
+    /// The fields of a struct without a name.
     pub fn new(all: Vec<Member>) -> Self {
         let mut sorted: Vec<_> = (0..all.len()).collect();
         sorted.sort_by_key(|at| &all[*at].name);
-        Self { all, message: String::new(), sorted }
+        Self { all, record: String::new(), message: String::new(), sorted }
     }
 
     /// The position of the field with this name.
@@ -91,10 +91,14 @@ pub struct Member {
     pub number: Option<u32>,
     /// Its type.
     pub shape: Shape,
+    /// With [`Typing::Declared`], the value that a consumer reads for a record without this field. It is `None` if that
+    /// is null, invalid, not finite or too large, or if the shape contains a struct or union.
+    pub default: Option<Value<'static>>,
 }
 
 /// Bounds the expansion of a schema's graph to a tree, which can be exponentially larger.
 pub(crate) struct Expander {
+    pub(crate) typing: Typing,
     type_count: usize,
     name_bytes: usize,
     budget: Budget,
@@ -102,8 +106,14 @@ pub(crate) struct Expander {
 }
 
 impl Expander {
-    pub(crate) fn new() -> Self {
-        Self { type_count: 0, name_bytes: 0, budget: Budget::for_comparison(), recursive: BTreeMap::new() }
+    pub(crate) fn new(typing: Typing) -> Self {
+        Self {
+            typing,
+            type_count: 0,
+            name_bytes: 0,
+            budget: Budget::for_comparison(),
+            recursive: BTreeMap::new(),
+        }
     }
 
     /// Counts a part of a type at `depth`, and returns the part's depth.
@@ -118,10 +128,6 @@ impl Expander {
         self.name_bytes += size_of::<String>() + name.len();
         check(self.name_bytes, SHAPE_NAME_BYTES_MAX, "bytes of names")?;
         Ok(name.to_owned())
-    }
-
-    pub(crate) fn member(&mut self, name: &str, shape: Shape) -> Result<Member, SchemaError> {
-        Ok(Member { name: self.name(name)?, aliases: Vec::new(), number: None, shape })
     }
 
     pub(crate) fn spend(&mut self, steps: usize) -> Result<(), SchemaError> {

@@ -29,6 +29,9 @@ pub(super) enum Event<'a> {
 }
 
 pub(super) trait Visitor {
+    /// Whether a string that is not UTF-8 fails. Otherwise, it counts as empty.
+    const CHECKS_TEXT: bool = true;
+
     fn visit(&mut self, event: Event<'_>);
 
     /// Whether the output has exceeded its limit.
@@ -269,7 +272,8 @@ impl<'a, 'p, V: Visitor> Decoder<'a, 'p, V> {
         self.take(length)
     }
 
-    pub(super) fn string(&mut self) -> Result<&'p str, Failure> {
-        str::from_utf8(self.bytes()?).map_err(|_| Failure::new("the string is not valid UTF-8"))
+    fn string(&mut self) -> Result<&'p str, Failure> {
+        let text = str::from_utf8(self.bytes()?).ok().or((!V::CHECKS_TEXT).then_some(""));
+        text.ok_or_else(|| Failure::new("the string is not valid UTF-8"))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::AvroSchema;
 use super::decimal::Unscaled;
-use super::logical::{Decimal, Logical};
+use super::logical::{Decimal, Logical, big_decimal};
 use super::model::{Kind, Record, Type, TypeId, Types};
 use super::output::{OVERSIZED_DECIMAL, RAW_BYTES};
 use super::text::{Path, describe, is_integer, parse_non_finite};
@@ -22,6 +22,8 @@ const STEPS_PER_PART: u64 = 8;
 const PART_STEPS_MAX: u64 = 50_000_000;
 /// The bytes of a text that count as a step.
 const BYTES_PER_STEP: usize = 64;
+/// The steps for the default of one field of a shape. A larger default would exceed its limit anyway.
+const DEFAULT_STEPS: u64 = 500;
 /// The branches of a union that a message lists.
 const LABELS_MAX: usize = 10;
 
@@ -39,6 +41,13 @@ pub(super) fn encode(schema: &AvroSchema, value: &Json) -> Result<Vec<u8>, Paylo
         encoder.value(schema.root, value, Form::Readable, 0).map(|()| encoder.out)
     };
     result.map_err(|failure| PayloadError(failure.path.message(failure.cause)))
+}
+
+/// Encodes the default of a field, unless it is invalid or large.
+pub(super) fn default(types: &Types, id: TypeId, value: &Json) -> Option<Vec<u8>> {
+    let mut budget = Budget::new(DEFAULT_STEPS);
+    let mut encoder = Encoder::new(types, &mut budget);
+    encoder.value(id, value, Form::Default, 0).ok().map(|()| encoder.out)
 }
 
 /// Whether the encoder needs the name of a union's branch to choose it for a value that the decoder has printed.
@@ -581,20 +590,13 @@ fn bytes(expected: &Type, value: &Json, form: Form) -> Result<Vec<u8>, Failure> 
     })?;
     let is_named =
         |(name, json): &(String, Json)| name == "logicalType" && json.as_str() == Some("big-decimal");
-    if form == Form::Readable && expected.properties.iter().any(is_named) && !is_big_decimal(&bytes) {
+    if form == Form::Readable && expected.properties.iter().any(is_named) && big_decimal(&bytes).is_none() {
         return Err(invalid(
             value,
             "is not a 'big-decimal'; write the bytes of its unscaled value and its scale",
         ));
     }
     Ok(bytes)
-}
-
-/// Whether bytes are a length, that many bytes, and a scale.
-fn is_big_decimal(mut bytes: &[u8]) -> bool {
-    let zigzag = prost::encoding::decode_varint(&mut bytes).ok().filter(|zigzag| zigzag & 1 == 0);
-    let scale = zigzag.and_then(|zigzag| bytes.get(usize::try_from(zigzag >> 1).ok()?..));
-    scale.is_some_and(|mut scale| prost::encoding::decode_varint(&mut scale).is_ok() && scale.is_empty())
 }
 
 /// `None` if the value is not the digits of a decimal.

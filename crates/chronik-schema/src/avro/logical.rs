@@ -5,12 +5,14 @@ use std::fmt;
 use jiff::SignedDuration;
 use jiff::civil::{self, DateTime};
 use jiff::fmt::temporal::Pieces;
+use prost::encoding::decode_varint;
 
 use super::decimal;
 use super::model::Kind;
 use crate::json::Json;
+use crate::shape::Scalar;
 
-const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+pub(crate) const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const SECOND_NANOS: i64 = 1_000_000_000;
 const DAY_SECONDS: i64 = 86_400;
 
@@ -83,8 +85,25 @@ impl fmt::Display for Logical {
     }
 }
 
+/// The bytes of the unscaled value of a `big-decimal`, and its scale.
+pub(super) fn big_decimal(mut bytes: &[u8]) -> Option<(&[u8], i32)> {
+    let length = decode_varint(&mut bytes).ok().filter(|zigzag| zigzag & 1 == 0)? >> 1;
+    let unscaled = bytes.split_off(..usize::try_from(length).ok()?)?;
+    let zigzag = u32::try_from(decode_varint(&mut bytes).ok()?).ok()?;
+    bytes.is_empty().then_some((unscaled, (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed()))
+}
+
 impl Time {
-    pub(super) fn unit_nanos(self) -> i128 {
+    pub(crate) const fn scalar(self) -> Scalar {
+        match self {
+            Self::Date => Scalar::Date,
+            Self::OfDay(_) => Scalar::Time,
+            Self::Instant(_) => Scalar::Instant,
+            Self::Local(_) => Scalar::Timestamp,
+        }
+    }
+
+    pub(crate) fn unit_nanos(self) -> i128 {
         match self {
             Self::Date => (DAY_SECONDS * SECOND_NANOS).into(),
             Self::OfDay(digits) | Self::Instant(digits) | Self::Local(digits) => {

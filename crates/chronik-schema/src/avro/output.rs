@@ -34,6 +34,7 @@ impl<'a> JsonOutput<'a> {
 
     pub(super) fn take_text(&mut self) -> String {
         self.needs_comma = false;
+        self.union_starts.clear();
         std::mem::take(&mut self.text)
     }
 

@@ -134,10 +134,10 @@ pub(super) fn sorted_members(members: &[(String, Json)]) -> Vec<(String, Json)> 
 
 /// The way from a payload's root to a value. It is collected from the inside, and only after an error.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Path(Vec<String>);
+pub(super) struct Path(Vec<String>);
 
 impl Path {
-    pub(crate) fn prepend_name(&mut self, name: &str) {
+    pub(super) fn prepend_name(&mut self, name: &str) {
         self.0.push(format!(".{}", shorten(name)));
     }
 
@@ -150,7 +150,7 @@ impl Path {
     }
 
     /// A message about the value.
-    pub(crate) fn message(&self, cause: impl fmt::Display) -> String {
+    pub(super) fn message(&self, cause: impl fmt::Display) -> String {
         let path: String = self.0.iter().rev().map(String::as_str).collect();
         if path.is_empty() {
             return cause.to_string();

@@ -10,7 +10,7 @@ use serde_json::Number;
 use super::pattern::{PatternId, Patterns};
 use super::selector::Selector;
 use super::values::Types;
-use crate::shape::Scalar;
+use crate::typed::Leaf;
 
 /// The position of a subschema in its graph.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -103,6 +103,14 @@ pub(super) struct Contains {
     pub(super) max: u64,
 }
 
+/// A type that only annotations declare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Declared {
+    Leaf(Leaf),
+    /// A map, which is an array of entries unless its keys are strings.
+    Map,
+}
+
 /// One subschema. The default accepts every value.
 #[derive(Debug, Default)]
 pub(super) struct Node {
@@ -115,7 +123,11 @@ pub(super) struct Node {
     /// The format, if the draft makes it an assertion.
     pub(super) format: Option<String>,
     /// The type that the format `date` or `date-time` declares in any draft, or Kafka Connect's decimal.
-    pub(super) logical: Option<Scalar>,
+    pub(super) logical: Option<Leaf>,
+    /// The type that Confluent's converter or `contentEncoding` declares.
+    pub(super) declared: Option<Declared>,
+    /// The name of a struct of Kafka Connect.
+    pub(super) record: Option<Box<str>>,
 
     pub(super) properties: BTreeMap<String, Id>,
     pub(super) pattern_properties: Vec<(PatternId, Id)>,
@@ -141,6 +153,8 @@ pub(super) struct Node {
     pub(super) condition: Option<Condition>,
 
     pub(super) has_default: bool,
+    /// The text of the default, unless it is too large for a shape.
+    pub(super) default: Option<Box<str>>,
     /// Whether a reference leads here. Only such a node can be reached twice for one value.
     pub(super) is_target: bool,
     /// A hash of the first levels of the text, to guess which subschemas of two versions correspond.

@@ -5,17 +5,21 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde_json::Number;
 
-use super::graph::{BOUNDS, Condition, Contains, Id, Node, text_steps};
+use super::graph::{BOUNDS, Condition, Contains, Declared, Id, Node, text_steps};
 use super::parse::{Draft, Parser, Place, Reference};
 use super::pattern::{PatternId, Unusable};
+use super::typed::default_text;
 use super::values::{self, Types};
 use crate::error::SchemaError;
 use crate::json::Json;
 use crate::shape::Scalar;
 use crate::text;
+use crate::typed::{Encoding, Leaf, connect};
 
 /// The levels of a subschema's text that its digest covers.
 const DIGEST_DEPTH: usize = 4;
+/// The size of a struct's name that a shape repeats.
+const RECORD_BYTES_MAX: usize = 1_024;
 
 /// The formats of draft 7. Validators ignore all others.
 const FORMATS: [&str; 17] = [
@@ -55,14 +59,34 @@ impl<'a> Parser<'a> {
         hash(place.json, DIGEST_DEPTH, &mut hasher);
         let steps = keywords.steps();
         let has_default = place.json.get("default").is_some();
-        Ok(Node { digest: hasher.finish(), steps, has_default, ..keywords.node })
+        let default = default_text(place.json).map(Box::from);
+        Ok(Node { digest: hasher.finish(), steps, has_default, default, ..keywords.node })
     }
 }
 
-fn connect_decimal(json: &Json) -> Option<Scalar> {
-    let scale = json.get("connect.parameters")?.get("scale")?.as_str()?.parse().ok()?;
-    let is_decimal = json.get("title")?.as_str()? == "org.apache.kafka.connect.data.Decimal";
-    (is_decimal && scale <= 38).then_some(Scalar::Decimal(38, scale))
+fn connect_logical(json: &Json) -> Option<Leaf> {
+    connect::logical(json.get("title")?.as_str()?, json.get("connect.parameters"))
+}
+
+/// The basic typing ignores the precision.
+fn connect_decimal(json: &Json) -> Option<Leaf> {
+    let Leaf(_, Encoding::Unscaled(scale @ 0..=38)) = connect_logical(json)? else { return None };
+    Some(connect::decimal(None, scale))
+}
+
+fn declared(json: &Json) -> Option<Declared> {
+    let text = |name| json.get(name).and_then(Json::as_str);
+    let is_base64 = text("contentEncoding") == Some("base64");
+    match text("connect.type").or(is_base64.then_some("bytes")) {
+        Some("map") => Some(Declared::Map),
+        kind => connect_logical(json).or_else(|| connect::primitive(kind?)).map(Declared::Leaf),
+    }
+}
+
+/// Confluent's converter numbers the fields of a struct, and gives its name as the title.
+fn connect_record(json: &Json) -> Option<&str> {
+    json.get("properties")?.as_object()?.first()?.1.get("connect.index")?;
+    json.get("title")?.as_str().filter(|name| name.len() <= RECORD_BYTES_MAX)
 }
 
 struct Keywords<'p, 'a> {
@@ -112,10 +136,12 @@ impl<'a> Keywords<'_, 'a> {
         }
         let format = self.string("format")?;
         self.node.logical = match format {
-            Some("date") => Some(Scalar::Date),
-            Some("date-time") => Some(Scalar::Instant),
+            Some("date") => Some(Leaf(Scalar::Date, Encoding::Text)),
+            Some("date-time") => Some(Leaf(Scalar::Instant, Encoding::Text)),
             _ => connect_decimal(self.place.json),
         };
+        self.node.declared = declared(self.place.json);
+        self.node.record = connect_record(self.place.json).map(Box::from);
         let format = format.filter(|format| self.draft <= Draft::V7 && FORMATS.contains(format));
         self.node.format = format.map(str::to_owned);
         Ok(())

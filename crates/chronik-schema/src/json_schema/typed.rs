@@ -1,7 +1,8 @@
-//! Reads JSON text as a value of a shape, in one pass. It checks the types, but no other keyword.
+//! Reads JSON text as a value of a shape. It checks the types, but no other keyword.
 
 use std::borrow::Cow;
-use std::fmt::{self, Display};
+use std::fmt;
+use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,33 +11,98 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::{not_json, utf8};
-use crate::avro::decimal::Unscaled;
-use crate::avro::logical::Time;
-use crate::avro::text::Path;
+use crate::json::Json;
+use crate::limits::DEFAULT_BYTES_MAX;
 use crate::shape::{Members, Scalar, Shape};
 use crate::text::shorten;
-use crate::value::{self, Builder};
+use crate::typed::convert::{self, Fit};
+use crate::typed::faults::Step;
+use crate::typed::{Encoding, Leaf, Part, Typed, Typing};
+use crate::value::Builder;
 use crate::{PayloadError, Value};
 
-pub(crate) fn value<'p>(
-    shape: &Shape,
-    payload: &'p [u8],
-    out: &mut Builder,
-) -> Result<Value<'p>, PayloadError> {
-    let (text, path) = (utf8(payload)?, &mut Path::default());
-    Seed { shape, out, path }
-        .parse(text.strip_prefix('\u{feff}').unwrap_or(text))
-        .map_err(|cause| if cause.is_data() { PayloadError(path.message(cause)) } else { not_json(cause) })
+/// The size of a default as JSON text, in which an escape takes six bytes.
+const DEFAULT_TEXT_BYTES_MAX: usize = 8 * DEFAULT_BYTES_MAX;
+
+pub(crate) fn text(payload: &[u8]) -> Result<&str, PayloadError> {
+    utf8(payload).map(|text| text.strip_prefix('\u{feff}').unwrap_or(text))
 }
 
-#[derive(Deserialize)]
-struct Name<'p>(#[serde(borrow)] Cow<'p, str>);
+/// `out` must be empty.
+pub(crate) fn value<'p>(part: Part<'_>, text: &'p str, out: &mut Builder) -> Result<Value<'p>, PayloadError> {
+    let value = Seed { part, out, is_careful: false }.parse(text).or_else(|_| {
+        *out = Builder::default();
+        Seed { part, out, is_careful: true }.parse(text)
+    });
+    let value = value
+        .map_err(|cause| if cause.is_data() { PayloadError(cause.to_string()) } else { not_json(cause) })?;
+    if matches!(value, Value::Null) && !has_kind(part, text.trim_ascii()) {
+        return Err(PayloadError(std::mem::take(out).finish(value).fault.unwrap_or_default()));
+    }
+    Ok(value)
+}
+
+/// The text of a schema's `default`, unless it is too large.
+pub(crate) fn default_text(schema: &Json) -> Option<String> {
+    Some(schema.get("default")?.to_string()).filter(|text| text.len() <= DEFAULT_TEXT_BYTES_MAX)
+}
+
+pub(crate) fn default_value(typed: &Typed, typing: Typing, text: &str) -> Option<Value<'static>> {
+    typed.default_value(typing, |part, out| value(part, text, out).ok().map(Value::into_owned))
+}
+
+/// Whether a value is null, or of the JSON type that represents `part`.
+fn has_kind(part: Part<'_>, text: &str) -> bool {
+    let part = part.entries().unwrap_or(part);
+    match (part.shape, text.as_bytes().first()) {
+        (_, Some(b'n')) | (Shape::List(_), Some(b'[')) | (Shape::Struct(_) | Shape::Map(..), Some(b'{')) => {
+            true
+        }
+        (Shape::Union(members), _) => members.position(kind(text)).is_some() || is_integer(members, text),
+        (Shape::Scalar(scalar), _) => match (part.encoding(), kind(text)) {
+            (Encoding::Count { .. } | Encoding::Unscaled(_), "number")
+            | (Encoding::Text | Encoding::Unscaled(_), "string")
+            | (Encoding::Scaled, "object") => true,
+            (_, "number") => matches!(scalar, Scalar::Int | Scalar::Long | Scalar::Float | Scalar::Double),
+            (_, "string") => matches!(scalar, Scalar::String | Scalar::Binary),
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+/// The type of a value that is not null.
+fn kind(text: &str) -> &'static str {
+    match text.as_bytes().first() {
+        Some(b't' | b'f') => "boolean",
+        Some(b'"') => "string",
+        Some(b'[') => "array",
+        Some(b'{') => "object",
+        _ => "number",
+    }
+}
+
+fn is_integer(members: &Members, text: &str) -> bool {
+    kind(text) == "number" && members.position("integer").is_some()
+}
+
+/// The member of a union that has the type of a value, or else one to which it converts.
+fn branch(members: &Members, text: &str) -> Option<usize> {
+    let exact = |text| members.position(if is_integer(members, text) { "integer" } else { kind(text) });
+    exact(text).or_else(|| match kind(text) {
+        "string" => exact(literal(text)?),
+        "number" | "boolean" => members.position("string"),
+        _ => None,
+    })
+}
 
 /// The shape bounds the depth, because the parser skips raw values without recursion.
 struct Seed<'a> {
-    shape: &'a Shape,
+    part: Part<'a>,
     out: &'a mut Builder,
-    path: &'a mut Path,
+    /// Whether to check the JSON type of each container before reading it. That takes a pass for each level, so it is
+    /// done only after a single pass has failed.
+    is_careful: bool,
 }
 
 impl<'p> Seed<'_> {
@@ -48,40 +114,105 @@ impl<'p> Seed<'_> {
 
     /// Reads a member or an item.
     #[inline]
-    fn part<T, E: Error>(
+    fn nested<T, E: Error>(
         &mut self,
-        name: &dyn Display,
-        shape: &Shape,
+        step: Step<'_>,
+        part: Part<'_>,
         read: impl FnOnce(Seed<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let start = self.out.extra_end();
-        let value = read(Seed { shape, out: self.out, path: self.path });
-        if value.is_err() {
-            self.path.prepend_name(&name.to_string());
-        } else if start < self.out.extra_end() {
-            self.out.nest_extra(start, name).map_err(E::custom)?;
-        }
-        value
+        let start = self.out.mark();
+        let value = read(Seed { part, out: self.out, is_careful: self.is_careful })?;
+        self.out.nest(start, step).map_err(E::custom)?;
+        Ok(value)
     }
 
-    fn union(self, members: &Members, text: &'p str) -> Result<Value<'p>, String> {
-        let position = match text.bytes().next() {
-            Some(b'n') => return Ok(Value::Null),
-            Some(b't' | b'f') => members.position("boolean"),
-            Some(b'"') => members.position("string"),
-            Some(b'[') => members.position("array"),
-            Some(b'{') => members.position("object"),
-            _ => members.position("number").or_else(|| members.position("integer")),
+    fn fault(&mut self, text: &str, expected: &str) -> Value<'static> {
+        self.out.fault(|| shorten(text), expected)
+    }
+
+    fn union(mut self, members: &Members, text: &'p str) -> serde_json::Result<Value<'p>> {
+        let Some(at) = branch(members, text) else { return Ok(self.fault(text, "of a declared type")) };
+        let part = self.part.member(at, &members.all[at].shape);
+        let value = Seed { part, out: self.out, is_careful: self.is_careful }.parse(text)?;
+        self.out.union(members.all.len(), at, value).map_err(Error::custom)
+    }
+
+    fn pair(mut self, members: &Members, text: &'p str) -> serde_json::Result<Value<'p>> {
+        let Ok(items) = serde_json::from_str::<[&RawValue; 2]>(text) else {
+            return Ok(self.fault(text, "a pair of a key and a value"));
         };
-        let at = position.ok_or_else(|| format!("{} has none of the declared types", shorten(text)))?;
-        let mut values = self.out.nulls(members.all.len())?;
-        let seed = Seed { shape: &members.all[at].shape, out: self.out, path: self.path };
-        values[at] = seed.parse(text).map_err(|cause| cause.to_string())?;
+        let mut values = self.out.nulls(items.len()).map_err(serde_json::Error::custom)?;
+        for (at, (member, item)) in members.all.iter().zip(items).enumerate() {
+            let part = self.part.member(at, &member.shape);
+            values[at] = self.nested(Step::Name(&member.name), part, |seed| seed.parse(item.get()))?;
+        }
         Ok(Value::Struct(values))
     }
 
-    fn mismatch<E: Error>(&self, found: &str) -> E {
-        E::invalid_type(serde::de::Unexpected::Other(found), self)
+    /// Reads a value with parts from its text.
+    fn composite(mut self, text: &'p str) -> serde_json::Result<Value<'p>> {
+        match self.part.shape {
+            _ if text == "null" => Ok(Value::Null),
+            Shape::Union(members) => self.union(members, text),
+            Shape::Struct(members) if self.part.encoding() == Encoding::Pair => self.pair(members, text),
+            _ if has_kind(self.part, text) => serde_json::Deserializer::from_str(text).deserialize_any(self),
+            Shape::List(_) => Ok(self.fault(text, "an array")),
+            Shape::Scalar(_) | Shape::Struct(_) | Shape::Map(..) => Ok(self.fault(text, "an object")),
+        }
+    }
+
+    fn map<A: MapAccess<'p>>(
+        mut self,
+        key: Leaf,
+        item: Part<'_>,
+        mut input: A,
+    ) -> Result<Value<'p>, A::Error> {
+        let mut entries = Vec::new();
+        while let Some(name) = input.next_key::<&RawValue>()?.map(RawValue::get) {
+            self.out.add_values(2).map_err(Error::custom)?;
+            let key = self.out.fit(scalar(key, name), || format!("the key {}", shorten(name)));
+            match (key.map_err(Error::custom)?, unquote(name)) {
+                (Value::Null, _) | (_, None) => _ = input.next_value::<&RawValue>()?,
+                (key, Some(name)) => {
+                    entries.push((
+                        key,
+                        self.nested(Step::Name(&name), item, |seed| input.next_value_seed(seed))?,
+                    ));
+                }
+            }
+        }
+        Ok(Value::map(entries))
+    }
+
+    fn object<A: MapAccess<'p>>(mut self, members: &Members, mut input: A) -> Result<Value<'p>, A::Error> {
+        let (mut values, mut next) = (self.out.nulls(members.all.len()).map_err(Error::custom)?, 0);
+        // No value is an empty struct, so that marks a property as absent.
+        for at in self.part.defaults() {
+            values[*at] = Value::Struct(Vec::new());
+        }
+        while let Some(quoted) = input.next_key::<&RawValue>()?.map(RawValue::get) {
+            let Some(name) = unquote(quoted) else {
+                self.out.fault(|| format!("the name {}", shorten(quoted)), "a Unicode string");
+                input.next_value::<&RawValue>()?;
+                continue;
+            };
+            // Most producers keep the order of the schema.
+            let is_next = members.all.get(next).is_some_and(|member| member.name == name);
+            if let Some(at) = is_next.then_some(next).or_else(|| members.position(&name)) {
+                let part = self.part.member(at, &members.all[at].shape);
+                values[at] = self.nested(Step::Name(&name), part, |seed| input.next_value_seed(seed))?;
+                next = at + 1;
+            } else {
+                self.out.add_extra(&name, input.next_value::<&RawValue>()?.get()).map_err(Error::custom)?;
+            }
+        }
+        for at in self.part.defaults() {
+            if let (Value::Struct(_), Some(default)) = (&values[*at], &members.all[*at].default) {
+                self.out.add_bytes(default.heap_bytes()).map_err(Error::custom)?;
+                values[*at] = default.clone();
+            }
+        }
+        Ok(Value::Struct(values))
     }
 }
 
@@ -89,12 +220,22 @@ impl<'p> DeserializeSeed<'p> for Seed<'_> {
     type Value = Value<'p>;
 
     fn deserialize<D: Deserializer<'p>>(self, input: D) -> Result<Value<'p>, D::Error> {
-        match self.shape {
-            Shape::Scalar(kind) => scalar(*kind, <&RawValue>::deserialize(input)?.get(), self.out),
-            Shape::Union(members) => self.union(members, <&RawValue>::deserialize(input)?.get()),
-            Shape::Struct(_) | Shape::List(_) | Shape::Map(..) => return input.deserialize_any(self),
+        let (shape, encoding) = (self.part.shape, self.part.encoding());
+        if let Shape::Scalar(kind) = shape {
+            let text = <&RawValue>::deserialize(input)?.get();
+            return self
+                .out
+                .fit(scalar(Leaf(*kind, encoding), text), || shorten(text))
+                .map_err(Error::custom);
         }
-        .map_err(Error::custom)
+        if let Some(part) = self.part.entries() {
+            let list = Seed { part, out: self.out, is_careful: self.is_careful }.deserialize(input)?;
+            return Ok(self.out.map_of(list));
+        }
+        if self.is_careful || encoding == Encoding::Pair || matches!(shape, Shape::Union(_)) {
+            return self.composite(<&RawValue>::deserialize(input)?.get()).map_err(Error::custom);
+        }
+        input.deserialize_any(self)
     }
 }
 
@@ -102,104 +243,120 @@ impl<'p> Visitor<'p> for Seed<'_> {
     type Value = Value<'p>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if let Shape::List(_) = self.shape { "an array" } else { "an object" })
+        f.write_str("a container")
     }
 
     fn visit_unit<E>(self) -> Result<Value<'p>, E> {
         Ok(Value::Null)
     }
 
-    /// The default would repeat the whole string.
-    fn visit_str<E: Error>(self, _: &str) -> Result<Value<'p>, E> {
-        Err(self.mismatch("string"))
-    }
-
     fn visit_seq<A: SeqAccess<'p>>(mut self, mut input: A) -> Result<Value<'p>, A::Error> {
-        let Shape::List(shape) = self.shape else { return Err(self.mismatch("array")) };
-        let mut values = Vec::new();
-        while let Some(value) = self.part(&values.len(), shape, |seed| input.next_element_seed(seed))? {
+        let Shape::List(shape) = self.part.shape else { return Err(Error::custom("unexpected array")) };
+        let (item, mut values) = (self.part.item(shape), Vec::new());
+        while let Some(value) =
+            self.nested(Step::Index(values.len()), item, |seed| input.next_element_seed(seed))?
+        {
             self.out.add_values(1).map_err(Error::custom)?;
             values.push(value);
         }
         Ok(Value::List(values))
     }
 
-    fn visit_map<A: MapAccess<'p>>(mut self, mut input: A) -> Result<Value<'p>, A::Error> {
-        if let Shape::Map(_, shape) = self.shape {
-            let mut entries = Vec::new();
-            while let Some(Name(name)) = input.next_key()? {
-                self.out.add_values(2).map_err(Error::custom)?;
-                let value = self.part(&name, shape, |seed| input.next_value_seed(seed))?;
-                entries.push((string(name, self.out).map_err(Error::custom)?, value));
-            }
-            return Ok(Value::map(entries));
+    fn visit_map<A: MapAccess<'p>>(self, input: A) -> Result<Value<'p>, A::Error> {
+        let part = self.part;
+        match part.shape {
+            Shape::Map(key, shape) => self.map(Leaf(*key, part.key_encoding()), part.item(shape), input),
+            Shape::Struct(members) => self.object(members, input),
+            Shape::Scalar(_) | Shape::Union(_) | Shape::List(_) => Err(Error::custom("unexpected object")),
         }
-        let Shape::Struct(members) = self.shape else { return Err(self.mismatch("object")) };
-        let (mut values, mut next) = (self.out.nulls(members.all.len()).map_err(Error::custom)?, 0);
-        while let Some(Name(name)) = input.next_key()? {
-            // Most producers keep the order of the schema.
-            let is_next = members.all.get(next).is_some_and(|member| member.name == name);
-            if let Some(at) = is_next.then_some(next).or_else(|| members.position(&name)) {
-                values[at] = self.part(&name, &members.all[at].shape, |seed| input.next_value_seed(seed))?;
-                next = at + 1;
-            } else {
-                self.out.add_extra(&name, input.next_value::<&RawValue>()?.get()).map_err(Error::custom)?;
-            }
-        }
-        Ok(Value::Struct(values))
     }
+}
+
+/// Debezium's `VariableScaleDecimal`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Scaled<'p> {
+    scale: i32,
+    #[serde(borrow)]
+    value: &'p RawValue,
 }
 
 /// Converts the text of one JSON value.
-fn scalar<'p>(kind: Scalar, text: &'p str, out: &mut Builder) -> Result<Value<'p>, String> {
-    let mismatch = |expected| format!("{} is not {expected}", shorten(text));
-    let time = |form: Time, expected| {
-        value::time(
-            kind,
-            unquote(text).and_then(|text| form.parse_nanos(&text)).ok_or_else(|| mismatch(expected))?,
-        )
-    };
-    match kind {
+fn scalar(Leaf(kind, encoding): Leaf, text: &str) -> Fit<'_> {
+    match (kind, encoding) {
         _ if text == "null" => Ok(Value::Null),
-        Scalar::Boolean => text.parse().map(Value::Boolean).map_err(|_| mismatch("a boolean")),
-        Scalar::Long => text
-            .parse()
-            .ok()
-            .or_else(|| unscaled(text, 0)?.to_text(0).parse().ok())
-            .map(Value::Long)
-            .ok_or_else(|| mismatch("a signed 64-bit integer")),
-        Scalar::Double => {
-            let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
-            number.map(Value::Double).ok_or_else(|| mismatch("a number in the range of a double"))
+        (_, Encoding::Count { unit, has_infinity }) => {
+            convert::counted_time(unit, has_infinity, integer(text))
         }
-        Scalar::String => string(unquote(text).ok_or_else(|| mismatch("a Unicode string"))?, out),
-        Scalar::Date if text.contains([':', 'T', 't', ' ']) => Err(mismatch("a date")),
-        Scalar::Date => time(Time::Date, "a date"),
-        // Many producers omit the offset, as pydantic does for a naive `datetime`. Such a time counts as UTC.
-        Scalar::Instant => {
-            time(Time::Instant(9), "a date and time").or_else(|cause| time(Time::Local(9), "").or(Err(cause)))
+        (Scalar::Date | Scalar::Time | Scalar::Timestamp | Scalar::Instant, _) => {
+            convert::written_time(kind, &unquote(text).unwrap_or_default())
         }
-        Scalar::Decimal(precision, scale) => decimal(text, scale)
-            .filter(|number| number.unsigned_abs() < 10_u128.pow(precision.into()))
-            .map(Value::Decimal)
-            .ok_or_else(|| mismatch("a decimal of the declared size")),
-        Scalar::Json => Ok(Value::Bytes(text.as_bytes().into())),
-        Scalar::Int | Scalar::Float | Scalar::Time | Scalar::Timestamp | Scalar::Binary => {
-            Err(mismatch("of a type that JSON Schema has"))
+        // By default, Kafka Connect writes the unscaled value in Base64, even if it declares a number.
+        (_, Encoding::Unscaled(scale)) => match base64(text) {
+            Some(bytes) => convert::decimal(kind, &bytes, scale),
+            None => convert::written_decimal(kind, literal(text).unwrap_or_default(), Some(scale)),
+        },
+        (Scalar::Decimal(..) | Scalar::Number, _) => {
+            let parts = serde_json::from_str::<Scaled<'_>>(text).ok();
+            match parts.and_then(|parts| Some((base64(parts.value.get())?, parts.scale))) {
+                Some((bytes, scale)) => convert::decimal(kind, &bytes, scale),
+                None => convert::written_decimal(kind, literal(text).unwrap_or_default(), None),
+            }
         }
+        (Scalar::Boolean, _) => {
+            literal(text).and_then(|text| text.parse().ok()).map(Value::Boolean).ok_or("a boolean")
+        }
+        (Scalar::Int, _) => integer(text)
+            .and_then(|number| number.try_into().ok())
+            .map(Value::Int)
+            .ok_or("a signed 32-bit integer"),
+        (Scalar::Long, _) => integer(text).map(Value::Long).ok_or("a signed 64-bit integer"),
+        (Scalar::Float, _) => {
+            floating(text, encoding).map(Value::Float).ok_or("a number in the range of a float")
+        }
+        (Scalar::Double, _) => {
+            floating(text, encoding).map(Value::Double).ok_or("a number in the range of a double")
+        }
+        (Scalar::String, _) => match unquote(text).or_else(|| literal(text).map(Cow::from)) {
+            Some(Cow::Borrowed(text)) => Ok(Value::Bytes(text.as_bytes().into())),
+            Some(Cow::Owned(text)) => Ok(Value::text(text)),
+            None => Err("a Unicode string"),
+        },
+        (Scalar::Binary, _) => {
+            base64(text).map(|bytes| Value::Bytes(bytes.into())).ok_or("a string in Base64")
+        }
+        (Scalar::Json, _) => Ok(Value::Bytes(text.as_bytes().into())),
     }
 }
 
-/// With a scale of 0, `1.0` and `1e3` are integers too.
-fn unscaled(text: &str, scale: u8) -> Option<Unscaled> {
-    let number = Some(text).filter(|text| text.starts_with(|first| matches!(first, '-' | '0'..='9')))?;
-    Unscaled::parse(number, scale.into()).ok()
+/// The text of a number or a boolean, also if it is all that a string contains.
+#[inline]
+fn literal(text: &str) -> Option<&str> {
+    let is_literal = |text: &str| matches!(text.as_bytes().first(), Some(b'-' | b'0'..=b'9' | b't' | b'f'));
+    if is_literal(text) {
+        return Some(text);
+    }
+    let inner = text.strip_prefix('"')?.strip_suffix('"').filter(|inner| is_literal(inner))?;
+    serde_json::from_str::<&RawValue>(inner).ok().map(RawValue::get).filter(|raw| raw.len() == inner.len())
 }
 
-/// By default, Kafka Connect writes the unscaled value in Base64, even if it declares a number.
-fn decimal(text: &str, scale: u8) -> Option<i128> {
-    let encoded = || Unscaled::from_bytes(&STANDARD.decode(&*unquote(text)?).ok()?);
-    unscaled(text, scale).or_else(encoded)?.to_text(0).parse().ok()
+/// `1.0` and `1e3` are integers too.
+fn integer(text: &str) -> Option<i64> {
+    text.parse().ok().or_else(|| {
+        let number = literal(text).filter(|text| kind(text) == "number")?;
+        convert::scaled(number, 0)?.try_into().ok()
+    })
+}
+
+fn floating<T: FromStr + Into<f64> + Copy>(text: &str, encoding: Encoding) -> Option<T> {
+    if encoding == Encoding::NonFinite && matches!(text, "\"NaN\"" | "\"Infinity\"" | "\"-Infinity\"") {
+        return text.trim_matches('"').parse().ok();
+    }
+    literal(text)?.parse().ok().filter(|number: &T| (*number).into().is_finite())
+}
+
+fn base64(text: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(&*unquote(text)?).ok()
 }
 
 fn unquote(text: &str) -> Option<Cow<'_, str>> {
@@ -208,12 +365,5 @@ fn unquote(text: &str) -> Option<Cow<'_, str>> {
         serde_json::from_str(text).ok().map(Cow::Owned)
     } else {
         Some(inner.into())
-    }
-}
-
-fn string<'p>(text: Cow<'p, str>, out: &mut Builder) -> Result<Value<'p>, String> {
-    match text {
-        Cow::Borrowed(text) => Ok(Value::Bytes(text.as_bytes().into())),
-        Cow::Owned(text) => out.text(text),
     }
 }

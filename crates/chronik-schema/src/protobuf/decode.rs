@@ -199,13 +199,13 @@ fn raw_member(bytes: &[u8]) -> String {
     format!("\"{RAW_MEMBER}\":\"{}\"", STANDARD.encode(bytes))
 }
 
-/// Only proto2 allows a string that is not UTF-8.
+/// Only proto2 and the rows of tables allow a string that is not UTF-8.
 fn string(raw: Raw<'_>) -> String {
     str::from_utf8(raw.bytes()).map_or_else(|_| format!("{{{}}}", raw_member(raw.bytes())), quote)
 }
 
 fn has_text_keys(entry: &MessageType, key: &FieldType, raws: &[Raw<'_>]) -> bool {
-    key.is_proto3
+    key.kind != Type::String
         || raws.chunks(1).all(|parts| {
             let name = last(&entry.gather(parts).unwrap_or_default(), key.number);
             name.is_none_or(|name| str::from_utf8(name.bytes()).is_ok())

@@ -13,6 +13,9 @@ use crate::schema::Strictness;
 
 /// The number of `packed` in `FieldOptions`.
 const PACKED: u32 = 2;
+/// The number of Confluent's `field_meta` in `FieldOptions`, and that of `params` in it.
+const FIELD_META: u32 = 1088;
+const PARAMS: u32 = 2;
 
 /// Qualifies the type names in `files`, of which the first is the schema.
 pub(super) fn link(
@@ -259,6 +262,7 @@ impl Linker<'_> {
             has_presence: !self.is_proto3 || field.is_proto3_optional || field.oneof.is_some(),
             is_packed: wire::is_numeric(kind) && packed_option(field).unwrap_or(self.is_proto3),
             is_proto3: self.is_proto3,
+            digits: ["precision", "scale"].map(|name| parameter(field, name.as_bytes())),
         })
     }
 
@@ -290,6 +294,37 @@ impl Linker<'_> {
         *name = format!(".{}", symbol.name);
         Ok(Some(symbol.meaning))
     }
+}
+
+/// A number among the parameters of `field_meta`. The options of imports are never interpreted, so this reads both forms.
+fn parameter(field: &Field, name: &[u8]) -> Option<i32> {
+    fn encoded(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
+        let mut reader = Reader(message);
+        let fields = std::iter::from_fn(move || reader.field().ok()?);
+        fields.filter_map(move |(found, raw)| (found == number).then_some(raw.bytes()))
+    }
+    fn written<'a>(value: &'a Value, name: &[u8]) -> Option<&'a [u8]> {
+        match value {
+            Value::Word(_) | Value::Text(_) => None,
+            Value::List(items) => items.iter().find_map(|item| written(item, name)),
+            Value::Message(fields) => {
+                let get = |name: &str| fields.iter().find(|(found, _)| found == name).map(|(_, value)| value);
+                if let (Some(Value::Text(key)), Some(Value::Text(text))) = (get("key"), get("value")) {
+                    return (key == name).then_some(text);
+                }
+                fields.iter().find_map(|(_, value)| written(value, name))
+            }
+        }
+    }
+    let options = field.options.as_ref()?;
+    let mut entries = encoded(&options.encoded, FIELD_META).flat_map(|meta| encoded(meta, PARAMS));
+    let entry = entries.find(|entry| encoded(entry, 1).next() == Some(name));
+    let text = entry.and_then(|entry| encoded(entry, 2).next()).or_else(|| {
+        let settings =
+            options.settings.iter().filter(|setting| setting.sort_key().starts_with("confluent.field_meta"));
+        settings.map(|setting| &setting.value).find_map(|value| written(value, name))
+    });
+    str::from_utf8(text?).ok()?.parse().ok()
 }
 
 fn packed_option(field: &Field) -> Option<bool> {

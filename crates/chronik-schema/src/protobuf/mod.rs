@@ -37,7 +37,7 @@ use prost::Message as _;
 use self::descriptor::File;
 use self::naming::{Message, TYPE_MEMBER};
 use self::types::{Expansion, MessageType, Nested, Types};
-use self::validate::validate;
+use self::validate::{Strings, validate};
 use self::wire::Raw;
 use crate::comparison::Comparison;
 use crate::copy::Scalars;
@@ -184,7 +184,14 @@ impl ProtobufSchema {
         let (indexes, message) = self.find(message.or_else(|| value.get(TYPE_MEMBER)?.as_str()))?;
         let payload = encode::encode(&self.types, message, value, 0).and_then(|payload| {
             // This finds missing required fields.
-            validate(&self.types, message, &payload, 0, &mut Budget::for_payload(payload.len()))?;
+            validate(
+                &self.types,
+                message,
+                &payload,
+                Strings::Utf8,
+                0,
+                &mut Budget::for_payload(payload.len()),
+            )?;
             Ok(payload)
         });
         Ok((indexes, payload.map_err(|mismatch| mismatch.into_error(message))?))
@@ -220,9 +227,19 @@ impl ProtobufSchema {
         payload: &[u8],
         budget: &mut Budget,
     ) -> Result<&MessageType, PayloadError> {
+        self.matching(indexes, payload, Strings::Utf8, budget)
+    }
+
+    fn matching(
+        &self,
+        indexes: &[usize],
+        payload: &[u8],
+        strings: Strings,
+        budget: &mut Budget,
+    ) -> Result<&MessageType, PayloadError> {
         let mut error = None;
         for message in self.candidates(indexes) {
-            match validate(&self.types, message, payload, 0, budget) {
+            match validate(&self.types, message, payload, strings, 0, budget) {
                 Ok(()) => return Ok(message),
                 Err(mismatch) => _ = error.get_or_insert_with(|| mismatch.into_error(message)),
             }

@@ -102,6 +102,8 @@ pub(super) struct FieldType {
     pub has_presence: bool,
     pub is_packed: bool,
     pub is_proto3: bool,
+    /// The precision and the scale among the parameters of Confluent's option `field_meta`.
+    pub digits: [Option<i32>; 2],
 }
 
 #[derive(Debug, Default)]

@@ -62,11 +62,19 @@ pub(super) fn inner_depth(depth: usize) -> Result<usize, Mismatch> {
     Ok(depth + 1)
 }
 
+/// The bytes that a string of proto3 may have. proto2 allows any.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Strings {
+    Utf8,
+    Any,
+}
+
 /// Unknown fields and enum values are valid, because a producer's schema may be newer.
 pub(super) fn validate(
     types: &Types,
     message: &MessageType,
     payload: &[u8],
+    strings: Strings,
     depth: usize,
     budget: &mut Budget,
 ) -> Result<(), Mismatch> {
@@ -83,7 +91,8 @@ pub(super) fn validate(
             raw.map_err(|cause| format!("{cause}, in the unknown field {number}"))?;
             continue;
         };
-        let checked = raw.map_err(Mismatch::from).and_then(|raw| value(types, field, raw, depth, budget));
+        let checked =
+            raw.map_err(Mismatch::from).and_then(|raw| value(types, field, raw, strings, depth, budget));
         checked.map_err(|mismatch| mismatch.within(&field.name))?;
         if field.label == Label::Required {
             present.push(number);
@@ -101,6 +110,7 @@ fn value(
     types: &Types,
     field: &FieldType,
     raw: Raw<'_>,
+    strings: Strings,
     depth: usize,
     budget: &mut Budget,
 ) -> Result<(), Mismatch> {
@@ -108,10 +118,10 @@ fn value(
     field.unpack(raw, |_| count += 1)?;
     budget.spend(count)?;
     if let Some(message) = types.message_of(field) {
-        return validate(types, message, raw.bytes(), depth, budget);
+        return validate(types, message, raw.bytes(), strings, depth, budget);
     }
-    // proto2 allows any bytes in a string.
-    if field.kind == Type::String && field.is_proto3 && str::from_utf8(raw.bytes()).is_err() {
+    let needs_utf8 = field.kind == Type::String && field.is_proto3 && strings == Strings::Utf8;
+    if needs_utf8 && str::from_utf8(raw.bytes()).is_err() {
         return Err("the string is not UTF-8".into());
     }
     Ok(())
