@@ -2,111 +2,26 @@
 
 from __future__ import annotations
 
-import json
-import ssl
 import threading
 from collections.abc import Callable, Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
-from urllib.parse import parse_qsl
 
 import pytest
+from mock_catalog import SECRET, WAREHOUSE, Catalog, error
+from published import await_published, check_each_kind_of_change, commit
 from remote_site import until_reported
-from remote_storage import Directory
+from remote_storage import URL, Directory
 from table_site import Table, TableSite
 
-from cluster import eventually
+from daemon import settings_of
+from data import topic_name
 from security import certificate_authority
 
 pytestmark = [pytest.mark.suite("tables"), pytest.mark.full, pytest.mark.needs("openssl"), pytest.mark.chronik_only]
 
-SECRET = "s3cret:+&"
-NAMESPACES = "/api/v1/main/lake/namespaces"
-NAMESPACE = f"{NAMESPACES}/raw%20data%1Fkafka"
-
-
-def error(status: int, message: str, kind: str = "RESTException") -> tuple[int, Any]:
-    """Return a response in Iceberg's format."""
-    return status, {"error": {"message": message, "type": kind, "code": status}}
-
-
-class Catalog(ThreadingHTTPServer):
-    """A catalog with TLS, OAuth, a warehouse and a prefix."""
-
-    def __init__(self, certificates: Path) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(certificates / "server.store")
-        self.socket = context.wrap_socket(self.socket, server_side=True)
-        self.ca, self.secret, self.token = certificates / "ca.pem", SECRET, "t0ken"
-        self.namespaces: list[list[str]] = []
-        self.tables: dict[str, str] = {}
-        # By table: the response that replaces a load, or a registration.
-        self.loads: dict[str, tuple[int, Any]] = {}
-        self.registrations: dict[str, tuple[int, Any]] = {}
-
-    def respond(self, path: str, authorization: str | None, body: str) -> tuple[int, Any]:
-        """Return the status and the JSON for a request."""
-        if path == "/api/v1/oauth/tokens":
-            form = {"grant_type": "client_credentials", "client_id": "id", "client_secret": self.secret, "scope": "all"}
-            if dict(parse_qsl(body)) != form:
-                return 401, {"error": "invalid_client", "error_description": f"{SECRET}\nin {body}"}
-            return 200, {"access_token": self.token, "token_type": "bearer", "expires_in": 3600}
-        if authorization != f"Bearer {self.token}":
-            return error(401, f"{authorization} is revoked")
-        if path == "/api/v1/config?warehouse=a%26b":
-            return 200, {"defaults": {"prefix": "unused"}, "overrides": {"prefix": "main/lake"}}
-        if path == NAMESPACES:
-            self.namespaces.append(levels := json.loads(body)["namespace"])
-            return (200, {"namespace": levels}) if self.namespaces.count(levels) == 1 else error(409, "it exists")
-        return self.respond_for_table(path, body)
-
-    def respond_for_table(self, path: str, body: str) -> tuple[int, Any]:
-        """Register or load a table."""
-        name = path.removeprefix(f"{NAMESPACE}/tables/").partition("?")[0]
-        if path == f"{NAMESPACE}/register" and self.namespaces[:2] == [["raw data"], ["raw data", "kafka"]]:
-            request = json.loads(body)
-            name = request["name"]
-            if name in self.registrations or not request["overwrite"]:
-                return self.registrations.get(name, error(409, "it exists"))
-            self.tables[name] = request["metadata-location"]
-            self.loads.pop(name, None)
-        if name not in self.tables:
-            return error(404, "it is missing", "NoSuchTableException")
-        return self.loads.get(name, (200, {"metadata-location": self.tables[name], "metadata": {}}))
-
-    def await_current(self, table: Table) -> None:
-        """Wait until the catalog has the newest version."""
-        eventually(
-            f"{table.name} is published",
-            lambda: self.tables.get(table.name) == f"{table.location}/metadata/v{table.version()}.metadata.json",
-        )
-
-
-class Handler(BaseHTTPRequestHandler):
-    """Passes requests to the catalog."""
-
-    server: Catalog
-
-    def do_GET(self) -> None:
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
-        status, reply = self.server.respond(self.path, self.headers["Authorization"], body)
-        data = json.dumps(reply).encode()
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(data)))
-        self.end_headers()
-        self.wfile.write(data)
-
-    def do_POST(self) -> None:
-        self.do_GET()
-
-    def log_message(self, *_: object) -> None:
-        pass
-
 
 @pytest.fixture(scope="module")
-def catalog() -> Iterator[Catalog]:
+def mock() -> Iterator[Catalog]:
     """The running mock."""
     with certificate_authority("server") as directory, Catalog(directory) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -114,21 +29,33 @@ def catalog() -> Iterator[Catalog]:
         server.shutdown()
 
 
+@pytest.fixture(params=[None, 406], ids=["overwrites", "reference"])
+def catalog(request: pytest.FixtureRequest, mock: Catalog) -> Catalog:
+    """The mock as each kind of catalog."""
+    mock.overwrite_status = request.param
+    return mock
+
+
+@pytest.fixture
+def reference(mock: Catalog) -> Catalog:
+    """The mock as Iceberg's reference server."""
+    mock.overwrite_status = 406
+    return mock
+
+
+def start_publishing(site: TableSite, mock: Catalog) -> TableSite:
+    """Start a node that publishes to the mock."""
+    configs = {"url": f"https://127.0.0.1:{mock.server_port}/api/", "credential": f"id:{SECRET}", "scope": "all"}
+    configs |= {"namespace": "raw data.kafka", "warehouse": "a&b", "ca": str(mock.ca)}
+    site.node(1).settings |= settings_of({f"iceberg.catalog.{name}": it for name, it in configs.items()})
+    return site.start()
+
+
 @pytest.fixture(scope="module")
-def publishing(binary: Path, new_directory: Callable[[], Directory], catalog: Catalog) -> Iterator[TableSite]:
+def publishing(binary: Path, new_directory: Callable[[], Directory], mock: Catalog) -> Iterator[TableSite]:
     """A node that publishes to the mock."""
-    configs = {"url": f"https://127.0.0.1:{catalog.server_port}/api/", "credential": f"id:{SECRET}", "scope": "all"}
-    configs |= {"namespace": "raw data.kafka", "warehouse": "a&b"}
-    with TableSite(binary, 1, new_directory(), {f"iceberg.catalog.{name}": it for name, it in configs.items()}) as site:
-        site.node(1).settings["CHRONIK_ICEBERG_CATALOG_CA"] = str(catalog.ca)
-        yield site.start()
-
-
-def commit(table: Table) -> Table:
-    """Add a row."""
-    table.send([b"row"])
-    table.await_committed()
-    return table
+    with TableSite(binary, 1, new_directory()) as site:
+        yield start_publishing(site, mock)
 
 
 def await_error(table: Table, part: str) -> str:
@@ -142,50 +69,101 @@ def await_error(table: Table, part: str) -> str:
     return until_reported(read)
 
 
-def test_new_versions_and_a_recreated_topic_replace_the_entry(publishing: TableSite, catalog: Catalog) -> None:
-    for _ in range(2):
-        table = publishing.new_table(name="db.orders")
-        catalog.await_current(commit(table))
-        catalog.await_current(commit(table))
-        table.delete()
+def test_each_kind_of_change_is_published(publishing: TableSite, catalog: Catalog) -> None:
+    name = topic_name("db.orders")
+    check_each_kind_of_change(publishing, catalog.load, name, lambda: catalog.requests[name, "drop"])
+    assert all(it.startswith(WAREHOUSE) for it in catalog.changed_files[name])
+    if catalog.overwrite_status is None:
+        assert catalog.requests[name, "drop"] == catalog.requests[name, "commit"] == 0
+    else:
+        # It has written a file for each commit, and has deleted some.
+        assert len(catalog.changed_files[name]) > catalog.requests[name, "commit"]
 
 
 def test_entry_of_a_deleted_file_is_replaced(publishing: TableSite, catalog: Catalog) -> None:
-    catalog.await_current(table := commit(publishing.new_table()))
-    catalog.loads[table.name] = error(404, f"no file {catalog.tables[table.name]}", "NotFoundException")
-    catalog.await_current(commit(table))
+    await_published(catalog.load, table := commit(publishing.new_table()))
+    gone = f"{table.location}/metadata/v1.metadata.json"
+    catalog.loads[table.name] = error(404, f"no file {gone}", "NotFoundException")
+    await_published(catalog.load, commit(table))
+    assert table.name not in catalog.loads
 
 
-def test_foreign_table_is_never_replaced(publishing: TableSite, catalog: Catalog) -> None:
-    foreign = f"file:///another-cluster/iceberg/{'0' * 32}/metadata/v1.metadata.json"
-    catalog.loads["unreadable"] = error(404, f"no file {foreign}", "NotFoundException")
-    for name, cause in (("foreign", "has not published"), ("unreadable", "loading the table")):
-        catalog.tables[name] = foreign
-        await_error(table := publishing.new_table(name=name), cause)
-        assert catalog.tables.pop(name) == foreign
-        catalog.await_current(table)
+@pytest.mark.parametrize("is_readable", [True, False], ids=["readable", "unreadable"])
+@pytest.mark.parametrize("place", [f"file:///another-cluster/iceberg/{'0' * 32}", "BUCKET/iceberg/kafka/orders"])
+def test_foreign_table_is_never_replaced(
+    publishing: TableSite, catalog: Catalog, place: str, is_readable: bool
+) -> None:
+    location, name = place.replace("BUCKET", publishing.storage.variables[URL]), topic_name("foreign")
+    foreign = {"metadata-location": f"{location}/metadata/v1.metadata.json", "metadata": {"location": location}}
+    catalog.tables[name] = foreign
+    if not is_readable:
+        catalog.loads[name] = error(404, f"no file {foreign['metadata-location']}", "NotFoundException")
+    await_error(table := publishing.new_table(name=name), "has not published" if is_readable else "loading the table")
+    assert catalog.tables.pop(name) is foreign
+    await_published(catalog.load, table)
 
 
-@pytest.mark.parametrize("status", [200, 409])
-def test_catalog_that_ignores_overwrite_is_reported(publishing: TableSite, catalog: Catalog, status: int) -> None:
-    catalog.await_current(table := commit(publishing.new_table()))
-    kept = (200, {"metadata-location": catalog.tables[table.name]})
-    catalog.registrations[table.name] = kept if status == 200 else error(409, "it exists")
-    await_error(commit(table), "ignores 'overwrite'")
+@pytest.mark.parametrize("status", [200, 409, 501])
+def test_catalog_that_ignores_overwrite_gets_commits(publishing: TableSite, mock: Catalog, status: int) -> None:
+    mock.overwrite_status = status
+    await_published(mock.load, table := commit(publishing.new_table()))
+    await_published(mock.load, commit(table))
+    assert mock.requests[table.name, "commit"] and not mock.requests[table.name, "drop"]
+
+
+def test_unavailable_catalog_keeps_its_entry_and_catches_up(publishing: TableSite, reference: Catalog) -> None:
+    await_published(reference.load, table := commit(publishing.new_table()))
+    reference.failures[table.name, "commit"] = error(503, "it is overloaded")
+    await_error(commit(table), "HTTP 503")
     assert publishing.metric(f'chronik_table_publish_failing{{topic="{table.name}"}}') == 1
-    del catalog.registrations[table.name]
-    catalog.await_current(table)
+    commit(commit(commit(table)))
+    del reference.failures[table.name, "commit"]
+    await_published(reference.load, table)
+    assert not reference.requests[table.name, "drop"]
+
+
+def test_late_attempt_does_not_undo_a_commit(publishing: TableSite, reference: Catalog) -> None:
+    await_published(reference.load, table := commit(publishing.new_table()))
+    entry = reference.tables[table.name]
+    entry["metadata"]["last-sequence-number"] = 1000
+    await_error(commit(table), "a later version")
+    assert reference.tables.pop(table.name) is entry
+    await_published(reference.load, table)
+
+
+def test_kill_between_drop_and_registration_ends_with_the_table(publishing: TableSite, reference: Catalog) -> None:
+    await_published(reference.load, table := commit(publishing.new_table()))
+    reference.failures[table.name, "commit"] = error(500, "the warehouse is read-only")
+    reference.failures[table.name, "register"] = error(503, "it is overloaded")
+    await_error(commit(table), "registering the table")
+    publishing.node(1).kill()
+    assert table.name not in reference.tables
+    del reference.failures[table.name, "register"]
+    publishing.start()
+    await_published(reference.load, table)
+    await_published(reference.load, commit(table))
+
+
+def test_catalog_that_ignores_the_metadata_path_gets_one_commit(
+    new_site: Callable[..., TableSite], reference: Catalog
+) -> None:
+    table = start_publishing(new_site(), reference).new_table()
+    await_published(reference.load, table)
+    reference.ignored_paths.add(table.name)
+    for _ in range(3):
+        await_published(reference.load, commit(table))
+    assert reference.requests[table.name, "commit"] == 1
 
 
 def test_refused_credential_stops_no_commit_and_is_not_logged(publishing: TableSite, catalog: Catalog) -> None:
-    catalog.await_current(table := commit(publishing.new_table()))
-    catalog.secret, catalog.token = "another", "t0ken-2"
+    await_published(catalog.load, table := commit(publishing.new_table()))
+    catalog.secret, catalog.token = "another", f"{catalog.token}-2"
     try:
         text = await_error(commit(table), "cannot get a token")
         commit(table)
     finally:
         catalog.secret = SECRET
-    catalog.await_current(table)
+    await_published(catalog.load, table)
     assert "\n" not in text and "iceberg.catalog.credential" in text
     assert not any(it in text + publishing.node(1).log() for it in ("s3cret", "t0ken"))
 
@@ -203,8 +181,8 @@ def test_refused_credential_stops_no_commit_and_is_not_logged(publishing: TableS
     ],
 )
 def test_bad_setting_prevents_the_start(
-    new_site: Callable[..., TableSite], catalog: Catalog, name: str, value: str, cause: str
+    new_site: Callable[..., TableSite], mock: Catalog, name: str, value: str, cause: str
 ) -> None:
-    site = new_site(configs={f"iceberg.catalog.{name}": value.replace("PORT", str(catalog.server_port))})
+    site = new_site(configs={f"iceberg.catalog.{name}": value.replace("PORT", str(mock.server_port))})
     assert cause in site.refusal()
     assert "s3cret" not in site.node(1).log()

@@ -196,7 +196,7 @@ pub fn open(context: Context) -> Result<process::Node, Box<dyn Error>> {
     }
     broker.links.set_connector(Arc::new(LinkConnector::new(config.link_oauthbearer_allowed_urls.clone())));
     broker.set_tls_reload(listeners.reload_tls());
-    if let Some(publisher) = RestPublisher::of(&config) {
+    if let Some(publisher) = RestPublisher::of(&config, &broker.tables) {
         broker.tables.set_publisher(Arc::new(publisher));
     }
     if let Some(loggers) = loggers {

@@ -1,16 +1,27 @@
 //! Points the tables of another Iceberg REST catalog to their newest metadata files. The broker decides when.
 
+mod commits;
+mod entry;
+mod location;
 mod session;
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use chronik_broker::{Pool, PublishDone, Publisher};
+use chronik_broker::{Pool, PublishDone, Publisher, Tables};
 use chronik_client::Deadline;
 use chronik_config::Settings;
+use chronik_table::format::metadata_name;
+use chronik_table::versions::Version;
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
+use tokio::runtime::Builder;
+use tokio::time::timeout;
 
+use self::commits::Outcome;
+use self::entry::{Entry, Found};
+use self::location::Location;
 use self::session::Session;
 use crate::config::Config;
 use crate::threads::JobPool;
@@ -19,7 +30,6 @@ use crate::threads::JobPool;
 const THREADS_MAX: usize = 4;
 /// The timeout for all requests of one attempt.
 const TIMEOUT: Duration = Duration::from_secs(30);
-const SEE_LOG: &str = "see the catalog's log, and check that it can read the bucket";
 
 /// The client of `iceberg.catalog.url`.
 pub(crate) struct RestPublisher {
@@ -32,13 +42,23 @@ struct Catalog {
     url: String,
     settings: Settings,
     session: Mutex<Option<Arc<Session>>>,
+    /// It owns the publisher.
+    tables: Weak<Tables>,
+    /// Whether a commit has made the catalog write into a table's directory. It then gets no more commits.
+    ignores_path: AtomicBool,
 }
 
 impl RestPublisher {
     /// Returns `None` without the setting.
-    pub(crate) fn of(config: &Config) -> Option<Self> {
+    pub(crate) fn of(config: &Config, tables: &Arc<Tables>) -> Option<Self> {
         let url = config.iceberg_catalog_url.as_ref()?.trim_end_matches('/').to_owned();
-        let catalog = Arc::new(Catalog { url, settings: Settings::clone(config), session: Mutex::default() });
+        let catalog = Arc::new(Catalog {
+            url,
+            settings: Settings::clone(config),
+            session: Mutex::default(),
+            tables: Arc::downgrade(tables),
+            ignores_path: AtomicBool::new(false),
+        });
         Some(Self { catalog, pool: JobPool::new("table-publisher", THREADS_MAX).submitter() })
     }
 }
@@ -56,76 +76,76 @@ impl Publisher for RestPublisher {
 
 impl Catalog {
     fn publish(&self, name: &str, location: &str, deadline: Deadline) -> Result<(), String> {
+        let own = Location::parse(location)
+            .ok_or("the metadata file is not a table's; please report this as a bug")?;
         let cached = self.session.lock().clone().filter(|it| it.expiry.remaining().is_some());
         let session = match cached {
             Some(session) => session,
             None => Arc::new(Session::open(&self.url, &self.settings, deadline)?),
         };
-        let outcome = self.register(&session, name, location, deadline);
+        let outcome = self.update(&Entry { session: &session, name, own, deadline });
         // The cause of a failure may be a revoked token or a new prefix.
         *self.session.lock() = outcome.is_ok().then_some(session);
         outcome
     }
 
-    fn register(
-        &self,
-        session: &Session,
-        name: &str,
-        location: &str,
-        deadline: Deadline,
-    ) -> Result<(), String> {
-        let own = Location::parse(location)
-            .ok_or("the metadata file is not a table's; please report this as a bug")?;
-        let found =
-            session.send(&format!("{}/tables/{name}?snapshots=refs", session.namespace), None, deadline)?;
-        let previous = found.text("/metadata-location");
-        let mut creation = Ok(());
-        if let Some(previous) = previous {
-            let Some(other) = Location::parse(previous).filter(|it| it.root == own.root) else {
-                return Err(format!(
-                    "it has a table '{name}' at {}, which this cluster has not published; drop that table there \
-                     without purging it, or change iceberg.catalog.namespace",
-                    session.quote(previous)
-                ));
-            };
-            // A former writer's late attempt must not undo that of the current one.
-            if other.id == own.id && own.version <= other.version {
-                let newer = || {
-                    format!(
-                        "it has a later version of '{name}'; if this lasts, drop that table there without purging it"
-                    )
-                };
-                return (own.version == other.version).then_some(()).ok_or_else(newer);
+    fn update(&self, entry: &Entry<'_>) -> Result<(), String> {
+        let previous = match entry.load()? {
+            Found::Nothing => return self.create(entry),
+            Found::ThisVersion => return Ok(()),
+            Found::Outdated(file) => Some(file),
+            Found::Unreadable => None,
+        };
+        // Only a catalog that has refused to overwrite the entry has a file of its own.
+        let has_refused = previous.as_ref().is_some_and(|it| !entry.own.is_beside(it));
+        if !has_refused && entry.overwrite(previous.as_deref())? {
+            return Ok(());
+        }
+        if previous.is_some() && !self.ignores_path.load(Ordering::Relaxed) {
+            match entry.commit(&self.read_metadata(entry)?)? {
+                Outcome::Committed => return Ok(()),
+                Outcome::Impossible(cause) => {
+                    tracing::info!("Registering table {} again in the other catalog: {cause}", entry.name);
+                }
+                Outcome::IgnoresPath => {
+                    self.ignores_path.store(true, Ordering::Relaxed);
+                    tracing::warn!(
+                        "Catalog {} ignores 'overwrite' and write.metadata.path, so its readers briefly find no table \
+                         after each commit; upgrade it, or use Chronik's own catalog",
+                        self.url
+                    );
+                }
             }
-        } else if found.text("/error/message").is_some_and(|it| it.contains(&format!("{}/", own.root))) {
-            // The entry names a deleted file of this cluster, as after `chronik table drop`.
-        } else if found.status == 404 && found.text("/error/type") != Some("NotFoundException") {
-            creation = self.create_namespace(session, deadline);
-        } else {
-            return Err(session.failure(
-                "loading the table",
-                &found,
-                &format!("{SEE_LOG}, or drop its entry there"),
-            ));
         }
-        let request = json!({ "name": name, "metadata-location": location, "overwrite": true });
-        let reply = session.send(&format!("{}/register", session.namespace), Some(&request), deadline)?;
-        if reply.status == 409 || previous.is_some() && reply.text("/metadata-location") == previous {
-            return Err(format!(
-                "it has kept the previous version of '{name}' (HTTP {}), so it ignores 'overwrite' when a table is \
-                 registered; upgrade it, or use Chronik's own catalog",
-                reply.status
-            ));
-        }
+        entry.drop_and_register()
+    }
+
+    fn create(&self, entry: &Entry<'_>) -> Result<(), String> {
+        let creation = self.create_namespace(entry.session, entry.deadline);
+        let reply = entry.register(false)?;
         // A client may be allowed to use a namespace, but not to create one.
         if reply.status == 404 {
             creation?;
         }
-        if reply.is_success() {
-            Ok(())
-        } else {
-            Err(session.failure("registering the table", &reply, SEE_LOG))
-        }
+        entry.check_registration(&reply)
+    }
+
+    /// Reads the version that is being published from the bucket.
+    fn read_metadata(&self, entry: &Entry<'_>) -> Result<Value, String> {
+        let own = &entry.own;
+        let read = || -> Result<Value, Box<dyn std::error::Error>> {
+            let place =
+                self.tables.upgrade().and_then(|it| it.place(own.id)).ok_or("the node is stopping")?;
+            let key = place.key(&metadata_name(own.version));
+            let limit = entry.deadline.remaining().unwrap_or_default();
+            let runtime = Builder::new_current_thread().enable_time().build()?;
+            let json = runtime.block_on(async { timeout(limit, place.store.get(&key, None)).await })??;
+            let version = Version { number: own.version, url: own.url.to_owned(), json };
+            // A corrupt file must not reach the catalog.
+            version.metadata()?;
+            Ok(serde_json::from_slice(&version.json)?)
+        };
+        read().map_err(|cause| format!("cannot read {}: {cause}; see `chronik doctor tables`", own.url))
     }
 
     /// Creates the namespace and its parents, unless they exist.
@@ -144,23 +164,5 @@ impl Catalog {
             }
         }
         outcome
-    }
-}
-
-/// The parts of `ROOT/ID/metadata/FILE`.
-struct Location<'a> {
-    /// It is the same for all tables of a cluster.
-    root: &'a str,
-    id: &'a str,
-    /// `None` if the other catalog has written the file.
-    version: Option<u64>,
-}
-
-impl<'a> Location<'a> {
-    fn parse(url: &'a str) -> Option<Self> {
-        let (table, file) = url.rsplit_once("/metadata/")?;
-        let (root, id) = table.rsplit_once('/')?;
-        let version = file.strip_prefix('v').and_then(|it| it.strip_suffix(".metadata.json")?.parse().ok());
-        (id.len() == 32 && id.bytes().all(|it| it.is_ascii_hexdigit())).then_some(Self { root, id, version })
     }
 }

@@ -114,6 +114,14 @@ impl Session {
         deadline: Deadline,
     ) -> Result<Reply, String> {
         let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
+        self.call(method, target, &body, deadline)
+    }
+
+    pub(super) fn delete(&self, target: &str, deadline: Deadline) -> Result<Reply, String> {
+        self.call("DELETE", target, "", deadline)
+    }
+
+    fn call(&self, method: &str, target: &str, body: &str, deadline: Deadline) -> Result<Reply, String> {
         let sent = self.server.send(method, target, ("application/json", body.as_bytes()), deadline);
         sent.map(Reply::new).map_err(|error| {
             let cause = error.to_string().replace("schema.registry.ssl.truststore.location", CA_SETTING);
