@@ -1,7 +1,7 @@
-"""Reads Iceberg tables with PyIceberg, DuckDB and Iceberg's Java library.
+"""Reads Iceberg tables with PyIceberg, DuckDB, Iceberg's Java library and Spark.
 
-The first two share a Python process, and the third has a JVM. Each starts on first use. All return a row as a dict of
-Python values: a struct or a map is a dict, and binary is bytes.
+The first two share a Python process, and the others have a JVM each. Each starts on first use. All return a row as a
+dict of Python values: a struct or a map is a dict, and binary is bytes.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import base64
 import json
 import os
 import pickle
+import signal
 import subprocess
 import tempfile
 from collections.abc import Callable, Sequence
@@ -97,7 +98,9 @@ class Readers:
 
     def __exit__(self, *_: object) -> None:
         for process in self.processes.values():
-            process.kill()
+            if process.poll() is None:
+                # Spark's JVM is a child process.
+                os.killpg(process.pid, signal.SIGKILL)
             process.communicate()
         self.home.cleanup()
 
@@ -106,6 +109,9 @@ class Readers:
         if language == "java":
             command = [*JAVA, f"-Duser.home={self.home.name}", "-cp", f"{prerequisites.jars('iceberg')}/*"]
             command.append(str(here / "TableReader.java"))
+        elif language == "spark":
+            python = prerequisites.installed(prerequisites.CACHE / "venv/spark/bin/python", "spark")
+            command = [str(python), "-I", str(here / "spark_program.py"), f"{prerequisites.jars('spark')}/*"]
         else:
             command = [str(prerequisites.iceberg_python()), "-I", str(here / "table_reader_program.py")]
         # The readers get none of the developer's credentials, and ask no metadata service for others.
@@ -124,8 +130,8 @@ class Readers:
             )
 
     def call(self, program: str, **request: Any) -> Any:
-        """Send a request to `java`, or call a function of table_reader_program.py."""
-        language = "java" if program == "java" else "python"
+        """Send a request to `java` or `spark`, or call a function of table_reader_program.py."""
+        language = program if program in {"java", "spark"} else "python"
         if language not in self.processes or self.processes[language].poll() is not None:
             self.processes[language] = self._start(language)
         process = self.processes[language]
@@ -171,3 +177,7 @@ class Readers:
     def sql(self, source: Source, query: str) -> list[Row]:
         """Run statements in DuckDB. A source's catalog is attached as `c`, and `{table}` stands for its table."""
         return self._open("sql", source, query=query)
+
+    def spark(self, source: Source, query: str, stream: dict[str, str] | None = None) -> list[Row]:
+        """Run a query in Spark. `{table}` is the source's table, or the rows of a `readStream` with these options."""
+        return self._open("spark", source, sql=query, stream=stream)

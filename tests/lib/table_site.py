@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from brokers import LATEST, until_successful
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
@@ -71,6 +71,12 @@ class TableSite(Site):
         super().__init__(binary, Schemas(), count, storage, CONFIGS | RETAINED | (configs or {}))
         for node in self.cluster.nodes:
             node.settings.setdefault(PORT, str(free_port()))
+
+    def without_registry(self) -> Self:
+        """Disable the registry of the unstarted nodes."""
+        for node in self.cluster.nodes:
+            del node.settings[PORT]
+        return self
 
     def client_settings(self) -> dict[str, Any]:
         """Return librdkafka's settings."""
