@@ -129,6 +129,7 @@ fn typed(types: &Types, id: TypeId, depth: usize, expander: &mut Expander) -> Re
                     let budget = &mut Budget::for_payload(bytes.len());
                     value(types, field.type_id, part, &bytes, budget, out).ok().map(Value::into_owned)
                 });
+                let default = default.filter(|it| !is_placeholder(types, field.type_id, it));
                 let aliases =
                     field.aliases.iter().map(|alias| expander.name(alias)).collect::<Result<_, _>>()?;
                 fields.add(expander, &field.name, member, default)?.aliases = aliases;
@@ -144,6 +145,14 @@ fn property<'a>(of: &'a Type, name: &str) -> Option<&'a Json> {
 
 fn text<'a>(of: &'a Type, name: &str) -> Option<&'a str> {
     property(of, name)?.as_str()
+}
+
+/// The type of an optional field has its name in a branch.
+fn is_placeholder(types: &Types, id: TypeId, default: &Value<'_>) -> bool {
+    std::iter::once(id)
+        .chain(parts(&types[id]))
+        .filter_map(|id| text(&types[id], "connect.name"))
+        .any(|name| connect::is_placeholder(name, default))
 }
 
 /// Confluent's converter writes a map with other keys than strings as an array of these records.

@@ -1,11 +1,14 @@
 //! The types of Kafka Connect and Debezium, which each of Connect's converters declares in its own way.
 
 use super::{Encoding, Leaf};
+use crate::Value;
 use crate::avro::logical::Time;
 use crate::json::Json;
 use crate::shape::Scalar;
 
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+const UUID: &str = "io.debezium.data.Uuid";
+const NIL_UUID: &[u8] = b"00000000-0000-0000-0000-000000000000";
 /// The digits of a [`Scalar::Decimal`].
 const PRECISION_MAX: u8 = 38;
 
@@ -39,6 +42,14 @@ pub(crate) fn logical(name: &str, parameters: Option<&Json>) -> Option<Leaf> {
         return Some(decimal(parameter("connect.decimal.precision"), parameter("scale")?));
     }
     LOGICAL.iter().find(|(found, _)| *found == name).map(|(_, leaf)| *leaf)
+}
+
+/// Whether Debezium declares this default, for a type of this name, in place of a function such as `now()`.
+pub(crate) fn is_placeholder(name: &str, default: &Value<'_>) -> bool {
+    if let Value::Bytes(text) = default {
+        return name == UUID && **text == *NIL_UUID;
+    }
+    matches!(default, Value::Int(0) | Value::Long(0)) && LOGICAL.iter().any(|(found, _)| *found == name)
 }
 
 /// A decimal with a fixed scale. Databases allow one that is negative or above the precision, but tables do not.

@@ -134,7 +134,9 @@ fn structure(schema: &Json, depth: usize, expander: &mut Expander) -> Result<Typ
         }
         let typed = typed(field, expander.descend(depth)?, expander)
             .map_err(|cause| SchemaError(format!("field {}: {cause}", excerpt(name))))?;
-        let default = default_text(field).and_then(|text| default_value(&typed, Typing::Declared, &text));
+        let default = default_text(field)
+            .and_then(|text| default_value(&typed, Typing::Declared, &text))
+            .filter(|it| !connect::is_placeholder(self::name(field), it));
         fields.add(expander, name, typed, default)?;
     }
     if names.is_empty() {
