@@ -171,6 +171,14 @@ impl Log {
         }
         missing(self.gaps().into_iter().find(|gap| offset < gap.end))
     }
+
+    /// Fails if a gap before an offset, or else anywhere, awaits its repair.
+    pub(crate) fn check_no_gap_before(&self, offset: Option<Offset>) -> Result<(), LogError> {
+        if !self.is_awaiting_repair() {
+            return Ok(());
+        }
+        missing(self.gaps().into_iter().find(|gap| offset.is_none_or(|it| gap.start < it)))
+    }
 }
 
 fn missing(gap: Option<Range<Offset>>) -> Result<(), LogError> {

@@ -56,7 +56,7 @@ struct Candidate {
 }
 
 impl Log {
-    /// Finds an offset by time.
+    /// Finds an offset by time. Fails if the record may be in a gap that awaits its repair.
     pub fn offset_for(&self, query: OffsetQuery) -> Result<Option<TimestampAndOffset>, LogError> {
         self.check_usable()?;
         match query {
@@ -67,9 +67,13 @@ impl Log {
                 leader_epoch: self.latest_epoch().unwrap_or(LeaderEpoch::NONE),
             })),
             OffsetQuery::LatestTiered => Ok(None),
-            OffsetQuery::MaxTimestamp => self.retry_if_replaced(Self::max_timestamp),
+            OffsetQuery::MaxTimestamp => {
+                let found = self.retry_if_replaced(Self::max_timestamp)?;
+                self.check_no_gap_before(None).map(|()| found)
+            }
             OffsetQuery::Timestamp(timestamp) => {
-                self.retry_if_replaced(|log| log.first_at_or_after(timestamp.get()))
+                let found = self.retry_if_replaced(|log| log.first_at_or_after(timestamp.get()))?;
+                self.check_no_gap_before(found.map(|it| it.offset)).map(|()| found)
             }
         }
     }

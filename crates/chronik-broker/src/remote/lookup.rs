@@ -64,7 +64,9 @@ impl Remote {
             OffsetQuery::MaxTimestamp => local.map_or(0, |found| found.timestamp.get().max(0)),
             OffsetQuery::Earliest | OffsetQuery::Latest | OffsetQuery::LatestTiered => return Ok(local),
         };
-        let evicted = head.start_offset..local_start;
+        // The bucket also has the records of a gap that no replica can repair.
+        let gaps_end = log.gaps().last().map_or(0, |gap| gap.end.get().min(head.end_offset()));
+        let evicted = head.start_offset..local_start.max(gaps_end);
         if evicted.is_empty() || head.contents.as_ref().is_none_or(|it| it.size.max_timestamp < at_least) {
             return Ok(local);
         }

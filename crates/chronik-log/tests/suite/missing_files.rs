@@ -7,9 +7,11 @@ use crate::common::compaction::*;
 use crate::common::scrubbing::{pass, scrubbing};
 use crate::common::*;
 use chronik_disk::{Crash, Disk, Fault, FaultRule, OpenMode, Operation, SimDisk};
-use chronik_log::{AppendOrigin, CleanupPolicy, Log, LogConfig, LogError, ReadRequest, Scrubber};
+use chronik_log::{
+    AppendOrigin, CleanupPolicy, Log, LogConfig, LogError, OffsetQuery, ReadRequest, Scrubber,
+};
 use chronik_protocol::records::BatchOptions;
-use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 const END: i64 = 40;
 
@@ -63,6 +65,12 @@ fn check_guarded(mut node: Node, lost: Range<i64>, what: &str) {
         assert_eq!(state, (vec![(lost.start, lost.end)], 0, END), "{what}");
         let read = log.read(request(&log, lost.start));
         assert!(matches!(read, Err(LogError::Missing { .. })), "{what}: {read:?}");
+        // A lookup by time may not pass the gap either.
+        let first = log.offset_for(OffsetQuery::Timestamp(TimestampMs(0))).ok().flatten().map(|it| it.offset);
+        assert_eq!(first, (0 < lost.start).then_some(Offset::ZERO), "{what}");
+        for query in [OffsetQuery::Timestamp(TimestampMs(i64::MAX)), OffsetQuery::MaxTimestamp] {
+            assert!(matches!(log.offset_for(query), Err(LogError::Missing { .. })), "{what}");
+        }
         assert_eq!(node.manager.logs_with_losses().len(), 1, "{what}");
         log.sync().unwrap();
         node.manager.maintain(now_at(100_000));
