@@ -180,6 +180,11 @@ impl World {
     /// checks report that or its cause. Returns whether the history should continue.
     fn run_while_share_group_advances(&mut self) -> bool {
         let progress_ms = if self.has_single_block_cache() { PINNED_PROGRESS_MS } else { SHARE_PROGRESS_MS };
+        if self.plan.shares.is_some() {
+            // Only the nodes that serve show a backlog.
+            let is_starting = |node: &Node| node.serving().is_none() && !node.membership.is_gone();
+            self.run_while(CONVERGENCE_MS_MAX, |world| world.nodes.iter().any(is_starting).then(String::new));
+        }
         let end_ms = self.now_ms + SHARE_BACKLOG_MS_MAX;
         while let Some(before) = self.share_backlog().filter(|_| self.now_ms < end_ms) {
             if self.run_while(progress_ms, Self::share_backlog) == Some(before) || !self.checkers.is_ok() {
@@ -187,6 +192,13 @@ impl World {
             }
         }
         self.checkers.is_ok()
+    }
+
+    /// Whether readers that have not advanced since a time may still be waiting for a pinned block.
+    pub(super) fn may_wait_for_cache(&self, since_ms: u64) -> bool {
+        self.has_single_block_cache()
+            && self.now_ms < since_ms + PINNED_PROGRESS_MS
+            && self.not_converged(Producer::is_idle_or_blocked).is_some()
     }
 
     /// Describes a partition for which `DescribeShareGroupOffsets` does not report the log's end and a lag of 0.

@@ -73,12 +73,13 @@ impl World {
     /// history should continue.
     pub(in crate::cluster) fn run_while_consumers_advance(&mut self) -> bool {
         let end_ms = self.now_ms + READ_MS_MAX;
-        let mut before = None;
-        while self.plan.remote.is_some()
-            && self.now_ms < end_ms
-            && (before != Some(self.counts.read) || self.is_adopting())
-        {
-            before = Some(self.counts.read);
+        let (mut before, mut advanced_ms) = (None, self.now_ms);
+        while self.plan.remote.is_some() && self.now_ms < end_ms {
+            if before.replace(self.counts.read) != Some(self.counts.read) {
+                advanced_ms = self.now_ms;
+            } else if !self.is_adopting() && !self.may_wait_for_cache(advanced_ms) {
+                break;
+            }
             if !self.run_until(self.now_ms + READ_PROGRESS_MS) {
                 return false;
             }
