@@ -85,11 +85,15 @@ pub enum DoubleFault {
     ///
     /// Only TABLE-6 holds for that table.
     DivergedTable,
+    /// A clone ends a transaction and uploads its marker, and all nodes restart before they have written a checkpoint.
+    ///
+    /// The cluster adopts that upload, so a replica may have its own marker there, with the same outcome.
+    AdoptedMarker,
 }
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
@@ -103,6 +107,7 @@ impl DoubleFault {
         Self::LostRecords,
         Self::LostProducerState,
         Self::DivergedTable,
+        Self::AdoptedMarker,
     ];
 
     /// Whether a plan has the features that this double fault needs.
@@ -111,7 +116,7 @@ impl DoubleFault {
         let has_restore = plan.remote.as_ref().is_some_and(|it| it.disaster.is_some());
         match self {
             Self::UnwrittenDeparture | Self::LostProducerState => true,
-            Self::UnrepairedManifest | Self::RepairInOlderCopy => has_mistake,
+            Self::UnrepairedManifest | Self::RepairInOlderCopy | Self::AdoptedMarker => has_mistake,
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::EarlierCopyLeads => plan.link.is_some(),
             Self::ShortenedAfterKill => plan.deletes_files,
@@ -128,6 +133,7 @@ impl DoubleFault {
             Self::UnwrittenDeparture
             | Self::UnrepairedManifest
             | Self::RepairInOlderCopy
+            | Self::AdoptedMarker
             | Self::EarlierCopyLeads
             | Self::UnreplicatedMirrorGap
             | Self::UndoneUntiering => 2,
