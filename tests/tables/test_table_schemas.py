@@ -57,6 +57,7 @@ def test_avro_types_keep_their_values_and_can_be_filtered(single: TableSite, rea
     schema = record(**{name: ["null", kind] for name, (kind, _) in fields.items()})
     values = [{name: value for name, (_, value) in fields.items()}, dict.fromkeys(fields)]
     table.send(avro(readers, table, schema, values))
+    values[0]["alarm"] = "23:59:01.005000"
     expected = decoded(table.consume(), values)
     table.check(readers, expected)
     for reader in READERS:
@@ -150,9 +151,9 @@ def test_protobuf_fields_match_by_number_and_timestamps_keep_their_instants(
     early = message((1, -1), (2, 999_999_000))
     table.send([new + message((2, 2**40), (6, early), (7, message((2, 3)))), old + full, new])
 
-    stored = {"sku": "s", "size": None}
+    stored = {"sku": "s", "size": 0}
     first: Row = {"title": "a", "count": -5, "small": 2**32 - 1, "large": Decimal(2**64 - 1), "kind": "GIFT", "rank": 0}
-    first |= {"seen": INSTANT, "items": [stored], "by_id": {-1: stored}}
+    first |= {"seen": INSTANT, "items": [stored], "by_id": {-1: stored}, "paid": False}
     defaults: Row = {
         "title": "",
         "count": 0,

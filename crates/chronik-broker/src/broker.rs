@@ -183,7 +183,7 @@ impl Broker {
         );
         Arc::new(Self {
             admissions: Admissions::new(&partitions, &registry, coordinators),
-            tables: Tables::new(&remote, &registry, pools.tables),
+            tables: Tables::new(&partitions.logs, &remote, &registry, pools.tables),
             registry,
             deletions: Deletions::new(&partitions, &remote, &groups, &share_states),
             shares: Shares::new(&partitions, &remote, &share_states, &controller, &requests),

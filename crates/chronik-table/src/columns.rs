@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use chronik_schema::Typing;
+
 /// The ids of the columns that every table has. They are also its first columns, in this order.
 pub mod field_id {
     /// `kafka_partition`, a required int.
@@ -94,6 +96,51 @@ pub struct Field {
     pub kind: Type,
 }
 
+impl Field {
+    /// The fields of a struct, a list or a map.
+    pub(crate) fn children(&self) -> &[Self] {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "all other types are primitive")]
+        match &self.kind {
+            Type::Struct(fields) => fields,
+            Type::List(element) => std::slice::from_ref(element),
+            Type::Map(entry) => &entry[..],
+            _ => &[],
+        }
+    }
+
+    pub(crate) fn children_mut(&mut self) -> &mut [Self] {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "all other types are primitive")]
+        match &mut self.kind {
+            Type::Struct(fields) => fields,
+            Type::List(element) => std::slice::from_mut(element),
+            Type::Map(entry) => &mut entry[..],
+            _ => &mut [],
+        }
+    }
+
+    /// Counts this field and all fields in it.
+    pub(crate) fn count(&self) -> usize {
+        1 + self.children().iter().map(Self::count).sum::<usize>()
+    }
+
+    /// The type within all lists, and within the values of all maps.
+    pub(crate) fn innermost(&self) -> &Type {
+        match self.children().last() {
+            Some(inner) if !matches!(self.kind, Type::Struct(_)) => inner.innermost(),
+            Some(_) | None => &self.kind,
+        }
+    }
+
+    pub(crate) fn innermost_mut(&mut self) -> &mut Type {
+        let Some(last) =
+            self.children().len().checked_sub(1).filter(|_| !matches!(self.kind, Type::Struct(_)))
+        else {
+            return &mut self.kind;
+        };
+        self.children_mut()[last].innermost_mut()
+    }
+}
+
 /// One schema of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Columns {
@@ -105,4 +152,16 @@ pub struct Columns {
     pub last_field_id: i32,
     /// What [`rows`](crate::rows) needs to match the fields of records with columns. It is stored as a table property.
     pub sources: String,
+    /// The rules that give fields their columns. They change only with a rebuild.
+    pub typing: Typing,
+}
+
+impl Columns {
+    /// Replaces the fields. The schema id increases if they differ.
+    pub(crate) fn with_fields(self, fields: Vec<Field>) -> Self {
+        if *fields == *self.fields {
+            return self;
+        }
+        Self { schema_id: self.schema_id.saturating_add(1), fields: fields.into(), ..self }
+    }
 }

@@ -1,9 +1,11 @@
 //! What a table's writer gets from its node.
 
+use std::io;
 use std::sync::Arc;
 
+use chronik_disk::DiskFile;
 use chronik_executor::Executor;
-use chronik_metadata::RemoteHead;
+use chronik_metadata::{RemoteHead, TABLE_TYPES_FORMAT};
 use chronik_remote::{Reader, Store};
 use chronik_schema::{Schema, SchemaId};
 use chronik_types::{Now, TopicId};
@@ -51,19 +53,35 @@ pub struct Topic {
     pub name: Arc<str>,
     /// The generation of the bucket.
     pub generation: u64,
+    /// The cluster's data format.
+    pub data_format: u32,
     /// The configs of its table.
     pub config: Config,
     /// The head of each partition, which is empty if it has none.
     pub heads: Vec<Arc<RemoteHead>>,
 }
 
+impl Topic {
+    /// Whether the data format lets a table store what earlier releases do not know.
+    pub(crate) fn allows_new_properties(&self) -> bool {
+        TABLE_TYPES_FORMAT <= self.data_format
+    }
+}
+
+/// A part of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// Its key.
+    Key,
+    /// Its value.
+    Value,
+}
+
 /// The registry's schemas in a topic's context. An error says why a record has no usable schema.
 pub trait Schemas: Send + Sync {
-    /// The schema that a record names, and its id. A newer schema has a higher id.
-    fn find(&self, id: SchemaId) -> Result<(i32, Arc<Schema>), String>;
-
-    /// The latest schema of the subject `<topic>-value`, and its id.
-    fn latest(&self) -> Result<(i32, Arc<Schema>), String>;
+    /// The schema that a record names, or else the latest of the subject `<topic>-key` or `<topic>-value`, and its id.
+    /// A newer schema has a higher id.
+    fn find(&self, part: Part, id: Option<SchemaId>) -> Result<(i32, Arc<Schema>), String>;
 }
 
 /// The node, as one table sees it.
@@ -79,6 +97,10 @@ pub trait Host: Send + Sync {
 
     /// The current head of a partition. The objects of earlier heads may be deleted.
     fn head(&self, partition: i32) -> Arc<RemoteHead>;
+
+    /// A new file on the node's disk, which vanishes when it is dropped. Fails if there is no room for this size. It can
+    /// wait for the disk.
+    fn temporary_file(&self, size_bytes: u64) -> io::Result<Arc<dyn DiskFile>>;
 
     /// All schemas that were registered before this call. Fails while the registry is unavailable.
     fn schemas(&self) -> BoxFuture<'static, Result<Arc<dyn Schemas>, String>>;

@@ -31,6 +31,9 @@ pub enum TableError {
         /// The cause.
         cause: String,
     },
+    /// The node's disk has failed for the index of an upsert table.
+    #[error("the index of the table's keys has failed: {0}")]
+    Index(String),
     /// The Parquet library has refused to write.
     #[error("cannot write a Parquet file: {0}; please report this as a bug")]
     Encoding(String),

@@ -1,16 +1,19 @@
-//! Merges small files, and rewrites those with deleted rows.
+//! Merges small files, and rewrites those with deleted rows or outdated columns.
 //!
-//! Each merge lowers the number of deleted rows, or else that of files, so merging ends.
+//! Each merge lowers the number of outdated files or of deleted rows, or else that of files, so merging ends.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 
 use crate::change::{Attempt, Change, Content, TableFile};
 use crate::context::Context;
 use crate::data::{self, FileReader, FileWriter};
-use crate::deletes::Deletes;
+use crate::deletes;
 use crate::error::TableError;
+use crate::index::Index;
+use crate::rows::Rewrite;
 
 /// This many files of a size class are due. It is also the ratio between the sizes of neighbouring classes.
 const FAN_IN: usize = 8;
@@ -24,31 +27,40 @@ const SNAPSHOT_FILES_MAX: usize = 512;
 const SNAPSHOT_BYTES_MAX: u64 = 128 << 20;
 
 /// Writes the files of one `replace` snapshot, as a bounded amount of work. `live` has all data and delete files. With
-/// `purges`, a single deleted row is enough to rewrite a file. Returns `None` if nothing is due; without delete files,
-/// it then makes no request.
+/// `purges`, a single deleted row is enough to rewrite a file. Returns `None` if nothing is due; it then reads only the
+/// delete files that the index lacks.
 pub async fn merge(
     context: &Context,
+    index: &mut Index,
     attempt: &mut Attempt,
     live: &[TableFile],
     purges: bool,
+    pending: Option<&Rewrite>,
 ) -> Result<Option<Change>, TableError> {
-    let has_deletes = live.iter().any(|file| file.content == Content::Deletes);
-    let deletes = if has_deletes { Deletes::load(context, live).await? } else { Deletes::default() };
-    let (live, limit_bytes) = (live.to_vec(), data::file_bytes(context) as u64);
-    let (groups, mut deletes) =
-        context.executor.offload(move || (plan(&live, &deletes, purges, limit_bytes), deletes)).await;
+    let mut deleted = BTreeMap::new();
+    if live.iter().any(|it| it.content == Content::Deletes) {
+        index.update(context, live, |it| it.content == Content::Deletes).await?;
+        for (name, count) in live.iter().flat_map(|it| index.targets(it)) {
+            *deleted.entry(name.clone()).or_default() += count;
+        }
+    }
+    let (files, limit_bytes) = (live.to_vec(), data::file_bytes(context) as u64);
+    let outdated_below = pending.map(|it| it.outdated_below);
+    let groups =
+        context.executor.offload(move || plan(&files, &deleted, purges, outdated_below, limit_bytes)).await;
     if groups.is_empty() {
         return Ok(None);
     }
     let (mut change, mut size_bytes) = (Change::default(), 0);
     for group in groups {
         size_bytes += group.iter().map(|file| file.size_bytes).sum::<u64>();
-        rewrite(context, attempt, group, &mut deletes, &mut change).await?;
+        let pending = pending.filter(|_| group[0].schema_id() < outdated_below);
+        rewrite(context, index, attempt, group, pending, &mut change).await?;
         if change.removed.len() >= SNAPSHOT_FILES_MAX || size_bytes >= SNAPSHOT_BYTES_MAX {
             break;
         }
     }
-    deletes.update(context, attempt, BTreeMap::new(), &mut change).await?;
+    deletes::update(context, index, attempt, live, BTreeMap::new(), &mut change).await?;
     Ok(Some(change))
 }
 
@@ -58,8 +70,15 @@ fn age(file: &TableFile) -> (Option<u64>, Option<u64>) {
     (number(1), number(3))
 }
 
-/// The groups of files that are due. The oldest come first, so that none waits forever.
-fn plan(live: &[TableFile], deletes: &Deletes, purges: bool, limit_bytes: u64) -> Vec<Vec<TableFile>> {
+/// The groups of files that are due. The oldest come first, so that none waits forever. Outdated ones come
+/// last, because they can be very many.
+fn plan(
+    live: &[TableFile],
+    deleted: &BTreeMap<String, u64>,
+    purges: bool,
+    outdated_below: Option<i32>,
+    limit_bytes: u64,
+) -> Vec<Vec<TableFile>> {
     let mut classes = BTreeMap::<_, Vec<_>>::new();
     for file in live.iter().filter(|file| file.content == Content::Data) {
         // Any two files that are not full fit into one.
@@ -70,17 +89,18 @@ fn plan(live: &[TableFile], deletes: &Deletes, purges: bool, limit_bytes: u64) -
         classes.entry(key).or_default().push(file);
     }
     let mut groups = Vec::new();
-    for ((is_full, ..), mut files) in classes {
+    for ((is_full, _, schema_id, ..), mut files) in classes {
         files.sort_by_cached_key(|file| age(file));
         while !is_full && files.len() >= FAN_IN {
             groups.push(take_group(&mut files, limit_bytes));
         }
-        files.retain(|file| deletes.count(file) >= if purges { 1 } else { file.row_count.div_ceil(4) });
+        let count_min = |file: &TableFile| if purges { 1 } else { file.row_count.div_ceil(4) };
+        files.retain(|file| schema_id < outdated_below || deleted.get(&file.name) >= Some(&count_min(file)));
         while !files.is_empty() {
             groups.push(take_group(&mut files, limit_bytes));
         }
     }
-    groups.sort_by_cached_key(|group| age(&group[0]));
+    groups.sort_by_cached_key(|group| (group[0].schema_id() < outdated_below, age(&group[0])));
     groups
 }
 
@@ -95,34 +115,51 @@ fn take_group(files: &mut Vec<&TableFile>, limit_bytes: u64) -> Vec<TableFile> {
     files.drain(..count).cloned().collect()
 }
 
-/// Replaces a group of files with their rows that are not deleted.
+/// Replaces a group of files with their rows that are not deleted. With `pending`, those get its columns.
 async fn rewrite(
     context: &Context,
+    index: &mut Index,
     attempt: &mut Attempt,
     group: Vec<TableFile>,
-    deletes: &mut Deletes,
+    pending: Option<&Rewrite>,
     change: &mut Change,
 ) -> Result<(), TableError> {
-    let kind = (Content::Data, group[0].schema_id().unwrap_or_default(), group[0].partition);
+    let schema_id = pending.map(|it| it.columns.schema_id).or(group[0].schema_id());
+    let kind = (Content::Data, schema_id.unwrap_or_default(), group[0].partition);
     let (file_bytes, group_bytes) = (data::file_bytes(context), data::group_bytes(context));
-    // Such a file is alone in its group. A node with more memory may have written it.
-    let is_split = group[0].size_bytes > file_bytes as u64;
+    // A large file is alone in its group. A node with more memory may have written it.
+    let is_split = group[0].size_bytes > file_bytes as u64 || pending.is_some();
     let mut output = None;
     let mut readers = FileReader::open_all(context, group, None);
-    while let Some(mut reader) = readers.try_next().await? {
-        let mut skipped = deletes.take(&reader.file);
-        while let Some(part) = reader.next(context).await? {
-            let mut writer = output.unwrap_or_else(|| FileWriter::like(&reader));
+    while let Some(reader) = readers.try_next().await? {
+        let mut skipped = index.deleted_rows(context, &reader.file.name, |_| true).await?;
+        let upgrade = pending.map(|it| Arc::new(it.upgrade(reader.fields())));
+        let mut parts = reader.parts(context);
+        while let Some(part) = parts.try_next().await? {
+            let begin = || {
+                pending.map_or_else(
+                    || FileWriter::like(&reader),
+                    |it| FileWriter::new(Arc::clone(&it.columns.fields)),
+                )
+            };
+            let (mut writer, upgrade) = (output.unwrap_or_else(begin), upgrade.clone());
             let job = move || {
-                writer
-                    .append(&part, &|row| !skipped.contains(row), group_bytes)
-                    .map(|()| (Some(writer), skipped))
+                let appended = match upgrade {
+                    None => writer.append(&part, &|row| !skipped.contains(row), group_bytes),
+                    Some(upgrade) => part.rows(|position, row| {
+                        if group_bytes <= writer.buffered_bytes() {
+                            writer.end_row_group()?;
+                        }
+                        if skipped.contains(position) { Ok(()) } else { writer.push(&upgrade.row(&row)) }
+                    }),
+                };
+                appended.map(|()| (Some(writer), skipped))
             };
             (output, skipped) = context.executor.offload(job).await?;
             let full = output.take_if(|writer| is_split && writer.encoded_bytes() >= file_bytes);
             put(context, attempt, full, kind, change).await?;
         }
-        change.removed.push(reader.file);
+        change.removed.push(reader.file.clone());
     }
     put(context, attempt, output, kind, change).await
 }

@@ -14,6 +14,8 @@ use crate::error::TableError;
 
 /// Above this number of gaps, a new one is joined with the last one of its partition.
 const GAPS_MAX: usize = 64;
+/// The counts of [`Recent`] are halved at this number of values.
+const RECENT_MAX: u64 = 128;
 
 /// How far a table has read one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +92,25 @@ pub struct Gap {
     pub end_offset: i64,
 }
 
+/// Counts of values, in which earlier ones weigh less.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recent {
+    /// All values.
+    pub count: u64,
+    /// Those of which nothing could be decoded.
+    pub undecoded_count: u64,
+}
+
+impl Recent {
+    pub(crate) fn add(&mut self, is_undecoded: bool) {
+        if RECENT_MAX <= self.count {
+            (self.count, self.undecoded_count) = (self.count / 2, self.undecoded_count / 2);
+        }
+        self.count += 1;
+        self.undecoded_count = self.undecoded_count.saturating_add(is_undecoded.into());
+    }
+}
+
 /// What a version of a table has of its topic. It is stored as JSON in the table property `chronik.progress`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
@@ -101,6 +122,9 @@ pub struct Progress {
     pub skipped_count: u64,
     /// The number of rows that were written with a `kafka_error`.
     pub invalid_count: u64,
+    /// The latest values, if the data format allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recent: Option<Recent>,
     /// Whether compaction has removed records that an upsert table had not read within `delete.retention.ms`.
     pub may_lack_tombstones: bool,
     /// The generation and the topic id for which the positions are verified.

@@ -1,45 +1,41 @@
 //! Deletes the rows that newer records supersede.
 
-use std::collections::{BTreeMap, HashMap};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use futures_util::TryStreamExt;
-
-use crate::change::{Attempt, Change, Content, TableFile};
-use crate::columns::field_id::{KEY, OFFSET, PARTITION};
+use crate::change::{Attempt, Change, TableFile};
 use crate::context::Context;
-use crate::data::FileReader;
-use crate::deletes::{Deletes, Positions};
+use crate::deletes;
 use crate::error::TableError;
+use crate::index::{Hash, Index, KeyRule};
 
-/// The memory of a key besides its bytes, in a hash table that has just grown.
-const KEY_OVERHEAD_BYTES: usize = 80;
-
-/// The latest offset of each key among the records of a commit, including tombstones.
+/// The key and the offset of each record of a commit, including tombstones.
 #[derive(Default)]
 pub struct Keys {
-    partitions: BTreeMap<i32, HashMap<Box<[u8]>, i64>>,
-    memory_bytes: usize,
+    rule: KeyRule,
+    offsets: Vec<(Hash, i64)>,
 }
 
 impl Keys {
+    pub(crate) fn new(rule: KeyRule) -> Self {
+        Self { rule, offsets: Vec::new() }
+    }
+
     /// Adds a record.
     pub fn insert(&mut self, partition: i32, key: &[u8], offset: i64) {
-        let offsets = self.partitions.entry(partition).or_default();
-        if let Some(latest) = offsets.get_mut(key) {
-            *latest = offset.max(*latest);
-        } else {
-            offsets.insert(key.into(), offset);
-            self.memory_bytes += key.len() + KEY_OVERHEAD_BYTES;
-        }
+        self.offsets.push((self.rule.hash(partition, key), offset));
     }
 
     /// The memory of the keys.
     pub fn memory_bytes(&self) -> usize {
-        self.memory_bytes
+        size_of_val(&self.offsets[..])
     }
 
-    fn latest(&self, partition: i32, key: Option<&[u8]>) -> Option<i64> {
-        self.partitions.get(&partition)?.get(key?).copied()
+    /// The latest offset of each key, sorted by key.
+    fn into_latest(mut self) -> Vec<(Hash, i64)> {
+        self.offsets.sort_unstable_by_key(|&(hash, offset)| (hash, Reverse(offset)));
+        self.offsets.dedup_by_key(|it| it.0);
+        self.offsets
     }
 }
 
@@ -47,45 +43,37 @@ impl Keys {
 /// A file whose rows are all deleted is removed, or not added.
 pub async fn supersede(
     context: &Context,
+    index: &mut Index,
     attempt: &mut Attempt,
     live: &[TableFile],
-    mut keys: Keys,
+    keys: Keys,
     change: &mut Change,
 ) -> Result<(), TableError> {
-    if keys.partitions.is_empty() {
+    if keys.offsets.is_empty() {
         return Ok(());
     }
-    let mut files: Vec<_> =
-        live.iter().chain(change.added.iter().map(|entry| &entry.file)).cloned().collect();
-    let mut deletes = Deletes::load(context, &files).await?;
-    files.retain(|file| file.content == Content::Data);
-    let mut readers = FileReader::open_all(context, files, Some(&[PARTITION, OFFSET, KEY]));
-    let mut superseded = BTreeMap::new();
-    while let Some(mut reader) = readers.try_next().await? {
-        let (mut old, mut new) = (deletes.take(&reader.file), Positions::default());
-        while let Some(part) = reader.next(context).await? {
-            let job = move || {
-                let scanned = part.scan(|position, [partition, offset, key]| {
-                    let partition = i32::from_le_bytes(partition?.try_into().ok()?);
-                    let offset = i64::from_le_bytes(offset?.try_into().ok()?);
-                    if !old.contains(position) && keys.latest(partition, key) > Some(offset) {
-                        new.insert(position);
-                    }
-                    Some(())
-                });
-                scanned.map(|()| (keys, old, new))
-            };
-            (keys, old, new) = context.executor.offload(job).await?;
+    let files: Vec<_> = live.iter().chain(change.added.iter().map(|entry| &entry.file)).cloned().collect();
+    let mut repeated = index.update(context, &files, |_| true).await?;
+    let latest = context.executor.offload(move || keys.into_latest()).await;
+    let (mut earlier, mut superseded) = (index.earlier_rows(context, latest).await?, BTreeMap::new());
+    for (at, file) in files.into_iter().enumerate() {
+        let (is_added, mut new) = (live.len() <= at, earlier.remove(&file.name).unwrap_or_default());
+        // The commit that added a live file has deleted its repeated rows.
+        if let Some(repeated) = repeated.remove(&file.name).filter(|_| is_added) {
+            new.add(&repeated);
         }
-        let file = reader.file;
-        if old.count + new.count < file.row_count {
+        if new.count() == 0 {
+            continue;
+        }
+        let old = index.deleted_rows(context, &file.name, |_| true).await?;
+        new.remove(&old);
+        if old.count() + new.count() < file.row_count {
             superseded.insert(file.name, new);
-        } else if let Some(index) = change.added.iter().position(|entry| entry.file == file) {
-            change.added.remove(index);
+        } else if is_added {
+            change.added.retain(|entry| entry.file != file);
         } else {
             change.removed.push(file);
         }
     }
-    context.executor.offload(move || drop(keys)).await;
-    deletes.update(context, attempt, superseded, change).await
+    deletes::update(context, index, attempt, live, superseded, change).await
 }

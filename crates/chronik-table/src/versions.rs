@@ -53,10 +53,12 @@ pub struct Summary {
     pub file_count: u64,
     /// Their size.
     pub size_bytes: u64,
-    /// The retained snapshots.
+    /// The snapshots that readers see.
     pub snapshot_count: u64,
     /// How far it has read the topic.
     pub progress: Progress,
+    /// What could make a query's result wrong or incomplete, each with a remedy.
+    pub warnings: Vec<String>,
 }
 
 impl Summary {
@@ -76,8 +78,9 @@ impl Summary {
                 .counter("total-data-files")
                 .saturating_add(metadata.counter("total-delete-files")),
             size_bytes: metadata.counter("total-files-size"),
-            snapshot_count: metadata.snapshots.len() as u64,
+            snapshot_count: metadata.snapshots.len().saturating_sub(metadata.hidden_count) as u64,
             progress: metadata.progress.clone(),
+            warnings: crate::warnings::of(metadata),
         }
     }
 }

@@ -1,11 +1,14 @@
 //! The node, as a table's writer sees it.
 
+use std::io;
 use std::sync::Arc;
 
-use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead};
+use chronik_disk::DiskFile;
+use chronik_log::LogManager;
+use chronik_metadata::{MetadataImage, PartitionKey, RemoteHead, TABLE_TYPES_FORMAT};
 use chronik_registry::State;
 use chronik_schema::{Schema, SchemaId};
-use chronik_table::{Host, Layout, Schemas};
+use chronik_table::{Host, Layout, Part, Schemas};
 use chronik_types::{LeaderEpoch, MonotonicMs, Now, PartitionIndex, TopicId};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -45,6 +48,7 @@ pub(super) type RegistryFailure = Arc<Mutex<Option<(MonotonicMs, String)>>>;
 
 pub(super) struct NodeHost {
     registry_failure: RegistryFailure,
+    logs: Arc<LogManager>,
     remote: Arc<Remote>,
     registry: Arc<Registry>,
     /// The table.
@@ -57,6 +61,7 @@ impl NodeHost {
         let (remote, registry) = (Arc::clone(&tables.remote), Arc::clone(&tables.registry));
         Arc::new(Self {
             registry_failure: Arc::clone(&tables.registry_failure),
+            logs: Arc::clone(&tables.logs),
             remote,
             registry,
             id,
@@ -101,6 +106,10 @@ impl Host for NodeHost {
         self.tenure.topic.map(|topic| self.remote.head(key(topic))).unwrap_or_default()
     }
 
+    fn temporary_file(&self, size_bytes: u64) -> io::Result<Arc<dyn DiskFile>> {
+        self.logs.dirs().create_temporary(size_bytes)
+    }
+
     fn schemas(&self) -> BoxFuture<'static, Result<Arc<dyn Schemas>, String>> {
         let (remote, registry, id) = (Arc::clone(&self.remote), Arc::clone(&self.registry), self.id);
         let failure = Arc::clone(&self.registry_failure);
@@ -109,25 +118,38 @@ impl Host for NodeHost {
                 |it: &(MonotonicMs, String)| remote.now().monotonic.since_ms(it.0) < REGISTRY_BACKOFF_MS;
             failure.lock().clone().filter(is_recent).map_or(Ok(()), |(_, cause)| Err(cause))?;
             let image = remote.cluster.metadata.image();
-            // An empty state would make every row invalid.
+            let table = Located::by_id(&image, id);
+            let (name, configs) = table.name().zip(table.overrides()).ok_or("the topic is deleted")?;
+            let SchemaRules { context, topic_subjects: subjects, .. } = SchemaRules::read(name, configs);
             if !registry.is_enabled(&image)
                 && image.topic(&remote.cluster.config.schema_registry_topic).is_none()
             {
-                return Err("this node has no schema registry, and the cluster has no schemas; set schema.registry.port, \
+                // Before that format, no record has an embedded schema, so every row would be invalid.
+                if image.format_version() < TABLE_TYPES_FORMAT {
+                    return Err("this node has no schema registry, and the cluster has no schemas; set schema.registry.port, \
                             or register a schema on a node that has it"
-                    .to_owned());
+                        .to_owned());
+                }
+                return Ok(Arc::new(NoRegistry) as Arc<dyn Schemas>);
             }
-            let table = Located::by_id(&image, id);
-            let (name, configs) = table.name().zip(table.overrides()).ok_or("the topic is deleted")?;
-            let SchemaRules { context, topic_subjects: [_, subject], .. } = SchemaRules::read(name, configs);
             let (done, state) = callback();
             registry.catch_up(done);
             let state = state.await.ok_or("the node is shutting down")?.map_err(|cause| {
                 *failure.lock() = Some((remote.now().monotonic, cause.0.clone()));
                 cause.0
             })?;
-            Ok(Arc::new(TopicSchemas { registry, state, context, subject }) as Arc<dyn Schemas>)
+            Ok(Arc::new(TopicSchemas { registry, state, context, subjects }) as Arc<dyn Schemas>)
         })
+    }
+}
+
+/// The schemas of a cluster without a registry.
+struct NoRegistry;
+
+impl Schemas for NoRegistry {
+    fn find(&self, _: Part, _: Option<SchemaId>) -> Result<(i32, Arc<Schema>), String> {
+        Err("the cluster has no schema registry; set schema.registry.port, or use iceberg.mode=text"
+            .to_owned())
     }
 }
 
@@ -135,27 +157,19 @@ struct TopicSchemas {
     registry: Arc<Registry>,
     state: Arc<State>,
     context: String,
-    subject: String,
+    /// For keys and for values.
+    subjects: [String; 2],
 }
 
-impl TopicSchemas {
-    fn get(&self, wanted: Option<SchemaId>) -> Result<(i32, Arc<Schema>), String> {
-        let Self { registry, state, context, subject } = self;
+impl Schemas for TopicSchemas {
+    fn find(&self, part: Part, wanted: Option<SchemaId>) -> Result<(i32, Arc<Schema>), String> {
+        let Self { registry, state, context, subjects } = self;
+        let subject = &subjects[usize::from(part == Part::Value)];
         match (registry.cache.parsed_for_record(state, context, subject, wanted), wanted) {
             (Some((id, Ok(schema))), _) => Ok((id, schema)),
             (Some((id, Err(cause))), _) => Err(format!("schema {id} is invalid: {}", cause.0)),
             (None, Some(id)) => Err(format!("schema {id} is unknown in the registry's context '{context}'")),
             (None, None) => Err(format!("the subject '{subject}' has no schema")),
         }
-    }
-}
-
-impl Schemas for TopicSchemas {
-    fn find(&self, id: SchemaId) -> Result<(i32, Arc<Schema>), String> {
-        self.get(Some(id))
-    }
-
-    fn latest(&self) -> Result<(i32, Arc<Schema>), String> {
-        self.get(None)
     }
 }

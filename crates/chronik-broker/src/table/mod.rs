@@ -14,6 +14,7 @@ mod topic;
 use std::sync::{Arc, OnceLock};
 
 use chronik_executor::{Executor, Pool};
+use chronik_log::LogManager;
 use chronik_metadata::MetadataImage;
 use chronik_remote::Reader;
 use chronik_table::{Context, Place, TableError, Writer};
@@ -45,6 +46,7 @@ const NO_BUCKET: &str = "this node has no bucket; set remote.storage.url on all 
 /// The tables that this node writes.
 pub struct Tables {
     cluster: Arc<Cluster>,
+    logs: Arc<LogManager>,
     remote: Arc<Remote>,
     registry: Arc<Registry>,
     registry_failure: host::RegistryFailure,
@@ -63,7 +65,12 @@ pub struct Tables {
 }
 
 impl Tables {
-    pub(crate) fn new(remote: &Arc<Remote>, registry: &Arc<Registry>, pool: Pool) -> Arc<Self> {
+    pub(crate) fn new(
+        logs: &Arc<LogManager>,
+        remote: &Arc<Remote>,
+        registry: &Arc<Registry>,
+        pool: Pool,
+    ) -> Arc<Self> {
         let cluster = Arc::clone(&remote.cluster);
         let (total_bytes, threads) =
             (cluster.config.remote.table_memory_bytes, cluster.config.iceberg_threads as u64);
@@ -76,6 +83,7 @@ impl Tables {
         });
         Arc::new(Self {
             cluster,
+            logs: Arc::clone(logs),
             remote: Arc::clone(remote),
             registry: Arc::clone(registry),
             registry_failure: Arc::default(),

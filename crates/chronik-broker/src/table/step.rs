@@ -31,6 +31,7 @@ impl From<TableError> for Stop {
             TableError::Remote(_)
             | TableError::Registry(_)
             | TableError::Unreadable { .. }
+            | TableError::Index(_)
             | TableError::Encoding(_) => TableState::Failing,
         };
         Self(state, error.to_string())

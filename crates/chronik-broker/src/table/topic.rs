@@ -81,7 +81,7 @@ impl<'a> Located<'a> {
         let (topic, config) = (self.topic?, self.config(values)?);
         let head = |index| self.image.remote_head(PartitionKey { topic_id: topic.id, index });
         let heads = topic.partitions().map(|(index, _)| head(index).cloned().unwrap_or_default()).collect();
-        let generation = self.image.remote_generation();
-        Some(Topic { id: topic.id, name: Arc::clone(&topic.name), generation, config, heads })
+        let (generation, data_format) = (self.image.remote_generation(), self.image.format_version());
+        Some(Topic { id: topic.id, name: Arc::clone(&topic.name), generation, data_format, config, heads })
     }
 }

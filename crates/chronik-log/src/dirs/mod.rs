@@ -11,6 +11,7 @@ mod mover;
 mod opening;
 pub(crate) mod placement;
 pub(crate) mod slot;
+mod temporary;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -127,6 +128,8 @@ pub struct LogDirs {
     full_change_count: AtomicU64,
     is_placement_incomplete: AtomicBool,
     was_blank: bool,
+    /// Held while a temporary file has its name.
+    temporary_name: Mutex<()>,
 }
 
 impl LogDirs {
@@ -145,6 +148,7 @@ impl LogDirs {
             full_change_count: AtomicU64::new(0),
             is_placement_incomplete: AtomicBool::new(false),
             was_blank: false,
+            temporary_name: Mutex::default(),
             shared,
         }
     }

@@ -36,6 +36,12 @@ struct Head<'p> {
     kind: Cow<'p, str>,
 }
 
+#[derive(Deserialize)]
+struct Named<'p> {
+    #[serde(borrow)]
+    name: Option<&'p RawValue>,
+}
+
 impl<'p> Envelope<'p> {
     /// `None` unless this is an object with exactly these two members, whose schema has one of Connect's types.
     pub fn parse(bytes: &'p [u8]) -> Option<Self> {
@@ -56,6 +62,22 @@ impl<'p> Envelope<'p> {
     /// The text of the schema. Envelopes with the same text have the same type.
     pub fn schema(&self) -> &'p str {
         self.schema
+    }
+
+    /// The schema's name and the payload's text. They stay the same if a field gets a wider type.
+    pub fn identity(&self) -> [&'p str; 2] {
+        let name = serde_json::from_str::<Named<'p>>(self.schema).ok().and_then(|it| it.name);
+        [name.map_or("", RawValue::get), self.payload]
+    }
+
+    /// Whether a value is an envelope with a null payload, which is how Connect writes a null that has a schema.
+    pub fn is_null(bytes: &'p [u8]) -> bool {
+        // Most values need no parsing.
+        let (last, first) =
+            (bytes.trim_ascii_end().strip_suffix(b"}"), bytes.trim_ascii_start().strip_prefix(b"{"));
+        (last.is_some_and(|it| it.trim_ascii_end().ends_with(b"null"))
+            || first.is_some_and(|it| it.trim_ascii_start().starts_with(b"\"payload\"")))
+            && Self::parse(bytes).is_some_and(|it| it.payload == "null")
     }
 
     /// Builds the type of the payload, with [`Typing::Declared`].

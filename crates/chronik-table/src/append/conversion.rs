@@ -11,6 +11,7 @@ use chronik_remote::Aborted;
 use chronik_types::{ProducerId, TimestampMs};
 
 use super::open_files::OpenFiles;
+use crate::index::KeyRule;
 use crate::rows::Converter;
 use crate::upsert::Keys;
 use crate::{Config, Partitioning, Position, Progress, TableError};
@@ -74,7 +75,9 @@ impl Conversion {
         memory_bytes: usize,
         now_ms: i64,
     ) -> Self {
-        let (files, keys) = (OpenFiles::new(memory_bytes / 2), config.layout.is_upsert.then(Keys::default));
+        let rule = KeyRule::of(config.layout.mode, converter.columns().typing);
+        let (files, keys) =
+            (OpenFiles::new(memory_bytes / 2), config.layout.is_upsert.then(|| Keys::new(rule)));
         Self { converter, files, keys, progress, config, memory_bytes, now_ms, converted_bytes: 0 }
     }
 
@@ -82,6 +85,7 @@ impl Conversion {
     pub(super) fn is_full(&self) -> bool {
         let kept_bytes = self.files.entry_bytes() + self.keys.as_ref().map_or(0, Keys::memory_bytes);
         COMMIT_BYTES_MAX <= self.converted_bytes
+            || self.converter.is_blocked()
             || 0 < self.converted_bytes && self.memory_bytes / 4 <= kept_bytes
     }
 
@@ -139,10 +143,13 @@ impl Conversion {
                 if record.offset.get() < batches.position.next_offset {
                     // Each job decompresses these records again, so it also converts that much more.
                     until_bytes += size_bytes;
-                } else if until_bytes <= self.converted_bytes || self.files.needs_put() || self.is_full() {
+                } else if until_bytes <= self.converted_bytes
+                    || self.files.needs_put()
+                    || self.is_full()
+                    || !self.add(batches.partition, &record)?
+                {
                     return Ok(false);
                 } else {
-                    self.add(batches.partition, &record)?;
                     self.converted_bytes += size_bytes;
                     batches
                         .position
@@ -155,15 +162,22 @@ impl Conversion {
         Ok(true)
     }
 
-    fn add(&mut self, partition: i32, record: &Record<'_>) -> Result<(), TableError> {
+    /// Returns false if the record has to wait for a rewrite.
+    fn add(&mut self, partition: i32, record: &Record<'_>) -> Result<bool, TableError> {
+        let record = &self.converter.normalize(record);
+        let has_row = self.keys.is_none() || record.key.is_none() || record.value.is_some();
+        let row = has_row.then(|| self.converter.row(partition, record));
+        if self.converter.is_blocked() {
+            return Ok(false);
+        }
         if let (Some(keys), Some(key)) = (&mut self.keys, record.key) {
             keys.insert(partition, key, record.offset.get());
-            if record.value.is_none() {
-                return Ok(());
-            }
         }
-        let row = self.converter.row(partition, record);
+        let Some(row) = row else { return Ok(true) };
         self.progress.invalid_count = self.progress.invalid_count.saturating_add(row.is_invalid.into());
+        if let Some(recent) = self.progress.recent.as_mut().filter(|_| record.value.is_some()) {
+            recent.add(row.is_undecoded);
+        }
         let unit_us = match self.config.layout.partitioning {
             Partitioning::None => None,
             Partitioning::Day => Some(24 * HOUR_US),
@@ -171,7 +185,7 @@ impl Conversion {
         };
         let period =
             row.timestamp_us.zip(unit_us).and_then(|(at, unit)| i32::try_from(at.div_euclid(unit)).ok());
-        self.files.push(self.converter.columns(), period, &row.values)
+        self.files.push(self.converter.columns(), period, &row.values).map(|()| true)
     }
 
     /// Notes if compaction has removed records before or within a batch, late enough for them to be tombstones.

@@ -69,6 +69,9 @@ pub async fn append(
             queue.insert((i64::MIN, Reverse(lag), index));
         }
     }
+    if topic.allows_new_properties() {
+        progress.recent.get_or_insert_default();
+    }
     let converter = Converter::new(mode, columns, schemas)?;
     let mut conversion =
         Box::new(Conversion::new(converter, progress, topic.config, context.memory_bytes, now_ms));
@@ -105,7 +108,7 @@ pub async fn append(
     let mut progress = Progress { positions, ..progress };
     match progress.lag(topic) {
         0 => progress.caught_up_ms = now_ms,
-        left if left == lag => {
+        left if left == lag && !converter.is_blocked() => {
             let replaced = || TableError::Held("the topic's records are being uploaded again".to_owned());
             return Err(failure.map_or_else(replaced, TableError::from));
         }

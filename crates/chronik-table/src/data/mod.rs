@@ -11,8 +11,8 @@ mod schema;
 mod statistics;
 mod writer;
 
-pub(crate) use reader::FileReader;
 pub use reader::read_rows;
+pub(crate) use reader::{FileReader, Part};
 pub(crate) use schema::{FILE_PATH, POSITION, delete_fields};
 pub use writer::{EncodedFile, FileWriter};
 

@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use chronik_schema::Value;
 
 use super::column::{Cell, Column, array};
-use super::schema::{children, column_count, decimal_bytes, read_decimal};
+use super::schema::{column_count, decimal_bytes, read_decimal};
 use crate::columns::{Field, Type};
 
 /// The place of a value in a row.
@@ -126,7 +126,7 @@ fn join<'a>(
         Type::List(_) | Type::Map(_) => {
             let mut values = Vec::new();
             while values.is_empty() || columns[0].peek().is_some_and(|next| next.repetition > at.depth) {
-                values.extend(join_struct(children(&field.kind), at.entry(0), columns)?);
+                values.extend(join_struct(field.children(), at.entry(0), columns)?);
             }
             if matches!(field.kind, Type::List(_)) {
                 return Some(Value::List(values));

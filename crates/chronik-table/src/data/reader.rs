@@ -23,6 +23,8 @@ use crate::error::TableError;
 const TAIL_BYTES: u64 = 256 << 10;
 /// The number of files that are opened at a time.
 const OPENING_MAX: usize = 4;
+/// The number of row groups that are fetched at a time, if only some columns are read.
+const FETCHING_MAX: usize = 4;
 
 pub(super) fn unreadable(name: &str, cause: impl Display) -> TableError {
     let cause = cause.to_string().trim_start_matches("Parquet error: ").to_owned();
@@ -39,17 +41,27 @@ pub fn read_rows(name: &str, bytes: Bytes) -> Result<(Vec<Field>, Vec<Vec<Value<
         }
         for index in 0..footer.metadata.num_row_groups() {
             let group = footer.row_group(index, &footer.all_columns(), 0, &bytes)?;
-            let columns = decode(&group)?;
-            let described = columns.iter().zip(footer.schema.columns());
-            let mut cells: Vec<_> = described.map(|(column, it)| column.cells(it).peekable()).collect();
-            for _ in 0..group.row_count {
-                let row = join_struct(&footer.fields, Levels::default(), &mut cells);
-                rows.push(row.ok_or_else(|| invalid("its columns do not match each other"))?);
-            }
+            join_rows(&footer, &group, |_, row| rows.push(row))?;
         }
         Ok((footer.fields.to_vec(), rows))
     };
     read().map_err(|cause| unreadable(name, cause))
+}
+
+/// Visits the rows of a group that has all columns, each with its index.
+fn join_rows(
+    footer: &Footer,
+    group: &RowGroup,
+    mut visit: impl FnMut(usize, Vec<Value<'static>>),
+) -> Result<(), ParquetError> {
+    let columns = decode(group)?;
+    let described = columns.iter().zip(footer.schema.columns());
+    let mut cells: Vec<_> = described.map(|(column, it)| column.cells(it).peekable()).collect();
+    for index in 0..group.row_count {
+        let row = join_struct(&footer.fields, Levels::default(), &mut cells);
+        visit(index, row.ok_or_else(|| invalid("its columns do not match each other"))?);
+    }
+    Ok(())
 }
 
 fn decode(group: &RowGroup) -> Result<Vec<Column>, ParquetError> {
@@ -77,8 +89,6 @@ pub(crate) struct FileReader {
     /// The end of the file, and where it starts.
     tail: (u64, Bytes),
     columns: Vec<usize>,
-    next_group: usize,
-    next_position: usize,
 }
 
 impl FileReader {
@@ -114,24 +124,35 @@ impl FileReader {
         let find = |id: &i32| footer.schema.columns().iter().position(|it| it.get_basic_info().id() == *id);
         let columns = ids.map_or_else(|| Some(footer.all_columns()), |ids| ids.iter().map(find).collect());
         let columns = columns.ok_or_else(|| unreadable(name, "a column is missing"))?;
-        Ok(Self { file, footer, tail, columns, next_group: 0, next_position: 0 })
+        Ok(Self { file, footer, tail, columns })
     }
 
-    /// Fetches the next row group.
-    pub(crate) async fn next(&mut self, context: &Context) -> Result<Option<Part>, TableError> {
-        let (group, first_position) = (self.next_group, self.next_position);
-        let Some(metadata) = self.footer.metadata.row_groups().get(group) else { return Ok(None) };
+    pub(crate) fn fields(&self) -> &[Field] {
+        &self.footer.fields
+    }
+
+    /// Fetches the row groups in their order.
+    pub(crate) fn parts<'a>(&'a self, context: &'a Context) -> BoxStream<'a, Result<Part, TableError>> {
+        let mut next_position = 0;
+        let parts = (0..self.footer.metadata.num_row_groups()).map(move |group| {
+            let first_position = next_position;
+            // Opening has compared their sum with the manifest.
+            next_position += usize::try_from(self.footer.metadata.row_group(group).num_rows()).unwrap_or(0);
+            self.part(context, group, first_position)
+        });
+        let is_whole = self.columns.len() == self.footer.schema.num_columns();
+        stream::iter(parts).buffered(if is_whole { 1 } else { FETCHING_MAX }).boxed()
+    }
+
+    async fn part(&self, context: &Context, group: usize, first_position: usize) -> Result<Part, TableError> {
         let (name, range) = (self.file.name.clone(), self.footer.range(group, &self.columns));
-        self.next_group += 1;
-        self.next_position +=
-            usize::try_from(metadata.num_rows()).map_err(|cause| unreadable(&name, cause))?;
         let (start, bytes) = if range.start >= self.tail.0 {
             self.tail.clone()
         } else {
             (range.start, get(context, &name, range).await?)
         };
         let (footer, columns) = (Arc::clone(&self.footer), self.columns.clone());
-        Ok(Some(Part { name, footer, first_position, group, columns, start, bytes }))
+        Ok(Part { name, footer, first_position, group, columns, start, bytes })
     }
 }
 
@@ -150,6 +171,20 @@ impl Part {
     pub(super) fn verify(&self) -> Result<RowGroup, TableError> {
         let group = self.footer.row_group(self.group, &self.columns, self.start, &self.bytes);
         group.map_err(|cause| unreadable(&self.name, cause))
+    }
+
+    /// Visits the position and the values of each row, until that fails. All columns must be selected.
+    pub(crate) fn rows(
+        &self,
+        mut visit: impl FnMut(usize, Vec<Value<'static>>) -> Result<(), TableError>,
+    ) -> Result<(), TableError> {
+        let mut result = Ok(());
+        let joined = join_rows(&self.footer, &self.verify()?, |index, row| {
+            if result.is_ok() {
+                result = visit(self.first_position + index, row);
+            }
+        });
+        joined.map_err(|cause| unreadable(&self.name, cause)).and(result)
     }
 
     /// Visits the position and the values of each row, for columns outside lists and maps. Numbers are little-endian.

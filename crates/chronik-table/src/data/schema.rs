@@ -19,20 +19,9 @@ pub(crate) fn delete_fields() -> Arc<[Field]> {
     Arc::new([field(FILE_PATH, "file_path", Type::String), field(POSITION, "pos", Type::Long)])
 }
 
-/// The fields of a struct, a list or a map.
-pub(super) fn children(kind: &Type) -> &[Field] {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "all other types are primitive")]
-    match kind {
-        Type::Struct(fields) => fields,
-        Type::List(element) => std::slice::from_ref(element),
-        Type::Map(entry) => &entry[..],
-        _ => &[],
-    }
-}
-
 /// The number of Parquet columns that store a field.
 pub(super) fn column_count(field: &Field) -> usize {
-    children(&field.kind).iter().map(column_count).sum::<usize>().max(1)
+    field.children().iter().map(column_count).sum::<usize>().max(1)
 }
 
 /// The size of a stored decimal.
@@ -110,7 +99,7 @@ fn node(field: &Field) -> Result<Node> {
         }
         return leaf.with_repetition(repetition).with_id(Some(field.id)).build();
     }
-    let mut inner = nodes(children(&field.kind))?;
+    let mut inner = nodes(field.children())?;
     if let Some(logical) = &logical {
         let entry =
             Node::group_type_builder(if *logical == LogicalType::List { "list" } else { "key_value" });

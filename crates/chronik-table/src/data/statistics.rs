@@ -1,6 +1,7 @@
 //! The statistics of row groups and of files. They never exclude a matching row (TABLE-3).
 
 use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parquet::basic::{ConvertedType, Type as Physical};
 use parquet::errors::Result;
@@ -55,8 +56,16 @@ fn widen<T: Copy + PartialEq>(of: &ValueStatistics<T>, [lower, upper]: [T; 2]) -
 
 /// Combines the statistics of a file's row groups.
 pub(super) fn metrics(schema: &SchemaDescriptor, groups: &[RowGroupMetaData]) -> Vec<ColumnMetrics> {
-    let columns = schema.columns().iter().enumerate().filter(|(_, column)| column.max_rep_level() == 0);
-    columns.take(METRICS_MAX).filter_map(|(index, column)| column_metrics(column, index, groups)).collect()
+    let (mut columns, mut sibling_counts) = (Vec::new(), BTreeMap::new());
+    for (index, column) in schema.columns().iter().enumerate().filter(|it| it.1.max_rep_level() == 0) {
+        let parent = column.path().parts().split_last().map_or(&[][..], |it| it.1);
+        let earlier_count = sibling_counts.entry(parent).and_modify(|it| *it += 1).or_insert(0_usize);
+        columns.push((!parent.is_empty(), *earlier_count, index));
+    }
+    // Top-level columns come first. Structs then take turns, so that a wide one leaves some to the others.
+    columns.sort_unstable();
+    let chosen: BTreeSet<_> = columns.into_iter().take(METRICS_MAX).map(|it| it.2).collect();
+    chosen.into_iter().filter_map(|index| column_metrics(&schema.column(index), index, groups)).collect()
 }
 
 fn column_metrics(

@@ -6,7 +6,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_schema::Typing;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::{name_of, schema, unreadable, version_of};
@@ -16,7 +18,9 @@ use crate::error::TableError;
 use crate::source::Progress;
 
 /// The property `chronik.format`. It increases if an earlier build must not write a table.
-const FORMAT: u64 = 1;
+const FORMAT: u64 = 2;
+/// The format of a table with [`Typing::Basic`].
+const BASIC_FORMAT: u64 = 1;
 
 /// One version of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +39,9 @@ pub struct Metadata {
     pub specs: Vec<Partitioning>,
     /// The retained snapshots. The last is the current one.
     pub snapshots: Vec<Snapshot>,
+    /// The number of the oldest ones that readers do not see. They are in the property `chronik.hidden`, and only keep their
+    /// files for running queries and for another catalog.
+    pub hidden_count: usize,
     /// The retained metadata files before this one, oldest first.
     pub log: Vec<FormerVersion>,
     /// The property `chronik.progress`.
@@ -88,12 +95,52 @@ pub struct Snapshot {
     pub parent_snapshot_id: Option<u64>,
     /// The time of its commit.
     pub timestamp_ms: i64,
-    /// The `operation`, and Iceberg's counters.
-    pub summary: BTreeMap<String, String>,
+    /// What it has changed.
+    pub summary: SnapshotSummary,
     /// The URL of its manifest list.
     pub manifest_list: String,
     /// The schema at its time.
     pub schema_id: i32,
+}
+
+impl Snapshot {
+    /// The index after the last hole in a table's history, or 0.
+    pub(crate) fn connected_from(all: &[Self]) -> usize {
+        all.windows(2)
+            .rposition(|it| it[1].parent_snapshot_id != Some(it[0].snapshot_id))
+            .map_or(0, |at| at + 1)
+    }
+}
+
+/// The `operation` of a snapshot, and Iceberg's counters. They stay text, because a table has thousands of snapshots.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SnapshotSummary(Box<RawValue>);
+
+impl SnapshotSummary {
+    /// Encodes the entries.
+    pub fn new(entries: &BTreeMap<String, String>) -> Self {
+        Self(serde_json::value::to_raw_value(entries).unwrap_or_default())
+    }
+
+    /// The entry with this name.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        serde_json::from_str::<BTreeMap<&str, &str>>(self.0.get()).ok()?.remove(name)
+    }
+}
+
+impl PartialEq for SnapshotSummary {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.get() == other.0.get()
+    }
+}
+
+impl Eq for SnapshotSummary {}
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct LoggedSnapshot {
+    timestamp_ms: i64,
+    snapshot_id: u64,
 }
 
 /// An earlier metadata file.
@@ -120,6 +167,8 @@ struct Document<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     current_snapshot_id: Option<u64>,
     snapshots: Cow<'a, [Snapshot]>,
+    #[serde(skip_deserializing)]
+    snapshot_log: Vec<LoggedSnapshot>,
     metadata_log: Cow<'a, [FormerVersion]>,
     /// The fields that follow from the others.
     #[serde(flatten, skip_deserializing)]
@@ -159,6 +208,10 @@ impl Metadata {
         let decode =
             |it: &Value| Some((schema::decode_id(&it["schema-id"])?, schema::decode_struct(it)?.into()));
         let mut schemas: BTreeMap<_, _> = document.schemas.iter().map(decode).collect::<Option<_>>()?;
+        let mut snapshots: Vec<_> = serde_json::from_str(property("chronik.hidden").unwrap_or("[]")).ok()?;
+        let hidden_count = snapshots.len();
+        snapshots.extend(document.snapshots.into_owned());
+        let is_basic = property("chronik.format")?.parse() == Ok(BASIC_FORMAT);
         Some(Self {
             uuid: document.table_uuid,
             location: document.location,
@@ -168,10 +221,12 @@ impl Metadata {
                 fields: schemas.remove(&document.current_schema_id)?,
                 last_field_id: document.last_column_id,
                 sources: property("chronik.sources")?.to_owned(),
+                typing: if is_basic { Typing::Basic } else { Typing::Declared },
             },
             former_schemas: schemas,
             specs: document.partition_specs.iter().map(schema::decode_spec).collect::<Option<_>>()?,
-            snapshots: document.snapshots.into_owned(),
+            snapshots,
+            hidden_count,
             log: document.metadata_log.into_owned(),
             progress: serde_json::from_str(property("chronik.progress")?).ok()?,
             state: serde_json::from_str(property("chronik.state")?).ok()?,
@@ -192,11 +247,14 @@ impl Metadata {
         let (columns, current) = (&self.columns, self.snapshots.last());
         let schemas = self.former_schemas.iter().chain([(&columns.schema_id, &columns.fields)]);
         let spec = |(id, spec): (usize, &Partitioning)| json!({"spec-id": id, "fields": schema::encode_spec(*spec, &self.specs)});
-        let logged = |it: &Snapshot| json!({"timestamp-ms": it.timestamp_ms, "snapshot-id": it.snapshot_id});
+        let (hidden, listed) = self.snapshots.split_at(self.hidden_count.min(self.snapshots.len()));
+        let logged =
+            |it: &Snapshot| LoggedSnapshot { timestamp_ms: it.timestamp_ms, snapshot_id: it.snapshot_id };
+        let format = if columns.typing == Typing::Basic { BASIC_FORMAT } else { FORMAT };
         let refs = current
             .map_or(json!({}), |it| json!({"main": {"snapshot-id": it.snapshot_id, "type": "branch"}}));
         let failed = |error: serde_json::Error| TableError::Encoding(error.to_string());
-        let document = Document {
+        let mut document = Document {
             table_uuid: self.uuid.clone(),
             location: self.location.clone(),
             last_updated_ms: self.updated_ms,
@@ -206,7 +264,7 @@ impl Metadata {
             partition_specs: self.specs.iter().enumerate().map(spec).collect(),
             properties: json!({
                 "chronik.checksum": "00000000",
-                "chronik.format": FORMAT.to_string(),
+                "chronik.format": format.to_string(),
                 "chronik.progress": serde_json::to_string(&self.progress).map_err(failed)?,
                 "chronik.sources": columns.sources,
                 "chronik.state": serde_json::to_string(&self.state).map_err(failed)?,
@@ -215,7 +273,9 @@ impl Metadata {
                 "write.parquet.compression-codec": "zstd",
             }),
             current_snapshot_id: current.map(|it| it.snapshot_id),
-            snapshots: Cow::Borrowed(&self.snapshots),
+            snapshots: Cow::Borrowed(listed),
+            // Across a hole, time travel would find a wrong snapshot. Release 5 has left holes.
+            snapshot_log: listed[Snapshot::connected_from(listed)..].iter().map(logged).collect(),
             metadata_log: Cow::Borrowed(&self.log),
             derived: json!({
                 "format-version": 2,
@@ -225,9 +285,11 @@ impl Metadata {
                 "default-sort-order-id": 0,
                 "sort-orders": [{"order-id": 0, "fields": []}],
                 "refs": refs,
-                "snapshot-log": self.snapshots.iter().map(logged).collect::<Value>(),
             }),
         };
+        if !hidden.is_empty() {
+            document.properties["chronik.hidden"] = serde_json::to_string(hidden).map_err(failed)?.into();
+        }
         let mut json = serde_json::to_vec(&document).map_err(failed)?;
         if let Some((range, digits)) = checksum(&json) {
             json[range].copy_from_slice(digits.as_bytes());

@@ -11,7 +11,7 @@ mod schema;
 
 pub use manifest::{ManifestEntry, ManifestWriter, Status, parse_entries, parse_manifest};
 pub use manifest_list::{Manifest, encode_manifest_list, parse_manifest_list};
-pub use metadata::{FormerVersion, Metadata, Pin, Snapshot, State};
+pub use metadata::{FormerVersion, Metadata, Pin, Snapshot, SnapshotSummary, State};
 
 use crate::error::TableError;
 

@@ -8,7 +8,7 @@ use crate::{Field, Type};
 struct Taken(BTreeMap<String, bool>);
 
 /// Names the fields at the given positions after their sources. The other fields keep their names.
-pub(super) fn assign(fields: &mut [Field], wanted: &BTreeMap<usize, &str>, reserved: &[&str]) {
+pub(super) fn assign(fields: &mut [Field], wanted: &BTreeMap<usize, String>, reserved: &[&str]) {
     let kept = fields.iter().enumerate().filter(|(at, _)| !wanted.contains_key(at));
     let kept = kept.map(|(_, field)| (fold(&field.name), has_parts(field)));
     let mut taken = Taken(kept.chain(reserved.iter().map(|name| (fold(name), false))).collect());

@@ -1,58 +1,104 @@
 //! Moves the parts of a decoded value to their columns.
 
+use super::types::Cast;
 use crate::Value;
 
 /// The values in the lists and maps of one row. An element counts once for each of its columns, even if it is null.
-const CELLS_MAX: usize = 1 << 20;
+pub(super) const CELLS_MAX: usize = 1 << 20;
 
 /// How a value of one schema becomes a value of its column.
 pub(super) enum Plan {
     Keep,
-    /// The column has been promoted to long or double.
-    Widen,
-    /// The position and the plan of each member.
-    Struct(Vec<(usize, Plan)>),
+    /// The column has another type.
+    Cast(Cast),
+    Struct(Placement),
     /// The plan of a list's elements or a map's values, and the number of their columns.
     Each(Box<Plan>, usize),
 }
 
-impl Plan {
-    fn apply(&self, value: &mut Value<'_>, cells: &mut usize) -> Result<(), String> {
-        match (self, &mut *value) {
-            (Self::Widen, Value::Int(number)) => *value = Value::Long((*number).into()),
-            (Self::Widen, Value::Float(number)) => *value = Value::Double((*number).into()),
-            (Self::Struct(slots), Value::Struct(values)) => {
-                let members = std::mem::replace(values, Vec::with_capacity(slots.len()));
-                place(slots, members, values, cells)?;
+/// How the members of a struct fill its columns.
+#[derive(Default)]
+pub(super) struct Placement {
+    /// The position and the plan of each member.
+    pub(super) slots: Vec<(usize, Plan)>,
+    /// The position and the default of each column that a later schema has added.
+    pub(super) defaults: Vec<(usize, Value<'static>)>,
+}
+
+/// The state of one row while its values are placed.
+pub(super) struct Placing {
+    cell_count: usize,
+    /// Why some values are null.
+    pub(super) fault: Option<String>,
+    /// Whether the value has undeclared data, which may be a field that has a default.
+    has_extra: bool,
+}
+
+impl Placing {
+    pub(super) fn new(fault: Option<String>, has_extra: bool) -> Self {
+        Self { cell_count: 0, fault, has_extra }
+    }
+
+    fn apply(&mut self, plan: &Plan, value: &mut Value<'_>) -> Result<(), String> {
+        match (plan, value) {
+            (Plan::Cast(cast), value) => cast.apply(value, &mut self.fault),
+            (Plan::Struct(placement), Value::Struct(values)) => {
+                let members = std::mem::replace(values, Vec::with_capacity(placement.slots.len()));
+                self.place(placement, members, values)?;
             }
-            (Self::Each(plan, width), Value::List(values)) => {
-                add(cells, values.len() * width)?;
-                values.iter_mut().try_for_each(|value| plan.apply(value, cells))?;
+            (Plan::Each(plan, width), Value::List(values)) => {
+                self.add(values.len() * width)?;
+                values.iter_mut().try_for_each(|value| self.apply(plan, value))?;
             }
-            (Self::Each(plan, width), Value::Map(entries)) => {
-                add(cells, entries.len() * width)?;
-                entries.iter_mut().try_for_each(|(_, value)| plan.apply(value, cells))?;
+            (Plan::Each(plan, width), Value::Map(entries)) => {
+                self.add(entries.len() * width)?;
+                entries.iter_mut().try_for_each(|(_, value)| self.apply(plan, value))?;
             }
             _ => {}
         }
         Ok(())
     }
+
+    /// Moves the members of a struct to their positions in `values`.
+    pub(super) fn place<'a>(
+        &mut self,
+        placement: &Placement,
+        members: Vec<Value<'a>>,
+        values: &mut Vec<Value<'a>>,
+    ) -> Result<(), String> {
+        for ((at, plan), mut member) in placement.slots.iter().zip(members) {
+            if !matches!(plan, Plan::Keep) {
+                self.apply(plan, &mut member)?;
+            }
+            set(values, *at, member);
+        }
+        if !self.has_extra {
+            for (at, default) in &placement.defaults {
+                self.add(cell_count(default))?;
+                set(values, *at, default.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, count: usize) -> Result<(), String> {
+        self.cell_count += count;
+        if CELLS_MAX < self.cell_count {
+            return Err(format!("its lists and maps exceed the limit of {CELLS_MAX} values in a row"));
+        }
+        Ok(())
+    }
 }
 
-/// Moves the members of a struct to their positions in `values`.
-pub(super) fn place<'a>(
-    slots: &[(usize, Plan)],
-    members: Vec<Value<'a>>,
-    values: &mut Vec<Value<'a>>,
-    cells: &mut usize,
-) -> Result<(), String> {
-    for ((at, plan), mut member) in slots.iter().zip(members) {
-        if !matches!(plan, Plan::Keep) {
-            plan.apply(&mut member, cells)?;
-        }
-        set(values, *at, member);
+/// The memory of a default, in cells.
+pub(super) fn cell_count(value: &Value<'_>) -> usize {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other defaults have no parts")]
+    match value {
+        Value::Bytes(bytes) => bytes.len() / size_of::<Value<'_>>(),
+        Value::List(values) => values.iter().map(|it| 1 + cell_count(it)).sum(),
+        Value::Map(entries) => entries.iter().map(|(key, it)| 2 + cell_count(key) + cell_count(it)).sum(),
+        _ => 0,
     }
-    Ok(())
 }
 
 pub(super) fn set<'a>(values: &mut Vec<Value<'a>>, at: usize, value: Value<'a>) {
@@ -62,12 +108,4 @@ pub(super) fn set<'a>(values: &mut Vec<Value<'a>>, at: usize, value: Value<'a>) 
         values.resize_with(at, Value::default);
         values.push(value);
     }
-}
-
-fn add(cells: &mut usize, count: usize) -> Result<(), String> {
-    *cells += count;
-    if CELLS_MAX < *cells {
-        return Err(format!("its lists and maps exceed the limit of {CELLS_MAX} values in a row"));
-    }
-    Ok(())
 }

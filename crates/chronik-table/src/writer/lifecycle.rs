@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use chronik_schema::Typing;
+
 use super::cleanup::{delete, list_files, names_in};
 use super::commit::{Table, create_version, may_write, vanished};
 use super::snapshot::read_list;
@@ -112,14 +114,16 @@ impl Writer {
             (&self.context.place, topic.config.layout, Progress::start(topic));
         progress.verify(&self.context, topic).await?;
         let id = format!("{:032x}", place.id.0 ^ u128::from(version));
+        let typing = if topic.allows_new_properties() { Typing::Declared } else { Typing::Basic };
         let metadata = Metadata {
             uuid: [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-"),
             location: place.location.clone(),
             updated_ms: 0,
-            columns: initial_columns(layout.mode, None),
+            columns: initial_columns(layout.mode, typing, None),
             former_schemas: BTreeMap::new(),
             specs: vec![layout.partitioning],
             snapshots: Vec::new(),
+            hidden_count: 0,
             log: Vec::new(),
             progress,
             state: State {
@@ -140,8 +144,8 @@ impl Writer {
     /// The former snapshots expire as usual, unless they are unreadable or at another location. A table that does not exist
     /// yet is created.
     pub async fn rebuild(&mut self, topic: &Topic, publication: Publication) -> Result<(), TableError> {
-        self.expiry.publication = publication;
-        (self.pace, self.expiry.retention_ms) = (Pace::default(), topic.config.snapshot_retention_ms);
+        self.configure(topic, publication);
+        (self.pace, self.index) = Default::default();
         let (_, highest) = list_files(&self.context).await?;
         // One damaged response must not discard the history, so each verdict needs two reads.
         let (number, found) = match self.load(topic.generation).await? {
@@ -159,7 +163,11 @@ impl Writer {
             && (self.is_intact(&former).await? || self.is_intact(&former).await?)
         {
             let layout = topic.config.layout;
-            former.set_columns(initial_columns(layout.mode, Some(&former.columns)));
+            former.set_columns(initial_columns(
+                layout.mode,
+                table.metadata.columns.typing,
+                Some(&former.columns),
+            ));
             if !former.specs.contains(&layout.partitioning) {
                 former.specs.push(layout.partitioning);
             }

@@ -9,18 +9,19 @@ mod snapshot;
 use std::sync::Arc;
 
 use chronik_types::{MonotonicMs, TopicId};
-use futures_util::TryStreamExt;
 
 use self::commit::{Table, may_write, read_hint};
+pub(crate) use self::expiry::SNAPSHOTS_MAX;
 use self::expiry::{Expiry, is_older};
 use crate::append::{Appended, append};
 use crate::change::{Change, Content};
 use crate::config::Config;
 use crate::context::{Context, Topic};
-use crate::data::FileReader;
 use crate::error::TableError;
 use crate::format::{Manifest, Metadata, version_of};
+use crate::index::{Index, KeyRule};
 use crate::merge::merge;
+use crate::rows::Rewrite;
 use crate::upsert::supersede;
 use crate::versions::Summary;
 
@@ -72,14 +73,15 @@ pub struct Writer {
     is_expected: bool,
     expiry: Expiry,
     pace: Pace,
+    index: Index,
 }
 
 /// What decides when work is due. By default, all of it is.
 #[derive(Default)]
 struct Pace {
     appended_at: Option<MonotonicMs>,
-    /// How long the last two appends scanned for superseded rows. The shorter counts, because a bucket can stall once.
-    scans_ms: [u64; 2],
+    /// Whether files are being rewritten with new columns, and if so, whether appends wait for that.
+    rewrite_blocks: Option<bool>,
     /// The file that has stopped the appends.
     unreadable: Option<String>,
     has_backlog: bool,
@@ -109,6 +111,7 @@ impl Writer {
             is_expected: false,
             expiry: Expiry::default(),
             pace: Pace::default(),
+            index: Index::default(),
         }
     }
 
@@ -126,7 +129,7 @@ impl Writer {
     /// step that fails may have committed.
     pub async fn step(&mut self, topic: &Topic, publication: Publication) -> Result<Step, TableError> {
         let (config, version) = (&topic.config, self.known_version);
-        (self.expiry.publication, self.expiry.retention_ms) = (publication, config.snapshot_retention_ms);
+        self.configure(topic, publication);
         let facts = (topic.id, Arc::clone(&topic.name), topic.generation, *config);
         let rest = self.pace.rest.take().filter(|it| self.now() < it.0 && it.1 == facts);
         let hint = read_hint(&self.context).await?;
@@ -157,8 +160,21 @@ impl Writer {
         Ok(Step { append_at: self.append_at(config), maintain_at: due_at.min(check_at) })
     }
 
+    fn configure(&mut self, topic: &Topic, publication: Publication) {
+        let (retention_ms, hides) = (topic.config.snapshot_retention_ms, topic.allows_new_properties());
+        self.expiry = Expiry { retention_ms, publication, hides, ..self.expiry };
+    }
+
+    /// The rewrite that a table's columns need.
+    fn pending_rewrite(&mut self, table: &Table) -> Option<Rewrite> {
+        let pending = Rewrite::of(&table.metadata.columns);
+        self.pace.rewrite_blocks = pending.as_ref().map(Rewrite::blocks_appends);
+        pending
+    }
+
     async fn work(&mut self, table: &mut Table, topic: &Topic) -> Result<(), TableError> {
         let (config, began_at) = (&topic.config, self.now());
+        self.index.rule = KeyRule::of(config.layout.mode, table.metadata.columns.typing);
         adopt(table, topic).await?;
         self.remember(&table.metadata);
         // If one kind of work fails, the others continue.
@@ -170,7 +186,7 @@ impl Writer {
             outcome = outcome.clone().and(result);
             Ok(())
         };
-        if self.is_append_due(topic) {
+        if self.pending_rewrite(table).is_none_or(|it| !it.blocks_appends()) && self.is_append_due(topic) {
             let result = Box::pin(self.append(table, topic)).await;
             if let Err(TableError::Unreadable { name, .. }) = &result {
                 self.pace.unreadable = Some(name.clone());
@@ -208,20 +224,17 @@ impl Writer {
     async fn append(&mut self, table: &mut Table, topic: &Topic) -> Result<(), TableError> {
         // Otherwise, each retry would write the whole backlog to the bucket before it fails.
         if let Some(name) = self.pace.unreadable.take() {
-            let mut files = table.live_files(|it| topic.config.layout.is_upsert || it.name == name).await?;
-            files.retain(|it| it.name == name);
-            FileReader::open_all(&self.context, files, None).try_next().await?;
+            table.live_files(|it| it.name == name).await?;
         }
+        let live = table.live_files(|_| topic.config.layout.is_upsert).await?;
+        self.index.update(&self.context, &live, |_| true).await?;
         let (began_at, mut attempt, former) = (self.now(), table.attempt(), Arc::clone(&table.metadata));
         let Appended { mut change, columns, progress, keys } =
             append(&self.context, &mut attempt, topic, former.columns.clone(), former.progress.clone())
                 .await?;
-        let converted_at = self.now();
         if let Some(keys) = keys {
-            supersede(&self.context, &mut attempt, &table.live_files(|_| true).await?, keys, &mut change)
-                .await?;
+            supersede(&self.context, &mut self.index, &mut attempt, &live, keys, &mut change).await?;
         }
-        self.pace.scans_ms = [self.pace.scans_ms[1], self.now().since_ms(converted_at)];
         self.pace.unsurveyed_count = self.pace.unsurveyed_count.map(|it| it + change.added.len() as u64);
         let has_backlog = (1..former.progress.lag(topic)).contains(&progress.lag(topic));
         let mut draft = table.draft(attempt).await;
@@ -236,7 +249,7 @@ impl Writer {
         };
         if let Some(operation) = operation {
             table.commit_snapshot(draft, operation, change).await?;
-        } else if draft.metadata.progress != former.progress {
+        } else if draft.metadata.progress != former.progress || draft.metadata.columns != former.columns {
             table.commit(draft).await?;
         }
         (self.pace.appended_at, self.pace.has_backlog) = (Some(began_at), has_backlog);
@@ -246,9 +259,14 @@ impl Writer {
     /// Merges files. Returns whether no more merges are due.
     async fn merge(&mut self, table: &mut Table, until: MonotonicMs) -> Result<bool, TableError> {
         let (is_upsert, now) = (table.metadata.state.layout.is_upsert, self.now());
-        self.pace.skipped.retain(|it| now < it.1);
+        let pending = self.pending_rewrite(table);
+        // An upsert table would lose the deletes of a skipped file, and a replaced column its values.
+        let skips = !is_upsert && self.pace.rewrite_blocks != Some(true);
+        self.pace.skipped.retain(|it| skips && now < it.1);
         // New files are in the manifests that are not full. The others are read so rarely that the cost per file is constant.
-        let surveys = is_upsert || self.pace.unsurveyed_count.is_none_or(|it| 8 * it >= file_count(table));
+        let surveys = is_upsert
+            || pending.is_some()
+            || self.pace.unsurveyed_count.is_none_or(|it| 8 * it >= file_count(table));
         for _ in 0..MERGES_MAX {
             let mut live = table.live_files(|it| surveys || !it.is_full()).await?;
             live.retain(|file| self.pace.skipped.iter().all(|it| it.0 != file.name));
@@ -258,16 +276,22 @@ impl Writer {
                 .deletes_since_ms
                 .is_some_and(|it| is_older(it, PURGE_AGE_MS, table.wall_ms()));
             let mut attempt = table.attempt();
-            let merged = merge(&self.context, &mut attempt, &live, purges).await;
-            // An upsert table would lose the deletes of a skipped file.
+            let merged =
+                merge(&self.context, &mut self.index, &mut attempt, &live, purges, pending.as_ref()).await;
             if let Err(TableError::Unreadable { name, .. }) = &merged
-                && !is_upsert
+                && skips
                 && self.pace.skipped.len() < SKIPPED_MAX
             {
                 self.pace.skipped.push((name.clone(), now.plus_ms(HOUR_MS)));
             }
             let Some(change) = merged? else {
                 self.pace.unsurveyed_count = surveys.then_some(0).or(self.pace.unsurveyed_count);
+                if let Some(pending) = pending.filter(|_| self.pace.skipped.is_empty()) {
+                    self.end_rewrite(table, pending).await?;
+                } else if is_upsert && self.pace.appended_at.is_some() {
+                    // The next append then reads only its own files.
+                    self.index.update(&self.context, &live, |_| true).await?;
+                }
                 return Ok(true);
             };
             let mut draft = table.draft(attempt).await;
@@ -282,6 +306,16 @@ impl Writer {
         Ok(false)
     }
 
+    /// Commits the columns that all files now have. Some readers take the schema from the snapshot, so it gets one.
+    async fn end_rewrite(&mut self, table: &mut Table, rewrite: Rewrite) -> Result<(), TableError> {
+        let (mut draft, has_blocked) = (table.draft(table.attempt()).await, rewrite.blocks_appends());
+        draft.metadata.set_columns(rewrite.finish()?);
+        table.commit_snapshot(draft, "replace", Change::default()).await?;
+        self.pace.rewrite_blocks = None;
+        self.pace.appended_at.take_if(|_| has_blocked);
+        Ok(())
+    }
+
     fn now(&self) -> MonotonicMs {
         self.context.host.now().monotonic
     }
@@ -293,10 +327,13 @@ impl Writer {
 
     fn append_at(&self, config: &Config) -> MonotonicMs {
         let pace = &self.pace;
-        // A backlog continues as soon as merging has caught up.
-        let continues = pace.has_backlog && (pace.merge_at.is_none() || pace.merge_backoff_ms > 0);
-        let scan_ms = pace.scans_ms[0].min(pace.scans_ms[1]);
-        let delay_ms = if continues { 0 } else { config.commit_interval_ms.max(4 * scan_ms) };
+        if let (Some(true), Some(merge_at)) = (pace.rewrite_blocks, pace.merge_at) {
+            return merge_at;
+        }
+        // A backlog continues as soon as merging has caught up, but does not wait for a rewrite of all files.
+        let continues = pace.has_backlog
+            && (pace.merge_at.is_none() || pace.merge_backoff_ms > 0 || pace.rewrite_blocks.is_some());
+        let delay_ms = if continues { 0 } else { config.commit_interval_ms };
         pace.appended_at.map_or(MonotonicMs(0), |it| it.plus_ms(delay_ms))
     }
 

@@ -11,7 +11,7 @@ use super::commit::{Draft, Table};
 use crate::change::{Change, Content, TableFile};
 use crate::context::Context;
 use crate::error::TableError;
-use crate::format::{self, Manifest, ManifestEntry, ManifestWriter, Snapshot, Status};
+use crate::format::{self, Manifest, ManifestEntry, ManifestWriter, Snapshot, SnapshotSummary, Status};
 use crate::versions;
 
 /// The number of manifests that are read or written at a time.
@@ -192,7 +192,7 @@ impl Builder {
         self.draft.manifests.push(manifest);
     }
 
-    fn end_snapshot(&mut self, summary: BTreeMap<String, String>) {
+    fn end_snapshot(&mut self, summary: SnapshotSummary) {
         let Draft { attempt, metadata, manifests } = &mut self.draft;
         let name = attempt.name("manifests", "-list.avro");
         let snapshot = Snapshot {
@@ -214,7 +214,7 @@ impl Builder {
     }
 }
 
-fn summarize(draft: &Draft, operation: &str, change: &Change) -> BTreeMap<String, String> {
+fn summarize(draft: &Draft, operation: &str, change: &Change) -> SnapshotSummary {
     let mut summary = BTreeMap::from([
         ("operation".into(), operation.into()),
         ("total-equality-deletes".into(), "0".into()),
@@ -233,5 +233,5 @@ fn summarize(draft: &Draft, operation: &str, change: &Change) -> BTreeMap<String
     count("delete-files", "removed", |it| u64::from(it.content == Content::Deletes));
     count("position-deletes", "removed", |it| u64::from(it.content == Content::Deletes) * it.row_count);
     count("files-size", "removed", |it| it.size_bytes);
-    summary
+    SnapshotSummary::new(&summary)
 }

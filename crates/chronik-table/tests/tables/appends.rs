@@ -10,7 +10,7 @@ use chronik_table::append::append;
 use chronik_table::data::read_rows;
 use chronik_table::rows::initial_columns;
 use chronik_table::{
-    Attempt, Context, Gap, Host, Layout, Mode, Partitioning, Progress, TableError, TableFile, Value,
+    Attempt, Context, Gap, Host, Layout, Mode, Partitioning, Progress, TableError, TableFile, Typing, Value,
 };
 use chronik_types::{LeaderEpoch, Offset, ProducerId};
 
@@ -40,7 +40,7 @@ impl Table {
     fn append(&mut self) -> Result<Vec<(i32, i64)>, TableError> {
         let (topic, mut attempt) = (self.world.topic(), Attempt::new(1, self.world.random()));
         run(self.progress.verify(&self.context, &topic))?;
-        let columns = initial_columns(topic.config.layout.mode, None);
+        let columns = initial_columns(topic.config.layout.mode, Typing::Declared, None);
         let appended = run(append(&self.context, &mut attempt, &topic, columns, self.progress.clone()))?;
         self.progress = appended.progress;
         self.files = appended.change.added.into_iter().map(|entry| entry.file).collect();

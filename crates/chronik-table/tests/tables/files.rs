@@ -200,6 +200,17 @@ fn bounds_span_all_row_groups_in_the_binary_form_of_iceberg() {
 }
 
 #[test]
+fn top_level_columns_and_the_first_fields_of_each_struct_have_metrics() {
+    let wide = |first: i32| {
+        Type::Struct((first..first + 100).map(|id| optional(id, &id.to_string(), Type::Int)).collect())
+    };
+    let fields =
+        [optional(1, "before", wide(100)), optional(2, "after", wide(200)), optional(3, "ts_ms", Type::Long)];
+    let ids = encode(&fields, &[vec![]], 1).metrics.into_iter().map(|it| it.field_id);
+    assert!(ids.eq((100..150).chain(200..249).chain([3])));
+}
+
+#[test]
 fn only_the_first_hundred_columns_outside_lists_have_metrics() {
     let mut fields: Vec<_> = (1..200).map(|id| optional(id, &format!("c{id}"), Type::Int)).collect();
     fields[0].kind = Type::List(Box::new(optional(200, "element", Type::Int)));

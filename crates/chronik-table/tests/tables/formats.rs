@@ -5,7 +5,7 @@ use chronik_table::format::{
     parse_manifest_list,
 };
 use chronik_table::{
-    Attempt, ColumnMetrics, Columns, Content, Entry, Field, Layout, Partitioning, TableFile, Type,
+    Attempt, ColumnMetrics, Columns, Content, Entry, Field, Layout, Partitioning, TableFile, Type, Typing,
 };
 use serde_json::{Value, json};
 
@@ -101,7 +101,13 @@ fn metadata_with_every_type_round_trips() {
     let kinds = [Type::Boolean, Type::Float, Type::Double, Type::Date, Type::Time, Type::Timestamp, list];
     let fields = (20..).zip(kinds).map(|(id, kind)| field(id, &id.to_string(), kind)).collect();
     let mut metadata = Node::with_rows(APPEND, 2).metadata();
-    metadata.set_columns(Columns { schema_id: 5, fields, last_field_id: 53, sources: "{\"".into() });
+    metadata.set_columns(Columns {
+        schema_id: 5,
+        fields,
+        last_field_id: 53,
+        sources: "{\"".into(),
+        typing: Typing::Basic,
+    });
     metadata.specs.extend([Partitioning::None, Partitioning::Hour]);
     assert_eq!(Metadata::parse(&metadata_name(3), &metadata.encode().unwrap()), Ok(metadata));
 }

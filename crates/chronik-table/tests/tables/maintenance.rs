@@ -1,7 +1,7 @@
 //! Merging, retention, expiry and cleanup, and their cost.
 
 use chronik_table::format::{Metadata, metadata_name};
-use chronik_table::{Host, Publication, TableError};
+use chronik_table::{Host as _, Publication, TableError};
 
 use crate::node::{DAY_MS, Node};
 use crate::world::{APPEND, Fault, UPSERT};
@@ -10,7 +10,7 @@ use crate::world::{APPEND, Fault, UPSERT};
 fn offsets_survive_the_expiry_of_the_last_append() {
     let mut node = Node::with_rows(APPEND, 8);
     node.assert_settles();
-    assert_eq!((node.current().summary["operation"].as_str(), node.names("data/").len()), ("replace", 1));
+    assert_eq!((node.current().summary.get("operation"), node.names("data/").len()), (Some("replace"), 1));
     node.restart();
     node.produce();
     node.assert_settles();
@@ -82,7 +82,10 @@ fn retries_write_nothing_until_a_missing_file_is_restored() {
         let name = node.names(directory).pop_first().unwrap();
         let bytes = node.get(&name);
         node.remove(&name);
-        for writes in [true, false, false] {
+        if layout.is_upsert {
+            node.restart();
+        }
+        for writes in [!layout.is_upsert, false, false] {
             node.produce();
             node.world.advance(60_000);
             node.world.requests.lock().clear();
@@ -155,23 +158,6 @@ fn deleted_row_is_purged_after_a_day_across_restarts() {
 }
 
 #[test]
-fn only_repeated_slow_scans_delay_the_next_commit_of_an_upsert_table() {
-    let mut node = Node::with_rows(UPSERT, 1);
-    node.produce();
-    let (world, began_at) = (node.world.clone(), node.world.now().monotonic);
-    node.world.set_faults(move |operation, key| {
-        world.advance(if operation == "get" && key.contains(".parquet") { 1_000 } else { 0 });
-        None
-    });
-    assert_eq!(node.step().unwrap().append_at.since_ms(began_at), 1_000);
-    let scan_ms = node.world.now().monotonic.since_ms(began_at);
-    node.produce();
-    let began_at = node.world.now().monotonic;
-    let append_at = node.step().unwrap().append_at;
-    assert_eq!(append_at.since_ms(began_at), 4 * scan_ms);
-}
-
-#[test]
 fn published_versions_stay_readable_for_a_successor_until_a_newer_one_or_a_week() {
     for is_confirmed in [false, true] {
         let mut node = Node::with_rows(APPEND, 1);
@@ -214,11 +200,11 @@ fn commit_reads_no_full_manifest() {
     assert!(node.world.requests.lock().iter().all(|it| !it.1.ends_with(&full[0].name)));
 }
 
-/// Checks the bounds after every hundred commits. Their requests stand for their time.
-fn commit_often(count: usize, snapshot_retention_ms: u64) {
+/// Checks the bounds after every hundred commits. Their requests stand for their time. The full tier makes 10,000.
+#[test]
+fn files_metadata_and_requests_level_off() {
     let mut node = Node::with_rows(APPEND, 0);
-    node.world.topic.lock().config.snapshot_retention_ms = snapshot_retention_ms;
-    for _ in 0..count / 100 {
+    for _ in 0..std::env::var("CHRONIK_TABLE_COMMITS").map_or(100, |it| it.parse().unwrap()) / 100 {
         node.commit_rows(100);
         let (summary, requests) =
             (node.writer.summary().unwrap(), std::mem::take(&mut *node.world.requests.lock()));
@@ -229,20 +215,7 @@ fn commit_often(count: usize, snapshot_retention_ms: u64) {
         assert!(node.manifests(&node.current()).len() <= 4 && requests.len() < 2_000, "{}", requests.len());
         node.assert_readable();
     }
-    node.world.advance(snapshot_retention_ms + 1_000);
     node.assert_settles();
-}
-
-/// The full tier makes 10,000 commits.
-#[test]
-fn files_metadata_and_requests_level_off() {
-    commit_often(std::env::var("CHRONIK_TABLE_COMMITS").map_or(100, |it| it.parse().unwrap()), 10_000);
-}
-
-#[test]
-#[ignore = "it takes several seconds; scripts/test runs it"]
-fn snapshots_are_thinned_if_none_expires() {
-    commit_often(300, DAY_MS);
 }
 
 #[test]

@@ -1,4 +1,6 @@
 //! Records as rows: the three modes, the three schema formats, and the evolution of columns.
+//!
+//! These tables have the basic typing, whose columns must never change. `sources` has those with declared types.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,33 +8,31 @@ use std::sync::Arc;
 use chronik_protocol::records::{BatchBuilder, BatchOptions, Header, RecordIter};
 use chronik_schema::{Format, Schema, SchemaId, Strictness, VALUE_HEADER};
 use chronik_table::rows::{Converter, initial_columns};
-use chronik_table::{Columns, Field, Mode, Schemas, Type, Value};
+use chronik_table::{Columns, Field, Mode, Part, Schemas, Type, Typing, Value};
 use chronik_types::TimestampMs;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
 /// A schema's id, and the first byte of its GUID, is its position from 1.
-struct Registry(Vec<Arc<Schema>>);
+pub(crate) struct Registry(pub(crate) Vec<Arc<Schema>>);
 
 impl Schemas for Registry {
-    fn find(&self, id: SchemaId) -> Result<(i32, Arc<Schema>), String> {
+    fn find(&self, part: Part, id: Option<SchemaId>) -> Result<(i32, Arc<Schema>), String> {
         let id = match id {
-            SchemaId::Id(id) => id,
-            SchemaId::Guid(guid) => guid.0[0].into(),
+            Some(SchemaId::Id(id)) => id,
+            Some(SchemaId::Guid(guid)) => guid.0[0].into(),
+            None if part == Part::Key => 0,
+            None => self.0.len().try_into().unwrap(),
         };
         (1..).zip(self.0.iter().cloned()).find(|found| found.0 == id).ok_or("it is unknown".to_owned())
     }
-
-    fn latest(&self) -> Result<(i32, Arc<Schema>), String> {
-        self.find(SchemaId::Id(self.0.len().try_into().unwrap()))
-    }
 }
 
-fn parse(format: Format, text: &str) -> Arc<Schema> {
+pub(crate) fn parse(format: Format, text: &str) -> Arc<Schema> {
     Schema::parse(format, text, &[], Strictness::New).unwrap().into()
 }
 
-fn record(name: &str, fields: &[(&str, Json)]) -> Json {
+pub(crate) fn record(name: &str, fields: &[(&str, Json)]) -> Json {
     let field = |(names, kind): &(&str, Json)| {
         let names: Vec<_> = names.split(" alias ").collect();
         json!({"name": names[0], "aliases": names[1..], "type": kind})
@@ -40,11 +40,11 @@ fn record(name: &str, fields: &[(&str, Json)]) -> Json {
     json!({"type": "record", "name": name, "fields": fields.iter().map(field).collect::<Vec<_>>()})
 }
 
-fn avro(fields: &[(&str, Json)]) -> Arc<Schema> {
+pub(crate) fn avro(fields: &[(&str, Json)]) -> Arc<Schema> {
     parse(Format::Avro, &record("Root", fields).to_string())
 }
 
-fn logical(kind: &str, name: &str) -> Json {
+pub(crate) fn logical(kind: &str, name: &str) -> Json {
     json!({"type": kind, "logicalType": name})
 }
 
@@ -52,16 +52,16 @@ fn decimal(precision: u8) -> Json {
     json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": 2})
 }
 
-fn proto(text: &str) -> Arc<Schema> {
+pub(crate) fn proto(text: &str) -> Arc<Schema> {
     parse(Format::Protobuf, &format!("syntax = 'proto3'; {text}"))
 }
 
-fn object(properties: &str) -> Arc<Schema> {
+pub(crate) fn object(properties: &str) -> Arc<Schema> {
     parse(Format::Json, &format!(r#"{{"type":"object","properties":{{{properties}}}}}"#))
 }
 
 /// A struct without its nulls. Fails unless the values have the fields' types.
-fn show_struct(fields: &[Field], values: &[Value<'_>]) -> Json {
+pub(crate) fn show_struct(fields: &[Field], values: &[Value<'_>]) -> Json {
     assert!(!fields.is_empty() && values.len() <= fields.len());
     assert_eq!(
         fields.iter().map(|field| field.name.to_lowercase()).collect::<BTreeSet<_>>().len(),
@@ -109,7 +109,8 @@ struct Table {
 impl Table {
     fn with_mode(mode: Mode, schemas: &[Arc<Schema>]) -> Self {
         let registry = Arc::new(Registry(schemas.to_vec()));
-        let converter = Converter::new(mode, initial_columns(mode, None), Some(registry.clone())).unwrap();
+        let converter =
+            Converter::new(mode, initial_columns(mode, Typing::Basic, None), Some(registry.clone())).unwrap();
         Self { mode, registry, converter }
     }
 
@@ -162,11 +163,24 @@ impl Table {
     }
 
     fn encode(&self, id: i32, value: &Json) -> Vec<u8> {
-        self.registry.find(SchemaId::Id(id)).unwrap().1.encode(id, None, &value.to_string()).unwrap()
+        self.registry
+            .find(Part::Value, Some(SchemaId::Id(id)))
+            .unwrap()
+            .1
+            .encode(id, None, &value.to_string())
+            .unwrap()
     }
 
     fn put(&mut self, id: i32, value: &Json) -> Json {
         self.raw(self.encode(id, value))
+    }
+
+    /// A record whose only field does not fit its column.
+    #[track_caller]
+    fn loses_field(&mut self, bytes: impl AsRef<[u8]>, cause: &str) {
+        let row = self.raw(bytes);
+        let error = row["kafka_error"].as_str().and_then(|it| it.strip_prefix("some fields are null: "));
+        assert!(error.is_some_and(|it| it.contains(cause)), "{row}");
     }
 
     #[track_caller]
@@ -202,8 +216,8 @@ fn text_must_be_utf8() {
 
 #[test]
 fn a_rebuild_reuses_no_id_and_corrupt_sources_are_refused() {
-    let former = initial_columns(Mode::Text, None);
-    let next = initial_columns(Mode::Text, Some(&former));
+    let former = initial_columns(Mode::Text, Typing::Basic, None);
+    let next = initial_columns(Mode::Text, Typing::Declared, Some(&former));
     assert!(former.schema_id < next.schema_id && former.fields[8].id < next.fields[8].id);
     assert!(Converter::new(Mode::Text, Columns { sources: "{".to_owned(), ..next }, None).is_err());
 }
@@ -282,7 +296,7 @@ fn records_convert_after_garbage_and_unknown_ids() {
     table.refuses("garbage", "not JSON");
     table.refuses("", "not JSON");
     table.refuses(r#"{"s":"x","undeclared":1}"#, "undeclared");
-    table.refuses(framed(1, b"\x02\xff"), "field 's': the string is not valid UTF-8");
+    table.loses_field(framed(1, b"\x02\xff"), "is not UTF-8 text");
     table.refuses(framed(1, b"\x02xy"), "ends after 2 of 3 bytes");
     for id in 2..=255 {
         table.refuses(framed(id, b""), "it is unknown");
@@ -331,10 +345,10 @@ fn avro_types_convert_if_they_fit() {
         &[decimal(2), logical("long", "timestamp-millis"), logical("long", "time-micros")]
             .map(|kind| avro(&[("x", kind)])),
     );
-    table.refuses(framed(1, &[2, 100]), "does not fit decimal(2, 2)");
-    table.refuses(framed(1, &[40; 21]), "does not fit decimal(2, 2)");
-    table.refuses(table.encode(2, &json!({"x": i64::MAX})), "years 1 to 9999");
-    table.refuses(framed(3, &[1]), "not within a day");
+    table.loses_field(framed(1, &[2, 100]), "not a decimal of the declared size");
+    table.loses_field(framed(1, &[40; 21]), "not a decimal of the declared size");
+    table.loses_field(table.encode(2, &json!({"x": i64::MAX})), "years 1 to 9999");
+    table.loses_field(framed(3, &[1]), "not a time of day");
 }
 
 /// For each format: a schema with an envelope like Debezium's and many kinds of types, a value, and its row.
@@ -396,15 +410,15 @@ fn envelopes_convert_with_and_without_a_schema_id() {
 }
 
 #[test]
-fn json_of_another_type_is_invalid() {
+fn json_of_another_type_is_null() {
     let mut table =
         Table::new(&[object(r#""n":{"type":"integer"},"x":{"type":"number"},"s":{"type":"string"}"#)]);
-    for number in ["1.5", "9223372036854775808", "1e999999999999", "\"1\"", "[]"] {
-        table.refuses(format!(r#"{{"n":{number}}}"#), &format!("field 'n': {number} is not"));
+    for number in ["1.5", "9223372036854775808", "1e999999999999", "\"x\"", "[]"] {
+        table.loses_field(format!(r#"{{"n":{number}}}"#), &format!("field 'n': {number} is not"));
     }
-    table.refuses(r#"{"x":1e999}"#, "range of a double");
-    table.refuses(r#"{"s":"\ud800"}"#, "not a Unicode string");
-    table.refuses("[]", "expected an object");
+    table.loses_field(r#"{"x":1e999}"#, "range of a double");
+    table.loses_field(r#"{"s":"\ud800"}"#, "not a Unicode string");
+    table.refuses("[]", "is not an object");
     table.refuses("{} {}", "not JSON");
     table.refuses(format!(r#"{{"deep":{}"#, "[".repeat(50_000)), "not JSON");
     assert_eq!(table.raw(r#"{"\u006e": 9007199254740993.0 }"#), json!({"n": 9_007_199_254_740_993_i64}));
@@ -414,7 +428,7 @@ fn json_of_another_type_is_invalid() {
 fn json_time_without_an_offset_is_utc() {
     let mut table =
         Table::new(&[object(r#""at":{"anyOf":[{"type":"string","format":"date-time"},{"type":"null"}]}"#)]);
-    table.refuses(r#"{"at":"soon"}"#, "not a date and time");
+    table.loses_field(r#"{"at":"soon"}"#, "not a date and time");
     assert_eq!(table.raw(r#"{"at":"1970-01-01T00:00:01.000002"}"#), json!({"at": 1_000_002}));
 }
 
@@ -427,7 +441,7 @@ fn connect_decimals_convert_from_base64_and_from_numbers() {
     )]);
     assert_eq!(table.raw(r#"{"tax":"ZA=="}"#), json!({"tax": "100e-1"}));
     for price in ["0.001", "1e36", "true", r#""?""#] {
-        table.refuses(format!(r#"{{"price":{price}}}"#), "not a decimal");
+        table.loses_field(format!(r#"{{"price":{price}}}"#), "not a decimal");
     }
     for price in ["-3.5", r#""/qI=""#] {
         assert_eq!(table.raw(format!(r#"{{"price":{price}}}"#)), json!({"price": "-350e-2"}));
@@ -463,7 +477,7 @@ fn protobuf_fields_match_by_number_within_their_message() {
 fn proto2_keeps_presence_unknown_fields_and_the_last_of_equal_keys() {
     let text = "message A { optional string s = 1 [default = 'x']; map<bool, int32> m = 2; }";
     let mut table = Table::new(&[parse(Format::Protobuf, text)]);
-    table.refuses(framed(1, &[0, 10, 1, 0xff]), "not UTF-8");
+    table.loses_field(framed(1, &[0, 10, 1, 0xff]), "not UTF-8");
     assert_eq!(table.raw(framed(1, &[0, 18, 2, 16, 1, 18, 2, 16, 2])), json!({"m": [[false, 2]]}));
     assert_eq!(table.raw(framed(1, &[0, 24, 1])), json!({"m": [], "kafka_extra": r#"{"@bytes":"GAE="}"#}));
 }

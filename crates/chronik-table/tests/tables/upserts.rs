@@ -1,13 +1,16 @@
 //! Upserts and merges, compared with a model.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use chronik_disk::DiskFile;
 use chronik_table::data::read_rows;
 use chronik_table::merge::merge;
 use chronik_table::upsert::{Keys, supersede};
-use chronik_table::{Attempt, Change, Content, Context, Field, TableError, TableFile, Type, Value};
+use chronik_table::{
+    Attempt, Change, Content, Context, Field, Host as _, Index, TableError, TableFile, Type, Value,
+};
 
 use crate::files::{Random, Row, all_types, any_row, bytes, encode, footer, optional, required};
 use crate::world::{UPSERT, World, run};
@@ -18,6 +21,7 @@ type Record = (i32, Option<i32>, Option<Row>);
 struct Table {
     world: Arc<World>,
     context: Context,
+    index: Index,
     fields: Vec<Field>,
     /// The content, schema id and partition of new files.
     kind: (Content, i32, Option<i32>),
@@ -41,6 +45,7 @@ impl Table {
         Self {
             context: world.context(),
             world,
+            index: Index::default(),
             fields,
             kind: (Content::Data, 3, None),
             group_rows: 1_000,
@@ -52,6 +57,11 @@ impl Table {
     }
 
     fn commit(&mut self, records: impl IntoIterator<Item = Record>) -> Change {
+        self.try_commit(records).unwrap()
+    }
+
+    /// The model keeps the records of a failed commit.
+    fn try_commit(&mut self, records: impl IntoIterator<Item = Record>) -> Result<Change, TableError> {
         let (mut keys, mut rows) = (Keys::default(), Vec::new());
         for (partition, key, values) in records {
             let offset = i64::try_from(self.model.len()).unwrap();
@@ -69,13 +79,13 @@ impl Table {
             rows.extend(row.clone());
             self.model.push(row);
         }
-        let (mut attempt, mut change) = (Attempt::new(self.version, 7), Change::default());
+        let (mut attempt, mut change) = (Attempt::new(self.version, self.world.random()), Change::default());
         if !rows.is_empty() {
             let file = encode(&self.fields, &rows, self.group_rows);
             change.added.push(run(attempt.put(&self.context.place, file, self.kind)).unwrap());
         }
-        run(supersede(&self.context, &mut attempt, &self.live, keys, &mut change)).unwrap();
-        self.apply(change)
+        run(supersede(&self.context, &mut self.index, &mut attempt, &self.live, keys, &mut change))?;
+        Ok(self.apply(change))
     }
 
     fn apply(&mut self, change: Change) -> Change {
@@ -89,7 +99,14 @@ impl Table {
     }
 
     fn merge(&mut self, purges: bool) -> Result<Option<Change>, TableError> {
-        let change = run(merge(&self.context, &mut Attempt::new(self.version, 7), &self.live, purges))?;
+        let change = run(merge(
+            &self.context,
+            &mut self.index,
+            &mut Attempt::new(self.version, 7),
+            &self.live,
+            purges,
+            None,
+        ))?;
         Ok(change.map(|change| self.apply(change)))
     }
 
@@ -180,8 +197,13 @@ fn random_upserts_and_merges_match_the_model() {
         let (mut table, mut random) = (Table::new(fields.clone()), Random(seed));
         let key_count = 200 >> seed;
         table.group_rows = 12;
+        // Without memory, each row group is a run on disk.
+        table.context.memory_bytes *= usize::from(seed % 2 == 0);
         for _ in 0..30 {
             table.kind.1 += i32::from(random.below(20) == 0);
+            if random.below(10) == 0 {
+                table.index = Index::default();
+            }
             let change = table.commit((0..random.below(20)).map(|_| {
                 let key = (random.below(20) > 0).then(|| random.below(key_count));
                 (random.below(2), key, (random.below(5) > 0).then(|| any_row(&fields, &mut random)))
@@ -192,6 +214,55 @@ fn random_upserts_and_merges_match_the_model() {
                 table.verify();
             }
         }
+    }
+}
+
+#[test]
+fn a_commit_reads_only_its_own_file_and_the_index_stays_small() {
+    let mut table = Table::new(Vec::new());
+    table.context.memory_bytes = 1 << 20;
+    for round in 0..40 {
+        // Every key is written four times, and the key -1 very often.
+        table.commit((0..500).map(|key| put((round * 500 + key) * 7 % 5_000)).chain(vec![put(-1); 200]));
+        table.settle(false);
+    }
+    table.commit([put(3)]);
+    table.settle(false);
+    table.world.requests.lock().clear();
+    let added = table.commit([put(4)]).added.remove(0).file;
+    let reads: Vec<_> = table.world.requests.lock().iter().filter(|it| it.0 == "get").cloned().collect();
+    assert_eq!(reads, [("get", table.context.place.key(&added.name))]);
+    let open: Vec<_> = table.world.temporary.lock().iter().filter_map(Weak::upgrade).collect();
+    let size_bytes: u64 = open.iter().map(|it| it.len_bytes().unwrap()).sum();
+    assert!(open.len() < 10 && size_bytes < 100 * 5_000, "{} files, {size_bytes} bytes", open.len());
+    table.verify();
+}
+
+#[test]
+fn a_damaged_or_unwritable_index_fails_one_commit_and_gives_no_wrong_row() {
+    type Damage = fn(&Table, &dyn DiskFile);
+    let damages: [Damage; 4] = [
+        |_, file| file.write_all_at(&[1], 5_000).unwrap(),
+        |_, file| file.truncate(4_096).unwrap(),
+        |_, file| {
+            let mut block = [0; 4_096];
+            file.read_at(&mut block, 0).unwrap();
+            file.write_all_at(&block, 4_096).unwrap();
+        },
+        |table, _| table.world.disk.set_capacity_bytes(Some(0)),
+    ];
+    for damage in damages {
+        let mut table = Table::new(Vec::new());
+        table.context.memory_bytes = 1 << 20;
+        table.commit((0..1_000).map(put));
+        let file = table.world.temporary.lock().iter().find_map(Weak::upgrade).unwrap();
+        damage(&table, &*file);
+        let (model, latest) = (table.model.clone(), table.latest.clone());
+        assert!(matches!(table.try_commit((0..500).map(put)), Err(TableError::Index(_))));
+        (table.model, table.latest) = (model, latest);
+        table.world.disk.set_capacity_bytes(None);
+        table.commit((250..750).map(put));
+        table.verify();
     }
 }
 
@@ -231,7 +302,9 @@ fn delete_files_stay_few_and_forget_removed_files() {
         assert!(table.files(Content::Deletes).count() <= 3 && table.live.contains(&large));
     }
     table.verify();
-    assert!(table.commit([delete(-2)]).removed.contains(&large));
+    let change = table.commit([delete(-2), delete(2_999)]);
+    // The rest of the large file takes no other positions.
+    assert!(change.removed.contains(&large) && change.added[0].file.row_count == large.row_count - 1);
     table.verify();
 }
 

@@ -1,12 +1,15 @@
 //! A topic in a bucket with faults, and a node with virtual time.
 
+use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use chronik_metadata::{EpochStart, PartitionKey, RemoteHead};
+use chronik_disk::{Disk as _, DiskFile, OpenMode, SimDisk};
+use chronik_metadata::{EpochStart, PartitionKey, RemoteHead, TABLE_TYPES_FORMAT};
 use chronik_protocol::records::{BatchBuilder, BatchHeader, BatchOptions};
 use chronik_remote::keys::{Kind, object_key, object_name};
 use chronik_remote::{
@@ -48,6 +51,11 @@ pub(crate) struct World {
     pub(crate) hold: Mutex<Option<String>>,
     /// The operation and the key of each request.
     pub(crate) requests: Mutex<Vec<(&'static str, String)>>,
+    /// The registry, unless it is unavailable.
+    pub(crate) schemas: Mutex<Option<Arc<dyn Schemas>>>,
+    pub(crate) disk: SimDisk,
+    /// The files that were created on it.
+    pub(crate) temporary: Mutex<Vec<Weak<dyn DiskFile>>>,
     faults: Mutex<Faults>,
     delayed: Mutex<Vec<Box<dyn FnOnce() + Send>>>,
     manifests: Mutex<Vec<Manifest>>,
@@ -66,10 +74,20 @@ impl World {
         let heads = (0..partition_count).map(|_| Arc::default()).collect();
         Arc::new(Self {
             bucket: Arc::default(),
-            topic: Mutex::new(Topic { id: TOPIC_ID, name: "clicks".into(), generation: 1, config, heads }),
+            topic: Mutex::new(Topic {
+                id: TOPIC_ID,
+                name: "clicks".into(),
+                generation: 1,
+                data_format: TABLE_TYPES_FORMAT,
+                config,
+                heads,
+            }),
             now: Mutex::new(Now { monotonic: MonotonicMs(1), wall: TimestampMs(1_800_000_000_000) }),
             hold: Mutex::default(),
             requests: Mutex::default(),
+            schemas: Mutex::default(),
+            disk: SimDisk::new(),
+            temporary: Mutex::default(),
             faults: Mutex::new(Box::new(|_, _| None)),
             delayed: Mutex::default(),
             manifests: Mutex::new(vec![Manifest::default(); partition_count]),
@@ -223,7 +241,15 @@ impl Host for World {
     }
 
     fn schemas(&self) -> BoxFuture<'static, Result<Arc<dyn Schemas>, String>> {
-        Box::pin(async { Err("the registry has no leader".to_owned()) })
+        Box::pin(std::future::ready(
+            self.schemas.lock().clone().ok_or("the registry has no leader".to_owned()),
+        ))
+    }
+
+    fn temporary_file(&self, _: u64) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.disk.open(Path::new("/index"), OpenMode::CreateNew)?;
+        self.temporary.lock().push(Arc::downgrade(&file));
+        self.disk.remove_file(Path::new("/index")).map(|()| file)
     }
 }
 

@@ -1,0 +1,67 @@
+//! Tells operators what could make the result of a query wrong or incomplete.
+
+use crate::format::Metadata;
+use crate::rows::{Rewrite, split_fields, widened_key};
+use crate::writer::SNAPSHOTS_MAX;
+
+/// The number of split fields that are named.
+const SPLIT_FIELDS_MAX: usize = 4;
+/// The length to which a column's name or type is cut.
+const NAME_BYTES_MAX: usize = 80;
+
+fn shorten(text: &str) -> String {
+    let end = text.floor_char_boundary(NAME_BYTES_MAX);
+    [&text[..end], if end < text.len() { "..." } else { "" }].concat()
+}
+
+pub(crate) fn of(metadata: &Metadata) -> Vec<String> {
+    let (progress, mut warnings) = (&metadata.progress, Vec::new());
+    let (count, undecoded_count) =
+        progress.recent.map_or((metadata.counter("total-records"), progress.invalid_count), |it| {
+            (it.count, it.undecoded_count)
+        });
+    if count / 2 < undecoded_count {
+        warnings.push(
+            "Most new rows are invalid, and their column kafka_error has the cause. Register a schema, which `chronik schema \
+             infer` proposes for plain JSON, or set iceberg.mode to text or bytes. Then run `chronik table rebuild`."
+                .to_owned(),
+        );
+    }
+    for columns in split_fields(&metadata.columns).into_iter().take(SPLIT_FIELDS_MAX) {
+        let [first, second] =
+            columns.map(|(name, kind)| format!("{} ({})", shorten(&name), shorten(&kind.to_string())));
+        warnings.push(format!(
+            "A field has changed its type, so some of its values are in the column {first}, and others in {second}. Query \
+             both. `chronik table rebuild` joins them if one type can hold the other, or once the topic has only one."
+        ));
+    }
+    if let Some((name, is_embedded)) = widened_key(&metadata.columns)
+        && metadata.state.layout.is_upsert
+        && (!is_embedded || 1 < progress.positions.len())
+    {
+        warnings.push(format!(
+            "The key's field {} has changed its type, and so have the bytes or the partition of each key. A row from before that \
+             change stays beside the key's later row, as in the topic. Send the source's rows to a new topic.",
+            shorten(&name)
+        ));
+    }
+    if Rewrite::of(&metadata.columns).is_some_and(|it| it.blocks_appends()) {
+        warnings.push(
+            "A field has a wider type, so new rows wait until all files are converted. Make sure that the topic's retention \
+             lasts that long."
+                .to_owned(),
+        );
+    }
+    let listed = metadata.snapshots.get(metadata.hidden_count..).unwrap_or_default();
+    if let Some(oldest) =
+        listed.first().filter(|_| 0 < metadata.hidden_count || SNAPSHOTS_MAX <= listed.len())
+    {
+        warnings.push(format!(
+            "Time travel and incremental reads reach back only {} minutes, because a table keeps at most {SNAPSHOTS_MAX} \
+             snapshots, and fewer after many schema changes or an upgrade. Raise iceberg.commit.interval.ms, or lower \
+             iceberg.snapshot.retention.ms.",
+            metadata.updated_ms.abs_diff(oldest.timestamp_ms) / 60_000
+        ));
+    }
+    warnings
+}
