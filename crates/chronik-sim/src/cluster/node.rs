@@ -301,6 +301,9 @@ pub(super) fn start(node: &mut Node, start: &Start<'_>) -> Result<Process, Strin
         // The longest retention of all nodes applies, and the default would outlast the history.
         config.remote_checkpoint_retention_ms = remote.checkpoint_retention_ms;
     }
+    if let Some(tables) = plan.tables {
+        config.remote.table_memory_bytes = tables.memory_bytes;
+    }
     if plan.changes_addresses && start.bug != Some(PlantedBug::KeepOldAddresses) {
         config.default_address.0.clone_from(&node.host);
         config.replication_address = Some(config.default_address.clone());

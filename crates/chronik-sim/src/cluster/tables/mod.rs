@@ -48,10 +48,12 @@ pub(super) struct TablePlan {
     /// Whether the nodes publish to another catalog, and how many of those requests fail.
     pub(super) publishes: bool,
     publish_failed_percent: u64,
-    /// Whether the operator switches tables off, changes their modes and rebuilds them.
+    /// Whether the operator switches tables off, changes their modes, and rebuilds and drops them.
     is_altered: bool,
     /// Whether all requests for one table begin to fail.
     has_failing_table: bool,
+    /// The memory of all tables. With little, even the index of a few keys is on disk.
+    pub(super) memory_bytes: u64,
 }
 
 impl TablePlan {
@@ -86,6 +88,7 @@ impl TablePlan {
             publish_failed_percent: [0, 20, 70][rng.index(3)],
             is_altered: rng.chance(40),
             has_failing_table: rng.chance(30),
+            memory_bytes: [256 << 20, 1 << 20][rng.index(2)],
         })
     }
 
@@ -135,7 +138,7 @@ pub(super) fn version_at(key: &str) -> Option<(TopicId, u64)> {
 /// The operation of the snapshot that a version adds.
 pub(super) fn operation_of(metadata: &Metadata) -> Option<&str> {
     let added = metadata.snapshots.last().filter(|it| it.sequence_number == metadata.state.version)?;
-    added.summary.get("operation").map(String::as_str)
+    added.summary.get("operation")
 }
 
 /// The activity of tables.
@@ -149,6 +152,8 @@ pub struct TableCounts {
     pub gaps: u64,
     /// Those that rebuild a table.
     pub rebuilds: u64,
+    /// Those that drop a table.
+    pub drops: u64,
     /// Commits that failed because their version existed.
     pub conflicts: u64,
     /// Deleted versions that were created again.
@@ -169,6 +174,7 @@ impl AddAssign for TableCounts {
         self.merges += other.merges;
         self.gaps += other.gaps;
         self.rebuilds += other.rebuilds;
+        self.drops += other.drops;
         self.conflicts += other.conflicts;
         self.stale_versions += other.stale_versions;
         self.upserts += other.upserts;
@@ -185,6 +191,7 @@ impl fmt::Display for TableCounts {
             merges,
             gaps,
             rebuilds,
+            drops,
             conflicts,
             stale_versions,
             upserts,
@@ -194,9 +201,9 @@ impl fmt::Display for TableCounts {
         } = self;
         write!(
             f,
-            "{commits} commits, {merges} merges, {gaps} gaps, {rebuilds} rebuilds, {conflicts} conflicts, {stale_versions} \
-             recreated versions, {upserts} superseded rows, {deleted} files deleted, {publications} publications, {failed} \
-             failing tables"
+            "{commits} commits, {merges} merges, {gaps} gaps, {rebuilds} rebuilds, {drops} drops, {conflicts} conflicts, \
+             {stale_versions} recreated versions, {upserts} superseded rows, {deleted} files deleted, {publications} \
+             publications, {failed} failing tables"
         )
     }
 }

@@ -75,8 +75,9 @@ impl World {
         }
         let mode = match self.rng.below(100) {
             0..8 if table.mode == OFF => MODES[self.rng.index(MODES.len())],
-            0 | 1 if plan.is_altered => OFF,
-            2 if plan.is_altered => return self.rebuild(table),
+            0..4 if plan.is_altered => OFF,
+            4 if plan.is_altered => return self.rebuild(table),
+            8..50 if plan.is_altered && table.mode == OFF => return self.drop_table(table),
             _ => return,
         };
         self.trace
@@ -90,6 +91,17 @@ impl World {
         let request =
             AlterTableRequest { topic: table.name.to_string(), table_id: table.id, ..Default::default() };
         self.submit(table.writer, 0, &request);
+    }
+
+    fn drop_table(&mut self, table: &Table) {
+        self.trace.record(format_args!("{} OPERATOR drops the table of {}", self.now_ms, table.name));
+        self.checkers.tables.drop_marks.entry(table.id).or_default();
+        let (topic, table_id) = (table.name.to_string(), table.id);
+        self.submit(
+            table.writer,
+            0,
+            &AlterTableRequest { topic, table_id, is_drop: true, ..Default::default() },
+        );
     }
 
     /// Checks TABLE-4, that all tables catch up, and TABLE-5. A failing table has kept failing so far, so producers, uploads

@@ -55,6 +55,8 @@ pub(in crate::cluster) struct TableHistory {
     diverged: BTreeSet<TopicId>,
     /// The tables whose rebuild was requested.
     pub(in crate::cluster) rebuilt: BTreeSet<TopicId>,
+    /// The tables whose drop was requested, each with the last version that has dropped it, or 0.
+    pub(in crate::cluster) drop_marks: BTreeMap<TopicId, u64>,
     pub(in crate::cluster) counts: TableCounts,
     decoded: Decoded,
     /// By the topic's first id, and by partition.
@@ -191,9 +193,22 @@ impl Checkers {
     ) {
         let tables = &mut self.tables;
         let Some((id, number)) = version_at(key).filter(|(id, _)| tables.is_checked(*id)) else { return };
-        if tables.newest.get(&id).is_some_and(|newest| number <= newest.metadata.state.version) {
+        let last = tables
+            .newest
+            .get(&id)
+            .map(|it| it.metadata.state.version)
+            .max(tables.drop_marks.get(&id).copied());
+        if Some(number) <= last {
             // A deposed writer, or a late request, has recreated a deleted version.
             tables.counts.stale_versions += 1;
+            return;
+        }
+        if let Some(mark) = tables.drop_marks.get_mut(&id)
+            && objects.get(key).is_some_and(|it| it.starts_with(br#"{"dropped_in_generation""#))
+        {
+            *mark = number;
+            tables.counts.drops += 1;
+            tables.newest.remove(&id);
             return;
         }
         let mut version = match tables.read(objects, key) {
