@@ -36,7 +36,10 @@ impl Entry<'_> {
         let Self { session, name, own, deadline } = self;
         let found = session.send(&format!("{}?snapshots=refs", self.path()), None, *deadline)?;
         let Some(file) = found.text("/metadata-location") else {
-            return if found.text("/error/message").is_some_and(|it| own.has_table_in(it)) {
+            let is_missing = found
+                .text("/error/type")
+                .is_some_and(|it| it.contains("NotFound") || it.contains("NoSuchKey"));
+            return if is_missing && found.text("/error/message").is_some_and(|it| own.has_table_in(it)) {
                 Ok(Found::Unreadable)
             } else if found.status == 404 && found.text("/error/type") != Some("NotFoundException") {
                 Ok(Found::Nothing)
