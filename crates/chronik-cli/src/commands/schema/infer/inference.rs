@@ -242,7 +242,8 @@ mod tests {
         for text in texts {
             schema.encode(1, None, text.as_ref()).unwrap();
             let payload = Payload::plain(&schema, text.as_ref().as_bytes()).unwrap();
-            assert!(payload.decode(&payload.shape().unwrap()).is_ok(), "{}", text.as_ref());
+            let decoded = payload.decode(&payload.typed(chronik_schema::Typing::Declared).unwrap());
+            assert_eq!(decoded.unwrap().fault, None, "{}", text.as_ref());
         }
         (json, schema)
     }

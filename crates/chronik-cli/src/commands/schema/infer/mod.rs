@@ -122,7 +122,17 @@ fn parse_all(records: Vec<Record>, part: Part) -> (Vec<Json>, Vec<String>) {
         };
         format!("skipped {} {kind}", counted(count, "record"))
     };
-    (documents, skipped.into_iter().map(describe).collect())
+    let mut skipped: Vec<_> = skipped.into_iter().map(describe).collect();
+    // A stray value would move all fields into a union.
+    let other_count = documents.iter().filter(|it| it.as_object().is_none()).count();
+    if 0 < other_count && 2 * other_count < documents.len() {
+        documents.retain(|it| it.as_object().is_some());
+        skipped.push(format!(
+            "skipped {} without a JSON object, which most have",
+            counted(other_count, "record")
+        ));
+    }
+    (documents, skipped)
 }
 
 /// Parses a key or value. The error has the parser's message, if there is one.
