@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use chronik_metadata::{
-    ConfigResource, FINALIZE_ADVICE, MetadataImage, NODES_DEMOTED_CONFIG, PARITY_FORMAT, STANDING_FORMAT, TABLE_TYPES_FORMAT,
+    ConfigResource, FINALIZE_ADVICE, MetadataImage, NODES_DEMOTED_CONFIG, PARITY_FORMAT, STANDING_FORMAT,
+    TABLE_TYPES_FORMAT,
 };
 use chronik_types::{ErrorCode, NodeId};
 

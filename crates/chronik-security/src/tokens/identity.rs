@@ -132,10 +132,9 @@ fn unverified_flag(claim: &str, sources: &[&Claims]) -> Option<String> {
         flag.as_bool() == Some(true) || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"))
     };
     let flags = [Some(format!("{claim}_verified")), (claim == "email").then(|| "xms_edov".to_owned())];
-    flags
-        .into_iter()
-        .flatten()
-        .find(|flag| sources.iter().any(|claims| claims.get(flag).is_some_and(|it| !it.is_null() && !is_true(it))))
+    flags.into_iter().flatten().find(|flag| {
+        sources.iter().any(|claims| claims.get(flag).is_some_and(|it| !it.is_null() && !is_true(it)))
+    })
 }
 
 #[cfg(test)]

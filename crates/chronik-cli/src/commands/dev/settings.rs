@@ -101,7 +101,12 @@ impl Settings {
             }
             values.insert(name, value.trim().to_owned());
         }
-        Ok(Self { values, is_demo: false, has_own_bucket: false })
+        let mut settings = Self { values, is_demo: false, has_own_bucket: false };
+        // Without `listeners`, only `tls.cert` turns on TLS. The nodes read a key store instead of that file.
+        if settings.has_any(&[KEY_STORE, INLINE_CHAIN]) && !settings.has_tls() {
+            settings.values.insert(TLS_CERT.to_owned(), "/dev/null".to_owned());
+        }
+        Ok(settings)
     }
 
     /// Returns whether `--set` has neither chosen a bucket nor declined one.

@@ -71,9 +71,8 @@ fn new_mirror(broker: &str, link: &str, there: &str) -> Followed {
 fn every_inherited_topic_config_is_copied_or_reported() {
     let racks = new_mirror("BUCKET", "", "leader.racks=a");
     assert!(!racks.copied.contains_key(crate::LEADER_RACKS), "they are the source's racks");
-    for def in
-        TOPIC_CONFIGS.iter().filter(|def| def.broker_synonym.is_some() && def.name != crate::LEADER_RACKS)
-    {
+    let is_local = |name| name == crate::LEADER_RACKS || crate::configs::table::is_table_config(name);
+    for def in TOPIC_CONFIGS.iter().filter(|def| def.broker_synonym.is_some() && !is_local(def.name)) {
         let values = ["2", "2000000", "0.25", "true", "false", "zstd", "compact", "LogAppendTime"];
         let value =
             values.into_iter().find(|it| *it != def.default && def.normalize(it).is_ok()).unwrap_or("2");
