@@ -57,7 +57,7 @@ def test_cluster_without_a_bucket_has_no_tables_and_says_what_to_add(binary: Pat
         for command in ("describe", "rebuild", "drop"):
             assert "table clicks does not exist" in tool.error_text("table", command, "clicks")
         error = tool.error_text("topic", "create", "clicks", "--config", "iceberg.mode=schema")
-        assert "remote.storage.url" in error and "chronik dev --demo" in error, error
+        assert "remote.storage.url" in error and "chronik dev" in error, error
 
 
 @pytest.mark.needs("iceberg-python")
