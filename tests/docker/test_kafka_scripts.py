@@ -103,7 +103,7 @@ def test_api_versions_are_those_that_kafkas_script_prints(run: Run, kafka_libs: 
 
 def test_every_script_and_flag_in_the_manual_has_a_stand_in(run: Run) -> None:
     pages = [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]
-    uses = re.findall(r"\b((?:kafka|connect)-[a-z-]+)\.sh\b([^`|\n]*)", "\n".join(it.read_text() for it in pages))
+    uses = re.findall(r"\b((?:kafka|connect)-[a-z-]+)\.sh\b(?!:)([^`|\n]*)", "\n".join(it.read_text() for it in pages))
     # The manual takes these from Kafka's distribution. MirrorMaker runs on Kafka Connect.
     scripts = {script for script, _ in uses} - {"connect-mirror-maker", "kafka-delegation-tokens"}
     assert {"kafka-features", "kafka-share-groups"} <= scripts <= set((ROOT / "docker/tools.txt").read_text().split())
