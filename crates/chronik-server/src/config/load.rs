@@ -510,10 +510,13 @@ fn flatten(prefix: &str, table: toml::Table, flat: &mut Vec<(String, toml::Value
 
 /// Quotes the bare names at the start of lines, so that their dots do not open tables.
 fn quote_names(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len());
+    let (mut quoted, mut open) = (String::with_capacity(text.len()), None);
     for line in text.split_inclusive('\n') {
+        let is_in_string = open.is_some();
+        open = open_quote(line, open);
         let bare = line.split_once('=').map(|(name, _)| name.trim()).filter(|name| {
-            !name.is_empty()
+            !is_in_string
+                && !name.is_empty()
                 && name.chars().all(|char| char.is_ascii_alphanumeric() || matches!(char, '.' | '_' | '-'))
         });
         match bare.and_then(|name| line.split_once(name).map(|(before, after)| (before, name, after))) {
@@ -530,9 +533,46 @@ fn quote_names(text: &str) -> String {
     quoted
 }
 
+/// The delimiter of the multi-line string that is open after a line of TOML, given the one before it.
+fn open_quote(line: &str, mut open: Option<&'static str>) -> Option<&'static str> {
+    let mut rest = line.as_bytes();
+    while let Some(&first) = rest.first() {
+        let starts = |quote: &&str| rest.starts_with(quote.as_bytes());
+        let length = match open {
+            None if first == b'#' => break,
+            None => {
+                open = ["\"\"\"", "'''", "\"", "'"].into_iter().find(starts);
+                open.map_or(1, str::len)
+            }
+            Some(quote) if first == b'\\' && quote.starts_with('"') => 2,
+            Some(quote) if starts(&quote) => {
+                open = None;
+                // A multi-line string can end with quotes of its own.
+                rest.iter().take_while(|it| **it == first).count()
+            }
+            Some(_) => 1,
+        };
+        rest = rest.get(length..).unwrap_or_default();
+    }
+    open.filter(|quote| 1 < quote.len())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_of_a_multi_line_string_stay_as_they_are() {
+        for quote in ["\"\"\"", "'''"] {
+            let text = format!(
+                "# {quote}\nrack = \"'''\\\"\"\nssl.keystore.key = {quote}\nA\nXyo=\n{quote}\nmax.connections = 5\n\
+                 max.connections.per.ip = 3\n"
+            );
+            let settings = read_file(Path::new("x.toml"), &text).expect("valid");
+            let key = settings.iter().find(|it| it.written.name == "ssl.keystore.key").expect("present");
+            assert_eq!((key.text.trim(), settings.len()), ("A\nXyo=", 4));
+        }
+    }
 
     #[test]
     fn names_with_dots_need_no_quotes() {
