@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -92,5 +93,5 @@ def test_columns_require_read_as_in_the_catalog(site: Site) -> None:
     site.admin.create_acls([acl])[acl].result()
     with site.page("tables/clicks", "bo", PASSWORD) as page:
         page.get_by_role("row", name="Invalid rows 1").wait_for()
-        page.get_by_text("READ on the topic").wait_for()
+        page.get_by_text(re.compile("The columns require.*READ on the topic")).wait_for()
         assert "kafka_offset" not in page.content()
