@@ -185,3 +185,13 @@ def test_expiry_removes_old_rows_snapshots_and_their_files(single: TableSite, re
     eventually("the old file is deleted", lambda: len(table.files("data/")) == 1)
     assert len(table.metadata()["snapshots"]) == 1
     table.check(readers, table.consume()[1:])
+
+
+def test_wide_struct_leaves_statistics_to_the_other_columns(single: TableSite, readers: Readers) -> None:
+    table, row = single.new_table("schema"), {f"c{number}": number for number in range(100)}
+    schema = record("Envelope", before=record(**dict.fromkeys(row, "long")), after="Value", ts_ms="long")
+    table.commit(avro(readers, table, schema, [{"before": row, "after": row, "ts_ms": 1}]))
+    fields = {it["name"]: it for it in table.metadata()["schemas"][-1]["fields"]}
+    [(_, [entry])] = avro_files(readers, table)[1:]
+    bounded = {it["key"] for it in entry["data_file"]["lower_bounds"]}
+    assert {fields["ts_ms"]["id"], fields["after"]["type"]["fields"][0]["id"]} <= bounded

@@ -237,3 +237,22 @@ def test_json_properties_with_unusual_names_are_all_read(single: TableSite, read
         (row,) = readers.rows(reader, table.by_path())
         assert row["a"] == {"b": 1}
         assert {it for it in row.values() if isinstance(it, str)} == {f"<{name}>" for name in names}, reader
+
+
+def test_fields_of_a_key_are_columns(single: TableSite, readers: Readers) -> None:
+    table, schema = single.new_table("schema"), record("Key", shop="long", sku="string")
+    [key] = readers.call("encode_avro", schema=schema, values=[{"shop": 4711, "sku": "ab"}])
+    [value] = avro(readers, table, record(total="long"), [{"total": 5}])
+    table.commit([{"key": single.register(f"{table.name}-key", schema) + key, "value": value}])
+    table.check(readers, decoded(table.consume(), [{"shop": 4711, "sku": "ab", "total": 5}]))
+
+
+def test_infinite_timestamp_costs_only_its_field(single: TableSite, readers: Readers) -> None:
+    table, schema = single.new_table("schema"), record(id="long", until=logical("long", "timestamp-millis"))
+    head = single.register(f"{table.name}-value", schema)
+    [value] = readers.call(
+        "encode_avro", schema=record(id="long", until="long"), values=[{"id": 1, "until": 2**63 - 1}]
+    )
+    table.commit([head + value])
+    query = "SELECT id, until IS NULL AS is_null, kafka_error LIKE '%until%' AS is_named FROM {table}"
+    assert readers.sql(table.by_path(), query) == [{"id": 1, "is_null": True, "is_named": True}]
