@@ -13,6 +13,7 @@ SHARE_GROUP_HEARTBEAT, SHARE_FETCH, SHARE_ACKNOWLEDGE, DESCRIBE_SHARE_GROUP_OFFS
 ACCEPT, RELEASE, REJECT = 1, 2, 3
 # The member epoch that leaves a group, and the session epoch that closes a session.
 FINAL_EPOCH = -1
+UNKNOWN_MEMBER_ID = 25
 FETCH_WAIT_MS, FETCH_BYTES, FETCH_RECORDS = 200, 1 << 20, 100
 
 
@@ -65,13 +66,18 @@ class ShareMember:
     def _heartbeat(self) -> None:
         topics = wire.compact_array(wire.compact_string(self.topic)) if self.epoch == 0 else NULL
         body = self.ids + wire.i32(self.epoch) + NULL + topics
+        asked: list[str] = []
 
         def send(coordinator: str) -> tuple[int, wire.Reader]:
+            asked.append(coordinator)
             reader = flexible_request(coordinator, SHARE_GROUP_HEARTBEAT, 1, body)
             reader.i32()
             return reader.i16(), reader
 
         code, reader = on_coordinator(self.client.bootstraps[0], self.group, send)
+        if (self.epoch, code) == (FINAL_EPOCH, UNKNOWN_MEMBER_ID) and len(asked) > 1:
+            # An earlier attempt has taken effect, although its coordinator has moved.
+            return
         expect(f"the error of a heartbeat in {self.group} ({read_string(reader)})", code, 0)
         read_string(reader)
         self.epoch, _ = reader.i32(), reader.i32()
