@@ -56,7 +56,7 @@ fn name_hash(name: &str) -> Hash {
     hash(-1, 0, &[name.as_bytes()])
 }
 
-/// It needs no secret: whoever could cause a collision may also write a tombstone.
+/// It needs no secret: a producer that could cause a collision may also write a tombstone.
 fn hash(partition: i32, kind: usize, parts: &[&[u8]]) -> Hash {
     let mut hasher = SipHasher13::new_with_keys(partition.cast_unsigned().into(), kind as u64);
     for part in parts {
