@@ -89,11 +89,15 @@ pub enum DoubleFault {
     ///
     /// The cluster adopts that upload, so a replica may have its own marker there, with the same outcome.
     AdoptedMarker,
+    /// A batch's response is lost, and a replica that starts after the batch's upload is elected before the retry.
+    ///
+    /// If the bucket has the batch before that replica's local start, the retry may be rejected as out of order.
+    RetryOfSkippedBatch,
 }
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
@@ -108,6 +112,7 @@ impl DoubleFault {
         Self::LostProducerState,
         Self::DivergedTable,
         Self::AdoptedMarker,
+        Self::RetryOfSkippedBatch,
     ];
 
     /// Whether a plan has the features that this double fault needs.
@@ -121,7 +126,7 @@ impl DoubleFault {
             Self::EarlierCopyLeads => plan.link.is_some(),
             Self::ShortenedAfterKill => plan.deletes_files,
             Self::UnreplicatedMirrorGap => plan.deletes_files && plan.link.is_some(),
-            Self::UndoneUntiering => plan.remote.is_some(),
+            Self::UndoneUntiering | Self::RetryOfSkippedBatch => plan.remote.is_some(),
             Self::SameSkippedIds => plan.registry.is_some() && (plan.link.is_some() || has_restore),
             Self::DivergedTable => plan.tables.is_some() && has_mistake,
         }
@@ -134,6 +139,7 @@ impl DoubleFault {
             | Self::UnrepairedManifest
             | Self::RepairInOlderCopy
             | Self::AdoptedMarker
+            | Self::RetryOfSkippedBatch
             | Self::EarlierCopyLeads
             | Self::UnreplicatedMirrorGap
             | Self::UndoneUntiering => 2,

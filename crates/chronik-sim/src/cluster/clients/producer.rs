@@ -361,6 +361,7 @@ impl Producer {
             && first.is_some_and(|value| {
                 context.checkers.is_deleted_value(partition, *value)
                     || context.checkers.may_be_compacted(partition, *value)
+                    || context.checkers.is_skipped_value(partition, *value)
             });
         match error {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
@@ -398,7 +399,7 @@ impl Producer {
                 (self.id, self.queues, self.sent) = Default::default();
                 return;
             }
-            // The batch was appended earlier, and has since been deleted or compacted away.
+            // The batch was appended earlier, and has since been deleted, compacted away or skipped by a replica.
             _ if was_deleted => {
                 queue.batches.remove(position);
                 return;
