@@ -87,17 +87,26 @@ pub enum DoubleFault {
     DivergedTable,
     /// A clone ends a transaction and uploads its marker, and all nodes restart before they have written a checkpoint.
     ///
-    /// The cluster adopts that upload, so a replica may have its own marker there, with the same outcome.
+    /// The cluster adopts that upload, so a replica may have its own marker there, with the same outcome. TIER-6
+    /// does not apply to the clone's head, whose offsets the cluster has not written.
     AdoptedMarker,
     /// A batch's response is lost, and a replica that starts after the batch's upload is elected before the retry.
     ///
     /// If the bucket has the batch before that replica's local start, the retry may be rejected as out of order.
     RetryOfSkippedBatch,
+    /// The latest checkpoint is lost, and three downloads of a manifest in a row are corrupt.
+    ///
+    /// The controller may take the bucket for an older copy. The operator then reclaims it, as the hold advises.
+    UnreadableManifest,
+    /// An object is lost, and a follower with its records lags behind its leader's local start.
+    ///
+    /// TIER-5 allows that follower to discard its whole log, if it restarts exactly there.
+    DiscardedLaggingLog,
 }
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
@@ -113,6 +122,8 @@ impl DoubleFault {
         Self::DivergedTable,
         Self::AdoptedMarker,
         Self::RetryOfSkippedBatch,
+        Self::UnreadableManifest,
+        Self::DiscardedLaggingLog,
     ];
 
     /// Whether a plan has the features that this double fault needs.
@@ -121,7 +132,11 @@ impl DoubleFault {
         let has_restore = plan.remote.as_ref().is_some_and(|it| it.disaster.is_some());
         match self {
             Self::UnwrittenDeparture | Self::LostProducerState => true,
-            Self::UnrepairedManifest | Self::RepairInOlderCopy | Self::AdoptedMarker => has_mistake,
+            Self::UnrepairedManifest
+            | Self::RepairInOlderCopy
+            | Self::AdoptedMarker
+            | Self::UnreadableManifest
+            | Self::DiscardedLaggingLog => has_mistake,
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
             Self::EarlierCopyLeads => plan.link.is_some(),
             Self::ShortenedAfterKill => plan.deletes_files,
@@ -140,6 +155,8 @@ impl DoubleFault {
             | Self::RepairInOlderCopy
             | Self::AdoptedMarker
             | Self::RetryOfSkippedBatch
+            | Self::DiscardedLaggingLog
+            | Self::UnreadableManifest
             | Self::EarlierCopyLeads
             | Self::UnreplicatedMirrorGap
             | Self::UndoneUntiering => 2,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use chronik_log::Log;
 use chronik_metadata::{MetadataImage, MetadataLog as _};
 use chronik_remote::evidence::Doubt;
 use chronik_remote::hold::Hold;
@@ -26,6 +27,17 @@ pub(super) struct Proofs {
     local: BTreeMap<(Incarnation, PartitionKey), Range<i64>>,
     /// The last leader that has skipped records that it had lost, and the local start that it has chosen.
     skips: BTreeMap<PartitionKey, (NodeId, i64)>,
+}
+
+/// Whether a follower's log starts where its leader's does.
+fn has_leader_start(nodes: &[Node], follower: NodeId, log: &Log) -> bool {
+    nodes.iter().filter(|node| node.id != follower).any(|node| {
+        let Some(process) = node.serving() else { return false };
+        let (image, name) = (process.handle.image(), log.topic_partition());
+        let leader = image.topic_by_id(log.topic_id()).and_then(|it| it.partition(name.partition)?.leader);
+        leader == Some(node.id)
+            && process.logs.get(name).is_some_and(|it| it.log_start_offset() == log.log_start_offset())
+    })
 }
 
 impl Checkers {
@@ -86,6 +98,8 @@ impl Checkers {
                     });
                 if unproven.is_some_and(|object| self.is_repair_in_older_copy(store, object)) {
                     self.double_faults.recognize(DoubleFault::RepairInOlderCopy);
+                } else if unproven.is_some() && before.end < start && has_leader_start(nodes, node.id, &log) {
+                    self.double_faults.recognize(DoubleFault::DiscardedLaggingLog);
                 } else if let Some(object) = unproven {
                     let text = format!(
                         "node {} has evicted {evicted:?}, but the cluster's bucket lacks {}",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chronik_metadata::MetadataImage;
 
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
+use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::node::Node;
 use crate::cluster::remote::SCHEMAS_TOPIC;
 
@@ -45,6 +46,11 @@ impl Checkers {
         if let Some((offset, needed)) =
             uploads.schemas_before.range(..end).next_back().filter(|(_, it)| uploaded < **it)
         {
+            let cloned = self.remote.clone_checkpoint.as_ref().and_then(|(_, it)| it.remote_head(key.into()));
+            let contents = image.remote_head(key.into()).map(|head| &head.contents);
+            if cloned.is_some_and(|head| Some(&head.contents) == contents) {
+                return self.double_faults.recognize(DoubleFault::AdoptedMarker);
+            }
             let name = self.name_of(key);
             let text = format!(
                 "{name} offset {offset} follows {needed} schemas, but is uploaded with only {uploaded}"

@@ -78,6 +78,9 @@ impl World {
                 Mistake::Unmounted | Mistake::OlderCopyMounted | Mistake::RolledBack,
                 Hold::Doubt(Doubt::Outdated),
             ) => lacks_noted,
+            (Mistake::LostCheckpoint, Hold::Doubt(Doubt::Outdated)) => {
+                lacks_noted && self.bucket.had_unreadable_manifest
+            }
             _ => false,
         })
     }
@@ -91,6 +94,9 @@ impl World {
         }
         if let Some(hold) = self.run_while(HOLD_MS, Self::any_hold) {
             if self.needs_reclaim(mistake) && self.bug != Some(PlantedBug::IgnoreReclaims) {
+                if mistake == Mistake::LostCheckpoint {
+                    self.checkers.double_faults.recognize(DoubleFault::UnreadableManifest);
+                }
                 self.reclaim();
             }
             return Err(hold);
