@@ -102,11 +102,15 @@ pub enum DoubleFault {
     ///
     /// TIER-5 allows that follower to discard its whole log, if it restarts exactly there.
     DiscardedLaggingLog,
+    /// A power loss undoes the deletion of a removed replica, and the remaining replicas lose records too.
+    ///
+    /// REPL-6 allows those records to be in a directory that the removed replica has renamed as stray.
+    UndoneRemoval,
 }
 
 impl DoubleFault {
     /// Every double fault.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::UnwrittenDeparture,
         Self::UnrepairedManifest,
         Self::RepairInOlderCopy,
@@ -124,6 +128,7 @@ impl DoubleFault {
         Self::RetryOfSkippedBatch,
         Self::UnreadableManifest,
         Self::DiscardedLaggingLog,
+        Self::UndoneRemoval,
     ];
 
     /// Whether a plan has the features that this double fault needs.
@@ -138,6 +143,7 @@ impl DoubleFault {
             | Self::UnreadableManifest
             | Self::DiscardedLaggingLog => has_mistake,
             Self::LostMarker | Self::LostFirstSegments | Self::LostRecords => plan.is_lossy(),
+            Self::UndoneRemoval => plan.cuts_power,
             Self::EarlierCopyLeads => plan.link.is_some(),
             Self::ShortenedAfterKill => plan.deletes_files,
             Self::UnreplicatedMirrorGap => plan.deletes_files && plan.link.is_some(),
@@ -155,6 +161,7 @@ impl DoubleFault {
             | Self::RepairInOlderCopy
             | Self::AdoptedMarker
             | Self::RetryOfSkippedBatch
+            | Self::UndoneRemoval
             | Self::DiscardedLaggingLog
             | Self::UnreadableManifest
             | Self::EarlierCopyLeads

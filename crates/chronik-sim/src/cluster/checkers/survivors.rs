@@ -1,7 +1,7 @@
 //! REPL-6: an acknowledged record that has survived a power loss on any disk is served or set aside.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use chronik_log::read_set_aside_batches;
 use chronik_protocol::records::BatchIter;
@@ -10,6 +10,7 @@ use chronik_types::{NodeId, PartitionIndex};
 use super::replicas::values_in;
 use super::{Checkers, PartitionKey, Rule, Value};
 use crate::cluster::corruption::{contents, segments};
+use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::effects::position;
 use crate::cluster::node::{DATA_DIR, Node};
 
@@ -18,6 +19,14 @@ pub(super) type Survivors = BTreeMap<PartitionKey, BTreeSet<(i64, Value, NodeId)
 
 fn all_values(batches: &[u8]) -> Vec<(i64, Value)> {
     BatchIter::new(batches).map_while(Result::ok).flat_map(|batch| values_in(batch.bytes)).collect()
+}
+
+/// The records in the directories that a node has renamed as stray.
+fn stray_values(node: &Node) -> BTreeSet<Value> {
+    let is_stray = |path: &&PathBuf| path.parent().is_some_and(|it| it.to_string_lossy().ends_with("-stray"));
+    let files = segments(&node.disk);
+    let values = files.iter().filter(is_stray).flat_map(|path| all_values(&contents(&node.disk, path)));
+    values.map(|(_, value)| value).collect()
 }
 
 impl Checkers {
@@ -58,12 +67,18 @@ impl Checkers {
         // A retry may have stored a record again at another offset.
         let kept: BTreeSet<_> =
             nodes.iter().flat_map(read).map(|(_, value)| value).chain(served.values().copied()).collect();
-        let lost = survivors.iter().find(|(offset, value, node)| {
+        let strays: Vec<_> = nodes.iter().map(stray_values).collect();
+        let missing = survivors.iter().copied().filter(|(offset, value, node)| {
             self.deleted_before(key) <= *offset
                 && !kept.contains(value)
                 && !nodes[position(*node)].membership.is_gone()
         });
-        if let Some((offset, value, node)) = lost {
+        let (stray, lost): (Vec<_>, Vec<_>) =
+            missing.partition(|(_, value, node)| strays[position(*node)].contains(value));
+        if !stray.is_empty() {
+            self.double_faults.recognize(DoubleFault::UndoneRemoval);
+        }
+        if let Some((offset, value, node)) = lost.first() {
             let text = format!(
                 "{key} offset {offset}: {value:?} survived on node {node}, but is neither served nor set aside"
             );
