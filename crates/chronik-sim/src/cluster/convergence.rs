@@ -186,8 +186,13 @@ impl World {
             self.run_while(CONVERGENCE_MS_MAX, |world| world.nodes.iter().any(is_starting).then(String::new));
         }
         let end_ms = self.now_ms + SHARE_BACKLOG_MS_MAX;
-        while let Some(before) = self.share_backlog().filter(|_| self.now_ms < end_ms) {
-            if self.run_while(progress_ms, Self::share_backlog) == Some(before) || !self.checkers.is_ok() {
+        // Partitions take turns at a cache of one block, so any of them may advance.
+        let watched_count = if self.has_single_block_cache() { usize::MAX } else { 1 };
+        let backlogs = |world: &Self| world.share_backlogs().take(watched_count).collect::<Vec<_>>();
+        while self.share_backlog().is_some() && self.now_ms < end_ms {
+            let before = backlogs(self);
+            self.run_while(progress_ms, Self::share_backlog);
+            if backlogs(self) == before || !self.checkers.is_ok() {
                 break;
             }
         }
@@ -201,21 +206,25 @@ impl World {
             && self.not_converged(Producer::is_idle_or_blocked).is_some()
     }
 
-    /// Describes a partition for which `DescribeShareGroupOffsets` does not report the log's end and a lag of 0.
     fn share_backlog(&self) -> Option<String> {
+        self.share_backlogs().next()
+    }
+
+    /// Describes each log for which `DescribeShareGroupOffsets` does not report its end and a lag of 0.
+    fn share_backlogs(&self) -> impl Iterator<Item = String> {
         let monitor = self.clients.iter().find_map(|client| match client {
             Client::ShareMonitor(monitor) => Some(monitor),
             _ => None,
-        })?;
+        });
         let logs = self.nodes.iter().filter_map(Node::serving).flat_map(|process| process.logs.logs());
         let is_consumed = |log: &Arc<Log>| {
             let name = &*log.topic_partition().topic;
             (name.starts_with('t') || name == OUTPUT_TOPIC) && !self.checkers.is_deleted(log.topic_id())
         };
-        logs.filter(is_consumed).find_map(|log| {
+        logs.filter(is_consumed).filter_map(move |log| {
             let key =
                 PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
-            let (offsets, end) = (monitor.offsets(key), log.log_end_offset().get());
+            let (offsets, end) = (monitor?.offsets(key), log.log_end_offset().get());
             (offsets != Some((end, 0))).then(|| {
                 format!("{key} ends at {end}, but the share group's start offset and lag are {offsets:?}")
             })
