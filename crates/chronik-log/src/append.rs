@@ -63,8 +63,8 @@ impl AppendOrigin {
 /// Permits a batch to open its producer's transaction in a log (KIP-890).
 ///
 /// The broker [obtains the guard](crate::Log::needs_verification) and then verifies with the transaction coordinator
-/// that the partition is part of the transaction. The producer's next marker invalidates the guard. This keeps a late
-/// batch from reopening a completed transaction, which would then hang.
+/// that the partition is part of the transaction. The producer's next marker invalidates the guard, unless it raises
+/// the producer's epoch in the log. Either keeps a late batch from reopening a completed transaction, which would hang.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard {
     /// A broker that was a follower in between may have missed a marker.

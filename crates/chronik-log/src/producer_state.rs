@@ -156,7 +156,7 @@ impl ProducerState {
         self.ended.release(high_watermark);
     }
 
-    /// Creates the guard that a batch needs to open a transaction. The producer's next marker invalidates it.
+    /// Creates the guard that a batch needs to open a transaction.
     pub(crate) fn admission(&self, producer_id: ProducerId, leader_epoch: LeaderEpoch) -> VerificationGuard {
         let marker_count = self.entries.get(&producer_id.get()).map_or(0, |entry| entry.marker_count);
         VerificationGuard { leader_epoch, marker_count, begins_at_zero: false }

@@ -19,10 +19,10 @@ use super::{Admissions, Batch, Waiting};
 use crate::partition::Partition;
 use crate::transactions::VerificationRequest;
 
-/// `add.partitions.to.txn.retry.backoff.ms`: the retry delay while the coordinator is still completing the producer's
-/// previous transaction.
+/// `add.partitions.to.txn.retry.backoff.ms`: the retry delay while the markers of the producer's previous transaction
+/// are overdue. Until then, the coordinator parks the request.
 const RETRY_MS: u64 = 20;
-/// How long such retries continue: for a completion between distant nodes. Kafka's
+/// How long such retries continue. A coordinator of 0.5.0 relies on them between distant nodes. Kafka's
 /// `add.partitions.to.txn.retry.backoff.max.ms` is 100.
 const RETRIES_MS_MAX: u64 = 750;
 
@@ -167,8 +167,8 @@ impl Verification {
     fn on_response(mut self, now: Now, epoch: ProducerEpoch, adds: bool, codes: &[ErrorCode]) {
         let cluster = Arc::clone(&self.admissions.partitions.cluster);
         if adds && codes.contains(&ErrorCode::ConcurrentTransactions) && now.monotonic < self.retried_until {
-            // The coordinator is about to complete the previous transaction. Retrying here is faster than a client
-            // retry. Its response may wait for an append, which the timer thread must not.
+            // Retrying here is faster than a client retry. Its response may wait for an append, which the timer thread
+            // must not.
             let logs = Arc::clone(&self.admissions.partitions.logs);
             let retry = move |now| logs.offload(move || self.send(now));
             return cluster.timers.run_at(now.monotonic.plus_ms(RETRY_MS), retry);
@@ -182,9 +182,8 @@ impl Verification {
             if may_be_outdated && is_about_state { ErrorCode::CoordinatorNotAvailable } else { code }
         });
         for ((mut head, guard), code) in std::mem::take(&mut self.heads.0).into_iter().zip(codes) {
-            // A busy coordinator agrees only after writing the previous transaction's marker, which invalidates the
-            // requested guard. Only the coordinator can distinguish that marker from this transaction's own, so verify
-            // again.
+            // A busy coordinator agrees only after the previous transaction's marker. Unless that marker has raised the
+            // log's epoch, it has invalidated the guard: it may be this transaction's own. So verify again.
             if code.is_none()
                 && !self.is_last
                 && let Some(transaction) = &head.batch.transaction

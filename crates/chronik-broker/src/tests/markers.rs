@@ -156,7 +156,7 @@ fn a_slow_marker_times_out_quickly_and_the_last_stable_offset_waits_for_its_comm
     let fixture = leader();
     let partition = fixture.partition("shared", 0);
     let first = abort(&fixture, vec![partition.leader_epoch().get()]);
-    fixture.advance(200);
+    fixture.advance(500);
     assert_eq!((outcome(&first), partition.last_stable_offset().get()), (ErrorCode::RequestTimedOut, 0));
     let again = abort(&fixture, vec![partition.leader_epoch().get()]);
     assert!(again.lock().is_none());

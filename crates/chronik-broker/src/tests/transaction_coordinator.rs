@@ -211,6 +211,28 @@ fn the_transaction_log_cannot_be_added_to_a_transaction() {
     );
 }
 
+/// The leader's request may carry other producers' additions.
+#[test]
+fn a_leaders_addition_does_not_wait_for_the_marker_of_an_offline_partition() {
+    let fixture = fixture();
+    let producer @ (producer_id, producer_epoch) = begin(&fixture);
+    add(&fixture, producer, &[1]);
+    let topic = fixture.image().topic("a").unwrap().id;
+    apply(&fixture, vec![SetPartitionLeader::new(topic, PartitionIndex(1), None).into()]);
+    assert_eq!((end(&fixture, producer, true), &*state(&fixture)), (NONE, "PrepareCommit"));
+    let transaction = AddPartitionsToTxnTransaction {
+        transactional_id: ID.to_owned(),
+        producer_id,
+        producer_epoch,
+        verify_only: false,
+        topics: vec![AddPartitionsToTxnTopic { name: "a".to_owned(), partitions: vec![0] }],
+    };
+    let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
+    let response: AddPartitionsToTxnResponse = fixture.call(5, &request);
+    let result = &response.results_by_transaction[0].topic_results[0].results_by_partition[0];
+    assert_eq!(code(result.partition_error_code), ErrorCode::ConcurrentTransactions);
+}
+
 #[test]
 fn a_replaced_producer_is_fenced() {
     let fixture = fixture();

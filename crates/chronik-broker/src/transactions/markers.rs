@@ -5,7 +5,7 @@
 //! marker.
 //!
 //! Slow partitions use a separate channel. Suppose that broker 2 leads `a-0` and `a-1`, and `a-1` has lost its
-//! followers. Broker 2 reports after 200 ms that the marker in `a-1` is not committed. That marker is retried on the
+//! followers. Broker 2 reports after 500 ms that the marker in `a-1` is not committed. That marker is retried on the
 //! slow channel, so that later transactions in `a-0` complete at once.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +41,8 @@ struct EndingTransaction {
     shard: Arc<TransactionShard>,
     markers: Markers,
     since: Now,
+    /// Whether the coordinator knows that a marker has failed.
+    is_delayed: AtomicBool,
     has_warned: AtomicBool,
 }
 
@@ -93,6 +95,7 @@ impl MarkerSender {
             shard: Arc::clone(shard),
             markers,
             since: now,
+            is_delayed: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
         });
         let marker = |(topic, partition): (&Arc<str>, i32)| PendingMarker {
@@ -224,6 +227,11 @@ impl MarkerSender {
         if pending.is_empty() {
             return;
         }
+        for PendingMarker { end, .. } in &pending {
+            if !end.is_delayed.swap(true, Ordering::Relaxed) {
+                end.shard.notify(now, |coordinator| coordinator.markers_delayed(now, end.markers.number));
+            }
+        }
         let is_first = {
             let mut postponed = self.postponed.lock();
             let is_first = postponed.is_empty();
@@ -245,7 +253,7 @@ impl Expire for MarkerSender {
             return;
         }
         pending.retain(|marker| {
-            let EndingTransaction { shard, markers, since, has_warned } = &*marker.end;
+            let EndingTransaction { shard, markers, since, has_warned, .. } = &*marker.end;
             let is_wanted = shard.read(now, |coordinator| coordinator.awaits_markers(markers.number));
             if is_wanted
                 && WARN_AFTER_MS <= now.monotonic.since_ms(since.monotonic)
@@ -363,7 +371,8 @@ mod tests {
                 partitions: PartitionSet::default(),
             };
             let shard = fixture.broker.transactions.shard_of(now, "t");
-            let end = Arc::new(EndingTransaction { shard, markers, since: now, has_warned: false.into() });
+            let (is_delayed, has_warned) = Default::default();
+            let end = Arc::new(EndingTransaction { shard, markers, since: now, is_delayed, has_warned });
             PendingMarker { end, topic: "shared".into(), partition: 0, leader_epoch: LeaderEpoch(0) }
         });
         let ids: Vec<_> = request_of(&mut pending).markers.iter().map(|it| it.producer_id).collect();

@@ -22,8 +22,9 @@ use crate::partition::{MarkerDone, TransactionEnd};
 use crate::partitions::Partitions;
 use crate::timers::{Expire, TimerKey};
 
-/// How long a coordinator's request waits for its markers to commit, in milliseconds.
-const WAIT_MS: u64 = 200;
+/// How long a coordinator's request waits for its markers to commit, in milliseconds. A commit takes up to two
+/// round trips, which this covers for nodes that are 200 ms apart.
+const WAIT_MS: u64 = 500;
 /// How long an operator's abort waits. Kafka's admin client does not retry `REQUEST_TIMED_OUT`, and waits for 30
 /// seconds.
 const OPERATOR_WAIT_MS: u64 = 25_000;

@@ -23,12 +23,9 @@ impl Default for TransactionConfig {
 }
 
 /// How long a request waits for a pending transition, in milliseconds. It blocks later responses on its connection, so
-/// this must be short. A transition takes two writes, with a round trip to the partition leaders in between: up to
-/// six round trips, which this covers for nodes that are 100 ms apart.
+/// this must be short. The markers of the previous transaction take up to three round trips, which this covers for
+/// nodes that are 200 ms apart. After this time, markers are overdue.
 pub(crate) const PARK_MS: u64 = 750;
-
-/// The same for a partition leader, whose request also carries those of other producers. The leader repeats it.
-pub(crate) const LEADER_PARK_MS: u64 = 100;
 
 /// The maximum number of requests parked for one id. A client has one in flight; the others are abandoned retries, or
 /// come from other producers with the same id.

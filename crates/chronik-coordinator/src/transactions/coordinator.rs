@@ -11,9 +11,7 @@ use crate::runtime::{
     self, Coordinator, Phase, Producer, Record, RequestContext, Timers, Waiter, WriteId, Writes, append_error,
 };
 
-use super::config::{
-    LEADER_PARK_MS, PARK_MS, PARKED_MAX, PENDING_WRITES_MAX, RETRY_MS, TransactionConfig, WRITE_TIMEOUT_MS,
-};
+use super::config::{PARK_MS, PENDING_WRITES_MAX, RETRY_MS, TransactionConfig, WRITE_TIMEOUT_MS};
 use super::records::{TransactionReplayError, read_record, record};
 use super::response::{ResponseKind, TransactionResponse};
 use super::transaction::{PRODUCER_EPOCH_MAX, Partitions, Status, Transaction};
@@ -88,6 +86,12 @@ pub(crate) struct Change {
     pub(crate) timed_out: Option<u64>,
 }
 
+impl Change {
+    pub(crate) fn of(id: &Arc<str>, next: Option<Transaction>) -> Self {
+        Self { id: Arc::clone(id), next, taken_over: None, timed_out: None }
+    }
+}
+
 impl runtime::CoordinatorTypes for TransactionCoordinator {
     type Timer = Timer;
     type Changes = Vec<Change>;
@@ -111,7 +115,7 @@ pub(super) struct Request {
 
 /// The trigger of a state transition.
 #[derive(Clone, Debug)]
-enum Cause {
+pub(super) enum Cause {
     Request(Request),
     TimeOut,
     Ended,
@@ -134,10 +138,12 @@ pub(super) struct Entry {
     /// Its producer id before the log lost records. Partitions may know later epochs and transactions of that id.
     outdated_id: Option<ProducerId>,
     pub(super) pending: Option<Pending>,
-    /// Requests that wait for the pending transition, in order. At most [`PARKED_MAX`].
-    parked: VecDeque<Request>,
+    /// Requests that wait for the pending transition, in order. At most [`PARKED_MAX`](super::config::PARKED_MAX).
+    pub(super) parked: VecDeque<Request>,
     /// The partitions whose markers are not written yet.
     unmarked: Partitions,
+    /// While markers are being written, the time from which they are overdue.
+    pub(super) markers_due: Option<MonotonicMs>,
     /// The newest connection on which its producer has sent a request.
     connection: u64,
     /// Its usage of `max.transactional.ids`.
@@ -159,8 +165,23 @@ impl Entry {
     }
 
     /// Whether a request would have to wait.
-    fn is_busy(&self) -> bool {
+    pub(super) fn is_busy(&self) -> bool {
         self.pending.is_some() || self.status().is_some_and(Status::is_ending)
+    }
+
+    /// Whether the client has abandoned this request and continued on a newer connection.
+    ///
+    /// Example: an `EndTxn` is delayed on connection 3. The client retries on connection 4, succeeds, and begins the
+    /// next transaction with the same epoch. The delayed `EndTxn` must not end that transaction. If every `EndTxn`
+    /// bumps the epoch, the epoch already detects this.
+    pub(super) fn is_superseded(&self, request: &Request) -> bool {
+        self.has_ordered_connections(request) && request.connection < self.connection
+    }
+
+    /// Whether the request comes from the current producer, and that producer keeps its epoch.
+    fn has_ordered_connections(&self, request: &Request) -> bool {
+        let producer = request.event.producer_without_epoch_bump();
+        self.transaction.as_ref().is_some_and(|transaction| Some(transaction.producer) == producer)
     }
 
     pub(super) fn is_vacant(&self) -> bool {
@@ -181,7 +202,7 @@ pub struct TransactionCoordinator {
     /// Producer id allocations in flight, by ticket: the transactional id and the cause.
     awaiting: BTreeMap<u64, (Arc<str>, Cause)>,
     /// The ids whose markers are in flight, by [`Markers::number`].
-    endings: BTreeMap<u64, Arc<str>>,
+    pub(super) endings: BTreeMap<u64, Arc<str>>,
     /// The next ticket. It starts at the coordinator's seed, so that results for an earlier coordinator are ignored.
     next_ticket: u64,
     /// See [`Coordinator::set_loss_offset`].
@@ -302,8 +323,14 @@ impl Coordinator for TransactionCoordinator {
         let Some(pending) = self.writes.pending.remove(&write) else { return fx };
         self.timers.cancel(&Timer::Write(write));
         fx.completions.extend(pending.held);
-        for change in pending.changes {
+        // An id can have two changes, and stays busy until both are applied.
+        let mut changes = pending.changes.into_iter().peekable();
+        while let Some(change) = changes.next() {
+            let id = Arc::clone(&change.id);
             self.apply(now, change, first_offset, &mut fx);
+            if changes.peek().is_none_or(|next| next.id != id) {
+                self.run_parked(now, &id, &mut fx);
+            }
         }
         fx
     }
@@ -398,6 +425,7 @@ impl TransactionCoordinator {
             entry.unmarked.remove(topic, partition);
         }
         if entry.unmarked.is_empty() {
+            entry.markers_due = None;
             self.endings.remove(&number);
             self.decide(now, &id, Cause::Ended, None, &mut fx);
         }
@@ -424,11 +452,7 @@ impl TransactionCoordinator {
         event: Event,
     ) -> Effects {
         let mut fx = Effects::default();
-        let is_from_leader = matches!(
-            (&kind, &event),
-            (ResponseKind::AddPartitionsToTxn(_), Event::Add { client_version: 1.., .. })
-        );
-        let deadline = now.monotonic.plus_ms(if is_from_leader { LEADER_PARK_MS } else { PARK_MS });
+        let deadline = now.monotonic.plus_ms(PARK_MS);
         let request =
             Request { waiter: context.waiter(), kind, event, connection: context.connection, deadline };
         let is_full = self.writes.pending.len() >= PENDING_WRITES_MAX;
@@ -459,7 +483,7 @@ impl TransactionCoordinator {
     }
 
     /// The entry of an id, which is created if there is none.
-    fn entry(&mut self, id: &Arc<str>) -> &mut Entry {
+    pub(super) fn entry(&mut self, id: &Arc<str>) -> &mut Entry {
         self.entries.entry(Arc::clone(id)).or_insert_with(|| {
             let mut entry = Entry::default();
             entry.usage.attach(&self.config.id_limit);
@@ -472,28 +496,23 @@ impl TransactionCoordinator {
         runtime::Env { now, config: &self.config, timers: &mut self.timers, writes: &mut self.writes, fx }
     }
 
-    /// Whether the client has abandoned this request and continued on a newer connection.
-    ///
-    /// Example: an `EndTxn` is delayed on connection 3. The client retries on connection 4, succeeds, and begins the
-    /// next transaction with the same epoch. The delayed `EndTxn` must not end that transaction. If every `EndTxn`
-    /// bumps the epoch, the epoch already detects this.
-    fn is_superseded(&mut self, id: &str, request: &Request) -> bool {
-        let Some(producer) = request.event.producer_without_epoch_bump() else { return false };
-        let Some(entry) = self.entries.get_mut(id) else { return false };
-        if entry.transaction.as_ref().is_none_or(|transaction| transaction.producer != producer) {
-            return false;
-        }
-        let newest = entry.connection.max(request.connection);
-        request.connection < std::mem::replace(&mut entry.connection, newest)
-    }
-
     /// Computes the transition that `cause` triggers in the id's current state, and executes it.
-    fn decide(&mut self, now: Now, id: &Arc<str>, cause: Cause, fresh: Option<ProducerId>, fx: &mut Effects) {
+    pub(super) fn decide(
+        &mut self,
+        now: Now,
+        id: &Arc<str>,
+        cause: Cause,
+        fresh: Option<ProducerId>,
+        fx: &mut Effects,
+    ) {
         if let Cause::Request(request) = &cause
-            && self.is_superseded(id, request)
+            && let Some(entry) = self.entries.get_mut(id).filter(|it| it.has_ordered_connections(request))
         {
-            fx.complete(request.waiter, TransactionResponse::Superseded);
-            return;
+            if entry.is_superseded(request) {
+                fx.complete(request.waiter, TransactionResponse::Superseded);
+                return;
+            }
+            entry.connection = request.connection;
         }
         let entry = self.entries.get(id);
         let event = match &cause {
@@ -509,7 +528,7 @@ impl TransactionCoordinator {
         let decided = step(current, is_pending, event, fresh, now.wall);
         match (decided, cause) {
             (Step::Reject(ErrorCode::ConcurrentTransactions), Cause::Request(request)) => {
-                self.park(id, request, false, fx);
+                self.park(now, id, request, false, fx);
             }
             (Step::Reject(error), Cause::Request(request)) => respond(id, request, Err(error), fx),
             (Step::Grant(producer), Cause::Request(request)) => respond(id, request, Ok(producer), fx),
@@ -523,19 +542,20 @@ impl TransactionCoordinator {
                 };
                 let connection = self.entries.get(id).map_or(0, |entry| entry.connection);
                 let timed_out = matches!(cause, Cause::TimeOut).then_some(connection);
-                let change = Change { id: Arc::clone(id), next: Some(next), taken_over, timed_out };
-                let write = self.write(now, vec![change], fx);
-                if let Cause::Request(Request { waiter, kind, .. }) = cause {
+                let (additions, extended) = self.take_additions(now, id, &next);
+                let mut changes = vec![Change { taken_over, timed_out, ..Change::of(id, Some(next)) }];
+                changes.extend(extended.map(|state| Change::of(id, Some(state))));
+                let write = self.write(now, changes, fx);
+                let own = if let Cause::Request(request) = cause { Some((request, producer)) } else { None };
+                for (Request { waiter, kind, .. }, producer) in own.into_iter().chain(additions) {
                     let response = kind.respond(id, waiter, Ok(producer));
                     self.env(now, fx).reply_after(Some(write), waiter, response);
                 }
             }
             (Step::AbortFirst(next), cause) => {
-                let change =
-                    Change { id: Arc::clone(id), next: Some(next), taken_over: None, timed_out: None };
-                self.write(now, vec![change], fx);
+                self.write(now, vec![Change::of(id, Some(next))], fx);
                 if let Cause::Request(request) = cause {
-                    self.park(id, request, true, fx);
+                    self.park(now, id, request, true, fx);
                 }
             }
             (Step::NeedsProducerId, cause) => {
@@ -556,38 +576,6 @@ impl TransactionCoordinator {
         let records: Vec<Record> =
             changes.iter().map(|change| record(&change.id, change.next.as_ref())).collect();
         self.env(now, fx).write(records, changes)
-    }
-
-    /// Parks a request until the pending transition ends.
-    fn park(&mut self, id: &Arc<str>, request: Request, is_first: bool, fx: &mut Effects) {
-        let entry = self.entry(id);
-        if entry.parked.len() >= PARKED_MAX {
-            respond(id, request, Err(ErrorCode::ConcurrentTransactions), fx);
-            return;
-        }
-        if is_first {
-            entry.parked.push_front(request);
-        } else {
-            entry.parked.push_back(request);
-        }
-        if let Some(deadline) = entry.parked.iter().map(|request| request.deadline).min() {
-            self.timers.schedule(Timer::Parked(Arc::clone(id)), deadline);
-        }
-    }
-
-    /// Fails the parked requests of an id that have reached their deadline.
-    fn expire_parked(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
-        let Some(entry) = self.entries.get_mut(id) else { return };
-        let (due, waiting): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut entry.parked)
-            .into_iter()
-            .partition(|request| request.deadline <= now.monotonic);
-        entry.parked = waiting;
-        if let Some(deadline) = entry.parked.iter().map(|request| request.deadline).min() {
-            self.timers.schedule(Timer::Parked(Arc::clone(id)), deadline);
-        }
-        for request in due {
-            respond(id, request, Err(ErrorCode::ConcurrentTransactions), fx);
-        }
     }
 
     /// Applies a transition whose record is committed in the batch at `first_offset`.
@@ -614,7 +602,6 @@ impl TransactionCoordinator {
             self.timers.cancel(&Timer::TimeOut(Arc::clone(&id)));
             self.begin_ending(now, &id, fx);
         }
-        self.run_parked(now, &id, fx);
     }
 
     /// Requests the markers of a prepared transaction.
@@ -630,6 +617,7 @@ impl TransactionCoordinator {
             return;
         }
         entry.unmarked = transaction.partitions.clone();
+        entry.markers_due = Some(now.monotonic.plus_ms(PARK_MS));
         let number = u64::try_from(entry.recorded_at.get()).unwrap_or(0).saturating_add(1);
         self.endings.insert(number, Arc::clone(id));
         self.actions.push(ExternalAction::Markers(Markers {
@@ -640,22 +628,6 @@ impl TransactionCoordinator {
             transaction_version: transaction.client_version,
             partitions: transaction.partitions,
         }));
-    }
-
-    /// After a transition, runs the parked requests until one of them starts another.
-    fn run_parked(&mut self, now: Now, id: &Arc<str>, fx: &mut Effects) {
-        while let Some(entry) = self.entries.get_mut(id)
-            && !entry.is_busy()
-        {
-            let Some(request) = entry.parked.pop_front() else {
-                self.timers.cancel(&Timer::Parked(Arc::clone(id)));
-                break;
-            };
-            self.decide(now, id, Cause::Request(request), None, fx);
-        }
-        if self.entries.get(id).is_some_and(Entry::is_vacant) {
-            self.entries.remove(id);
-        }
     }
 
     /// After a failed transition, fails the parked requests, and schedules a retry if no client will retry.
@@ -716,7 +688,7 @@ impl TransactionCoordinator {
 }
 
 /// Responds to a request immediately.
-fn respond(id: &str, request: Request, outcome: Result<Producer, ErrorCode>, fx: &mut Effects) {
+pub(super) fn respond(id: &str, request: Request, outcome: Result<Producer, ErrorCode>, fx: &mut Effects) {
     let Request { waiter, kind, .. } = request;
     fx.complete(waiter, kind.respond(id, waiter, outcome));
 }

@@ -1,7 +1,5 @@
 //! Expiry of unused transactional ids.
 
-use std::sync::Arc;
-
 use chronik_types::Now;
 
 use crate::runtime::{EXPIRY_BATCH_BYTES_MAX, RECORD_OVERHEAD_BYTES};
@@ -30,9 +28,7 @@ impl TransactionCoordinator {
             })
         };
         let expired = self.entries.iter().filter(|(_, entry)| has_expired(entry));
-        let changes: Vec<Change> = expired
-            .map(|(id, _)| Change { id: Arc::clone(id), next: None, taken_over: None, timed_out: None })
-            .collect();
+        let changes: Vec<Change> = expired.map(|(id, _)| Change::of(id, None)).collect();
         if !changes.is_empty() {
             tracing::info!(count = changes.len(), "expiring unused transactional ids");
         }

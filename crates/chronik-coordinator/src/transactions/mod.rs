@@ -16,7 +16,7 @@
 //!
 //! While a transition is pending, Kafka rejects requests with `CONCURRENT_TRANSACTIONS`, and clients back off before
 //! they retry. Chronik parks such requests for up to [`PARK_MS`](config::PARK_MS), and returns that error only
-//! afterwards.
+//! afterwards. Parked additions of partitions share one write, also with the previous transaction's completion.
 //!
 //! # Delayed requests
 //!
@@ -27,6 +27,7 @@ mod api;
 mod config;
 mod coordinator;
 mod expiry;
+mod parked;
 mod records;
 mod response;
 mod transaction;

@@ -31,6 +31,11 @@ fn next_transaction_waits_for_the_markers() {
         harness.advance(PARK_MS);
         assert_eq!(harness.response(late), Err(ConcurrentTransactions), "{epoch}");
 
+        // A leader's request waits only for markers that are not overdue yet.
+        let (mut harness, next) = committing(epoch);
+        if fails_over {
+            harness.fail_over();
+        }
         let adds = [harness.send_add(5, next, 0), harness.send_add(3, next, 1)];
         harness.write_all_markers();
         for add in adds {

@@ -6,4 +6,5 @@ mod endings;
 mod epoch_limit;
 mod expiry;
 mod fencing;
+mod parked;
 mod requests;

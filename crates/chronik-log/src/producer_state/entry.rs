@@ -61,7 +61,7 @@ pub(crate) struct ProducerEntry {
     pub(super) committed_bits: u8,
     /// All sequence numbers of this epoch from this one to the last are known to be in the log.
     pub(super) known_from: i32,
-    /// The number of markers seen since this process opened the log; see [`crate::VerificationGuard`].
+    /// The number of markers that have invalidated guards since this process opened the log; see [`crate::VerificationGuard`].
     pub(super) marker_count: u32,
     /// The offset of the last marker, or an upper bound for it. `None` if this process has not seen a marker yet.
     pub(super) marker_offset: Option<i64>,

@@ -100,11 +100,8 @@ impl ProducerState {
             let ended = origin.ends();
             let is_open = current.current_txn_first_offset.is_some();
             // The maximum epoch cannot be bumped.
-            if ended.is_some_and(|ended| ended.raises_epoch)
-                && epoch == current.producer_epoch
-                && is_open
-                && epoch < i16::MAX
-            {
+            let raises_epoch = ended.is_some_and(|ended| ended.raises_epoch) && epoch < i16::MAX;
+            if raises_epoch && epoch == current.producer_epoch && is_open {
                 return Err(AppendError::InvalidProducerEpoch {
                     producer_id: header.producer_id,
                     epoch: header.producer_epoch,
@@ -130,6 +127,10 @@ impl ProducerState {
             }
             let number = ended.map_or(0, |ended| ended.number);
             updated.end_transaction(header, base_offset, marker, number);
+            if raises_epoch {
+                // The epoch rejects the late batches of the ended transaction, so the next one keeps its guards.
+                updated.marker_count = current.marker_count;
+            }
         } else {
             if check_sequence && !has_used_numbers {
                 check_follows(current, header, origin)?;

@@ -534,6 +534,30 @@ fn a_batch_opens_a_transaction_only_after_verification() {
     assert_eq!(outcome(appended), Ok(4));
 }
 
+#[test]
+fn a_marker_that_raises_the_epoch_keeps_the_guard_of_the_next_transaction() {
+    let node = Node::new(LogConfig::default());
+    let log = node.log();
+    let guard = |epoch| log.needs_verification(&BatchHeader::parse(&sent(epoch, 0)).unwrap(), LeaderEpoch(0));
+    let append = |epoch, guard: Option<_>| {
+        outcome(log.append(now_at(0), sent(epoch, 0), AppendOrigin::Verified(guard.unwrap()), LeaderEpoch(0)))
+    };
+    let raising = |number| TransactionNumber { number, raises_epoch: true };
+    let (late, next) = (guard(0), guard(1));
+    assert_eq!(write_marker(&log, 1, 0, raising(1)), Ok(true));
+    assert_eq!(append(0, late), Err(ErrorCode::InvalidProducerEpoch));
+    assert_eq!(append(1, next), Ok(1));
+    assert_eq!(write_marker(&log, 2, 0, raising(2)), Ok(true));
+    // A marker that is not written raises nothing.
+    let late = guard(2);
+    assert_eq!(write_marker(&log, 3, 0, raising(3)), Ok(false));
+    assert_eq!(append(2, late), Err(ErrorCode::NotEnoughReplicas));
+    // Nor does one with the highest epoch, which its transaction may have had too.
+    let late = guard(i16::MAX);
+    assert_eq!(write_marker(&log, i16::MAX, 1, raising(4)), Ok(true));
+    assert_eq!(append(i16::MAX, late), Err(ErrorCode::NotEnoughReplicas));
+}
+
 /// A marker lost in an unclean election must not block consumers forever, and a live transaction must not be aborted by
 /// mistake.
 #[test]

@@ -54,6 +54,8 @@ mod quorum;
 mod registry;
 mod remote;
 mod removal;
+#[cfg(test)]
+mod round_trips;
 mod sessions;
 mod shares;
 mod slow_disks;

@@ -30,12 +30,18 @@ impl Probe {
 
     /// A request with one record.
     pub(super) fn request(&self, now_ms: u64, acks: i16) -> ProduceRequest {
-        let mut batch = BatchBuilder::new(BatchOptions {
+        let options = BatchOptions {
             producer_id: ProducerId(-1),
             producer_epoch: ProducerEpoch(-1),
             base_sequence: -1,
             ..BatchOptions::default()
-        });
+        };
+        self.request_with(now_ms, acks, options)
+    }
+
+    /// Like [`Self::request`], from the producer in `options`.
+    pub(super) fn request_with(&self, now_ms: u64, acks: i16, options: BatchOptions) -> ProduceRequest {
+        let mut batch = BatchBuilder::new(options);
         let timestamp = TimestampMs(START_MS.saturating_add_unsigned(now_ms));
         let appended = batch.append(timestamp, Some(b"probe"), Some(b"probe"), &[]);
         let records = appended.ok().and_then(|()| Some(batch.finish().ok()?.freeze()));

@@ -7,7 +7,7 @@
 mod leaseless_tests;
 mod progress;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use chronik_controller::LEADER_RACKS;
 use chronik_metadata::{CommandBatch, ConfigResource, MetadataLog as _, NODES_DEMOTED_CONFIG, SetConfig};

@@ -18,7 +18,7 @@ use crate::cluster::probe::TOPIC;
 const SETTLED_MS: u64 = 15_000;
 const FAILURE_MS: u64 = 40_000;
 
-pub(super) fn settled(plan: Plan) -> World {
+pub(in crate::cluster) fn settled(plan: Plan) -> World {
     let mut world = World::new(0, plan, Rng::new(0), None, false);
     assert!(world.wait_until(SET_UP_MS_MAX, "the cluster did not start", World::not_started));
     world.are_clients_stopped = true;
@@ -27,7 +27,7 @@ pub(super) fn settled(plan: Plan) -> World {
 }
 
 impl World {
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(in crate::cluster) fn pass(&mut self, ms: u64) {
         assert!(self.run_until(self.now_ms + ms), "{:?}", self.checkers.finding());
     }
 
