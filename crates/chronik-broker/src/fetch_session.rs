@@ -63,10 +63,15 @@ pub(crate) struct PartitionFetch {
     pub(crate) max_bytes: i32,
 }
 
+/// A partition that an incremental fetch must visit.
+pub(crate) type Active = (SessionKey, PartitionFetch, Slot);
+
 /// One partition that a fetch visits.
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) key: SessionKey,
+    /// Its slot in the session of an incremental fetch, which saves lookups by key.
+    pub(crate) slot: Option<Slot>,
     pub(crate) fetch: PartitionFetch,
     /// The partition, or the error from resolving it.
     pub(crate) partition: Result<Arc<Partition>, ErrorCode>,
@@ -96,6 +101,15 @@ pub(crate) struct Conditions {
     pub(crate) has_quorum_lease: bool,
 }
 
+/// Whether the next request visits a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Activity {
+    Active,
+    /// Idle, but still in [`FetchSession::listed`].
+    Listed,
+    Idle,
+}
+
 /// One partition of a session.
 struct CachedPartition {
     key: SessionKey,
@@ -111,14 +125,19 @@ struct CachedPartition {
     /// Whether it changed while the current fetch was parked. Only a new request reports a follower's progress, so the
     /// partition stays active until then.
     needs_next_request: bool,
+    activity: Activity,
     /// `None` until an incremental fetch has resolved the partition. It stays active for that long.
     subscription: Option<Subscription>,
 }
 
 impl CachedPartition {
-    /// Returns its key in [`FetchSession::active`].
-    fn position(&self) -> (bool, u64) {
-        (self.is_newcomer, self.turn)
+    /// Makes the next request visit the partition. Returns whether it was idle.
+    fn activate(&mut self, slot: Slot, listed: &mut Vec<Slot>) -> bool {
+        let before = std::mem::replace(&mut self.activity, Activity::Active);
+        if before == Activity::Idle {
+            listed.push(slot);
+        }
+        before != Activity::Active
     }
 }
 
@@ -133,8 +152,8 @@ pub(crate) struct FetchSession {
     partitions: BTreeMap<Slot, Box<CachedPartition>>,
     /// The total weight of the keys.
     weight: usize,
-    /// The partitions that the next request visits, by whether they are newcomers and by turn.
-    active: BTreeMap<(bool, u64), Slot>,
+    /// The slots of the active partitions, and of those that have become idle or were removed since the last request.
+    listed: Vec<Slot>,
     next_turn: u64,
     subscriber: Arc<Subscriber>,
     /// The conditions of the last incremental fetch.
@@ -157,7 +176,7 @@ impl FetchSession {
             slots: BTreeMap::new(),
             partitions: BTreeMap::new(),
             weight: 0,
-            active: BTreeMap::new(),
+            listed: Vec::new(),
             next_turn: 0,
             // `begin` sets the time and the reader before the first subscription.
             subscriber: Subscriber::new(MonotonicMs(0), Reader::Consumer(Isolation::default())),
@@ -182,47 +201,62 @@ impl FetchSession {
                 turn: slot,
                 is_newcomer,
                 needs_next_request: false,
+                activity: Activity::Idle,
                 subscription: None,
             })
         });
         cached.fetch = fetch;
-        self.active.insert(cached.position(), slot);
+        cached.activate(slot, &mut self.listed);
     }
 
     fn remove(&mut self, key: &SessionKey) {
-        if let Some(cached) = self.slots.remove(key).and_then(|slot| self.partitions.remove(&slot)) {
+        if self.slots.remove(key).and_then(|slot| self.partitions.remove(&slot)).is_some() {
             self.weight -= key.weight();
-            self.active.remove(&cached.position());
         }
     }
 
     /// Starts an incremental fetch, and returns the partitions that it must visit.
-    pub(crate) fn begin(
-        &mut self,
-        now: MonotonicMs,
-        conditions: Conditions,
-    ) -> Vec<(SessionKey, PartitionFetch)> {
+    pub(crate) fn begin(&mut self, now: MonotonicMs, conditions: Conditions) -> Vec<Active> {
         self.subscriber.record_fetch(now, conditions.reader);
         for slot in self.subscriber.take_changed() {
-            self.active.extend(self.partitions.get(&slot).map(|cached| (cached.position(), slot)));
+            if let Some(cached) = self.partitions.get_mut(&slot) {
+                cached.activate(slot, &mut self.listed);
+            }
         }
         if self.conditions.as_ref() != Some(&conditions) {
             self.conditions = Some(conditions);
-            self.active = self.partitions.iter().map(|(slot, cached)| (cached.position(), *slot)).collect();
+            for (slot, cached) in &mut self.partitions {
+                cached.activate(*slot, &mut self.listed);
+            }
         }
         self.active_partitions()
     }
 
     /// Returns the active partitions in serving order: newcomers alternate with the others, and each kind is first in,
     /// first out. However many newcomers there are, the others get half of each response.
-    fn active_partitions(&self) -> Vec<(SessionKey, PartitionFetch)> {
-        let (mut newcomers, mut others) = (self.active.range((true, 0)..), self.active.range(..(true, 0)));
-        let pairs = std::iter::from_fn(|| {
-            let pair = [newcomers.next(), others.next()];
-            pair.iter().any(Option::is_some).then_some(pair)
+    fn active_partitions(&mut self) -> Vec<Active> {
+        let mut found = Vec::with_capacity(self.listed.len());
+        self.listed.retain(|slot| {
+            let Some(cached) = self.partitions.get_mut(slot) else { return false };
+            if cached.activity == Activity::Active {
+                found.push(((cached.is_newcomer, cached.turn), (cached.key.clone(), cached.fetch, *slot)));
+            } else {
+                cached.activity = Activity::Idle;
+            }
+            cached.activity == Activity::Active
         });
-        let cached = pairs.flatten().flatten().filter_map(|(_, slot)| self.partitions.get(slot));
-        cached.map(|cached| (cached.key.clone(), cached.fetch)).collect()
+        // The memory limit counts only the partitions that the session still has.
+        self.listed.shrink_to(2 * self.partitions.len());
+        found.sort_unstable_by_key(|(position, _)| *position);
+        let other_count = found.partition_point(|((is_newcomer, _), _)| !is_newcomer);
+        if other_count < found.len() {
+            for (at, (position, _)) in (0_u64..).zip(&mut found) {
+                let rank = at.checked_sub(other_count as u64).map_or(2 * at + 1, |at| 2 * at);
+                *position = (false, rank);
+            }
+            found.sort_unstable_by_key(|(position, _)| *position);
+        }
+        found.into_iter().map(|(_, active)| active).collect()
     }
 
     /// Subscribes to the partitions from [`Self::begin`], after they are resolved and authorized and before they are
@@ -230,7 +264,7 @@ impl FetchSession {
     pub(crate) fn subscribe(&mut self, targets: &[Target]) -> bool {
         let mut failed_count = 0;
         for target in targets {
-            let Some(&slot) = self.slots.get(&target.key) else { continue };
+            let Some(slot) = target.slot else { continue };
             let Some(cached) = self.partitions.get_mut(&slot) else { continue };
             cached.needs_next_request = false;
             match (&target.partition, &cached.subscription) {
@@ -242,7 +276,7 @@ impl FetchSession {
                 }
                 (Err(_), _) => {
                     cached.subscription = None;
-                    self.active.insert(cached.position(), slot);
+                    cached.activate(slot, &mut self.listed);
                     failed_count += 1;
                 }
             }
@@ -256,26 +290,28 @@ impl FetchSession {
             let Some(cached) = self.partitions.get_mut(&slot) else { continue };
             cached.needs_next_request = true;
             let partition = cached.subscription.as_ref().and_then(Subscription::renew);
-            if self.active.insert(cached.position(), slot).is_none() {
+            if cached.activate(slot, &mut self.listed) {
                 let partition = partition.ok_or(ErrorCode::NotLeaderOrFollower);
-                targets.push(Target { key: cached.key.clone(), fetch: cached.fetch, partition });
+                let (key, fetch) = (cached.key.clone(), cached.fetch);
+                targets.push(Target { key, slot: Some(slot), fetch, partition });
             }
         }
     }
 
     /// Records a partition's result, and returns whether the response must include it: always if it has data, an error
     /// or a redirect, and otherwise only if an offset changed.
-    pub(crate) fn update(&mut self, key: &SessionKey, summary: &PartitionSummary) -> bool {
-        let Some(&slot) = self.slots.get(key) else { return true };
+    pub(crate) fn update(&mut self, target: &Target, summary: &PartitionSummary) -> bool {
+        let Some(slot) = target.slot.or_else(|| self.slots.get(&target.key).copied()) else { return true };
         let Some(cached) = self.partitions.get_mut(&slot) else { return true };
         let mut must_send = summary.turn == Turn::Records || summary.is_redirect;
-        self.active.remove(&cached.position());
         if summary.turn == Turn::Records || summary.turn == Turn::Nothing && cached.is_newcomer {
             (cached.is_newcomer, cached.turn) = (false, self.next_turn);
             self.next_turn += 1;
         }
         if summary.turn != Turn::Nothing || cached.needs_next_request || cached.subscription.is_none() {
-            self.active.insert(cached.position(), slot);
+            cached.activate(slot, &mut self.listed);
+        } else if cached.activity == Activity::Active {
+            cached.activity = Activity::Listed;
         }
         if cached.sent_high_watermark != summary.high_watermark {
             must_send = true;

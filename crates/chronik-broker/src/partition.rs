@@ -37,7 +37,9 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering}
 use bytes::BytesMut;
 #[cfg(test)]
 use chronik_log::AppendOrigin;
-use chronik_log::{AppendError, Appended, FlushQueue, IoMutex, Log, LogError, PendingBatch, ValidatedBatch};
+use chronik_log::{
+    AppendError, AppendResults, Appended, FlushQueue, IoMutex, Log, LogError, PendingBatch, ValidatedBatch,
+};
 use chronik_metadata::MetadataLog;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, Now, Offset, PartitionIndex, TopicId};
 use parking_lot::Mutex;
@@ -592,7 +594,7 @@ impl Partition {
         now: Now,
         epoch: LeaderEpoch,
         written: Option<Written>,
-        results: Vec<Result<Appended, AppendError>>,
+        results: AppendResults,
         waiting: Queued,
     ) {
         debug_assert_eq!(results.len(), waiting.len(), "the log returns one result per batch");
@@ -660,13 +662,7 @@ impl Partition {
     /// Reports the records written in `epoch` to the leader state, and completes the appends that are now confirmed.
     /// The others wait for their commit. If the epoch has changed, the records may have been truncated and replaced, so
     /// the outcome of `acks=all` appends is unknown.
-    fn confirm(
-        self: &Arc<Self>,
-        now: Now,
-        epoch: LeaderEpoch,
-        results: Vec<Result<Appended, AppendError>>,
-        waiting: Queued,
-    ) {
+    fn confirm(self: &Arc<Self>, now: Now, epoch: LeaderEpoch, results: AppendResults, waiting: Queued) {
         let mut ready = SmallVec::<[_; 1]>::new();
         let deferred = {
             let mut replicas = self.replicas.lock();

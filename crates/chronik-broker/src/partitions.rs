@@ -56,6 +56,9 @@ struct Removals {
     missed_deletions: BTreeSet<TopicId>,
 }
 
+/// Each request looks up its partitions here. Topic ids are random, so no client can choose colliding keys.
+type OpenPartitions = HashTrieMapSync<(TopicId, PartitionIndex), Arc<Partition>, foldhash::fast::FixedState>;
+
 /// The open partitions of this broker.
 pub struct Partitions {
     pub(crate) cluster: Arc<Cluster>,
@@ -68,7 +71,7 @@ pub struct Partitions {
     postponed: Mutex<BTreeSet<(TopicId, PartitionIndex)>>,
     services: Arc<PartitionServices>,
     /// Requests read this without a lock. It is replaced under `changing`.
-    open: ArcSwap<HashTrieMapSync<(TopicId, PartitionIndex), Arc<Partition>>>,
+    open: ArcSwap<OpenPartitions>,
     /// Held while a partition is opened or closed, so that no partition of a just-deleted topic is opened.
     /// Role changes do not take it. It is reentrant.
     changing: ReentrantMutex<()>,

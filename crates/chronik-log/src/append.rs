@@ -2,6 +2,9 @@
 
 use bytes::BytesMut;
 use chronik_types::{LeaderEpoch, Offset, TimestampMs};
+use smallvec::SmallVec;
+
+use crate::AppendError;
 
 /// The source of an append, which determines how the batch is validated and which fields the broker sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +119,9 @@ impl PendingBatch {
 
 /// The first offset reported for a duplicate batch whose original offset is no longer known (ADR 12).
 pub const UNKNOWN_OFFSET: Offset = Offset(-1);
+
+/// One result for each batch of an append, which usually has only one.
+pub type AppendResults = SmallVec<[Result<Appended, AppendError>; 1]>;
 
 /// The result of a successful append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

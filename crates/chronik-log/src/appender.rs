@@ -14,7 +14,7 @@ use chronik_protocol::records::{BatchHeader, patch_append};
 use chronik_types::{LeaderEpoch, MonotonicMs, Now, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use smallvec::SmallVec;
 
-use crate::append::{AppendOrigin, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
+use crate::append::{AppendOrigin, AppendResults, Appended, PendingBatch, ReplicaAppended, UNKNOWN_OFFSET};
 use crate::log::{Log, Writer};
 use crate::marker::marker_of;
 use crate::missing_files::WritePosition;
@@ -41,7 +41,7 @@ const FIRST_BATCHES_MS_MAX: u64 = 10_000;
 struct Group {
     batches: SmallVec<[GroupBatch; 1]>,
     bytes: u64,
-    undo: Vec<Undo>,
+    undo: SmallVec<[Undo; 1]>,
     /// The producer ids of the transactional batches.
     transactional: Vec<i64>,
     /// The transactions that they end.
@@ -67,7 +67,7 @@ struct Appending<'a> {
     now: Now,
     next_offset: i64,
     group: Group,
-    results: Vec<Result<Appended, AppendError>>,
+    results: AppendResults,
     tail: Tail,
 }
 
@@ -107,7 +107,7 @@ impl Log {
         if validated.iter().all(Result::is_err) {
             return validated.into_iter().filter_map(Result::err).map(Err).collect();
         }
-        self.append_all(now, &mut validated.into_iter(), leader_epoch)
+        self.append_all(now, &mut validated.into_iter(), leader_epoch).into_vec()
     }
 
     /// Like [`Log::append_many`], for batches that have passed [`Log::validate`].
@@ -116,10 +116,10 @@ impl Log {
         now: Now,
         batches: impl Iterator<Item = ValidatedBatch>,
         leader_epoch: LeaderEpoch,
-    ) -> Vec<Result<Appended, AppendError>> {
+    ) -> AppendResults {
         let mut batches = batches.map(Ok).peekable();
         if batches.peek().is_none() {
-            return Vec::new();
+            return AppendResults::new();
         }
         self.append_all(now, &mut batches, leader_epoch)
     }
@@ -129,7 +129,7 @@ impl Log {
         now: Now,
         validated: &mut dyn Iterator<Item = Result<ValidatedBatch, AppendError>>,
         leader_epoch: LeaderEpoch,
-    ) -> Vec<Result<Appended, AppendError>> {
+    ) -> AppendResults {
         let mut writer = self.writer.lock();
         let config = self.config();
         if let Err(error) = self.prepare_append(&mut writer, leader_epoch) {
@@ -327,7 +327,7 @@ impl<'a> Appending<'a> {
             now,
             next_offset: log.log_end_offset().get(),
             group: Group::default(),
-            results: Vec::new(),
+            results: AppendResults::new(),
             tail,
         }
     }
@@ -433,7 +433,7 @@ impl<'a> Appending<'a> {
                     .admit(self.now.monotonic, &self.log.partition, producers, header.producer_id)
                     .map_err(AppendError::TooManyProducers)?;
             }
-            let applied = self.writer.producers.apply(header.producer_id, *entry, facts.base_offset, marker);
+            let applied = self.writer.producers.apply(header.producer_id, entry, facts.base_offset, marker);
             self.record_applied(applied);
         }
         patch_append(&mut batch, Offset(facts.base_offset), leader_epoch);

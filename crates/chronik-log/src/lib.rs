@@ -82,7 +82,7 @@ mod removal;
 mod startup;
 
 pub use append::{
-    AppendOrigin, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
+    AppendOrigin, AppendResults, Appended, PendingBatch, ReplicaAppended, TransactionNumber, UNKNOWN_OFFSET,
     VerificationGuard,
 };
 pub use chronik_config::CleanupPolicy;

@@ -149,7 +149,8 @@ fn validate(
     requested_topics: Vec<ProduceTopic>,
     acks: i16,
 ) -> Validated {
-    let (mut accepted, mut slots) = (SmallVec::new(), SmallVec::new());
+    let count = requested_topics.iter().map(|topic| topic.partitions.len()).sum();
+    let (mut accepted, mut slots) = (SmallVec::with_capacity(count), SmallVec::with_capacity(count));
     let mut missing = BTreeSet::new();
     let mut topics = Vec::with_capacity(requested_topics.len());
     for (topic_at, topic) in requested_topics.into_iter().enumerate() {

@@ -21,8 +21,13 @@ fn some(count: i32) -> Vec<(SessionKey, PartitionFetch)> {
     (0..count).map(|at| (key(at), fetch(0))).collect()
 }
 
-fn order(session: &FetchSession) -> Vec<i32> {
-    session.active_partitions().iter().map(|(key, _)| key.partition).collect()
+fn target(partition: i32) -> Target {
+    let (key, fetch) = (key(partition), fetch(0));
+    Target { key, slot: None, fetch, partition: Err(ErrorCode::UnknownTopicId) }
+}
+
+fn order(session: &mut FetchSession) -> Vec<i32> {
+    session.active_partitions().iter().map(|(key, ..)| key.partition).collect()
 }
 
 fn request(id: i32, epoch: i32, partitions: &[(SessionKey, PartitionFetch)]) -> SessionRequest<'_> {
@@ -135,17 +140,19 @@ fn only_changes_are_sent_and_busy_partitions_move_to_the_back() {
         is_redirect: false,
         is_error: false,
     };
-    assert!(session.update(&key(0), &quiet), "the first result is always sent");
-    assert!(!session.update(&key(0), &quiet));
-    assert!(session.update(&key(0), &PartitionSummary { high_watermark: 6, ..quiet }));
-    assert!(session.update(&key(0), &PartitionSummary { log_start_offset: 3, high_watermark: 6, ..quiet }));
+    assert!(session.update(&target(0), &quiet), "the first result is always sent");
+    assert!(!session.update(&target(0), &quiet));
+    assert!(session.update(&target(0), &PartitionSummary { high_watermark: 6, ..quiet }));
+    assert!(
+        session.update(&target(0), &PartitionSummary { log_start_offset: 3, high_watermark: 6, ..quiet })
+    );
     let error = PartitionSummary { is_error: true, high_watermark: -1, log_start_offset: -1, ..quiet };
-    assert!(session.update(&key(0), &error));
-    assert!(session.update(&key(0), &error), "an error is sent every time");
-    assert!(session.update(&key(0), &PartitionSummary { turn: Turn::Records, ..quiet }));
-    assert_eq!(order(&session), [1, 0]);
+    assert!(session.update(&target(0), &error));
+    assert!(session.update(&target(0), &error), "an error is sent every time");
+    assert!(session.update(&target(0), &PartitionSummary { turn: Turn::Records, ..quiet }));
+    assert_eq!(order(&mut session), [1, 0]);
     session.upsert(key(2), fetch(0), false);
-    assert_eq!(order(&session), [1, 0, 2], "Kafka's order for consumers");
+    assert_eq!(order(&mut session), [1, 0, 2], "Kafka's order for consumers");
 }
 
 #[test]
@@ -154,7 +161,7 @@ fn partitions_added_by_a_follower_get_every_other_turn() {
     for partition in 4..7 {
         session.upsert(key(partition), fetch(0), true);
     }
-    assert_eq!(order(&session), [4, 0, 5, 1, 6, 2, 3]);
+    assert_eq!(order(&mut session), [4, 0, 5, 1, 6, 2, 3]);
     let summary = PartitionSummary {
         high_watermark: 5,
         log_start_offset: 0,
@@ -162,15 +169,15 @@ fn partitions_added_by_a_follower_get_every_other_turn() {
         is_redirect: false,
         is_error: false,
     };
-    session.update(&key(4), &summary);
-    session.update(&key(0), &PartitionSummary { turn: Turn::Records, ..summary });
-    session.update(&key(5), &PartitionSummary { turn: Turn::Records, ..summary });
-    assert_eq!(order(&session), [4, 1, 6, 2, 3, 0, 5], "a partition without a turn keeps its position");
-    session.update(&key(4), &PartitionSummary { turn: Turn::Nothing, ..summary });
-    assert_eq!(order(&session), [6, 1, 2, 3, 0, 5, 4], "it had a turn, and nothing to return");
+    session.update(&target(4), &summary);
+    session.update(&target(0), &PartitionSummary { turn: Turn::Records, ..summary });
+    session.update(&target(5), &PartitionSummary { turn: Turn::Records, ..summary });
+    assert_eq!(order(&mut session), [4, 1, 6, 2, 3, 0, 5], "a partition without a turn keeps its position");
+    session.update(&target(4), &PartitionSummary { turn: Turn::Nothing, ..summary });
+    assert_eq!(order(&mut session), [6, 1, 2, 3, 0, 5, 4], "it had a turn, and nothing to return");
     session.remove(&key(4));
     session.upsert(key(6), fetch(1), true);
-    assert_eq!(order(&session), [6, 1, 2, 3, 0, 5]);
+    assert_eq!(order(&mut session), [6, 1, 2, 3, 0, 5]);
 }
 
 /// Followers get sessions even if consumers have filled the cache, up to a limit.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::BytesMut;
 use chronik_coordinator::Producer;
 use chronik_link::epochs;
-use chronik_log::{AppendError, AppendOrigin, EpochEndOffset, LogError, TransactionNumber};
+use chronik_log::{AppendError, AppendOrigin, AppendResults, EpochEndOffset, LogError, TransactionNumber};
 use chronik_metadata::{MetadataImage, MirrorImage, MirrorState};
 use chronik_protocol::records::{BatchHeader, ControlType, EndTxnMarker, patch_append};
 use chronik_types::{LeaderEpoch, Now, Offset};
@@ -227,14 +227,16 @@ impl Partition {
         first: Offset,
         sync_up_to: Option<Offset>,
     ) {
-        let Some(up_to) = sync_up_to else { return self.confirm(now, epoch, Vec::new(), Queued::new()) };
+        let Some(up_to) = sync_up_to else {
+            return self.confirm(now, epoch, AppendResults::new(), Queued::new());
+        };
         let partition = Arc::clone(self);
         let synced = Box::new(move |result: Result<Offset, LogError>| {
             let mut replicas = partition.replicas.lock();
             if result.is_ok() && replicas.leads_in(epoch) {
                 replicas.synced(first);
                 drop(replicas);
-                partition.confirm(partition.services.clock.now(), epoch, Vec::new(), Queued::new());
+                partition.confirm(partition.services.clock.now(), epoch, AppendResults::new(), Queued::new());
             }
         });
         self.services.flush_queue.request(&self.log, up_to, Some(synced));

@@ -36,7 +36,7 @@ pub(crate) enum Prepared {
         before: i64,
     },
     /// The producer's state once the batch is appended.
-    Update(Box<ProducerEntry>),
+    Update(ProducerEntry),
     /// A marker for a transaction that has already ended, or that has no records in this log.
     Ended {
         /// Whether the marker is a duplicate, which may belong to an earlier transaction than the last.
@@ -149,7 +149,7 @@ impl ProducerState {
             }
             updated.add_batch(header, base_offset);
         }
-        Ok(Prepared::Update(Box::new(updated)))
+        Ok(Prepared::Update(updated))
     }
 
     /// Returns the gap if earlier batches of the producer are missing before this one.

@@ -30,7 +30,7 @@ use crate::api::repeats::may_repeat;
 use crate::broker::Broker;
 use crate::context::{FetchPurpose, RequestContext};
 use crate::fetch_session::{Conditions, FetchContext, PartitionFetch, SessionKey, SessionRequest, Target};
-use crate::partition::Isolation;
+use crate::partition::{Isolation, Slot};
 use crate::replication::{ANY_REPLICA_READER, ConfirmedEpochs};
 
 use rack::Rack;
@@ -217,8 +217,11 @@ impl Api for Fetch {
             }
         };
         let (now, acls_changed_at) = (context.now.monotonic, image.acls_changed_at());
-        let wanted = match &session {
-            FetchContext::Sessionless | FetchContext::Full => named,
+        let target = |key, fetch, slot| target(broker, &image, key, fetch, slot, by_id);
+        let targets = match &session {
+            FetchContext::Sessionless | FetchContext::Full => {
+                named.into_iter().map(|(key, fetch)| target(key, fetch, None)).collect()
+            }
             FetchContext::Incremental(session) => {
                 let conditions = Conditions {
                     connection: context.connection.id,
@@ -229,11 +232,10 @@ impl Api for Fetch {
                     acls_changed_at,
                     has_quorum_lease: broker.cluster.has_quorum_lease(now),
                 };
-                session.lock().begin(now, conditions)
+                let active = session.lock().begin(now, conditions);
+                active.into_iter().map(|(key, fetch, slot)| target(key, fetch, Some(slot))).collect()
             }
         };
-        let targets =
-            wanted.into_iter().map(|(key, fetch)| target(broker, &image, key, fetch, by_id)).collect();
         let mut plan =
             FetchPlan { limits, session, session_epoch: request.session_epoch, targets, acls_changed_at };
         if plan.limits.replica.is_some()
@@ -348,7 +350,7 @@ fn name_partitions(image: &MetadataImage, request: &FetchRequest, by_id: bool) -
         image.topic(name).map_or_else(|| Arc::from(name), |topic| Arc::clone(&topic.name))
     };
     let id = |topic_id: TopicId| if by_id { topic_id } else { TopicId::ZERO };
-    let mut wanted = Vec::new();
+    let mut wanted = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     for topic in &request.topics {
         let name = shared(&topic.topic);
         for partition in &topic.partitions {
@@ -406,6 +408,7 @@ fn target(
     image: &MetadataImage,
     key: SessionKey,
     fetch: PartitionFetch,
+    slot: Option<Slot>,
     by_id: bool,
 ) -> Target {
     let topic = if by_id {
@@ -415,5 +418,5 @@ fn target(
     };
     let partition =
         topic.and_then(|topic| broker.partitions.partition_of(topic, PartitionIndex(key.partition)));
-    Target { key, fetch, partition }
+    Target { key, slot, fetch, partition }
 }

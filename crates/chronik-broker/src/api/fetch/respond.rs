@@ -26,7 +26,8 @@ const NO_REPLICA: NodeId = NodeId(-1);
 /// The record data of a response.
 pub(super) enum RecordData {
     Memory(Bytes),
-    File(FileRegion),
+    /// Boxed, so that a vector of batches is converted in place.
+    File(Box<FileRegion>),
 }
 
 impl Payload for RecordData {
@@ -110,8 +111,7 @@ pub(super) fn fetched(broker: &Broker, context: RequestContext, plan: &FetchPlan
                 partition.log().report_suspected_corruption(offset);
             }
         }
-        let has_changed =
-            session.as_mut().is_none_or(|session| session.update(&target.key, &outcome.summary()));
+        let has_changed = session.as_mut().is_none_or(|session| session.update(target, &outcome.summary()));
         if !is_full_response && !has_changed {
             continue;
         }
@@ -182,7 +182,7 @@ fn to_partition_response(index: i32, outcome: Outcome) -> FetchPartitionResponse
             }
             batches.into_iter().map(RecordData::Memory).collect()
         }
-        ReadData::File(region) => vec![RecordData::File(region)],
+        ReadData::File(region) => vec![RecordData::File(Box::new(region))],
     };
     partition_response
 }
