@@ -10,10 +10,12 @@ cases, by group:
               audit log, single sign-on and 300 groups in each token)
   conditions  cold-backlog cold-backlog-200 cold-append slow-writes crash (one node on a cloud disk; needs root)
               stall-follower stall-controller stall-all (three nodes whose metadata disks stall; needs root)
-              acks window new-replica (three distant nodes)
+              acks window new-replica transactions-far (three distant nodes)
               rack-failure (nine nodes), isolated-leader slow-node (three), all in network namespaces
   operations  start acls (one node), latency-3 produce-100-3 produce-1k-3 transactions catch-up kill-leader (three)
   tables      table-bulk table-latency table-commits (an Iceberg table, beside iceberg-kafka-connect)
+  counts      count-record count-record-read count-1k count-1k-read count-14k-read count-access (instructions,
+              allocations and system calls per request; with --beside, of two builds)
   builds      the CPU time of two builds under simultaneous load; needs --beside
   all         all of these
 
@@ -42,6 +44,7 @@ from pathlib import Path
 import cloud_disk
 import compare_access
 import compare_cluster
+import compare_counts
 import compare_disk
 import compare_docs
 import compare_faults
@@ -69,6 +72,7 @@ GROUPS = {
     "conditions": [*compare_disk.CASES, *compare_zones.CASES, *compare_faults.CASES],
     "operations": ["start", "acls", *compare_operations.CASES],
     "tables": list(compare_tables.CASES),
+    "counts": compare_counts.CASES,
     "builds": ["builds"],
 }
 GROUPS["all"] = [case for cases in GROUPS.values() for case in cases]
@@ -81,6 +85,7 @@ SEPARATE: dict[str, Callable[[Options, dict[str, Path]], Samples]] = {
     "builds": compare_pairs.builds,
 }
 SEPARATE |= {case: partial(compare_faults.run, case) for case in compare_faults.CASES}
+SEPARATE |= {case: partial(compare_counts.run, case) for case in compare_counts.CASES}
 
 Started = contextlib.AbstractContextManager[Runner]
 # The cases that share brokers, in their order, and the function that starts the brokers.
@@ -156,8 +161,10 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
     # Kafka's jars include the Java client.
     if runs_kafka or has_traffic:
         needs.append("kafka")
-    if has_traffic or {*TLS_WORKLOADS, *ACCESS_WORKLOADS, "acls"}.intersection(arguments.cases):
+    if has_traffic or {*TLS_WORKLOADS, *ACCESS_WORKLOADS, "acls", "count-access"}.intersection(arguments.cases):
         needs.append("openssl")
+    if set(compare_counts.CASES).intersection(arguments.cases):
+        needs.append("valgrind")
     if ON_CLOUD_DISKS.intersection(arguments.cases):
         needs.append("cloud-disk")
     if set(compare_faults.CASES).intersection(arguments.cases):

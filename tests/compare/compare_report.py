@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TypedDict
 
+from compare_counts import ACCESS_CASE, LOADS, METRICS
 from compare_operations import TRANSACTION_SHAPES, TRANSACTION_VERSIONS
 from compare_tools import WARM_JIT_CORES, WARM_JIT_SHARE, Samples
 from compare_traffic import TRAFFIC
@@ -85,6 +86,9 @@ CONDITIONS: list[tuple[str, str, str, float | None]] = [
     ("new-replica", "seconds", "A new replica for 200 partitions at 30 ms: seconds", None),
     ("acks", "ack_round_trips", "`acks=all`: median in round trips", 1.1),
     ("acks", "batches_round_trip", "One producer: batches per round trip", 4.5),
+    ("transactions-far", "v2_sequence", "Transactions in sequence: round trips", 7),
+    ("transactions-far", "v2_paused", "A transaction after a pause: round trips", 5.5),
+    ("transactions-far", "v1_sequence", "The same in sequence with `transaction.version` 1: round trips", None),
     ("window", "replica_mb", "A follower: MB per round trip", None),
     ("window", "link_mb", "A link, or a consumer of Kafka: MB per round trip", None),
 ]
@@ -402,6 +406,22 @@ def builds_table(results: Results) -> str:
     return table(["Load", "CPU time, Chronik ÷ Other", "Standard error, %"], lines)
 
 
+def counts_table(results: Results) -> str:
+    """Format the counts per request. In `count-access`, the other system is the node with the features."""
+    labels = {case: load.label for case, load in LOADS.items()}
+    labels[ACCESS_CASE] = "One record and a consumer on a secured node; the other has groups and an audit log"
+    has_other = any(len(results[case]["samples"]) > 1 for case in labels if case in results)
+    head, lines = ["Case", "Produce request", "Count", "Chronik", *["Other", "Ratio"] * has_other], []
+    for case, label in ((case, label) for case, label in labels.items() if case in results):
+        for metric, name in METRICS.items():
+            other = "access" if case == ACCESS_CASE else "other"
+            ours, theirs = (values(results, case, metric, it) for it in ("chronik", other))
+            row = Row(case, metric, label, None, ours, theirs, math.nan)
+            compared = [spread(theirs), f"{row.ratio:.3f}"] if theirs else ["", ""]
+            lines.append([f"`{case}`", label, name, spread(ours), *compared][: len(head)])
+    return table(head, lines)
+
+
 def access_table(results: Results) -> str:
     """Format the CPU time with and without groups, single sign-on and the audit log. The ratio pairs each round."""
     lines = []
@@ -442,5 +462,6 @@ def runs(results: Results) -> str:
 def report(results: Results) -> str:
     """Format everything that was measured."""
     sections = (runs, traffic_table, node_table, conditions_table, level_or_ahead, cluster_table, tls_table)
-    parts = [section(results) for section in (*sections, access_table, operations_table, tables_table, builds_table)]
+    others = (access_table, operations_table, tables_table, counts_table, builds_table)
+    parts = [section(results) for section in (*sections, *others)]
     return "\n\n".join(part for part in parts if part != NOT_MEASURED) + "\n"

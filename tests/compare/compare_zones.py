@@ -33,6 +33,8 @@ PROXY_HOST = "127.0.0.2"
 # Results in round trips use the long one, so that CPU time hardly counts.
 ROUND_TRIP_S, LONG_ROUND_TRIP_S = 0.03, 0.1
 STALL_S, AFTER_STALL_S, WRITE_PAUSE_S = 6, 2, 0.02
+# Long enough for the previous transaction to complete.
+TRANSACTION_PAUSE_S = 0.8
 BACKLOG_BATCH_KB, BACKLOG_BATCHES = 100, 960
 
 
@@ -54,6 +56,21 @@ def acks(site: Site) -> Iterator[Turn]:
     # With one leader, the six records would queue behind the client's five requests in flight.
     with site.topic(ONE_LEADER_EACH) as spread, site.topic([NODE_IDS]) as topic:
         yield turn
+
+
+def transactions(site: Site) -> Iterator[Turn]:
+    """Measure one producer whose transactions each write to all three leaders."""
+
+    def round_trips(version: int, pause_s: float) -> float:
+        flags = f"-partitions 3 -transaction-version {version} -pause {pause_s}s -seconds {8 * site.options.scale}"
+        with site.topic(ONE_LEADER_EACH) as topic, site.slowed(UNLIMITED, LONG_ROUND_TRIP_S):
+            return site.system.load("transaction-latency", topic, flags)["p50_ms"] / 1000 / LONG_ROUND_TRIP_S
+
+    yield lambda: {
+        "v2_sequence": round_trips(2, 0),
+        "v2_paused": round_trips(2, TRANSACTION_PAUSE_S * site.options.scale),
+        "v1_sequence": round_trips(1, 0),
+    }
 
 
 def new_replica(site: Site) -> Iterator[Turn]:
@@ -161,6 +178,7 @@ def stall(which: str, site: Site) -> Sample:
 STALLS = {f"stall-{which}": once(partial(stall, which)) for which in ("follower", "controller", "all")}
 CASES = {
     "acks": in_rounds(acks, warms_up=False),
+    "transactions-far": in_rounds(transactions),
     "window": once(window),
     **STALLS,
     "new-replica": in_rounds(new_replica),
@@ -201,6 +219,9 @@ def three_nodes(name: str, program: Path, options: Options, has_disks: bool) -> 
                 "advertised.listeners": listeners.replace(node.host, PROXY_HOST),
                 "metadata.log.dir": str(metadata_dir),
                 "min.insync.replicas": "2",
+                # The tests' Kafka has one replica of the transaction log.
+                "transaction.state.log.replication.factor": "3",
+                "transaction.state.log.min.isr": "2",
                 # Chronik would otherwise reassign the partitions that the cases place unevenly.
                 "cluster.balance.enabled": "false",
             }

@@ -17,6 +17,7 @@ import cloud_disk
 import compare_docs
 import pytest
 from compare_chart import BARS_WIDTH, BARS_X, chart
+from compare_counts import METRICS, totals
 from compare_node import alternate, running, warm_up_jvm
 from compare_report import (
     CONDITIONS,
@@ -221,6 +222,23 @@ def test_inverse_ratios_of_builds_cancel_out() -> None:
     assert "| 1.000 | 22.3 |" in builds_table(measured("builds", "produce_small", chronik=[0.8, 1.25]))
 
 
+def test_a_profile_omits_clock_reads_and_calls_within_the_allocator() -> None:
+    profile = """fn=handle\ncfn=malloc\ncalls=3 0\ncfn=free\ncalls=9 0\ncfn=realloc'2\ncalls=2 0
+fn=realloc\ncfn=malloc\ncalls=2 0\ncfn=clock_gettime@@GLIBC_2.17\ncalls=6 0\ntotals: 700 10 1"""
+    assert totals(profile.splitlines()) == {"instructions": 700, "allocations": 5, "system_calls": 4}
+
+
+@pytest.mark.long
+@pytest.mark.needs("valgrind")
+def test_a_tiny_run_counts_the_work_of_both_builds(binary: Path, tmp_path: Path) -> None:
+    cases = ["count-1k-read", "count-access"]
+    done = compare(binary, *cases, "--beside", binary, "--scale=0.05", "--rounds=1", "--output", tmp_path)
+    assert done.returncode == 0, done.stderr
+    results = json.loads((tmp_path / "results.json").read_text())
+    counts = [it[metric][0] for case in cases for it in results[case]["samples"].values() for metric in METRICS]
+    assert (len(counts), min(counts) > 1) == (12, True), counts
+
+
 def test_idle_partitions_that_double_the_cost_miss_the_target() -> None:
     results = result("idle", {"chronik": {"record_us_none": [100], "record_us_many": [200]}})
     assert "| 2.00 | ≤ 1.5 | **no** |" in cluster_table(results)
@@ -280,7 +298,7 @@ def test_a_tiny_run_of_the_tables_measures_both_systems(binary: Path, tmp_path: 
 @pytest.mark.namespaces
 @pytest.mark.needs("network")
 def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tmp_path: Path) -> None:
-    cases = set(GROUPS["all"]) - ON_CLOUD_DISKS - set(GROUPS["tables"])
+    cases = set(GROUPS["all"]) - ON_CLOUD_DISKS - {*GROUPS["tables"], *GROUPS["counts"]}
     done = compare(binary, *cases, "--beside", binary, "--scale=0.002", "--rounds=1", "--output", tmp_path)
     assert done.returncode == 0, done.stderr
     results = json.loads((tmp_path / "results.json").read_text())

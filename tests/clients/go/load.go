@@ -34,6 +34,7 @@ type load struct {
 	seconds                                     float64
 	fsync, spread, untilEOF                     bool
 	value                                       []byte
+	pause                                       time.Duration
 	replayOptions
 }
 
@@ -66,26 +67,28 @@ func runLoad(arguments []string) error {
 	actions := map[string]func(context.Context, *kadm.Client) (loadResult, error){
 		"create": l.create, "delete": l.delete, "produce": l.produce, "consume": l.consume, "latency": l.latency,
 		"configure": l.configure, "replay": l.replay, "transact": l.transact, "commit-latency": l.commitLatency,
+		"transaction-latency": l.transactionLatency,
 	}
 	if len(arguments) < 3 || actions[arguments[0]] == nil {
-		return errors.New("usage: go-suite load create|delete|produce|consume|latency|configure|replay|transact|commit-latency HOST:PORT TOPIC [FLAG...]")
+		return errors.New("usage: go-suite load create|delete|produce|consume|latency|configure|replay|transact|commit-latency|transaction-latency HOST:PORT TOPIC [FLAG...]")
 	}
 	l.address, l.topic = arguments[1], arguments[2]
 	flags := flag.NewFlagSet("load", flag.ExitOnError)
-	flags.IntVar(&l.partitions, "partitions", 6, "create, transact, commit-latency: number of partitions")
+	flags.IntVar(&l.partitions, "partitions", 6, "create and transactions: number of partitions")
 	flags.IntVar(&l.replicas, "replicas", 1, "create: replication factor")
 	flags.BoolVar(&l.fsync, "fsync", false, "create: set flush.messages=1")
 	flags.IntVar(&l.size, "size", 1000, "bytes per record value")
 	flags.IntVar(&l.clients, "clients", 1, "produce, consume, transact: number of clients; each consumer reads the whole topic")
 	flags.Int64Var(&l.records, "records", 100_000, "produce: maximum number of records over all clients")
-	flags.Float64Var(&l.seconds, "seconds", 60, "produce, latency, transact, commit-latency: stop sending after this time")
+	flags.Float64Var(&l.seconds, "seconds", 60, "produce, latency and transactions: stop sending after this time")
 	flags.IntVar(&l.window, "window", 0, "produce: unacknowledged records per client, without linger (0: defaults)")
 	flags.BoolVar(&l.spread, "spread", false, "produce, latency: send each record to the next partition")
 	flags.IntVar(&l.rate, "rate", 500, "latency: records per second")
 	flags.BoolVar(&l.untilEOF, "until-eof", false, "latency: print an empty line when ready, and stop at the end of standard input")
 	flags.IntVar(&l.batchBytes, "batch-bytes", 0, "produce: maximum size of a batch (0: default)")
 	flags.StringVar(&l.host, "host", "", "connect to this host instead of the advertised ones, without TLS")
-	flags.IntVar(&l.transactionVersion, "transaction-version", 2, "transact, commit-latency: 1, or 2 for KIP-890")
+	flags.IntVar(&l.transactionVersion, "transaction-version", 2, "transactions: 1, or 2 for KIP-890")
+	flags.DurationVar(&l.pause, "pause", 0, "transaction-latency: wait this long before each transaction")
 	l.replayOptions.register(flags)
 	if err := flags.Parse(arguments[3:]); err != nil {
 		return err

@@ -132,3 +132,23 @@ func (l *load) commitLatency(ctx context.Context, _ *kadm.Client) (loadResult, e
 	}
 	return latencyResult(milliseconds, began), nil
 }
+
+// transactionLatency measures the time from the beginning of a transaction until its commit is acknowledged.
+func (l *load) transactionLatency(ctx context.Context, _ *kadm.Client) (loadResult, error) {
+	producer, err := l.transactionalProducer(ctx, 0)
+	if err != nil {
+		return loadResult{}, err
+	}
+	defer producer.Close()
+	var milliseconds []float64
+	began := time.Now()
+	for len(milliseconds) == 0 || time.Since(began).Seconds() < l.seconds {
+		time.Sleep(l.pause)
+		begunAt := time.Now()
+		if _, err := l.commitOne(ctx, producer); err != nil {
+			return loadResult{}, err
+		}
+		milliseconds = append(milliseconds, time.Since(begunAt).Seconds()*1000)
+	}
+	return latencyResult(milliseconds, began), nil
+}
