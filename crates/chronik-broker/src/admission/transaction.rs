@@ -1,8 +1,8 @@
 //! Verifies a batch that would open a transaction in a partition with the transaction's coordinator (KIP-890).
 //!
 //! The coordinator confirms that the partition belongs to the transaction, or adds it. Its response also applies to the
-//! batches of the same producer epoch that have queued meanwhile. The next marker invalidates the verification, so a
-//! delayed batch cannot open a hanging transaction.
+//! batches of the same producer epoch that have queued meanwhile. The next marker invalidates the verification or raises
+//! the epoch, so a delayed batch cannot open a hanging transaction.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use super::{Admissions, Batch, Waiting};
 use crate::partition::Partition;
 use crate::transactions::VerificationRequest;
 
-/// `add.partitions.to.txn.retry.backoff.ms`: the retry delay while the markers of the producer's previous transaction
-/// are overdue. Until then, the coordinator parks the request.
+/// `add.partitions.to.txn.retry.backoff.ms`: the retry delay if the coordinator does not park the request,
+/// because the producer's previous transaction has a failed marker or is overdue.
 const RETRY_MS: u64 = 20;
 /// How long such retries continue. A coordinator of 0.5.0 relies on them between distant nodes. Kafka's
 /// `add.partitions.to.txn.retry.backoff.max.ms` is 100.

@@ -24,7 +24,7 @@ impl Default for TransactionConfig {
 
 /// How long a request waits for a pending transition, in milliseconds. It blocks later responses on its connection, so
 /// this must be short. The markers of the previous transaction take up to three round trips, which this covers for
-/// nodes that are 200 ms apart. After this time, markers are overdue.
+/// nodes that are 200 ms apart. After this time, markers and writes are overdue.
 pub(crate) const PARK_MS: u64 = 750;
 
 /// The maximum number of requests parked for one id. A client has one in flight; the others are abandoned retries, or

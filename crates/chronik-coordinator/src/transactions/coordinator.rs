@@ -142,8 +142,8 @@ pub(super) struct Entry {
     pub(super) parked: VecDeque<Request>,
     /// The partitions whose markers are not written yet.
     unmarked: Partitions,
-    /// While markers are being written, the time from which they are overdue.
-    pub(super) markers_due: Option<MonotonicMs>,
+    /// While the id is busy, the time from which its write, producer id or markers are overdue.
+    pub(super) due: MonotonicMs,
     /// The newest connection on which its producer has sent a request.
     connection: u64,
     /// Its usage of `max.transactional.ids`.
@@ -162,6 +162,10 @@ impl Entry {
             self.transaction.as_ref().filter(|it| Some(it.producer.id) == self.outdated_id)?.clone();
         transaction.producer.epoch = PRODUCER_EPOCH_MAX;
         Some(transaction)
+    }
+
+    fn begin(&mut self, now: Now, pending: Pending) {
+        (self.pending, self.due) = (Some(pending), now.monotonic.plus_ms(PARK_MS));
     }
 
     /// Whether a request would have to wait.
@@ -425,7 +429,6 @@ impl TransactionCoordinator {
             entry.unmarked.remove(topic, partition);
         }
         if entry.unmarked.is_empty() {
-            entry.markers_due = None;
             self.endings.remove(&number);
             self.decide(now, &id, Cause::Ended, None, &mut fx);
         }
@@ -542,7 +545,12 @@ impl TransactionCoordinator {
                 };
                 let connection = self.entries.get(id).map_or(0, |entry| entry.connection);
                 let timed_out = matches!(cause, Cause::TimeOut).then_some(connection);
-                let (additions, extended) = self.take_additions(now, id, &next);
+                // A takeover resets the newest connection, so later requests must follow it.
+                let (additions, extended) = if taken_over.is_some() {
+                    (Vec::new(), None)
+                } else {
+                    self.take_additions(now, id, &next)
+                };
                 let mut changes = vec![Change { taken_over, timed_out, ..Change::of(id, Some(next)) }];
                 changes.extend(extended.map(|state| Change::of(id, Some(state))));
                 let write = self.write(now, changes, fx);
@@ -561,7 +569,7 @@ impl TransactionCoordinator {
             (Step::NeedsProducerId, cause) => {
                 let ticket = self.next_ticket;
                 self.next_ticket = ticket.wrapping_add(1);
-                self.entry(id).pending = Some(Pending::ProducerId);
+                self.entry(id).begin(now, Pending::ProducerId);
                 self.awaiting.insert(ticket, (Arc::clone(id), cause));
                 self.actions.push(ExternalAction::ProducerId { ticket });
             }
@@ -571,7 +579,7 @@ impl TransactionCoordinator {
     /// Writes the next state of ids, and marks them as pending until the write commits or fails.
     pub(super) fn write(&mut self, now: Now, changes: Vec<Change>, fx: &mut Effects) -> WriteId {
         for change in &changes {
-            self.entry(&change.id).pending = Some(Pending::Write);
+            self.entry(&change.id).begin(now, Pending::Write);
         }
         let records: Vec<Record> =
             changes.iter().map(|change| record(&change.id, change.next.as_ref())).collect();
@@ -617,7 +625,7 @@ impl TransactionCoordinator {
             return;
         }
         entry.unmarked = transaction.partitions.clone();
-        entry.markers_due = Some(now.monotonic.plus_ms(PARK_MS));
+        entry.due = now.monotonic.plus_ms(PARK_MS);
         let number = u64::try_from(entry.recorded_at.get()).unwrap_or(0).saturating_add(1);
         self.endings.insert(number, Arc::clone(id));
         self.actions.push(ExternalAction::Markers(Markers {

@@ -24,10 +24,9 @@ impl Request {
 }
 
 impl Entry {
-    /// Keeps a leader's request from waiting for markers that are overdue.
+    /// Keeps a leader's request from waiting for a transition that is overdue.
     fn deadline_of(&self, request: &Request) -> MonotonicMs {
-        let markers_due = self.markers_due.filter(|_| request.is_from_leader());
-        markers_due.map_or(request.deadline, |due| due.min(request.deadline))
+        if request.is_from_leader() { request.deadline.min(self.due) } else { request.deadline }
     }
 }
 
@@ -36,7 +35,7 @@ impl TransactionCoordinator {
     pub fn markers_delayed(&mut self, now: Now, number: u64) -> runtime::Effects<TransactionResponse> {
         let mut fx = Effects::default();
         if let Some(id) = self.endings.get(&number).cloned() {
-            self.entry(&id).markers_due = Some(now.monotonic);
+            self.entry(&id).due = now.monotonic;
             self.expire_parked(now, &id, &mut fx);
         }
         fx

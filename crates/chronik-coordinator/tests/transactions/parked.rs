@@ -96,3 +96,11 @@ fn leaders_do_not_wait_for_markers_that_have_failed_or_are_overdue() {
         assert_eq!(errors(&mut harness, [of_client, of_leader]), [None; 2]);
     }
 }
+
+#[test]
+fn leaders_do_not_wait_behind_a_write_that_is_overdue() {
+    let (mut harness, producer) = ending();
+    harness.write_all_markers();
+    harness.advance(PARK_MS);
+    assert_eq!(harness.add(LEADER, producer, 0), Err(ConcurrentTransactions));
+}
