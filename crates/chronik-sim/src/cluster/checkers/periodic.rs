@@ -80,15 +80,20 @@ impl Checkers {
                             return None;
                         }
                         let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
-                        let end = log.map_or(0, |log| log.log_end_offset().get());
+                        let end = log.as_ref().map_or(0, |log| log.log_end_offset().get());
                         if self.is_compacted && image.read_only_mirror(topic).is_some() {
-                            let copy = self
+                            let (longest, leader, former) = self
                                 .mirror_copies
                                 .entry((topic.id, index, *member))
-                                .or_insert((end, node.id));
-                            if copy.0 <= end {
-                                *copy = (end, node.id);
-                            } else if end < high_watermark && high_watermark <= copy.0 && copy.1 != node.id {
+                                .or_insert((end, node.id, node.id));
+                            if *longest <= end {
+                                *former = if *leader == node.id { *former } else { *leader };
+                                (*longest, *leader) = (end, node.id);
+                            } else if log.is_some_and(|log| log.log_start_offset().get() == end) {
+                                // It has discarded the whole copy that it had from the former leader.
+                                *leader = if *leader == node.id { *former } else { *leader };
+                            }
+                            if end < high_watermark && high_watermark <= *longest && *leader != node.id {
                                 // It had these records, and an earlier leader has begun to copy them again.
                                 self.double_faults.recognize(DoubleFault::EarlierCopyLeads);
                                 return None;
