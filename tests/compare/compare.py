@@ -161,7 +161,8 @@ def prepare(arguments: argparse.Namespace) -> tuple[Options, dict[str, Path]]:
     # Kafka's jars include the Java client.
     if runs_kafka or has_traffic:
         needs.append("kafka")
-    if has_traffic or {*TLS_WORKLOADS, *ACCESS_WORKLOADS, "acls", "count-access"}.intersection(arguments.cases):
+    secured = {*TLS_WORKLOADS, *ACCESS_WORKLOADS, "acls", compare_counts.ACCESS_CASE}
+    if has_traffic or secured.intersection(arguments.cases):
         needs.append("openssl")
     if set(compare_counts.CASES).intersection(arguments.cases):
         needs.append("valgrind")

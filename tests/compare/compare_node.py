@@ -36,6 +36,8 @@ LATENCY_WARM_UP_RATE = 5_000
 SPARE_WARM_UPS = 6
 DELETE_DELAY_MS = "200"
 KAFKA_CONFIGS = {"log.segment.delete.delay.ms": DELETE_DELAY_MS, "log.initial.task.delay.ms": "0"}
+# The tests' Kafka has one replica of the transaction log.
+REPLICATED_TRANSACTION_LOG = {"transaction.state.log.replication.factor": "3", "transaction.state.log.min.isr": "2"}
 CHRONIK_SETTINGS = {"CHRONIK_HTTP_PORT": "0", "CHRONIK_LOG_SEGMENT_DELETE_DELAY_MS": DELETE_DELAY_MS}
 
 

@@ -14,6 +14,7 @@ from compare_cluster import IDLE_S, PARTITIONS, TIMEOUT_S, idle_cost, resident_m
 from compare_disk import tailing
 from compare_node import (
     LATENCY_TURN_S,
+    REPLICATED_TRANSACTION_LOG,
     SPARE_WARM_UPS,
     TURN_S,
     WORKLOADS,
@@ -34,9 +35,7 @@ from cluster import create_topics, eventually
 from daemon import Daemon, responds
 
 CONFIGS = {
-    # The tests' Kafka has one replica of the transaction log.
-    "transaction.state.log.replication.factor": "3",
-    "transaction.state.log.min.isr": "2",
+    **REPLICATED_TRANSACTION_LOG,
     # Chronik would otherwise reassign the partitions that the cases place unevenly.
     "cluster.balance.enabled": "false",
 }

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from cloud_disk import UNLIMITED, CloudDisk
-from compare_node import new_node, running
+from compare_node import REPLICATED_TRANSACTION_LOG, new_node, running
 from compare_site import Site, batch, in_rounds, once
 from compare_tools import MB, Options, Runner, Sample, System, Turn, repeating, tmpfs
 from delay_proxy import DelayProxy
@@ -219,9 +219,7 @@ def three_nodes(name: str, program: Path, options: Options, has_disks: bool) -> 
                 "advertised.listeners": listeners.replace(node.host, PROXY_HOST),
                 "metadata.log.dir": str(metadata_dir),
                 "min.insync.replicas": "2",
-                # The tests' Kafka has one replica of the transaction log.
-                "transaction.state.log.replication.factor": "3",
-                "transaction.state.log.min.isr": "2",
+                **REPLICATED_TRANSACTION_LOG,
                 # Chronik would otherwise reassign the partitions that the cases place unevenly.
                 "cluster.balance.enabled": "false",
             }
