@@ -11,7 +11,7 @@ from prerequisites import ROOT
 
 pytestmark = [pytest.mark.suite("scripts"), pytest.mark.default, pytest.mark.no_server]
 
-# Without these features, a library detects no instructions at run time. crc32c, sha1, sha2 and aes need none, and
+# Without these features, a library detects no instructions at run time. sha1, sha2 and aes need none, and
 # lz4_flex, snap, siphasher and md-5 have no vector code. zlib-rs selects AVX-512 only at compile time.
 REQUIRED = {"zlib-rs": "std", "twox-hash": "std", "crc-fast": "std", "memchr": "std", "base64": "simd-unsafe"}
 # These remove zstd's assembly and its BMI2 code.
@@ -33,5 +33,5 @@ def test_libraries_detect_vector_instructions(package: str, target: str) -> None
 def test_release_build_does_not_optimize_them_for_size() -> None:
     """The compiler would not vectorize or inline them, and aws-lc would leave out its AVX-512 ciphers."""
     packages = tomllib.loads((ROOT / "Cargo.toml").read_text())["profile"]["release"]["package"]
-    for name in [*REQUIRED, *FORBIDDEN, "aws-lc-sys", "crc32c", "lz4_flex", "sha1", "sha2", "siphasher", "snap"]:
+    for name in [*REQUIRED, *FORBIDDEN, "aws-lc-sys", "lz4_flex", "sha1", "sha2", "siphasher", "snap"]:
         assert packages[name]["opt-level"] in (1, 2, 3), name

@@ -123,7 +123,7 @@ fn fingerprint(disk: &dyn Disk, files: &Files) -> Result<String, Refusal> {
         let mut file = Batches::open(disk, path)?;
         let len_bytes = file.len_bytes;
         file.position = len_bytes.saturating_sub(FINGERPRINT_BYTES as u64);
-        Ok(format!("{base_offset}:{len_bytes}:{:08x}", crc32c::crc32c(file.peek(FINGERPRINT_BYTES)?)))
+        Ok(format!("{base_offset}:{len_bytes}:{:08x}", chronik_types::crc32c(file.peek(FINGERPRINT_BYTES)?)))
     };
     read().map_err(|cause| Refusal::unreadable(path, &cause))
 }

@@ -229,7 +229,7 @@ impl Log {
             return config.segment_ms;
         }
         let jitter = config.segment_jitter_ms.min(config.segment_ms);
-        let spread = crc32c::crc32c(self.partition.to_string().as_bytes());
+        let spread = chronik_types::crc32c(self.partition.to_string().as_bytes());
         let less = (u128::from(jitter) * u128::from(spread)) >> 32;
         config.segment_ms.saturating_sub(u64::try_from(less).unwrap_or(0))
     }

@@ -46,7 +46,7 @@ impl Default for Changes {
 
 impl Changes {
     fn shard(&self, partition: &TopicPartition) -> &Shard {
-        let first = crc32c::crc32c(partition.topic.as_bytes());
+        let first = chronik_types::crc32c(partition.topic.as_bytes());
         &self.shards[first.wrapping_add_signed(partition.partition.get()) as usize % SHARD_COUNT]
     }
 

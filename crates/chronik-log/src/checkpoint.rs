@@ -125,7 +125,7 @@ impl CheckpointWriter {
         if let Some(slot) = self.out.get_mut(self.count_at..self.count_at + 4) {
             slot.copy_from_slice(&self.count.to_be_bytes());
         }
-        let crc = crc32c::crc32c(&self.out);
+        let crc = chronik_types::crc32c(&self.out);
         put_u32(&mut self.out, crc);
         self.out
     }
@@ -283,7 +283,7 @@ fn read_partition(reader: &mut ByteReader<'_>) -> Option<PartitionCheckpoint> {
 /// Decodes a checkpoint. Returns `None` if it is incomplete or corrupt.
 pub(crate) fn decode(contents: &[u8]) -> Option<Checkpoint> {
     let (covered, crc) = contents.split_last_chunk::<4>()?;
-    if u32::from_be_bytes(*crc) != crc32c::crc32c(covered) {
+    if u32::from_be_bytes(*crc) != chronik_types::crc32c(covered) {
         return None;
     }
     let mut reader = ByteReader::new(covered);

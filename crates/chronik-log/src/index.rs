@@ -175,7 +175,8 @@ impl<E: IndexEntry> Index<E> {
         let mut filled = self.on_disk_count as usize % BLOCK_ENTRIES;
         while let (part @ [.., last], later) = rest.split_at(rest.len().min(BLOCK_ENTRIES - filled)) {
             let crc = self.blocks.pop_if(|_| 0 < filled).map_or(0, |block| block.crc);
-            self.blocks.push(Block { crc: crc32c::crc32c_append(crc, &encode_all(part)), last: *last });
+            self.blocks
+                .push(Block { crc: chronik_types::crc32c_append(crc, &encode_all(part)), last: *last });
             (rest, filled) = (later, 0);
         }
         self.last_on_disk = entries.last().copied().or(self.last_on_disk);
@@ -195,7 +196,7 @@ impl<E: IndexEntry> Index<E> {
             vec![0; (self.on_disk_count as usize).saturating_sub(first).min(BLOCK_ENTRIES) * E::BYTES];
         for _ in 0..FAILED_READS_MIN {
             let read = file.read_at(&mut bytes, (first * E::BYTES) as u64)?;
-            if read == bytes.len() && crc32c::crc32c(&bytes) == block.crc {
+            if read == bytes.len() && chronik_types::crc32c(&bytes) == block.crc {
                 return Ok(bytes.chunks_exact(E::BYTES).map(E::decode).collect());
             }
         }
@@ -252,7 +253,7 @@ impl<E: IndexEntry> Index<E> {
             if let Some(part @ [.., last]) = entries.as_ref().and_then(|entries| entries.get(..kept))
                 && let Some(block) = self.blocks.last_mut()
             {
-                *block = Block { crc: crc32c::crc32c(&encode_all(part)), last: *last };
+                *block = Block { crc: chronik_types::crc32c(&encode_all(part)), last: *last };
             }
             self.on_disk_count = count;
             self.last_on_disk = match count.checked_sub(1) {

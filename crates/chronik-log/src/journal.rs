@@ -160,7 +160,7 @@ impl Journal {
         put_i64(&mut entry, offset);
         put_u128(&mut entry, topic_id.0);
         put_str(&mut entry, &partition.to_string());
-        let crc = crc32c::crc32c(&entry);
+        let crc = chronik_types::crc32c(&entry);
         put_u32(&mut entry, crc);
         file.write_all_at(&entry, self.len_bytes)?;
         self.len_bytes += entry.len() as u64;
@@ -233,7 +233,7 @@ fn read_entry(bytes: &[u8]) -> Option<(JournalEntry, &[u8])> {
     let topic_id = TopicId(reader.read_u128()?);
     let partition = reader.read_str()?.to_owned();
     let covered = bytes.get(..bytes.len() - reader.rest().len())?;
-    if reader.read_u32()? != crc32c::crc32c(covered) {
+    if reader.read_u32()? != chronik_types::crc32c(covered) {
         return None;
     }
     Some((JournalEntry { kind, offset, topic_id, partition }, reader.rest()))

@@ -163,7 +163,7 @@ impl<'a> BatchWalker<'a> {
         let (size_bytes, mut computed) = (found.header.size_bytes, 0);
         for at in (CRC_COVERS_FROM..size_bytes).step_by(SCAN_BUFFER_BYTES) {
             let part = self.bytes_at(found.position + at as u64, SCAN_BUFFER_BYTES.min(size_bytes - at))?;
-            computed = crc32c::crc32c_append(computed, part);
+            computed = chronik_types::crc32c_append(computed, part);
         }
         let error = BatchError::Crc { stored: found.header.crc, computed };
         if computed == found.header.crc {

@@ -77,7 +77,7 @@ impl MetadataImage {
         encoded.extend_from_slice(&MAGIC);
         encoded.extend_from_slice(&SNAPSHOT_VERSION_MAX.to_be_bytes());
         encoded.extend_from_slice(&(body.len() as u64).to_be_bytes());
-        encoded.extend_from_slice(&crc32c::crc32c(&body).to_be_bytes());
+        encoded.extend_from_slice(&chronik_types::crc32c(&body).to_be_bytes());
         encoded.extend_from_slice(&body);
         encoded
     }
@@ -100,7 +100,7 @@ impl MetadataImage {
         if u64::from_be_bytes(*len_bytes) != body.len() as u64 {
             return Err(not_a_snapshot("its length does not match its header"));
         }
-        let (found, expected) = (crc32c::crc32c(body), u32::from_be_bytes(*crc));
+        let (found, expected) = (chronik_types::crc32c(body), u32::from_be_bytes(*crc));
         if found != expected {
             return Err(SnapshotError::Damaged { found, expected });
         }
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn the_snapshot_encoding_is_stable() {
         let encoded = busy_image().encode_snapshot();
-        assert_eq!((encoded.len(), crc32c::crc32c(&encoded)), (334, 116_319_742));
+        assert_eq!((encoded.len(), chronik_types::crc32c(&encoded)), (334, 116_319_742));
     }
 
     #[test]

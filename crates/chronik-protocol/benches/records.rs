@@ -190,7 +190,11 @@ fn main() {
     }
     for size in [1 << 10, 16 << 10, 64 << 10, 1 << 20] {
         let data = vec![0xa5; size];
-        report(&format!("CRC-32C of {size} B"), size, best(|| (), |()| crc32c::crc32c(black_box(&data))));
+        report(
+            &format!("CRC-32C of {size} B"),
+            size,
+            best(|| (), |()| chronik_types::crc32c(black_box(&data))),
+        );
     }
     for (partitions, batch_bytes, value_bytes) in [
         (1, 1 << 20, 1_000),

@@ -54,7 +54,7 @@ fn hex(bytes: &[u8]) -> String {
 fn text(bytes: Option<&[u8]>) -> String {
     match bytes {
         None => "null".to_owned(),
-        Some(bytes) if bytes.len() > 64 => format!("#{}/{:x}", bytes.len(), crc32c::crc32c(bytes)),
+        Some(bytes) if bytes.len() > 64 => format!("#{}/{:x}", bytes.len(), chronik_types::crc32c(bytes)),
         Some(bytes) => format!("'{}", hex(bytes)),
     }
 }

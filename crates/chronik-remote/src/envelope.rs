@@ -13,7 +13,10 @@ const VERSION: u32 = 1;
 pub(crate) type Magic = [u8; 4];
 
 fn checksum(magic: Magic, version: [u8; 4], body: &[u8]) -> [u8; 4] {
-    [&magic[..], &version, body].iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part)).to_be_bytes()
+    [&magic[..], &version, body]
+        .iter()
+        .fold(0, |crc, part| chronik_types::crc32c_append(crc, part))
+        .to_be_bytes()
 }
 
 pub(crate) fn seal(magic: Magic, message: &impl Message) -> Bytes {

@@ -117,7 +117,7 @@ pub fn heads_digest(image: &MetadataImage) -> u32 {
     ends.fold(0, |crc, (key, end_offset)| {
         let parts =
             [&key.topic_id.0.to_be_bytes()[..], &key.index.get().to_be_bytes(), &end_offset.to_be_bytes()];
-        parts.into_iter().fold(crc, crc32c::crc32c_append)
+        parts.into_iter().fold(crc, chronik_types::crc32c_append)
     })
 }
 
@@ -125,7 +125,7 @@ pub fn heads_digest(image: &MetadataImage) -> u32 {
 pub fn heads_and_leaders_digest(image: &MetadataImage) -> u32 {
     let partitions = image.topics().flat_map(|topic| topic.partitions());
     partitions.fold(heads_digest(image), |crc, (_, partition)| {
-        crc32c::crc32c_append(crc, &partition.leader_epoch.get().to_be_bytes())
+        chronik_types::crc32c_append(crc, &partition.leader_epoch.get().to_be_bytes())
     })
 }
 

@@ -45,7 +45,7 @@ impl Block {
 
     /// Checks bytes that were read from the object `key`.
     pub fn verify(&self, key: &str, bytes: &[u8]) -> Result<(), RemoteError> {
-        let is_intact = bytes.len() as u64 == self.size_bytes && crc32c::crc32c(bytes) == self.crc;
+        let is_intact = bytes.len() as u64 == self.size_bytes && chronik_types::crc32c(bytes) == self.crc;
         is_intact.then_some(()).ok_or_else(|| RemoteError::corrupt(key, "the checksum of a block is wrong"))
     }
 }
@@ -192,7 +192,7 @@ impl ObjectBuilder {
         for block in &mut self.blocks {
             let Range { start, end } = block.range();
             block.crc =
-                crc32c::crc32c(batches.get(usize::try_from(start).ok()?..usize::try_from(end).ok()?)?);
+                chronik_types::crc32c(batches.get(usize::try_from(start).ok()?..usize::try_from(end).ok()?)?);
         }
         let span = self.span(now_ms)?;
         aborted.sort_unstable();

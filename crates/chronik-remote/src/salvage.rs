@@ -116,7 +116,7 @@ impl Audit {
             .keys()
             .filter(|name| commit_of(name) <= last)
             .chain(self.lost.iter().map(|it| &it.name));
-        Some(names.fold(0, |crc, name| crc32c::crc32c_append(crc, name.as_bytes())))
+        Some(names.fold(0, |crc, name| chronik_types::crc32c_append(crc, name.as_bytes())))
     }
 
     /// The listed objects that a manifest or page can have referred to, by their commit.

@@ -1,8 +1,10 @@
-//! Ids, offsets, epochs, timestamps, limits and error codes that all other crates share, and the decoder of text files.
+//! Ids, offsets, epochs, timestamps, limits and error codes that all other crates share, the checksum, and the decoder
+//! of text files.
 //!
 //! This crate does not parse requests, read a clock or access a disk. Each quantity that Kafka
 //! sends as a plain integer has its own type, so that a leader epoch cannot be passed as a partition epoch.
 
+mod checksum;
 mod error_code;
 mod ids;
 mod limit;
@@ -11,6 +13,7 @@ pub mod text;
 mod time;
 mod topic;
 
+pub use checksum::{crc32c, crc32c_append};
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, LeaderEpoch, LogIndex, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,

@@ -268,21 +268,13 @@ fn a_batch_that_cannot_be_decompressed_is_not_stored() {
     for compression in &CODECS[1..] {
         let mut garbage = keyed(now);
         garbage[22] |= *compression as u8;
-        let crc = crc32c(&garbage[21..]);
+        let crc = chronik_types::crc32c(&garbage[21..]);
         garbage[17..21].copy_from_slice(&crc.to_be_bytes());
         let response = produce(&fixture, 8, &garbage);
         assert_ne!(code(response.error_code), ErrorCode::None, "{compression:?}");
         assert!(response.record_errors.is_empty(), "no single record is at fault");
     }
     assert_eq!(fixture.partition("a", 0).log().log_end_offset(), Offset(0));
-}
-
-/// A bitwise CRC-32C, which avoids a dependency.
-fn crc32c(bytes: &[u8]) -> u32 {
-    let step = |crc: u32, byte: &u8| {
-        (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg()))
-    };
-    !bytes.iter().fold(!0, step)
 }
 
 #[test]

@@ -134,7 +134,7 @@ impl DeltaFile {
     pub(crate) fn append(&mut self, dir: &LogDir, journal_bytes: u64, is_synced: bool) -> io::Result<()> {
         let entries = std::mem::take(&mut self.entries);
         let header = [MAGIC, dir.generation(), journal_bytes].map(u64::to_be_bytes).concat();
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&header), &entries);
+        let crc = chronik_types::crc32c_append(chronik_types::crc32c(&header), &entries);
         let mut delta = Vec::with_capacity(header.len() + entries.len() + 12);
         put_u64(&mut delta, (header.len() + entries.len()) as u64);
         delta.extend(header);
@@ -223,7 +223,7 @@ fn read_delta(file: &mut ByteReader<'_>) -> Option<Delta> {
     let len = usize::try_from(file.read_u64()?).ok()?;
     let covered = file.read_bytes(len)?;
     let mut reader = ByteReader::new(covered);
-    if file.read_u32()? != crc32c::crc32c(covered) || reader.read_u64()? != MAGIC {
+    if file.read_u32()? != chronik_types::crc32c(covered) || reader.read_u64()? != MAGIC {
         return None;
     }
     let mut delta =

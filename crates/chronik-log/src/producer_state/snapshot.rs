@@ -45,7 +45,7 @@ impl ProducerState {
         self.ended.encode(&mut body);
         let mut file = Vec::with_capacity(6 + body.len());
         put_i16(&mut file, SNAPSHOT_VERSION);
-        put_u32(&mut file, crc32c::crc32c(&body));
+        put_u32(&mut file, chronik_types::crc32c(&body));
         file.extend_from_slice(&body);
         file
     }
@@ -57,7 +57,7 @@ impl ProducerState {
             return None;
         }
         let crc = reader.read_u32()?;
-        if crc != crc32c::crc32c(reader.rest()) {
+        if crc != chronik_types::crc32c(reader.rest()) {
             return None;
         }
         let count = reader.read_u32()?;

@@ -182,7 +182,7 @@ fn with_epochs(checkpoint: &[u8], from: &[(i32, i64)], to: &[(i32, i64)]) -> Vec
         .position(|window| window == from)
         .expect("the checkpoint has these epochs");
     let mut changed = [&checkpoint[..at], &to, &checkpoint[at + from.len()..checkpoint.len() - 4]].concat();
-    changed.extend(crc32c::crc32c(&changed).to_be_bytes());
+    changed.extend(chronik_types::crc32c(&changed).to_be_bytes());
     changed
 }
 

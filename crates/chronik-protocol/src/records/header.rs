@@ -278,7 +278,7 @@ impl BatchHeader {
                 available_bytes: batch.len(),
             });
         };
-        let computed = crc32c::crc32c(covered);
+        let computed = chronik_types::crc32c(covered);
         if computed == self.crc { Ok(()) } else { Err(BatchError::Crc { stored: self.crc, computed }) }
     }
 }
@@ -335,7 +335,7 @@ pub(super) fn write_header(batch: &mut [u8], header: &BatchHeader) -> u32 {
 
 /// Computes the CRC of a whole batch and stores it.
 fn write_crc(batch: &mut [u8]) -> u32 {
-    let crc = crc32c::crc32c(batch.get(CRC_COVERS_FROM..).unwrap_or_default());
+    let crc = chronik_types::crc32c(batch.get(CRC_COVERS_FROM..).unwrap_or_default());
     if let Some(front) = batch.first_chunk_mut::<BATCH_HEADER_BYTES>() {
         set_field(front, 17, crc.to_be_bytes());
     }

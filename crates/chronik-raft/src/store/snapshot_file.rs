@@ -45,9 +45,9 @@ impl SnapshotFile {
         out.put_u64(self.index);
         out.put_u64(self.term);
         out.put_u64(self.data.len() as u64);
-        let crc = crc32c::crc32c(&out);
+        let crc = chronik_types::crc32c(&out);
         out.put_u32(crc);
-        out.put_u32(crc32c::crc32c(&self.data));
+        out.put_u32(chronik_types::crc32c(&self.data));
         out.put_slice(&self.data);
         write_atomically(disk, path, &out)
     }
@@ -72,14 +72,14 @@ impl SnapshotFile {
         let (index, term) = (reader.u64().map_err(short)?, reader.u64().map_err(short)?);
         let data_bytes = reader.u64().map_err(short)?;
         let (header_crc, data_crc) = (reader.u32().map_err(short)?, reader.u32().map_err(short)?);
-        if contents.get(..COVERED_BYTES).map(crc32c::crc32c) != Some(header_crc) {
+        if contents.get(..COVERED_BYTES).map(chronik_types::crc32c) != Some(header_crc) {
             return Err(corrupt(0, "its header does not match its CRC"));
         }
         let data = contents.slice(HEADER_BYTES..);
         if data.len() as u64 != data_bytes {
             return Err(corrupt(contents.len(), "its length does not match its header"));
         }
-        if crc32c::crc32c(&data) != data_crc {
+        if chronik_types::crc32c(&data) != data_crc {
             return Err(corrupt(HEADER_BYTES, "its data does not match its CRC"));
         }
         Ok(Self { index, term, data })

@@ -76,7 +76,7 @@ impl Wal {
         contents.put_slice(&FILE_MAGIC);
         contents.put_u32(FILE_VERSION);
         contents.put_u64(sequence);
-        let crc = crc32c::crc32c(&contents);
+        let crc = chronik_types::crc32c(&contents);
         contents.put_u32(crc);
         put_frame(&mut contents, sequence, FILE_HEADER_BYTES as u64, first_payload);
         write_atomically(disk, &path, &contents)?;
@@ -222,7 +222,7 @@ fn check_file_header(path: &Path, contents: &Bytes, sequence: u64) -> Result<(),
     let version = reader.u32().map_err(|error| corrupt(&error.to_string()))?;
     let found_sequence = reader.u64().map_err(|error| corrupt(&error.to_string()))?;
     let crc = reader.u32().map_err(|error| corrupt(&error.to_string()))?;
-    if magic != FILE_MAGIC[..] || crc != crc32c::crc32c(covered) {
+    if magic != FILE_MAGIC[..] || crc != chronik_types::crc32c(covered) {
         return Err(corrupt("its header does not match its CRC"));
     }
     if FILE_VERSION < version {
@@ -245,7 +245,7 @@ fn frame_bytes(payload_bytes: usize) -> usize {
 fn put_frame(out: &mut BytesMut, sequence: u64, position_bytes: u64, payload: &[u8]) {
     // Entries are far smaller than 4 GiB, and the limits on in-flight entries bound a frame.
     let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    let payload_crc = crc32c::crc32c(payload);
+    let payload_crc = chronik_types::crc32c(payload);
     out.put_u32(FRAME_MAGIC);
     out.put_u32(payload_bytes);
     out.put_u32(payload_crc);
@@ -261,7 +261,7 @@ fn header_crc(sequence: u64, position_bytes: u64, payload_bytes: u32, payload_cr
     covered.put_u64(position_bytes);
     covered.put_u32(payload_bytes);
     covered.put_u32(payload_crc);
-    crc32c::crc32c(&covered)
+    chronik_types::crc32c(&covered)
 }
 
 /// The payload's length and CRC, if there is a valid frame header at this position.
@@ -282,7 +282,7 @@ fn read_frame(contents: &Bytes, sequence: u64, position: usize) -> Option<Bytes>
     let end = start.checked_add(payload_bytes)?;
     let payload = contents.get(start..end)?;
     let mark = contents.get(end..end.checked_add(FRAME_END_BYTES)?)?;
-    (crc32c::crc32c(payload) == payload_crc && mark == FRAME_END.to_be_bytes())
+    (chronik_types::crc32c(payload) == payload_crc && mark == FRAME_END.to_be_bytes())
         .then(|| contents.slice_ref(payload))
 }
 

@@ -95,7 +95,7 @@ impl Checkers {
     /// META-1, for each image that a node publishes.
     pub(crate) fn image(&mut self, node: NodeId, image: &MetadataImage) {
         let index = image.applied_index();
-        let crc = crc32c::crc32c(&image.encode_snapshot());
+        let crc = chronik_types::crc32c(&image.encode_snapshot());
         let known = *self.images.entry(index).or_insert(crc);
         if known != crc {
             self.report(Rule::EqualImages, format!("node {node} has a different image at entry {index}"));
@@ -171,7 +171,7 @@ impl Checkers {
         for index in last_index.saturating_sub(12)..=last_index {
             let Some((term, data)) = node.log_entry(LogIndex(index)) else { continue };
             let before = before.replace(term.get());
-            let data_crc = crc32c::crc32c(&data);
+            let data_crc = chronik_types::crc32c(&data);
             let known = self.logs.entry((index, term.get())).or_insert((data_crc, before));
             let same_before = known.1.is_none() || before.is_none() || known.1 == before;
             if known.0 != data_crc || !same_before {
@@ -201,7 +201,8 @@ impl Checkers {
         let recent: Vec<(u64, Seen)> = due.take(12).map(|(index, (seen, _))| (*index, *seen)).collect();
         for (index, seen) in recent {
             let found = node.log_entry(LogIndex(index));
-            let found = found.map(|(term, data)| Seen { term: term.get(), data_crc: crc32c::crc32c(&data) });
+            let found =
+                found.map(|(term, data)| Seen { term: term.get(), data_crc: chronik_types::crc32c(&data) });
             if last_index < index || found.is_some_and(|found| found != seen) {
                 self.report(
                     Rule::CommittedSurvives,

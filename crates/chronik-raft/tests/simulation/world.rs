@@ -574,8 +574,8 @@ impl World {
     }
 
     fn add_to_trace(&mut self, bytes: &[u8]) {
-        self.trace = crc32c::crc32c_append(self.trace, &self.now_ms.to_be_bytes());
-        self.trace = crc32c::crc32c_append(self.trace, bytes);
+        self.trace = chronik_types::crc32c_append(self.trace, &self.now_ms.to_be_bytes());
+        self.trace = chronik_types::crc32c_append(self.trace, bytes);
     }
 }
 

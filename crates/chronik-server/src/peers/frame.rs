@@ -65,7 +65,7 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
             return Err(FrameError::Closed);
         }
     }
-    if crc32c::crc32c(&payload) != expected_crc {
+    if chronik_types::crc32c(&payload) != expected_crc {
         return Err(FrameError::Corrupt { len_bytes });
     }
     Ok(payload.freeze())
@@ -77,7 +77,7 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(writer: &mut W, payload: 
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a message of more than 4 GiB"))?;
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&len_bytes.to_be_bytes());
-    header[4..].copy_from_slice(&crc32c::crc32c(payload).to_be_bytes());
+    header[4..].copy_from_slice(&chronik_types::crc32c(payload).to_be_bytes());
     writer.write_all(&header).await?;
     writer.write_all(payload).await
 }

@@ -100,7 +100,9 @@ impl Event {
             Self::Job { incarnation, kind, serial } => {
                 13_000 + serial * 1_000 + (incarnation.node * 20) as u64 + *kind as u64
             }
-            Self::Raft { from, to, bytes, .. } => u64::from(crc32c::crc32c(bytes)) + (from * 10 + to) as u64,
+            Self::Raft { from, to, bytes, .. } => {
+                u64::from(chronik_types::crc32c(bytes)) + (from * 10 + to) as u64
+            }
             Self::PeerLost { at, peer } => 1_000 + (at * 10 + peer) as u64,
             Self::PeerTried { at, peer } => 2_000 + (at * 10 + peer) as u64,
             Self::PeerResolved { at, peer } => 2_500 + (at * 10 + peer) as u64,
@@ -108,8 +110,10 @@ impl Event {
             Self::Start { node } => 4_000 + *node as u64,
             Self::Kill { incarnation } => 30 + incarnation.node as u64,
             Self::Resume { node } => 5_000 + *node as u64,
-            Self::Request { request, frame, .. } => u64::from(crc32c::crc32c(frame)) + request,
-            Self::Response { request, response, .. } => u64::from(crc32c::crc32c(&response.frame)) + request,
+            Self::Request { request, frame, .. } => u64::from(chronik_types::crc32c(frame)) + request,
+            Self::Response { request, response, .. } => {
+                u64::from(chronik_types::crc32c(&response.frame)) + request
+            }
             Self::Closed { stream } => 6_000 + stream,
             Self::Broken { stream } => 7_000 + stream,
             Self::Refused { request } => 8_000 + request,
@@ -119,7 +123,9 @@ impl Event {
             Self::Check => 2,
             Self::Bucket(BucketEvent::Outage) => 3,
             Self::Link => 4,
-            Self::SourceResponse { response, .. } => response.as_deref().map_or(5, crc32c::crc32c).into(),
+            Self::SourceResponse { response, .. } => {
+                response.as_deref().map_or(5, chronik_types::crc32c).into()
+            }
             Self::Bucket(BucketEvent::Arrival { id }) => 11_000 + id,
             Self::Bucket(BucketEvent::Response { id, .. }) => 12_000 + id,
             Self::DiskEmptied { node } => 20 + *node as u64,

@@ -700,7 +700,7 @@ pub(super) fn replace_in_batches(records: &[u8], old: &[u8], new: &[u8]) -> Byte
             bytes[*at..at + new.len()].copy_from_slice(new);
         }
         if !places.is_empty() {
-            let crc = crc32c::crc32c(&bytes[start + CRC_FROM..end]);
+            let crc = chronik_types::crc32c(&bytes[start + CRC_FROM..end]);
             bytes[start + CRC_AT.start..start + CRC_AT.end].copy_from_slice(&crc.to_be_bytes());
         }
         start = end;
@@ -715,7 +715,7 @@ pub(super) fn alter_record(records: &[u8]) -> Bytes {
     if CRC_FROM + 50 < size {
         // The last byte is the header count. The byte before it belongs to the value.
         bytes[size - 2] ^= 0x55;
-        let crc = crc32c::crc32c(&bytes[CRC_FROM..size]);
+        let crc = chronik_types::crc32c(&bytes[CRC_FROM..size]);
         bytes[CRC_AT].copy_from_slice(&crc.to_be_bytes());
     }
     bytes.into()

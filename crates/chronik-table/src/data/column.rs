@@ -198,7 +198,7 @@ fn is_repetitive(values: Values<'_>) -> bool {
     let (mut count, mut repeated) = (0, 0);
     for value in values.take(SAMPLE_VALUES) {
         // A CRC is linear, so consecutive numbers would collide in its low bits.
-        let hash = (crc32c::crc32c(value).wrapping_mul(0x9e37_79b1) >> 16) as usize;
+        let hash = (chronik_types::crc32c(value).wrapping_mul(0x9e37_79b1) >> 16) as usize;
         let (byte, bit) = (&mut seen[hash / 8 % SAMPLE_VALUES], 1 << (hash % 8));
         count += 1;
         repeated += usize::from(*byte & bit != 0);

@@ -34,7 +34,7 @@ pub(super) fn describe(groups: &[RowGroup]) -> KeyValue {
     let mut numbers = Vec::new();
     for group in groups {
         numbers.push(format!("{:x}", group.decoded_bytes));
-        numbers.extend(group.chunks.iter().map(|chunk| format!("{:x}", crc32c::crc32c(&chunk.bytes))));
+        numbers.extend(group.chunks.iter().map(|chunk| format!("{:x}", chronik_types::crc32c(&chunk.bytes))));
     }
     KeyValue::new(ROW_GROUPS.to_owned(), numbers.join(" "))
 }
@@ -53,7 +53,7 @@ pub(super) fn write(mut file: SerializedFileWriter<Vec<u8>>) -> Result<Bytes> {
         }
         order.copy_from_slice(&COLUMN_ORDERS[0]);
     }
-    let crc = crc32c::crc32c(&bytes[start + 4..]);
+    let crc = chronik_types::crc32c(&bytes[start + 4..]);
     bytes[start..start + 4].copy_from_slice(&crc.to_le_bytes());
     Ok(bytes.into_boxed_slice().into())
 }
@@ -77,7 +77,7 @@ impl Footer {
         let start = tail.len().checked_sub(Self::size_bytes(tail));
         let (_, footer) = start
             .map(|start| tail[start..].split_at(4))
-            .filter(|(crc, footer)| *crc == crc32c::crc32c(footer).to_le_bytes())
+            .filter(|(crc, footer)| *crc == chronik_types::crc32c(footer).to_le_bytes())
             .ok_or_else(|| invalid("its footer does not match its checksum"))?;
         let metadata = ParquetMetaDataReader::decode_metadata(&footer[..footer.len() - 8])?;
         Self::new(metadata).ok_or_else(|| invalid("its footer has an unknown layout"))
@@ -119,7 +119,7 @@ impl Footer {
             let range = range(metadata);
             let part = bytes
                 .get(usize::try_from(range.start - start)?..usize::try_from(range.end - start)?)
-                .filter(|part| crc32c::crc32c(part) as usize == numbers[1 + column])
+                .filter(|part| chronik_types::crc32c(part) as usize == numbers[1 + column])
                 .ok_or_else(|| {
                     invalid(&format!("the column at byte {} does not match its checksum", range.start))
                 })?;

@@ -179,7 +179,7 @@ struct Document<'a> {
 fn checksum(json: &[u8]) -> Option<(Range<usize>, String)> {
     const KEY: &str = r#""chronik.checksum":""#;
     let start = str::from_utf8(json).ok()?.find(KEY)? + KEY.len();
-    let crc = crc32c::crc32c_append(crc32c::crc32c(&json[..start]), json.get(start + 8..)?);
+    let crc = chronik_types::crc32c_append(chronik_types::crc32c(&json[..start]), json.get(start + 8..)?);
     Some((start..start + 8, format!("{crc:08x}")))
 }
 

@@ -70,8 +70,11 @@ pub(super) struct Run {
 
 impl Run {
     fn checksum(&self, block: usize, entries: &[u8]) -> [u8; 4] {
-        crc32c::crc32c_append(crc32c::crc32c(&(self.salt ^ block as u64).to_le_bytes()), entries)
-            .to_le_bytes()
+        chronik_types::crc32c_append(
+            chronik_types::crc32c(&(self.salt ^ block as u64).to_le_bytes()),
+            entries,
+        )
+        .to_le_bytes()
     }
 
     fn block_count(&self) -> usize {

@@ -187,7 +187,7 @@ impl Evolution {
 
     fn merge_struct(&mut self, fields: &mut Vec<Field>, members: &Members, reserved: &[&str]) -> Placement {
         let is_declared = self.typing == Typing::Declared;
-        let record = if is_declared { crc32c::crc32c(members.record.as_bytes()) } else { 0 };
+        let record = if is_declared { chronik_types::crc32c(members.record.as_bytes()) } else { 0 };
         // A default applies to the earlier rows only if all of them are from earlier versions of this record.
         let mut earlier = fields.iter().filter_map(|it| self.source(it)).peekable();
         let fills = earlier.peek().is_some()

@@ -16,7 +16,7 @@ use super::{DirId, Entry, KnownDir, Table};
 use crate::names;
 
 fn line(text: &str) -> String {
-    format!("{:08x}\t{text}\n", crc32c::crc32c(text.as_bytes()))
+    format!("{:08x}\t{text}\n", chronik_types::crc32c(text.as_bytes()))
 }
 
 pub(super) fn of_dir(id: DirId, dir: &KnownDir) -> String {
@@ -44,7 +44,7 @@ impl Table {
 
     fn apply(&mut self, line: &str) -> Option<()> {
         let (crc, text) = line.split_once('\t')?;
-        if u32::from_str_radix(crc, 16).ok()? != crc32c::crc32c(text.as_bytes()) {
+        if u32::from_str_radix(crc, 16).ok()? != chronik_types::crc32c(text.as_bytes()) {
             return None;
         }
         let number = |digits: &str| u128::from_str_radix(digits, 16).ok();

@@ -31,7 +31,7 @@ fn patched(position: usize, bytes: &[u8]) -> BytesMut {
         ..BatchOptions::default()
     });
     batch[position..][..bytes.len()].copy_from_slice(bytes);
-    let crc = crc32c::crc32c(&batch[21..]);
+    let crc = chronik_types::crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
     batch
 }
@@ -163,7 +163,7 @@ fn wrong_record_count_is_rejected() {
     {
         let mut bytes = patched(57, &count.to_be_bytes());
         bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-        let crc = crc32c::crc32c(&bytes[21..]);
+        let crc = chronik_types::crc32c(&bytes[21..]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
         check(&bytes, BatchError::Inconsistent(code), ErrorCode::InvalidRecord);
     }

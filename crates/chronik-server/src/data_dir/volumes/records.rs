@@ -133,7 +133,7 @@ impl Store {
 
     fn file_of(&self, dir: &Path) -> PathBuf {
         // Machines may share a home directory.
-        let machine = crc32c::crc32c(&read_file(Path::new("/etc/machine-id")).unwrap_or_default());
-        self.0.join(format!("{:08x}", crc32c::crc32c_append(machine, dir.as_os_str().as_bytes())))
+        let machine = chronik_types::crc32c(&read_file(Path::new("/etc/machine-id")).unwrap_or_default());
+        self.0.join(format!("{:08x}", chronik_types::crc32c_append(machine, dir.as_os_str().as_bytes())))
     }
 }

@@ -27,7 +27,7 @@ impl fmt::Debug for Record {
     /// Shows the value's checksum, because most of a value is padding.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, value, timestamp, is_control, is_aborted } = self;
-        let checksum = value.as_deref().map(crc32c::crc32c);
+        let checksum = value.as_deref().map(chronik_types::crc32c);
         write!(
             f,
             "{key:?} = {checksum:x?} at {timestamp}, is_control: {is_control}, is_aborted: {is_aborted}"
