@@ -394,8 +394,8 @@ pub(super) struct Checkers {
     lost_starts: BTreeSet<(PartitionKey, i64)>,
     /// The offsets at which the partitions of an old cluster start.
     pub(super) first_offsets: BTreeMap<PartitionKey, i64>,
-    /// The highest end offset of each replica of a compacted mirror, its leader at that time, and the leader before.
-    mirror_copies: BTreeMap<(TopicId, PartitionIndex, NodeId), (i64, NodeId, NodeId)>,
+    /// The longest copy that each replica of a compacted mirror has had.
+    mirror_copies: BTreeMap<(TopicId, PartitionIndex, NodeId), periodic::MirrorCopy>,
     /// The double faults that were recognized.
     pub(super) double_faults: DoubleFaultCounts,
     survivors: survivors::Survivors,

@@ -4,12 +4,21 @@ use std::sync::Arc;
 
 use chronik_broker::Clock as _;
 use chronik_metadata::{MetadataLog as _, PartitionKey};
-use chronik_types::TopicPartition;
+use chronik_types::{NodeId, TopicPartition};
 
 use super::super::double_faults::DoubleFault;
 use super::super::effects::{Task, position};
 use super::super::node::Node;
 use super::{Checkers, Rule};
+
+pub(super) struct MirrorCopy {
+    /// The highest end offset.
+    longest: i64,
+    /// The leader at that time.
+    leader: NodeId,
+    /// The leader before that one.
+    former: NodeId,
+}
 
 impl Checkers {
     /// Checks every running process.
@@ -82,10 +91,10 @@ impl Checkers {
                         let log = process.logs.get(&name).filter(|log| log.topic_id() == topic.id);
                         let end = log.as_ref().map_or(0, |log| log.log_end_offset().get());
                         if self.is_compacted && image.read_only_mirror(topic).is_some() {
-                            let (longest, leader, former) = self
+                            let MirrorCopy { longest, leader, former } = self
                                 .mirror_copies
                                 .entry((topic.id, index, *member))
-                                .or_insert((end, node.id, node.id));
+                                .or_insert(MirrorCopy { longest: end, leader: node.id, former: node.id });
                             if *longest <= end {
                                 *former = if *leader == node.id { *former } else { *leader };
                                 (*longest, *leader) = (end, node.id);

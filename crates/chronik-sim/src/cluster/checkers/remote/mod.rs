@@ -17,16 +17,29 @@ mod uploads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_log::Log;
 use chronik_metadata::MetadataImage;
 use chronik_remote::checkpoint::CheckpointId;
 use chronik_types::PartitionIndex;
 
+use super::super::node::{Node, Process};
 use super::super::remote::RemotePlan;
 use super::super::remote::contents::{Catalog, Contents, Record};
 use super::{Checkers, PartitionKey};
 
 pub(in crate::cluster) use checkpoints::is_checkpoint;
 pub(super) use reads::decided_records;
+
+/// The tiered logs of all nodes that serve.
+fn tiered_logs(nodes: &[Node]) -> impl Iterator<Item = (&Node, &Process, PartitionKey, Arc<Log>)> {
+    nodes.iter().filter_map(|node| Some((node, node.serving()?))).flat_map(|(node, process)| {
+        process.logs.logs().into_iter().filter(|log| log.config().is_tiered).map(move |log| {
+            let key =
+                PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
+            (node, process, key, log)
+        })
+    })
+}
 
 /// What was uploaded of one partition.
 #[derive(Default)]

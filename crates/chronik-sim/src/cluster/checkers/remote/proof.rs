@@ -11,6 +11,7 @@ use chronik_remote::keys::split_key;
 use chronik_remote::{MemoryBucket, owner};
 use chronik_types::NodeId;
 
+use super::tiered_logs;
 use crate::cluster::checkers::{Checkers, PartitionKey, Rule};
 use crate::cluster::double_faults::DoubleFault;
 use crate::cluster::effects::Incarnation;
@@ -57,16 +58,13 @@ impl Checkers {
     /// Notes the leaders whose logs start after all records that their processes have had (ADR 61).
     fn observe_skips(&mut self, nodes: &[Node]) {
         let proofs = &mut self.remote.proofs;
-        for (node, process) in nodes.iter().filter_map(|node| Some((node, node.serving()?))) {
+        for (node, process, key, log) in tiered_logs(nodes) {
             let image = process.handle.image();
-            for log in process.logs.logs().into_iter().filter(|log| log.config().is_tiered) {
-                let (index, start) = (log.topic_partition().partition, log.log_start_offset().get());
-                let key = PartitionKey { topic: log.topic_id(), partition: index.get() };
-                let leader = image.topic_by_id(key.topic).and_then(|topic| topic.partition(index)?.leader);
-                let former_end = proofs.local.get(&(process.incarnation, key)).map_or(0, |it| it.end);
-                if leader == Some(node.id) && former_end < start {
-                    proofs.skips.insert(key, (node.id, start));
-                }
+            let (index, start) = (log.topic_partition().partition, log.log_start_offset().get());
+            let leader = image.topic_by_id(key.topic).and_then(|topic| topic.partition(index)?.leader);
+            let former_end = proofs.local.get(&(process.incarnation, key)).map_or(0, |it| it.end);
+            if leader == Some(node.id) && former_end < start {
+                proofs.skips.insert(key, (node.id, start));
             }
         }
     }
@@ -77,36 +75,32 @@ impl Checkers {
             self.observe_skips(nodes);
         }
         let (former, is_replaced) = (std::mem::take(&mut self.remote.proofs.local), self.is_replaced(store));
-        for (node, process) in nodes.iter().filter_map(|node| Some((node, node.serving()?))) {
-            for log in process.logs.logs().into_iter().filter(|log| log.config().is_tiered) {
-                let key =
-                    PartitionKey { topic: log.topic_id(), partition: log.topic_partition().partition.get() };
-                let (replica, start) = ((process.incarnation, key), log.log_start_offset().get());
-                self.remote.proofs.local.insert(replica, start..log.high_watermark().get());
-                let Some((before, uploads)) = former.get(&replica).zip(self.remote.uploads.get(&key)) else {
-                    continue;
-                };
-                let skip = self.remote.proofs.skips.get(&key).filter(|(leader, _)| *leader != node.id);
-                let exempt_end = skip.map_or(0, |(_, offset)| *offset).max(self.deleted_before(key));
-                let evicted = before.start.max(exempt_end)..start.min(before.end);
-                let objects = uploads.contents.objects(evicted.start);
-                let unproven = objects
-                    .take_while(|it| !evicted.is_empty() && it.span.base_offset < evicted.end)
-                    .find(|it| {
-                        (is_replaced || self.remote.catalog.lost.contains_key(&it.key))
-                            && !self.remote.proofs.read.contains(&it.key)
-                    });
-                if unproven.is_some_and(|object| self.is_repair_in_older_copy(store, object)) {
-                    self.double_faults.recognize(DoubleFault::RepairInOlderCopy);
-                } else if unproven.is_some() && before.end < start && has_leader_start(nodes, node.id, &log) {
-                    self.double_faults.recognize(DoubleFault::DiscardedLaggingLog);
-                } else if let Some(object) = unproven {
-                    let text = format!(
-                        "node {} has evicted {evicted:?}, but the cluster's bucket lacks {}",
-                        node.id, object.key
-                    );
-                    self.report(Rule::Proof, text);
-                }
+        for (node, process, key, log) in tiered_logs(nodes) {
+            let (replica, start) = ((process.incarnation, key), log.log_start_offset().get());
+            self.remote.proofs.local.insert(replica, start..log.high_watermark().get());
+            let Some((before, uploads)) = former.get(&replica).zip(self.remote.uploads.get(&key)) else {
+                continue;
+            };
+            let skip = self.remote.proofs.skips.get(&key).filter(|(leader, _)| *leader != node.id);
+            let exempt_end = skip.map_or(0, |(_, offset)| *offset).max(self.deleted_before(key));
+            let evicted = before.start.max(exempt_end)..start.min(before.end);
+            let objects = uploads.contents.objects(evicted.start);
+            let unproven = objects
+                .take_while(|it| !evicted.is_empty() && it.span.base_offset < evicted.end)
+                .find(|it| {
+                    (is_replaced || self.remote.catalog.lost.contains_key(&it.key))
+                        && !self.remote.proofs.read.contains(&it.key)
+                });
+            if unproven.is_some_and(|object| self.is_repair_in_older_copy(store, object)) {
+                self.double_faults.recognize(DoubleFault::RepairInOlderCopy);
+            } else if unproven.is_some() && before.end < start && has_leader_start(nodes, node.id, &log) {
+                self.double_faults.recognize(DoubleFault::DiscardedLaggingLog);
+            } else if let Some(object) = unproven {
+                let text = format!(
+                    "node {} has evicted {evicted:?}, but the cluster's bucket lacks {}",
+                    node.id, object.key
+                );
+                self.report(Rule::Proof, text);
             }
         }
     }
