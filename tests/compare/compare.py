@@ -1,8 +1,8 @@
 """Compare Chronik with Apache Kafka on this machine, and write results.json, report.md and chart.svg.
 
 cases, by group:
-  traffic     json-lz4 json-lz4-go json-snappy json-zstd json-gzip json-none json-behind json-behind-50 bulk json-tls
-              compact-lz4-go compact-zstd compact-gzip compact-small (one node), json-lz4-3 bulk-3 (three nodes)
+  traffic     json-lz4 json-lz4-go json-snappy json-zstd json-gzip json-none json-small json-behind json-behind-50 bulk
+              json-tls compact-lz4-go compact-zstd compact-gzip compact-small (one node), json-lz4-3 bulk-3 (three)
   node        small latency produce-100 produce-1k consume-1 consume-8 fsync
   cluster     replicated idle topics failover (three Chronik nodes)
   tls         tls-produce tls-consume (Chronik with and without TLS)

@@ -61,6 +61,9 @@ TRAFFIC = {
     "json-zstd": Traffic("Produce and consume, zstd", Recording("java", "zstd")),
     "json-gzip": Traffic("Produce and consume, gzip", Recording("java", "gzip")),
     "json-none": Traffic("Produce and consume, uncompressed", PLAIN),
+    "json-small": Traffic(
+        "Produce and consume, zstd batches of 1 KB", Recording("franz-go", "zstd", 1000, 2), batches=100
+    ),
     "json-behind": Traffic(
         "Consume a backlog, 115 KB per partition", PLAIN, "backlog", flags="-readers 2 -fetch-bytes 115000"
     ),
