@@ -24,7 +24,7 @@ jobs:
     runs-on: ${{ matrix.os }}
     # Chronik has never been linked on macOS. If that fails, the release has only the packages for Linux.
     continue-on-error: ${{ startsWith(matrix.os, 'macos') }}
-    timeout-minutes: 90
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
         with:
@@ -34,15 +34,21 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
+      # The load generator of profile-guided optimization is written in Go.
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/clients/go/go.mod
+          cache: false
       # A binary needs the C library of its build machine or a newer one, and the runner's is newer than the image's.
       - name: Compile on Debian 12
         if: runner.os == 'Linux'
         run: |
-          docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source rust:1.95-bookworm \
-            sh -c 'rustup toolchain install && cargo build --profile dist --locked --bin chronik-server'
+          docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source --env HOME=/tmp \
+            --volume "$(go env GOROOT):/usr/local/go:ro" rust:1.95-bookworm sh -c \
+            'rustup toolchain install && rustup component add llvm-tools && PATH=$PATH:/usr/local/go/bin scripts/build-dist'
       - name: Compile on macOS
         if: runner.os == 'macOS'
-        run: cargo build --profile dist --locked --bin chronik-server
+        run: scripts/build-dist
       - name: Build the packages and the wheel
         env:
           DEB_MAINTAINER: ${{ vars.DEB_MAINTAINER }}

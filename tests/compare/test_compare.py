@@ -39,6 +39,7 @@ from compare_report import (
 from compare_sizing import DESCRIPTIONS, Example, unit_costs
 from compare_tools import Options, Runner, Sample, Samples, System, rates
 from compare_traffic import warm_up
+from train import train
 
 from compare import GROUPS, ON_CLOUD_DISKS, measure, parse_arguments
 
@@ -312,6 +313,10 @@ def test_a_tiny_run_fills_every_section_but_cannot_be_published(binary: Path, tm
     assert not any(map(math.isnan, unit_costs(results).values()))
     refused = compare(binary, "--render", tmp_path / "results.json", "--update-docs", "--output", tmp_path)
     assert (refused.returncode, "non-standard options" in refused.stderr) == (1, True)
+
+
+def test_the_training_for_packages_runs_its_loads(binary: Path) -> None:
+    train(Options(binary, go_suite(), 1, 0.01, 0))
 
 
 @pytest.mark.long
