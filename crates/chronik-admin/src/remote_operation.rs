@@ -9,6 +9,7 @@ use chronik_types::ErrorCode;
 use crate::error::{AdminError, reason};
 use crate::layout::Layout;
 use crate::released::{Route, Target};
+use crate::snapshot::fenced;
 
 /// An operation that the controller runs on the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,10 +31,12 @@ impl RemoteOperation {
         AdminError::Rejected { operation: self.failure(), reason: reason.to_owned() }
     }
 
-    /// Fails unless every node knows the operation and has a bucket.
+    /// Fails unless every active node knows the operation and has a bucket.
     pub fn check_support(self, client: &Client, deadline: Deadline) -> Result<(), AdminError> {
         let request = DescribeRemoteOperationRequest { is_reclaim: self == Self::Reclaim };
-        for node in Layout::fetch(client, [""; 0], deadline)?.nodes {
+        let (nodes, fenced) = (Layout::fetch(client, [""; 0], deadline)?.nodes, fenced(client, deadline));
+        // Metadata responses list a node for some seconds after it is fenced.
+        for node in nodes.iter().filter(|node| !fenced.contains_key(&node.id)) {
             let response = Route { client, target: Target::Node(node.id), deadline }.send(&request)?;
             let problem = match response.error_code {
                 0 if response.has_bucket => continue,
